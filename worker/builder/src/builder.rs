@@ -52,7 +52,8 @@ impl Builder {
     /// Builds an image for each platform. Dropping the future cancels the build.
     ///
     /// # Errors
-    /// If the Dockerfile is invalid, a step fails, or the disk is nearly full. No image is created then.
+    /// If the Dockerfile is invalid, a step fails, or the disk is nearly full. No image is created
+    /// then.
     pub async fn build(&self, request: BuildRequest, client: &dyn Client) -> Result<Built, Error> {
         let built = tokio::select! {
             biased;
@@ -73,7 +74,8 @@ impl Builder {
         self.resources.usage()
     }
 
-    /// Removes all of the cache that no build uses. Returns the number of bytes that became free. Blocks.
+    /// Removes all of the cache that no build uses. Returns the number of bytes that became free.
+    /// Blocks.
     pub fn prune(&self) -> Result<u64, Error> {
         self.prune_except(KeptCache::default())
     }

@@ -12,20 +12,22 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use zeroize::Zeroizing;
 
-/// The user of a build: provides files and secrets, and receives the progress. A build ends when its future
-/// is dropped.
+/// The user of a build: provides files and secrets, and receives the progress. A build ends when
+/// its future is dropped.
 #[boxed::future]
 pub trait Client: Send + Sync + 'static {
     /// Lists the files of a context. The main context of the build has an empty name.
     async fn list(&self, context: &str) -> Result<Listing, String>;
 
-    /// Like [`Self::list`], for clients that cannot tell which files have changed: the build only needs these
-    /// paths and patterns, and the targets of their links. Without any, it needs all files.
+    /// Like [`Self::list`], for clients that cannot tell which files have changed: the build only
+    /// needs these paths and patterns, and the targets of their links. Without any, it needs all
+    /// files.
     async fn list_paths(&self, context: &str, _paths: &[String]) -> Result<Listing, String> {
         self.list(context).await
     }
 
-    /// Sends the content of files, which are selected by their number in the listing, in this order.
+    /// Sends the content of files, which are selected by their number in the listing, in this
+    /// order.
     async fn read(
         &self,
         context: &str,
@@ -54,8 +56,8 @@ pub trait Client: Send + Sync + 'static {
     /// Connects a program to an SSH agent, until one of them closes the connection.
     async fn forward_agent(&self, _id: &str, _program: UnixStream) {}
 
-    /// Looks for the result of a step on other nodes. Sends what [`crate::Builder::write_step`] has written
-    /// there as a single file, which is empty if none has it.
+    /// Looks for the result of a step on other nodes. Sends what [`crate::Builder::write_step`] has
+    /// written there as a single file, which is empty if none has it.
     async fn find_step(&self, _key: Digest) -> Option<mpsc::Receiver<Result<FileChunk, String>>> {
         None
     }
@@ -67,14 +69,15 @@ pub trait Client: Send + Sync + 'static {
 /// The files of a context.
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
-    /// Identifies the directory, so that the next build of it only transfers changed files. Empty if the
-    /// context is not a directory.
+    /// Identifies the directory, so that the next build of it only transfers changed files. Empty
+    /// if the context is not a directory.
     pub origin: String,
     /// Time before the files were read, in nanoseconds since the epoch.
     pub listed_at_ns: u64,
     /// Directories precede their files.
     pub files: Vec<ContextFile>,
-    /// Paths of further files whose names are not UTF-8, with replacement characters. No step can use them.
+    /// Paths of further files whose names are not UTF-8, with replacement characters. No step can
+    /// use them.
     pub unlisted: Vec<String>,
 }
 
@@ -87,8 +90,8 @@ pub struct ContextFile {
     /// Permission bits.
     pub mode: u32,
     pub modified_ns: u64,
-    /// Time of the last change of content or metadata. Users cannot set it, unlike `modified_ns`. Zero if it
-    /// is unknown: the file is always transferred then.
+    /// Time of the last change of content or metadata. Users cannot set it, unlike `modified_ns`.
+    /// Zero if it is unknown: the file is always transferred then.
     pub changed_ns: u64,
     /// The same for all names of a file. Zero if it is unknown.
     pub inode: u64,

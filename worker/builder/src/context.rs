@@ -169,8 +169,8 @@ fn begin(directory: &Path, listing: &Listing) -> Result<(Slot, Changes), Error> 
 }
 
 impl Slot {
-    /// Applies the changes. The index is missing meanwhile, so that the next build begins again after a
-    /// crash.
+    /// Applies the changes. The index is missing meanwhile, so that the next build begins again
+    /// after a crash.
     fn complete(
         mut self,
         listing: &Listing,

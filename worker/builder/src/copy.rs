@@ -25,7 +25,8 @@ use crate::walk::Found;
 const DIRECTORY_MODE: u32 = 0o755;
 /// Mode of files from documents.
 const DOCUMENT_MODE: u32 = 0o644;
-/// Size up to which a file is copied through a buffer: a copy in the kernel needs more system calls.
+/// Size up to which a file is copied through a buffer: a copy in the kernel needs more system
+/// calls.
 const SMALL_BYTES: usize = 32 << 10;
 
 /// Maximum number of symbolic links in a row, as in Linux.
@@ -53,11 +54,11 @@ pub(crate) struct Copier<'a> {
     now: ModifiedAt,
 }
 
-/// Creates a directory, with those above it, for a user of the image. Returns whether the user exists: it can
-/// be created later, and root is the owner then.
+/// Creates a directory, with those above it, for a user of the image. Returns whether the user
+/// exists: it can be created later, and root is the owner then.
 ///
-/// The directories are from 1970, so that the layer is the same on every node. Otherwise, a node that has its
-/// own layer would not find the following steps in the caches of others.
+/// The directories are from 1970, so that the layer is the same on every node. Otherwise, a node
+/// that has its own layer would not find the following steps in the caches of others.
 pub(crate) fn make_directory(target: &LayerMount, path: &str, user: &str) -> Result<bool, Error> {
     let owner = owner(target, user);
     let has_user = owner.is_ok();
@@ -198,7 +199,8 @@ impl<'a> Copier<'a> {
         self.file(&node, &path)
     }
 
-    /// Creates the missing directories of `--parents` like those of the source. Returns the path of the last.
+    /// Creates the missing directories of `--parents` like those of the source. Returns the path of
+    /// the last.
     fn parents(
         &mut self,
         source: &LayerMount,

@@ -1,7 +1,7 @@
 //! Results of steps in other places than the cache of this node: in images, and on other nodes.
 //!
-//! An image has them in a label, as JSON. Another node sends the time of a result in nanoseconds (8 bytes,
-//! big-endian), and then the archive of its layer.
+//! An image has them in a label, as JSON. Another node sends the time of a result in nanoseconds (8
+//! bytes, big-endian), and then the archive of its layer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _, Write};

@@ -37,7 +37,8 @@ const FILES: &str = "files";
 /// Files in a temporary directory.
 pub(crate) struct Fetched {
     files: PathBuf,
-    /// Latest time of a file in seconds since the epoch, so that the same source has the same layer.
+    /// Latest time of a file in seconds since the epoch, so that the same source has the same
+    /// layer.
     latest: Option<i64>,
     work: RemoveOnDrop,
 }

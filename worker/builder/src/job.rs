@@ -12,7 +12,8 @@ use crate::resources::BuildResources;
 
 /// Number of the first step that is not in the plan.
 const FIRST_INTERNAL: u32 = 100_000;
-/// Distance between the numbers of steps for different platforms. Front ends use the gaps for their own.
+/// Distance between the numbers of steps for different platforms. Front ends use the gaps for their
+/// own.
 const PLATFORM_STEPS: u32 = 2_000_000;
 /// Maximum size of a secret in bytes, as in BuildKit.
 const SECRET_BYTES_MAX: usize = 500 << 10;

@@ -1,7 +1,7 @@
 //! Builds images from Dockerfiles.
 //!
-//! [`Builder::build`] is independent of any protocol: a front end implements [`Client`], which provides the
-//! files and secrets of a user and receives the progress. The parts of a build:
+//! [`Builder::build`] is independent of any protocol: a front end implements [`Client`], which
+//! provides the files and secrets of a user and receives the progress. The parts of a build:
 //!
 //! | module | content |
 //! |---|---|
@@ -15,8 +15,8 @@
 //! | `assemble`, `squash` | the new image |
 //! | `resources` | what all builds share, and its disk space |
 //!
-//! The result of a step is a layer of the image store, so that a complete image needs no export. Files in the
-//! directory of [`Builder::open`]:
+//! The result of a step is a layer of the image store, so that a complete image needs no export.
+//! Files in the directory of [`Builder::open`]:
 //!
 //! ```text
 //! steps.json      results of steps

@@ -44,8 +44,8 @@ pub(crate) enum Planned {
     Complete(Box<Plan>),
 }
 
-/// Plans the steps for the target. `images` are the known base images. `warnings` are also complete after an
-/// error.
+/// Plans the steps for the target. `images` are the known base images. `warnings` are also complete
+/// after an error.
 ///
 /// # Errors
 /// If an instruction that the target needs is invalid.

@@ -2,7 +2,8 @@
 
 use types::Platform;
 
-/// Operating systems of images. Only those for Linux run programs; the others receive cross-compiled files.
+/// Operating systems of images. Only those for Linux run programs; the others receive
+/// cross-compiled files.
 const SYSTEMS: [&str; 8] =
     ["linux", "darwin", "freebsd", "netbsd", "openbsd", "wasi", "wasip1", "windows"];
 

@@ -262,7 +262,8 @@ impl Program {
         }
         let gateway = sandbox.as_ref().and_then(Sandbox::node_address);
         spec.extra_hosts = spec::hosts(&step, gateway)?;
-        // If the build is canceled meanwhile, the task drops its result, which removes the container.
+        // If the build is canceled meanwhile, the task drops its result, which removes the
+        // container.
         let runtime = runtime.clone();
         let creating = programs.removals.spawn(async move {
             let created = runtime.create_with(id.as_str(), &spec, secrets).await;

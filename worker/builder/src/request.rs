@@ -19,7 +19,8 @@ const PLATFORMS_MAX: usize = 64;
 /// An image to build.
 #[derive(Clone, Debug, Default)]
 pub struct BuildRequest {
-    /// The Dockerfile. If it is empty, the node reads it from a context that is an archive or a URL.
+    /// The Dockerfile. If it is empty, the node reads it from a context that is an archive or a
+    /// URL.
     pub dockerfile: Vec<u8>,
     /// Its path in such a context; empty for `Dockerfile`.
     pub dockerfile_path: String,
@@ -74,7 +75,8 @@ pub struct BuildRequest {
 }
 
 impl BuildRequest {
-    /// Selects platforms such as `linux/amd64,linux/arm64`. The one that fits this node best gets the names.
+    /// Selects platforms such as `linux/amd64,linux/arm64`. The one that fits this node best gets
+    /// the names.
     ///
     /// # Errors
     /// If one is invalid, or there are too many.
@@ -110,13 +112,15 @@ pub enum ContextSource {
     /// The client lists its files.
     #[default]
     Files,
-    /// A tar archive, also a compressed one, or a Dockerfile. It is read as file 0, without a listing.
+    /// A tar archive, also a compressed one, or a Dockerfile. It is read as file 0, without a
+    /// listing.
     Archive,
     /// A git repository, or a download with one of these.
     Url(String),
 }
 
-/// Results of steps outside of the node's cache. A build continues without those that are unavailable.
+/// Results of steps outside of the node's cache. A build continues without those that are
+/// unavailable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CacheSource {
     /// An image of a registry or of this node.

@@ -115,8 +115,8 @@ impl BuildResources {
         }
     }
 
-    /// Removes what no build uses until there is enough space, starting with what is cheapest to get again.
-    /// Blocks.
+    /// Removes what no build uses until there is enough space, starting with what is cheapest to
+    /// get again. Blocks.
     pub(crate) fn reclaim(&self, is_enough: &dyn Fn() -> bool) -> Result<(), Error> {
         if is_enough() {
             return Ok(());
@@ -142,8 +142,8 @@ impl BuildResources {
         self.caches.reclaim(&|used| is_recent(used) || fits(&all)).and(steps)
     }
 
-    /// Returns when the disk is nearly full even without the cache. A build must not use the rest, which
-    /// services and the daemon need.
+    /// Returns when the disk is nearly full even without the cache. A build must not use the rest,
+    /// which services and the daemon need.
     pub(crate) async fn full_disk(self: &Arc<Self>) -> Error {
         loop {
             if shortage(&self.directory).is_some() {
@@ -165,7 +165,8 @@ impl BuildResources {
     }
 }
 
-/// Reads or creates the salt. If it cannot be written, steps with secrets run again after a restart.
+/// Reads or creates the salt. If it cannot be written, steps with secrets run again after a
+/// restart.
 fn salt(path: &Path) -> Vec<u8> {
     let new: [u8; 16] = OsRandom.bytes();
     let stored = std::fs::read(path).ok().filter(|salt| salt.len() == new.len());

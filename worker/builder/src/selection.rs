@@ -175,8 +175,8 @@ fn below(
     })
 }
 
-/// Whether patterns leave out a file, or a directory with everything in it. They are relative to the copied
-/// directory.
+/// Whether patterns leave out a file, or a directory with everything in it. They are relative to
+/// the copied directory.
 pub(crate) fn is_excluded(excluded: &Ignore, path: &[u8], node: &Found) -> io::Result<bool> {
     let path = String::from_utf8_lossy(path);
     let mut is_needed = excluded.line(&path).is_none();
@@ -203,9 +203,9 @@ pub(crate) fn copied_xattrs(file: &File) -> BTreeMap<Vec<u8>, Vec<u8>> {
     found.into_iter().collect()
 }
 
-/// Digest of everything that is copied of the selected files except their times, so that equal files have the
-/// same one. `known` returns the digests of files of a context, which have no extended attributes and need not be
-/// read again.
+/// Digest of everything that is copied of the selected files except their times, so that equal
+/// files have the same one. `known` returns the digests of files of a context, which have no
+/// extended attributes and need not be read again.
 pub(crate) fn digest(
     source: &LayerMount,
     selected: &[Selected],
@@ -290,8 +290,8 @@ impl FilesHasher {
         Ok(())
     }
 
-    /// Adds something that few files have. The digests of other files do not depend on it, so that stored keys
-    /// stay valid.
+    /// Adds something that few files have. The digests of other files do not depend on it, so that
+    /// stored keys stay valid.
     fn add_property(&mut self, name: &[u8], value: &[u8]) {
         let lengths = format!("+{} {}\n", name.len(), value.len());
         for part in [lengths.as_bytes(), name, value] {

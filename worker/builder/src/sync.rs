@@ -12,8 +12,8 @@ use crate::client::{ContextFile, FileKind, Listing};
 pub const FILES_MAX: usize = 1_000_000;
 /// Longest path in bytes: the kernel's limit.
 const PATH_BYTES_MAX: usize = 4095;
-/// Precision of the kernel's times in nanoseconds. A file that was changed within this time before its listing
-/// can change again without another time.
+/// Precision of the kernel's times in nanoseconds. A file that was changed within this time before
+/// its listing can change again without another time.
 const CLOCK_TICK_NS: u64 = 50_000_000;
 
 /// A file in the copy of a context.
@@ -77,8 +77,8 @@ pub(crate) fn copied(file: &ContextFile, digest: Option<Digest>, listed_at_ns: u
     }
 }
 
-/// The further names of files with hard links, each with the first name. Files of different file systems can
-/// have the same inode number, so everything else must be equal too.
+/// The further names of files with hard links, each with the first name. Files of different file
+/// systems can have the same inode number, so everything else must be equal too.
 pub(crate) fn links(copy: &Copy) -> Vec<(&str, &str)> {
     let mut first_names = HashMap::with_capacity(copy.len());
     let mut links = Vec::new();
@@ -95,7 +95,8 @@ pub(crate) fn links(copy: &Copy) -> Vec<(&str, &str)> {
     links
 }
 
-/// Rejects a context without a file that the build needs. `paths` are its patterns; without any, it needs all.
+/// Rejects a context without a file that the build needs. `paths` are its patterns; without any, it
+/// needs all.
 pub(crate) fn check_unlisted(listing: &Listing, paths: &[String]) -> Result<(), String> {
     let patterns: Vec<_> = paths.iter().filter_map(|path| PathPattern::new(path)).collect();
     for path in &listing.unlisted {

@@ -73,7 +73,8 @@ impl Found {
 /// Receives the path of a file below the start. Returns whether a directory is entered.
 pub(crate) type Visit<'a> = dyn FnMut(&[u8], &Found) -> io::Result<bool> + 'a;
 
-/// Visits everything below a directory in a fixed order, directories before their files. Follows no links.
+/// Visits everything below a directory in a fixed order, directories before their files. Follows no
+/// links.
 pub(crate) fn walk(directory: &Found, visit: &mut Visit<'_>) -> io::Result<()> {
     enter(directory, &mut Vec::new(), 1, visit)
 }

@@ -1,7 +1,7 @@
 //! Images from layers that this node has created.
 //!
-//! A layer of a build takes the files over as they are. Its archive only exists as a digest until another
-//! node or a registry needs it, so a build writes each file once.
+//! A layer of a build takes the files over as they are. Its archive only exists as a digest until
+//! another node or a registry needs it, so a build writes each file once.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -64,8 +64,8 @@ impl ImageStore {
         is_here.then(|| LayerPin { digest, _pins: Arc::new(pins) })
     }
 
-    /// Adds a layer. Its files are in the format of overlayfs, on the file system of the store, and moved to
-    /// it. The same files always have the same digest.
+    /// Adds a layer. Its files are in the format of overlayfs, on the file system of the store, and
+    /// moved to it. The same files always have the same digest.
     ///
     /// # Errors
     /// If the file system returns an error. The directory may be incomplete then.
@@ -170,8 +170,8 @@ impl ImageStore {
     /// Creates an image from existing layers.
     ///
     /// # Errors
-    /// If a name contains a digest, a layer is missing, there are too many, or the file system returns an
-    /// error. The store is unchanged then.
+    /// If a name contains a digest, a layer is missing, there are too many, or the file system
+    /// returns an error. The store is unchanged then.
     pub fn assemble(&self, parts: ImageParts, names: Vec<Reference>) -> Result<ImageId, Error> {
         let names = names.into_iter().map(taggable).collect::<Result<Vec<_>, _>>()?;
         let layers_max = self.options.limits.layers_max;
@@ -218,8 +218,8 @@ impl ImageStore {
 }
 
 impl StoreDir {
-    /// The archive of a layer, which is created if only its digest is known. Blocks as long as reading the
-    /// files takes.
+    /// The archive of a layer, which is created if only its digest is known. Blocks as long as
+    /// reading the files takes.
     pub(crate) fn archive(&self, layer: Digest, record: &ArchiveRecord) -> Result<PathBuf, Error> {
         let path = self.layer(layer).join(crate::staging::ARCHIVE);
         if path.is_file() || !record.is_on_demand {

@@ -22,8 +22,8 @@ impl ImageConfig {
         Ok(())
     }
 
-    /// Applies one instruction of a Dockerfile: `CMD`, `ENTRYPOINT`, `ENV`, `EXPOSE`, `HEALTHCHECK`,
-    /// `LABEL`, `ONBUILD`, `STOPSIGNAL`, `USER`, `VOLUME` or `WORKDIR`.
+    /// Applies one instruction of a Dockerfile: `CMD`, `ENTRYPOINT`, `ENV`, `EXPOSE`,
+    /// `HEALTHCHECK`, `LABEL`, `ONBUILD`, `STOPSIGNAL`, `USER`, `VOLUME` or `WORKDIR`.
     ///
     /// Commands are JSON lists or text for `/bin/sh -c`. Pairs are `NAME=value`, separated by
     /// spaces, a value with spaces in double quotes. Variables of the image are replaced where a

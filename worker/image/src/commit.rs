@@ -29,12 +29,12 @@ pub struct CommitChanges {
 }
 
 impl ImageStore {
-    /// Adds a layer with the changed files of a container to its image. `layer` is the archive of the
-    /// layer. Without changed files, the new image has the same layers.
+    /// Adds a layer with the changed files of a container to its image. `layer` is the archive of
+    /// the layer. Without changed files, the new image has the same layers.
     ///
     /// # Errors
-    /// If `name` contains a digest, the image of the container is incomplete, the archive is damaged, or
-    /// the file system returns an error. The store is unchanged then.
+    /// If `name` contains a digest, the image of the container is incomplete, the archive is
+    /// damaged, or the file system returns an error. The store is unchanged then.
     pub fn commit(
         &self,
         layer: impl Read,

@@ -86,8 +86,8 @@ impl Database {
         Ok(database)
     }
 
-    /// Completes the images of versions that did not record their repositories: any of their names may have
-    /// been pulled.
+    /// Completes the images of versions that did not record their repositories: any of their names
+    /// may have been pulled.
     fn assume_repo_digests(&mut self) {
         for (id, image) in &mut self.images {
             if image.repo_digests.is_some() {
@@ -221,7 +221,8 @@ impl Database {
         }
     }
 
-    /// Notes that the repository of `name` has an image with this digest, unless the image was removed.
+    /// Notes that the repository of `name` has an image with this digest, unless the image was
+    /// removed.
     pub(crate) fn add_repo_digest(&mut self, id: ImageId, name: &Reference, digest: Digest) {
         if let Some(image) = self.images.get_mut(&id) {
             image.add_repo_digest(name, digest);

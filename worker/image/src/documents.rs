@@ -44,7 +44,8 @@ pub(crate) fn manifest(documents: &Documents) -> Result<Manifest, Error> {
                 expected = Some(index.manifests.iter().map(|entry| entry.digest).collect());
             }
             Document::Manifest(manifest) => {
-                // The image would get the digests of further documents, and with them their signatures.
+                // The image would get the digests of further documents, and with them their
+                // signatures.
                 if position + 1 < documents.manifests.len() {
                     return Err(unrelated("the last document"));
                 }

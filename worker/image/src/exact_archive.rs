@@ -1,7 +1,7 @@
 //! Archives that restore images with their digests and signatures, for backups.
 //!
-//! An OCI layout cannot do this: its manifests must list the archives of the layers, and a node can have a
-//! layer in another archive than the manifest to which a service is pinned.
+//! An OCI layout cannot do this: its manifests must list the archives of the layers, and a node can
+//! have a layer in another archive than the manifest to which a service is pinned.
 
 use oci::{Digest, ImageId};
 use serde::{Deserialize, Serialize};

@@ -44,8 +44,8 @@ pub struct HistoryEntry {
 }
 
 impl ImageStore {
-    /// Prepares the upload of an image. It has the manifest of the registry it came from, as long as
-    /// the node has the layers in the same archives.
+    /// Prepares the upload of an image. It has the manifest of the registry it came from, as long
+    /// as the node has the layers in the same archives.
     pub fn upload(&self, name_or_id: &str) -> Result<Upload, Error> {
         let id = self.resolve(name_or_id)?;
         let (layers, digests) = {
@@ -105,8 +105,8 @@ impl ImageStore {
         Ok(Upload { media_type, manifest: bytes, blobs })
     }
 
-    /// Writes images to a `docker save` archive, which is also an OCI layout. As in Docker, an image
-    /// that is given by ID has no name there, so that loading it moves no tag.
+    /// Writes images to a `docker save` archive, which is also an OCI layout. As in Docker, an
+    /// image that is given by ID has no name there, so that loading it moves no tag.
     pub fn save(&self, names_or_ids: &[String], writer: impl Write) -> Result<(), Error> {
         self.write_archive(names_or_ids, NamesOfId::None, writer)
     }
@@ -120,8 +120,8 @@ impl ImageStore {
         self.write_archive(names_or_ids, NamesOfId::All, writer)
     }
 
-    /// Writes an archive from which [`ImageStore::load`] restores images with the digests in their names,
-    /// and with their signatures. They have no tags there.
+    /// Writes an archive from which [`ImageStore::load`] restores images with the digests in their
+    /// names, and with their signatures. They have no tags there.
     pub fn save_exact(&self, pinned: &[Reference], writer: impl Write) -> Result<(), Error> {
         let mut archive = Archive { tar: tar::Builder::new(writer), written: BTreeSet::new() };
         let mut entries = Vec::new();

@@ -11,8 +11,8 @@ use types::image::Reference;
 use crate::{Error, ImageStore};
 
 impl ImageStore {
-    /// Replaces the list of kept images, which are given by the digest of a manifest or index. They can
-    /// arrive later.
+    /// Replaces the list of kept images, which are given by the digest of a manifest or index. They
+    /// can arrive later.
     pub fn keep(&self, digests: &BTreeSet<Digest>) -> Result<(), Error> {
         if self.kept_digests().is_ok_and(|kept| kept == *digests) {
             return Ok(());

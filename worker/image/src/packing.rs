@@ -6,8 +6,8 @@ use std::path::Path;
 use archive::{Descriptors, Ids, Node, Packed, Packer};
 use oci::{Digest, Hasher};
 
-/// Writes the archive of a layer, which hides those below it if it is opaque. Returns its digest and size,
-/// which only depend on the files.
+/// Writes the archive of a layer, which hides those below it if it is opaque. Returns its digest
+/// and size, which only depend on the files.
 pub(crate) fn pack(
     files: &Path,
     is_opaque: bool,

@@ -94,8 +94,8 @@ impl ImageStore {
         })
     }
 
-    /// Verifies a layer that is no part of an image, and unpacks it to the new directory `name` in `dir`.
-    /// Returns whether it hides the layers below it.
+    /// Verifies a layer that is no part of an image, and unpacks it to the new directory `name` in
+    /// `dir`. Returns whether it hides the layers below it.
     pub fn unpack_to(
         &self,
         layer: &Descriptor,

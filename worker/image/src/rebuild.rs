@@ -1,9 +1,9 @@
 //! Archives for layers that the first versions stored without them. Other nodes and registries need
 //! them.
 //!
-//! The original archive of such a layer is lost, and a new one has another digest. The image keeps its
-//! ID on this node, and has a manifest with a second configuration that contains the new digests. Other
-//! nodes receive it like any other image.
+//! The original archive of such a layer is lost, and a new one has another digest. The image keeps
+//! its ID on this node, and has a manifest with a second configuration that contains the new
+//! digests. Other nodes receive it like any other image.
 
 use std::fs::File;
 use std::io;
@@ -39,7 +39,8 @@ impl Database {
         }
     }
 
-    /// Whether other nodes could not receive the image, because an archive or its description is missing.
+    /// Whether other nodes could not receive the image, because an archive or its description is
+    /// missing.
     fn is_incomplete(&self, image: &ImageRecord) -> bool {
         let mut layers = image.layers.iter();
         layers.any(|layer| match self.layers.get(layer) {

@@ -22,8 +22,8 @@ pub(crate) struct ImageRecord {
     /// Signatures, starting with the oldest one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) signatures: Vec<Signature>,
-    /// The repositories from which it was pulled or to which it was pushed. Only missing in files of versions
-    /// that did not record them.
+    /// The repositories from which it was pulled or to which it was pushed. Only missing in files
+    /// of versions that did not record them.
     #[serde(default)]
     pub(crate) repo_digests: Option<Vec<RepoDigest>>,
     /// The image of the container from which it was committed.

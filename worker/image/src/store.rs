@@ -345,8 +345,8 @@ impl ImageStore {
         self.dir.write(&mut state, database)
     }
 
-    /// Removes a name, or with `REPOSITORY@DIGEST` the names in this repository. Removes the image with its
-    /// last reference or if it was given by ID, and layers that no other image uses.
+    /// Removes a name, or with `REPOSITORY@DIGEST` the names in this repository. Removes the image
+    /// with its last reference or if it was given by ID, and layers that no other image uses.
     ///
     /// `in_use` returns whether a container uses an image. It is called while the store is locked
     /// and must not use the store. `force` removes an image with all its names, and the last name

@@ -1,10 +1,10 @@
-//! Async functions that return a boxed future: in traits, and large ones that other crates call, whose
-//! body is then compiled only once.
+//! Async functions that return a boxed future: in traits, and large ones that other crates call,
+//! whose body is then compiled only once.
 //!
-//! The crate async-trait gives each reference its own lifetime with a bound. Because of these bounds, the
-//! compiler proves for every function again that everything behind `self` can be sent to other threads,
-//! which took a third of the build of some crates. Here, all references of a function share the lifetime
-//! of its future, which needs no bound.
+//! The crate async-trait gives each reference its own lifetime with a bound. Because of these
+//! bounds, the compiler proves for every function again that everything behind `self` can be sent
+//! to other threads, which took a third of the build of some crates. Here, all references of a
+//! function share the lifetime of its future, which needs no bound.
 
 use proc_macro::{Delimiter, Group, Ident, Span, TokenStream, TokenTree};
 

@@ -1,7 +1,8 @@
 //! The version of a build: `0.3.0` for a release, and otherwise `0.3.0+8942fe59`, with the commit.
 //!
-//! This is a macro, because a build script would make cargo compile the libraries of its package again
-//! after each commit. The macro only affects the crate that calls it, which should be a program's `main`.
+//! This is a macro, because a build script would make cargo compile the libraries of its package
+//! again after each commit. The macro only affects the crate that calls it, which should be a
+//! program's `main`.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -11,8 +12,8 @@ use proc_macro::TokenStream;
 
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// Expands to the version. A build is a release if `SWARM_RELEASE` is 1, or if the commit has the tag of
-/// the release. Without git, the commit is `unknown`.
+/// Expands to the version. A build is a release if `SWARM_RELEASE` is 1, or if the commit has the
+/// tag of the release. Without git, the commit is `unknown`.
 #[proc_macro]
 pub fn version(_: TokenStream) -> TokenStream {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default();

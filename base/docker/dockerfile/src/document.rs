@@ -102,8 +102,8 @@ pub fn parse(bytes: &[u8]) -> Result<Dockerfile, Error> {
     Ok(file)
 }
 
-/// Parses an instruction that a base image contains for the images that are built on it. Its errors are in
-/// the lines of the instruction that uses the image.
+/// Parses an instruction that a base image contains for the images that are built on it. Its errors
+/// are in the lines of the instruction that uses the image.
 pub fn parse_trigger(text: &str, lines: Lines) -> Result<Located<Instruction>, Error> {
     let in_trigger = |error: Error| {
         let message = format!("ONBUILD {text:?} of the base image: {}", error.message);

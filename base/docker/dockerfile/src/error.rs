@@ -32,7 +32,8 @@ impl Error {
         Self { message: message.into(), lines: Some(lines) }
     }
 
-    /// An error in the arguments of an instruction. The message has the number of its line, as in Docker.
+    /// An error in the arguments of an instruction. The message has the number of its line, as in
+    /// Docker.
     pub(crate) fn instruction(lines: Lines, problem: impl fmt::Display) -> Self {
         let first = lines.first;
         let message = format!("dockerfile parse error on line {first}: {problem}");

@@ -230,8 +230,8 @@ impl Expansion<'_, '_, '_> {
         }
     }
 
-    /// Removes the start (`#`) or end (`%`) that matches a pattern: the shortest one, or the longest one if
-    /// the modifier is doubled.
+    /// Removes the start (`#`) or end (`%`) that matches a pattern: the shortest one, or the
+    /// longest one if the modifier is doubled.
     fn shortened(&mut self, value: &str, modifier: char) -> Result<String, String> {
         let is_longest = self.peek() == Some(modifier);
         if is_longest {

@@ -20,7 +20,8 @@ enum Part {
 pub(crate) struct Glob(Vec<Part>);
 
 impl Glob {
-    /// Parses a pattern of Go's `filepath.Match`, which also has classes. `None` if it is malformed.
+    /// Parses a pattern of Go's `filepath.Match`, which also has classes. `None` if it is
+    /// malformed.
     pub(crate) fn of_path(text: &str) -> Option<Self> {
         let mut parts = Vec::new();
         let mut chars = text.chars().peekable();

@@ -57,8 +57,8 @@ impl Ignore {
         Ok(Self { rules })
     }
 
-    /// The patterns of a file in the form that BuildKit's clients apply: relative, and exceptions with `!`.
-    /// These clients check the patterns themselves.
+    /// The patterns of a file in the form that BuildKit's clients apply: relative, and exceptions
+    /// with `!`. These clients check the patterns themselves.
     #[must_use]
     pub fn client_patterns(text: &str) -> Vec<String> {
         lines(text)

@@ -30,8 +30,8 @@ pub fn is_pattern(path: &str) -> bool {
 }
 
 impl PathPattern {
-    /// Parses a pattern. `.`, `..` and a slash at the start have no effect outside of the root. `None` if it
-    /// is malformed.
+    /// Parses a pattern. `.`, `..` and a slash at the start have no effect outside of the root.
+    /// `None` if it is malformed.
     pub fn new(text: &str) -> Option<Self> {
         let mut names: Vec<&str> = Vec::new();
         for name in text.split('/') {

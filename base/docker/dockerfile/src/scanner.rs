@@ -35,8 +35,8 @@ pub(crate) struct RawInstruction {
     pub(crate) has_empty_line: bool,
 }
 
-/// Converts a file to text with the line breaks of Linux. It can have a byte order mark. Bytes that are
-/// not UTF-8 become replacement characters, which are only accepted in comments.
+/// Converts a file to text with the line breaks of Linux. It can have a byte order mark. Bytes that
+/// are not UTF-8 become replacement characters, which are only accepted in comments.
 ///
 /// # Errors
 /// If the file is too large, or no text.

@@ -1,6 +1,7 @@
 //! Filters and lookups of containers, images, volumes and networks, as in Docker.
 //!
-//! The daemon and `swarmctl` both select with these functions, so both sockets give the same answers.
+//! The daemon and `swarmctl` both select with these functions, so both sockets give the same
+//! answers.
 
 pub mod container;
 pub mod image;
@@ -33,8 +34,8 @@ fn invalid(key: &str, value: &str, problem: &str) -> Error {
     Error::Value { key: key.to_owned(), value: value.to_owned(), problem: problem.to_owned() }
 }
 
-/// Whether the value of a filter is a regular expression that matches a part of the text. As in Docker, an
-/// invalid one matches nothing.
+/// Whether the value of a filter is a regular expression that matches a part of the text. As in
+/// Docker, an invalid one matches nothing.
 fn is_match(value: &str, text: &str) -> bool {
     // Most values are parts of names, and need no compilation.
     let is_plain = value.chars().all(|char| char.is_alphanumeric() || "-_".contains(char));

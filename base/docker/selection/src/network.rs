@@ -53,7 +53,8 @@ pub struct Keys<'a> {
     pub is_local: bool,
 }
 
-/// The networks that a key names by ID, name or the start of an ID. Several mean that it is ambiguous.
+/// The networks that a key names by ID, name or the start of an ID. Several mean that it is
+/// ambiguous.
 pub fn select<T>(
     networks: impl IntoIterator<Item = T>,
     key: &str,

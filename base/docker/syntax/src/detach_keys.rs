@@ -39,8 +39,8 @@ fn control_key(key: &str) -> Option<u8> {
 }
 
 impl DetachKeys {
-    /// Returns the input before the key sequence, and whether it contains the sequence. The start of a
-    /// possible sequence is held back until the next key.
+    /// Returns the input before the key sequence, and whether it contains the sequence. The start
+    /// of a possible sequence is held back until the next key.
     pub fn filter(&mut self, input: &[u8]) -> (Vec<u8>, bool) {
         let mut passed = Vec::with_capacity(input.len());
         for key in input {

@@ -15,9 +15,9 @@ pub fn variable(text: &str, local: impl Fn(&str) -> Option<String>) -> Result<St
     }
 }
 
-/// Parses the lines of a file with one variable per line, as in Docker: values are taken as they are.
-/// Ignores names that are not set locally, lines that start with `#`, and leading spaces. An error
-/// has the number of its line.
+/// Parses the lines of a file with one variable per line, as in Docker: values are taken as they
+/// are. Ignores names that are not set locally, lines that start with `#`, and leading spaces. An
+/// error has the number of its line.
 pub fn lines(
     text: &str,
     local: impl Fn(&str) -> Option<String>,

@@ -1,7 +1,8 @@
 //! Keys with which users name an object: its ID, its name, or the start of its ID.
 
-/// Returns the objects that a key names. A complete ID precedes a name, and a name the start of an ID, so
-/// that an object named after an ID cannot take its place. Several objects mean that it is ambiguous.
+/// Returns the objects that a key names. A complete ID precedes a name, and a name the start of an
+/// ID, so that an object named after an ID cannot take its place. Several objects mean that it is
+/// ambiguous.
 pub fn select<T>(
     objects: impl IntoIterator<Item = T>,
     key: &str,

@@ -1,5 +1,5 @@
-//! `--publish`: `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]` with port ranges, or comma-separated keys,
-//! as in Docker.
+//! `--publish`: `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]` with port ranges, or comma-separated
+//! keys, as in Docker.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -35,8 +35,8 @@ pub fn exposed(text: &str) -> Result<Vec<String>, String> {
     Ok(ports.map(|port| format!("{}/{}", port.target_port, port.protocol)).collect())
 }
 
-/// Parses the address of a node. `None` stands for all addresses, `0.0.0.0` and `::` for those of one
-/// family.
+/// Parses the address of a node. `None` stands for all addresses, `0.0.0.0` and `::` for those of
+/// one family.
 fn address(text: &str) -> Result<Option<IpAddr>, String> {
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
     match bare.unwrap_or(text) {

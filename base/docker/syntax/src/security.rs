@@ -57,8 +57,8 @@ impl SecurityOption {
     }
 }
 
-/// Parses an option with a value after `=` or `:`, as in Docker. `read` returns the text of the file with a
-/// seccomp profile.
+/// Parses an option with a value after `=` or `:`, as in Docker. `read` returns the text of the
+/// file with a seccomp profile.
 pub fn security_option(
     text: &str,
     read: impl Fn(&str) -> Result<String, String>,

@@ -44,7 +44,8 @@ pub fn tmpfs(text: &str) -> Result<Mount, String> {
     Ok(mount)
 }
 
-/// Adds an option for which a mount has no field. It replaces earlier ones, and defaults are omitted.
+/// Adds an option for which a mount has no field. It replaces earlier ones, and defaults are
+/// omitted.
 pub fn add_option(options: &mut Vec<String>, option: &str) -> Result<(), String> {
     if let Some((flag, _)) = FLAGS.iter().find(|(_, default)| *default == option) {
         options.retain(|earlier| earlier.as_str() != *flag);

@@ -48,8 +48,8 @@ pub(super) fn is_true(value: &Value) -> bool {
     }
 }
 
-/// The value of a label in a row of a list, which has the field `Labels` with `name=value,name=value`.
-/// A value can contain commas. Empty if the row has no such label.
+/// The value of a label in a row of a list, which has the field `Labels` with
+/// `name=value,name=value`. A value can contain commas. Empty if the row has no such label.
 pub(super) fn label(row: &Value, name: &str) -> String {
     let labels = row["Labels"].as_str().unwrap_or_default();
     let mut parts = labels.split(',');

@@ -1,8 +1,9 @@
 //! Placeholders in a task's spec, such as `{{.Service.Name}}`.
 //!
-//! Only fields are supported, and `index` for labels whose names contain dots; no other functions or
-//! conditions. An unknown field is an error rather than an empty text, so that a mistyped one shows.
-//! Nodes and managers use the same code, because a container's host name is also a DNS record.
+//! Only fields are supported, and `index` for labels whose names contain dots; no other functions
+//! or conditions. An unknown field is an error rather than an empty text, so that a mistyped one
+//! shows. Nodes and managers use the same code, because a container's host name is also a DNS
+//! record.
 
 use types::id::short_id;
 use types::{Platform, Task};

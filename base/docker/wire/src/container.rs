@@ -229,7 +229,8 @@ impl NewContainer {
             None if mode.is_exclusive() || networks.is_empty() => {
                 networks.insert(0, primary.clone())
             }
-            // As in Docker, the endpoints decide: a copied container can have left the network of its mode.
+            // As in Docker, the endpoints decide: a copied container can have left the network of
+            // its mode.
             None => {}
         }
         if networks[0].mac_address.is_empty() {

@@ -71,8 +71,8 @@ impl HostConfig {
         (self.nano_cpus == 0 && self.cpu_period != 0).then_some(self.cpu_period)
     }
 
-    /// Completes an update with the period, quota and swap of the container, unless it replaces them. Returns
-    /// the fields of the update that the resources cannot express.
+    /// Completes an update with the period, quota and swap of the container, unless it replaces
+    /// them. Returns the fields of the update that the resources cannot express.
     pub fn continue_from(&mut self, before: &LocalSpec) -> Requested {
         if self.nano_cpus == 0 {
             if self.cpu_period == 0 {

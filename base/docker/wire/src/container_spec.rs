@@ -140,7 +140,8 @@ impl ContainerSpec {
             .enumerate()
             .map(|(index, mount)| mount.into_stored(&format!("Mounts[{index}]")));
         let grace = self.stop_grace_period.map(Duration::from_nanos);
-        // Clients send back the default that `insertDefaults` has added, which must not replace the tasks.
+        // Clients send back the default that `insertDefaults` has added, which must not replace the
+        // tasks.
         let is_inserted =
             |grace: &Duration| stored.stop_grace_period.is_none() && *grace == STOP_GRACE_DEFAULT;
         let mut privileges = self.privileges.unwrap_or_default().into_stored()?;

@@ -128,8 +128,8 @@ pub struct LogConfig {
     pub options: Labels,
 }
 
-/// Ports of the host for each port of the container, such as `80/tcp`. In the network settings, a port that
-/// is only exposed has `None`.
+/// Ports of the host for each port of the container, such as `80/tcp`. In the network settings, a
+/// port that is only exposed has `None`.
 pub type PortMap = BTreeMap<String, Option<Vec<PortBinding>>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,4 +1,5 @@
-//! Decodes JSON as Docker does: keys in any case, `null` for every empty value, unknown keys ignored.
+//! Decodes JSON as Docker does: keys in any case, `null` for every empty value, unknown keys
+//! ignored.
 //!
 //! Errors name the path of the field.
 

@@ -1,8 +1,8 @@
-//! Structs with the fields of Docker's API, one module for each kind of object, and their conversions to and
-//! from domain types. No I/O: the daemon and `swarmctl` both use them.
+//! Structs with the fields of Docker's API, one module for each kind of object, and their
+//! conversions to and from domain types. No I/O: the daemon and `swarmctl` both use them.
 //!
-//! Types of the crate `types` are used where their JSON form is that of Docker. Read JSON with [`json`], which
-//! accepts what Docker accepts.
+//! Types of the crate `types` are used where their JSON form is that of Docker. Read JSON with
+//! [`json`], which accepts what Docker accepts.
 
 pub mod container;
 mod container_resources;

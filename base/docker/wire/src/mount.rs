@@ -150,8 +150,8 @@ impl From<&StoredMount> for Mount {
     }
 }
 
-/// Shows the mounts of a container with the fields of requests, and with those that `swarmctl service
-/// inspect` has.
+/// Shows the mounts of a container with the fields of requests, and with those that
+/// `swarmctl service inspect` has.
 pub(crate) fn with_stored_fields<S: Serializer>(
     mounts: &[Mount],
     serializer: S,

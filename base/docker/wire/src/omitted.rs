@@ -1,4 +1,5 @@
-//! Leaves out the fields without a value that Docker leaves out, where the types of specs have all fields.
+//! Leaves out the fields without a value that Docker leaves out, where the types of specs have all
+//! fields.
 //!
 //! Clients compare such objects with their requests, and take each additional field for a change.
 
@@ -20,8 +21,8 @@ pub(crate) fn is_blank(value: &Value) -> bool {
     }
 }
 
-/// Removes the blank fields of the object at a JSON pointer. Those in `kept` only count as blank if they are
-/// `null`.
+/// Removes the blank fields of the object at a JSON pointer. Those in `kept` only count as blank if
+/// they are `null`.
 pub(crate) fn omit_blank(value: &mut Value, pointer: &str, kept: &[&str]) {
     if let Some(Value::Object(fields)) = value.pointer_mut(pointer) {
         fields.retain(|name, field| {

@@ -1,4 +1,5 @@
-//! Managed plugins: the configuration that their authors write, and the privileges that follow from it.
+//! Managed plugins: the configuration that their authors write, and the privileges that follow from
+//! it.
 
 mod settings;
 

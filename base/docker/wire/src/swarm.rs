@@ -149,8 +149,8 @@ impl From<&ClusterSpec> for SwarmSpec {
     }
 }
 
-/// Trusted root CA and issuer of certificates. Equal values of node and swarm mean that the node has
-/// completed a root rotation.
+/// Trusted root CA and issuer of certificates. Equal values of node and swarm mean that the node
+/// has completed a root rotation.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TlsInfo {
@@ -163,7 +163,8 @@ pub struct TlsInfo {
 }
 
 impl TlsInfo {
-    /// Nodes report a digest of their root CA. `roots` has digest and certificate of each known one.
+    /// Nodes report a digest of their root CA. `roots` has digest and certificate of each known
+    /// one.
     pub fn of_node<'a>(
         node: &types::Node,
         roots: impl IntoIterator<Item = (&'a String, &'a String)>,

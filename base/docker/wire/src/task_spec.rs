@@ -98,7 +98,8 @@ impl TaskSpec {
     }
 }
 
-/// The requested resources, with the stored ones that clients of our version of the API do not know.
+/// The requested resources, with the stored ones that clients of our version of the API do not
+/// know.
 fn updated(mut new: ResourceRequirements, stored: ResourceRequirements) -> ResourceRequirements {
     let ResourceRequirements {
         limits: _,

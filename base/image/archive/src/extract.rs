@@ -18,8 +18,8 @@ const SET_ID_BITS: u32 = 0o6000;
 /// Extracts all entries of an archive. A file appears under its name when it is complete, so an
 /// interrupted copy leaves the previous one.
 ///
-/// Unless the tree keeps the owners of the archive, files lose capabilities and set-ID bits: these would
-/// give the rights of another user.
+/// Unless the tree keeps the owners of the archive, files lose capabilities and set-ID bits: these
+/// would give the rights of another user.
 pub fn extract<R: Read>(tar: &mut TarReader<R>, tree: Tree, what: &str) -> Result<(), Error> {
     let mut extraction = Extraction {
         tar,

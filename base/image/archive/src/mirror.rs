@@ -33,7 +33,8 @@ use crate::entry_path::DEPTH_MAX;
 pub use receiver::Receiver;
 pub use sender::Sender;
 
-/// A digest of the names, types, modes, owners, sizes and times of all files in a directory, except sockets.
+/// A digest of the names, types, modes, owners, sizes and times of all files in a directory, except
+/// sockets.
 pub fn fingerprint(directory: &Path) -> io::Result<[u8; 32]> {
     let mut digest = Sha256::new();
     add(&mut digest, CWD, directory.as_os_str().as_encoded_bytes(), 0)?;
@@ -54,7 +55,8 @@ fn add(digest: &mut Sha256, parent: impl AsFd, name: &[u8], depth: usize) -> io:
     for number in [stat.st_mode, stat.st_uid, stat.st_gid] {
         digest.update(number.to_le_bytes());
     }
-    // File systems differ in the fractions of seconds that they keep, and in the sizes of directories.
+    // File systems differ in the fractions of seconds that they keep, and in the sizes of
+    // directories.
     digest.update(stat.st_mtime.to_le_bytes());
     if kind != FileType::Directory {
         digest.update(stat.st_size.to_le_bytes());

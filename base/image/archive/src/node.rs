@@ -9,8 +9,8 @@ use rustix::path::Arg;
 
 /// Memory limit for the names of a directory.
 pub(crate) const NAMES_BYTES_MAX: usize = 64 << 20;
-/// Procfs, sysfs, both versions of cgroups, devpts, mqueue, debugfs, tracefs, securityfs and bpf, from
-/// `linux/magic.h`.
+/// Procfs, sysfs, both versions of cgroups, devpts, mqueue, debugfs, tracefs, securityfs and bpf,
+/// from `linux/magic.h`.
 const KERNEL_FILE_SYSTEMS: [u64; 10] = [
     0x9fa0,
     0x6265_6572,
@@ -24,8 +24,8 @@ const KERNEL_FILE_SYSTEMS: [u64; 10] = [
     0xcafe_4a11,
 ];
 
-/// The open files of this process. They can be opened again without their names, which other programs
-/// can change. Also works after this process has entered a container.
+/// The open files of this process. They can be opened again without their names, which other
+/// programs can change. Also works after this process has entered a container.
 #[derive(Debug)]
 pub struct Descriptors(OwnedFd);
 
@@ -112,7 +112,8 @@ impl Node {
         Ok(u64::try_from(fstatfs(self)?.f_type).unwrap_or_default())
     }
 
-    /// The next names in a directory, in a fixed order. There can be more if they exceed `bytes_max`.
+    /// The next names in a directory, in a fixed order. There can be more if they exceed
+    /// `bytes_max`.
     pub(crate) fn next_names(dir: &mut Dir, bytes_max: usize) -> io::Result<Vec<Vec<u8>>> {
         let mut names = Vec::new();
         let mut bytes = 0;

@@ -1,7 +1,7 @@
 //! Writes files to an archive, in a fixed order and with bounded memory.
 //!
-//! Headers have the format of GNU tar, except those of sparse files. Only extended attributes and large
-//! holes need extended headers (POSIX, pax), which programs without support for them ignore.
+//! Headers have the format of GNU tar, except those of sparse files. Only extended attributes and
+//! large holes need extended headers (POSIX, pax), which programs without support for them ignore.
 
 mod attributes;
 mod header;
@@ -44,8 +44,8 @@ pub struct Packer<W: Write> {
     links: Links,
     /// Memory for the names of directories in use, in bytes.
     names_bytes: usize,
-    /// Whether whiteouts of overlayfs are converted. The archive of a layer has no sparse files, because
-    /// their holes depend on the file system, and its digest must not.
+    /// Whether whiteouts of overlayfs are converted. The archive of a layer has no sparse files,
+    /// because their holes depend on the file system, and its digest must not.
     is_layer: bool,
     /// Whether all attributes, all holes and the fractions of times are written.
     is_exact: bool,
@@ -86,8 +86,8 @@ impl<W: Write> Packer<W> {
         }
     }
 
-    /// Writes the archive of a layer, whose files have the format of overlayfs. `is_opaque` is true if
-    /// it hides those below it. No program may change the files meanwhile.
+    /// Writes the archive of a layer, whose files have the format of overlayfs. `is_opaque` is true
+    /// if it hides those below it. No program may change the files meanwhile.
     pub fn layer(mut self, files: &Node, is_opaque: bool) -> io::Result<Packed> {
         self.is_layer = true;
         if is_opaque {
@@ -99,7 +99,8 @@ impl<W: Write> Packer<W> {
         Ok(packed)
     }
 
-    /// Writes the archive of a directory from which [`Tree::exact`](crate::Tree::exact) restores it.
+    /// Writes the archive of a directory from which [`Tree::exact`](crate::Tree::exact) restores
+    /// it.
     pub fn exact(mut self, directory: &Node) -> io::Result<W> {
         self.is_exact = true;
         self.tree(b".", directory)?;
@@ -186,7 +187,8 @@ impl<W: Write> Packer<W> {
         self.children(path, &node, depth + 1)
     }
 
-    /// Writes a file without those below it. Sockets are left out, because archives cannot contain them.
+    /// Writes a file without those below it. Sockets are left out, because archives cannot contain
+    /// them.
     pub fn entry(&mut self, path: &[u8], node: &Node) -> io::Result<()> {
         let stat = node.stat();
         if !node.is_directory()
@@ -315,8 +317,8 @@ impl<W: Write> Packer<W> {
     }
 }
 
-/// Opens a regular file that has a single name. This is faster than a [`Node`], but only safe where no program
-/// can replace the file by a device.
+/// Opens a regular file that has a single name. This is faster than a [`Node`], but only safe where
+/// no program can replace the file by a device.
 fn open_plain(directory: &Node, name: &[u8]) -> Option<(Stat, File)> {
     let stat = statat(directory, name, AtFlags::SYMLINK_NOFOLLOW).ok()?;
     if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile || stat.st_nlink != 1 {
@@ -346,8 +348,8 @@ pub(crate) fn at(path: &[u8], error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", printable(path)))
 }
 
-/// Whether a directory is the mount of a file system with state of the kernel, or of the devices of a
-/// container. Archives of Docker contain neither.
+/// Whether a directory is the mount of a file system with state of the kernel, or of the devices of
+/// a container. Archives of Docker contain neither.
 fn is_of_kernel(parent: &Node, node: &Node, name: &[u8]) -> io::Result<bool> {
     const TMPFS: u64 = 0x0102_1994;
     if parent.stat().st_dev == node.stat().st_dev {

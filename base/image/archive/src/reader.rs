@@ -28,8 +28,8 @@ const BUFFER_BYTES: usize = 64 * 1024;
 /// Maximum size of an extended header or long name in bytes: several attributes of 64 KiB (the
 /// kernel's XATTR_SIZE_MAX).
 const EXTENSION_BYTES_MAX: u64 = 1024 * 1024;
-/// Maximum total size of the holes of an archive in bytes. They need space on disk, as in Docker, but
-/// none in the archive.
+/// Maximum total size of the holes of an archive in bytes. They need space on disk, as in Docker,
+/// but none in the archive.
 const HOLES_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Maximum size of a path or link target in bytes (the kernel's PATH_MAX, which includes a NUL).
 const PATH_BYTES_MAX: usize = 4095;

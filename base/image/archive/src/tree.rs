@@ -99,8 +99,8 @@ impl Tree {
         Ok(tree)
     }
 
-    /// Like [`Tree::new`], for a copy that differs in nothing from its original. The directory itself
-    /// receives its metadata too, and entries inherit no access control lists.
+    /// Like [`Tree::new`], for a copy that differs in nothing from its original. The directory
+    /// itself receives its metadata too, and entries inherit no access control lists.
     pub fn exact(path: &Path, trash: &Path, what: &str) -> Result<Self, Error> {
         let mut tree = Self::new(path, trash, what)?;
         tree.is_exact = true;
@@ -147,14 +147,14 @@ impl Tree {
         Ok(exists)
     }
 
-    /// Changes to the directory `names` and creates missing ones. Symbolic links lead to directories
-    /// below the root, as in a chroot.
+    /// Changes to the directory `names` and creates missing ones. Symbolic links lead to
+    /// directories below the root, as in a chroot.
     pub fn enter(&mut self, names: &[&[u8]]) -> Result<(), Error> {
         self.walk_from_start(names, Missing::Create).map(drop)
     }
 
-    /// Whether a name in the directory `parents` is a symbolic link to a directory below the root. Changes the
-    /// current directory.
+    /// Whether a name in the directory `parents` is a symbolic link to a directory below the root.
+    /// Changes the current directory.
     pub fn is_link_to_directory(&mut self, parents: &[&[u8]], name: &[u8]) -> Result<bool, Error> {
         self.enter(parents)?;
         if !matches!(self.obstacle(name), Ok(Obstacle::Link(_))) {
@@ -243,8 +243,8 @@ impl Tree {
         common
     }
 
-    /// Changes to a directory of the archive without following links. Returns false if another program
-    /// has removed or replaced it.
+    /// Changes to a directory of the archive without following links. Returns false if another
+    /// program has removed or replaced it.
     fn return_to(&mut self, names: &[&[u8]]) -> bool {
         let common = self.leave(names);
         names[common..].iter().all(|name| {

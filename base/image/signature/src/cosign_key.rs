@@ -12,7 +12,8 @@ use zeroize::Zeroizing;
 
 use crate::KeyError;
 
-/// Maximum product of the parameters of scrypt: 256 MiB of memory, four times as much as cosign uses.
+/// Maximum product of the parameters of scrypt: 256 MiB of memory, four times as much as cosign
+/// uses.
 const COST_MAX: u64 = 1 << 21;
 const KEY_BYTES: usize = 32;
 const TAG_BYTES: usize = 16;

@@ -13,7 +13,8 @@ pub use private_key::{KeyFile, PrivateKey};
 pub use public_key::PublicKey;
 pub use verify::{Unverified, Verified, verify};
 
-/// Maximum size of a signed message, or of a bundle with one, in bytes. Real ones have less than 1 KiB.
+/// Maximum size of a signed message, or of a bundle with one, in bytes. Real ones have less than 1
+/// KiB.
 pub const BYTES_MAX: usize = 16 << 10;
 
 /// A key cannot be used.

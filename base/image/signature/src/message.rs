@@ -1,4 +1,5 @@
-//! The messages that are signed: "simple signing" of cosign 2, and the in-toto statement of cosign 3.
+//! The messages that are signed: "simple signing" of cosign 2, and the in-toto statement of cosign
+//! 3.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -21,7 +22,8 @@ pub const BUNDLE_V3: &str = "application/vnd.dev.sigstore.bundle.v0.3+json";
 const SIMPLE_SIGNING_TYPE: &str = "cosign container image signature";
 /// Statements with other predicates, such as the result of a scan, do not approve an image.
 pub const SIGN_PREDICATE: &str = "https://sigstore.dev/cosign/sign/v1";
-/// Start of a message with an in-toto statement, in the encoding of DSSE. The length of the statement follows.
+/// Start of a message with an in-toto statement, in the encoding of DSSE. The length of the
+/// statement follows.
 const STATEMENT_PREFIX: &str = "DSSEv1 28 application/vnd.in-toto+json ";
 
 pub(crate) fn simple_signing(image: &Reference, digest: Digest) -> String {

@@ -1,4 +1,5 @@
-//! Keys and signatures that cosign 2.6, cosign 3.0 and OpenSSL have written. The password is `secret`.
+//! Keys and signatures that cosign 2.6, cosign 3.0 and OpenSSL have written. The password is
+//! `secret`.
 
 use oci::Digest;
 use types::trust::Signature;

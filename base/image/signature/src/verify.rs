@@ -26,7 +26,8 @@ pub enum Unverified {
 
 /// Finds a signature of one of the keys for one of the digests of an image.
 ///
-/// The name in a signature is not compared, as in cosign: images keep their signatures in other registries.
+/// The name in a signature is not compared, as in cosign: images keep their signatures in other
+/// registries.
 pub fn verify(
     digests: &[Digest],
     signatures: &[Signature],

@@ -84,9 +84,9 @@ impl PemFile {
     }
 }
 
-/// Starts a line at the beginning of each certificate and key, and removes the indentation of all lines. Editors
-/// on Windows write a byte order mark before the first one, `cat` joins files that do not end with a line break,
-/// and texts from YAML files are indented.
+/// Starts a line at the beginning of each certificate and key, and removes the indentation of all
+/// lines. Editors on Windows write a byte order mark before the first one, `cat` joins files that
+/// do not end with a line break, and texts from YAML files are indented.
 fn on_own_lines(content: &[u8]) -> Vec<u8> {
     // Growing would leave copies of keys behind.
     let mut lines = Vec::with_capacity(content.len() + content.len() / 10);

@@ -1,8 +1,8 @@
 //! Verifies the certificates of servers.
 //!
-//! rustls refuses two kinds of certificates that users of registries often have, and that Go accepts:
-//! CA certificates, which `openssl req -x509` creates, and certificates that are themselves trusted,
-//! although their issuer is not.
+//! rustls refuses two kinds of certificates that users of registries often have, and that Go
+//! accepts: CA certificates, which `openssl req -x509` creates, and certificates that are
+//! themselves trusted, although their issuer is not.
 
 use std::sync::Arc;
 
@@ -161,8 +161,8 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Replaces errors about the kind of a certificate, such as `CaUsedAsEndEntity`, by the reason why it
-/// is not trusted.
+/// Replaces errors about the kind of a certificate, such as `CaUsedAsEndEntity`, by the reason why
+/// it is not trusted.
 fn explain(error: Error, certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Error {
     if error == CertificateError::BadSignature.into() {
         // A trusted CA has the name of the issuer, but another key: an older one of the same user.

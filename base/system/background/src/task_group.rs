@@ -47,8 +47,8 @@ impl TaskGroup {
         self.spawn_boxed(name, Box::pin(task));
     }
 
-    /// The task is boxed because the compiler would generate two hundred functions of the runtime for
-    /// each task.
+    /// The task is boxed because the compiler would generate two hundred functions of the runtime
+    /// for each task.
     fn spawn_boxed(&self, name: &'static str, task: BoxFuture<'static, Result<(), String>>) {
         let kill = self.kill.clone();
         let failure = self.failure.clone();

@@ -18,8 +18,8 @@ pub fn blocking<T: Send + 'static>(
     Box::pin(run(Box::new(move || Box::new(work()))))
 }
 
-/// The work is boxed because the compiler would generate a hundred functions of the runtime for each
-/// closure.
+/// The work is boxed because the compiler would generate a hundred functions of the runtime for
+/// each closure.
 async fn run<T: 'static>(work: Work) -> T {
     match joined(tokio::task::spawn_blocking(work).await) {
         Some(value) => *value.downcast().expect("the work returns this type"),
@@ -29,8 +29,8 @@ async fn run<T: 'static>(work: Work) -> T {
     }
 }
 
-/// Runs `work` on its own thread, and returns its result. For work that waits for other machines: the
-/// threads of [`blocking`] are limited. It starts immediately.
+/// Runs `work` on its own thread, and returns its result. For work that waits for other machines:
+/// the threads of [`blocking`] are limited. It starts immediately.
 pub fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = T> {

@@ -15,8 +15,9 @@ use crate::journal::{Recorded, Shared};
 /// Maximum number of events in a batch.
 const BATCH_MAX: usize = 500;
 
-/// Delay between two batches for each reader, up to a maximum. A single reader receives events at once; a
-/// thousand of them receive larger batches, which cost the sender a fraction of single events.
+/// Delay between two batches for each reader, up to a maximum. A single reader receives events at
+/// once; a thousand of them receive larger batches, which cost the sender a fraction of single
+/// events.
 const PACE: Duration = Duration::from_millis(1);
 const PACE_MAX: Duration = Duration::from_secs(1);
 

@@ -30,7 +30,8 @@ impl Recorded {
         Self { event, encoded }
     }
 
-    /// The message of the gRPC front end. Encoding it once saves most of the cost of a thousand readers.
+    /// The message of the gRPC front end. Encoding it once saves most of the cost of a thousand
+    /// readers.
     pub fn encoded(&self, encode: impl FnOnce(&Event) -> Vec<u8>) -> &[u8] {
         self.encoded.get_or_init(|| encode(&self.event))
     }

@@ -1,5 +1,5 @@
-//! Unix sockets that transfer file descriptors together with bytes, and the programs that are started
-//! with such a socket.
+//! Unix sockets that transfer file descriptors together with bytes, and the programs that are
+//! started with such a socket.
 
 pub mod detach;
 mod detached_program;

@@ -11,7 +11,8 @@ const FILE: &str = "format";
 /// version 1. Call it before reading them, and migrate earlier versions before that.
 ///
 /// # Errors
-/// A newer version has written the files, or their version is damaged. They must then stay as they are.
+/// A newer version has written the files, or their version is damaged. They must then stay as they
+/// are.
 pub fn require_format(dir: &Path, version: u32) -> Result<(), FileError> {
     let path = dir.join(FILE);
     let found = match std::fs::read(&path) {

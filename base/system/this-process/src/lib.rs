@@ -10,13 +10,14 @@ pub use user_namespace::{is_in_user_namespace, last_id};
 
 static VERSION: OnceLock<&str> = OnceLock::new();
 
-/// Sets the result of [`version`]. Only `main` knows the commit: a library that contained it would be
-/// compiled again after each one.
+/// Sets the result of [`version`]. Only `main` knows the commit: a library that contained it would
+/// be compiled again after each one.
 pub fn set_version(version: &'static str) {
     VERSION.get_or_init(|| version);
 }
 
-/// The version of the program, such as `0.3.0` for a release and `0.3.0+8942fe59` for another build.
+/// The version of the program, such as `0.3.0` for a release and `0.3.0+8942fe59` for another
+/// build.
 #[must_use]
 pub fn version() -> &'static str {
     VERSION.get().unwrap_or(&env!("CARGO_PKG_VERSION"))

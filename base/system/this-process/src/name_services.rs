@@ -1,11 +1,12 @@
 //! Keeps the C library from loading the host's NSS modules.
 //!
-//! A static glibc still loads the modules that `/etc/nsswitch.conf` names, such as `myhostname`, and with
-//! them the C library of the host. If that is another version, the program crashes.
+//! A static glibc still loads the modules that `/etc/nsswitch.conf` names, such as `myhostname`,
+//! and with them the C library of the host. If that is another version, the program crashes.
 #![allow(unsafe_code, reason = "only glibc has this setting")]
 
-/// Restricts lookups to the files in `/etc` and to DNS, which are part of the program since glibc 2.34.
-/// This also turns off `nscd`. Must be called at the start of each program that looks up names.
+/// Restricts lookups to the files in `/etc` and to DNS, which are part of the program since glibc
+/// 2.34. This also turns off `nscd`. Must be called at the start of each program that looks up
+/// names.
 pub fn use_builtin_name_services() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {
@@ -20,8 +21,8 @@ pub fn use_builtin_name_services() {
             (c"passwd", c"files"),
             (c"group", c"files"),
         ] {
-            // SAFETY: both are C strings that are never freed. The call only fails for unknown databases
-            // and without memory.
+            // SAFETY: both are C strings that are never freed. The call only fails for unknown
+            // databases and without memory.
             unsafe { __nss_configure_lookup(database.as_ptr(), services.as_ptr()) };
         }
     }

@@ -1,7 +1,7 @@
 //! Detects a node in an unprivileged container, such as one of LXC.
 //!
-//! Root of such a node has its capabilities only in a user namespace. It cannot create devices, raise
-//! limits or use the attributes `trusted.*`, and usually has 65536 user and group IDs.
+//! Root of such a node has its capabilities only in a user namespace. It cannot create devices,
+//! raise limits or use the attributes `trusted.*`, and usually has 65536 user and group IDs.
 
 use std::sync::OnceLock;
 
@@ -11,8 +11,8 @@ pub fn is_in_user_namespace() -> bool {
     last_id().is_some()
 }
 
-/// The highest ID of the user namespace; `None` in that of the host. The first call reads `/proc`, so it
-/// must precede a change of the root directory.
+/// The highest ID of the user namespace; `None` in that of the host. The first call reads `/proc`,
+/// so it must precede a change of the root directory.
 pub fn last_id() -> Option<u32> {
     static LAST: OnceLock<Option<u32>> = OnceLock::new();
     *LAST.get_or_init(|| last_id_of(&std::fs::read_to_string("/proc/self/gid_map").ok()?))

@@ -52,11 +52,11 @@ pub(crate) fn tracer() -> Option<&'static Tracer> {
 }
 
 /// Sends the spans of this process to the collector that the environment variables of OpenTelemetry
-/// describe. Without a collector, traces stay off. `service` is the name of this program there, unless
-/// `OTEL_SERVICE_NAME` is set.
+/// describe. Without a collector, traces stay off. `service` is the name of this program there,
+/// unless `OTEL_SERVICE_NAME` is set.
 ///
-/// Must be called within a tokio runtime, which transfers the data. Spans that the collector does not
-/// accept in time are dropped.
+/// Must be called within a tokio runtime, which transfers the data. Spans that the collector does
+/// not accept in time are dropped.
 ///
 /// # Errors
 /// A variable is invalid. Traces stay off.

@@ -1,8 +1,9 @@
 //! OpenTelemetry traces: spans from the request of a user to the start of its containers.
 //!
-//! Like the log, the spans of a process have one destination, so that components need no handle. While
-//! [`start`] has not set one, nothing is recorded. Spans never contain names, arguments, environment
-//! variables or errors, because these can contain secrets: their attributes are IDs and numbers.
+//! Like the log, the spans of a process have one destination, so that components need no handle.
+//! While [`start`] has not set one, nothing is recorded. Spans never contain names, arguments,
+//! environment variables or errors, because these can contain secrets: their attributes are IDs and
+//! numbers.
 //!
 //! The libraries of OpenTelemetry implement its variables, and a queue that neither blocks nor
 //! grows. Only gRPC is supported, which shares `tonic` and `prost` with our services; HTTP would
@@ -40,7 +41,8 @@ impl Span {
         Self::begin(SpanKind::Client, &Context::new(), |tracer| tracer.span_builder(name()))
     }
 
-    /// The response to a request. It continues the trace of the request's [`HEADER`], or begins one.
+    /// The response to a request. It continues the trace of the request's [`HEADER`], or begins
+    /// one.
     pub fn response(name: impl FnOnce() -> String, header: Option<&str>) -> Self {
         if !is_enabled() {
             return Self::default();
@@ -150,8 +152,8 @@ pub fn inherit<T>(work: impl Future<Output = T>) -> impl Future<Output = T> {
     async move { span.within(work).await }
 }
 
-/// The [`HEADER`] for requests of the span within which this is called. It also says if the trace is
-/// not recorded.
+/// The [`HEADER`] for requests of the span within which this is called. It also says if the trace
+/// is not recorded.
 #[must_use]
 pub fn header() -> Option<String> {
     if !is_enabled() {

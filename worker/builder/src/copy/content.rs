@@ -1,4 +1,5 @@
-//! Copies the content of a directory with two threads, because creating files takes most of the time of a copy.
+//! Copies the content of a directory with two threads, because creating files takes most of the
+//! time of a copy.
 
 use std::io;
 use std::panic::resume_unwind;
@@ -12,8 +13,8 @@ use crate::error::Error;
 use crate::selection::is_excluded;
 use crate::walk::{Found, walk};
 
-/// Number of files that a thread copies in a row. With fewer, the threads often wait for the lock of the
-/// same directory.
+/// Number of files that a thread copies in a row. With fewer, the threads often wait for the lock
+/// of the same directory.
 const BATCH_FILES_MAX: usize = 128;
 
 /// Regular files without hard links, and their paths in existing directories. They can be copied in

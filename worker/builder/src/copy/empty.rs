@@ -1,5 +1,5 @@
-//! Recognizes a copy to an empty directory, such as `COPY . .` after `WORKDIR`. It needs nothing of the lower layers,
-//! so it avoids the additional work of overlayfs for each file.
+//! Recognizes a copy to an empty directory, such as `COPY . .` after `WORKDIR`. It needs nothing of
+//! the lower layers, so it avoids the additional work of overlayfs for each file.
 
 use std::path::Path;
 
@@ -15,8 +15,8 @@ use crate::step::CopyStep;
 
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY);
 
-/// Creates the destination in the new layer, whose files are in `upper`. Returns this layer if the step can copy to
-/// it instead of `merged`.
+/// Creates the destination in the new layer, whose files are in `upper`. Returns this layer if the
+/// step can copy to it instead of `merged`.
 pub(crate) fn own_layer(
     step: &CopyStep,
     source: &LayerMount,

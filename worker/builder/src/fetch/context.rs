@@ -28,8 +28,8 @@ const IGNORE: &str = ".dockerignore";
 /// limits of their parsers, so that these report a file that is too large.
 const TEXT_BYTES_MAX: u64 = 5 << 20;
 
-/// Gets the context, and completes the request with its Dockerfile and its `.dockerignore` file. `None` if the
-/// client has the files.
+/// Gets the context, and completes the request with its Dockerfile and its `.dockerignore` file.
+/// `None` if the client has the files.
 pub(crate) async fn context(job: &mut Job<'_>) -> Result<Option<Arc<Context>>, Error> {
     let Some(fetched) = receive(job).await? else {
         return Ok(None);

@@ -1,7 +1,7 @@
 //! Checks out git repositories.
 //!
-//! The node's git runs in a container with the network of the build, where it sees the node's programs and
-//! certificates, but neither its configuration nor its data.
+//! The node's git runs in a container with the network of the build, where it sees the node's
+//! programs and certificates, but neither its configuration nor its data.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};

@@ -51,7 +51,8 @@ impl Caches {
         Arc::clone(locks.entry(path).or_default())
     }
 
-    /// Waits until a step can use its caches. All steps lock them in the same order, so none waits forever.
+    /// Waits until a step can use its caches. All steps lock them in the same order, so none waits
+    /// forever.
     pub(crate) async fn lock(&self, mounts: &[StepMount]) -> Vec<CacheLock> {
         let mut wanted: BTreeMap<PathBuf, bool> = BTreeMap::new();
         for mount in mounts.iter().filter(|mount| mount.kind == MountKind::Cache) {
@@ -71,8 +72,8 @@ impl Caches {
         locks
     }
 
-    /// Returns the directory of a cache. A missing one is created in `work`, so that other steps only see it
-    /// after `fill`. Blocks.
+    /// Returns the directory of a cache. A missing one is created in `work`, so that other steps
+    /// only see it after `fill`. Blocks.
     pub(crate) fn create(
         &self,
         mount: &StepMount,

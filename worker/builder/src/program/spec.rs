@@ -47,7 +47,8 @@ pub(super) fn spec(step: &RunStep, request: &BuildRequest) -> Result<RuntimeSpec
     Ok(spec)
 }
 
-/// The further lines of `/etc/hosts`. `gateway` is the address of the node on the program's own network.
+/// The further lines of `/etc/hosts`. `gateway` is the address of the node on the program's own
+/// network.
 pub(super) fn hosts(step: &RunStep, gateway: Option<IpAddr>) -> Result<Vec<HostEntry>, Error> {
     let loopback = (step.network == Network::Host).then_some(Ipv4Addr::LOCALHOST.into());
     let mut entries = vec![];

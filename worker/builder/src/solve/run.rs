@@ -138,7 +138,8 @@ impl Solver<'_> {
         Ok(())
     }
 
-    /// Mounts a copy of files. Unlike an overlay, the runtime can give it to the users of a user namespace.
+    /// Mounts a copy of files. Unlike an overlay, the runtime can give it to the users of a user
+    /// namespace.
     async fn add_copy(
         &self,
         mounts: &mut Mounts,

@@ -1,6 +1,6 @@
-//! Builds that were recorded with BuildKit: each must have the same files, configuration, history, warnings
-//! and errors here. `tests/builds` has their Dockerfiles, contexts and results. The modules with tests
-//! cover what was not recorded.
+//! Builds that were recorded with BuildKit: each must have the same files, configuration, history,
+//! warnings and errors here. `tests/builds` has their Dockerfiles, contexts and results. The
+//! modules with tests cover what was not recorded.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod case;

@@ -152,8 +152,8 @@ fn digests_match_under_every_name() {
 
 #[test]
 fn removal_keeps_the_references_of_other_repositories() {
-    // The names, the repositories that have the image, the key, and the remaining references or the error. `@`
-    // stands for the digest.
+    // The names, the repositories that have the image, the key, and the remaining references or the
+    // error. `@` stands for the digest.
     for (names, pushed, key, expected) in [
         ("keep:1", "", "other@", Err("no such image")),
         ("keep:1", "keep", "other@", Err("no such image")),

@@ -175,8 +175,8 @@ fn the_longest_unused_images_are_removed_first() {
     assert!(fixture.store.unused_for(Duration::from_secs(24 * 3600)).is_empty());
 }
 
-/// Receives the image as from another node, which has its layers in other archives. Returns its pinned
-/// name.
+/// Receives the image as from another node, which has its layers in other archives. Returns its
+/// pinned name.
 fn copy(remote: &Remote, fixture: &Fixture) -> image::Reference {
     let digest = Digest::of(&remote.documents.manifests[0]);
     let name: image::Reference = format!("web@{digest}").parse().unwrap();

@@ -7,8 +7,8 @@ use image::ImageStore;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Time without changes before the files are written. A build adds its image right after its last layer, and its small
-/// writes would wait for all files of the layer.
+/// Time without changes before the files are written. A build adds its image right after its last
+/// layer, and its small writes would wait for all files of the layer.
 const QUIET: Duration = Duration::from_millis(100);
 /// Maximum delay of a sync while images keep changing.
 const DELAY_MAX: Duration = Duration::from_secs(1);

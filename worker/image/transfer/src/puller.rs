@@ -87,8 +87,8 @@ struct Shared {
     /// One permit per name, because the tasks of a service start at the same time and need the same
     /// image.
     pulls: Limits<Reference>,
-    /// Names of images for which the lookup has failed, and of registries that do not respond, with the
-    /// time.
+    /// Names of images for which the lookup has failed, and of registries that do not respond, with
+    /// the time.
     unavailable: Mutex<BTreeMap<String, Instant>>,
     /// Images for which no trusted signature was found recently, with the time.
     refusals: Mutex<BTreeMap<Reference, (Instant, Untrusted)>>,
@@ -154,8 +154,8 @@ impl ImagePuller {
     }
 
     /// Makes sure that the node has the image of a task. A pinned image is only downloaded if it is
-    /// missing. For a tag, the registry is asked, and the image on the node is used unless the registry
-    /// quickly names a newer one.
+    /// missing. For a tag, the registry is asked, and the image on the node is used unless the
+    /// registry quickly names a newer one.
     pub async fn prepare(&self, task: &Task) -> Result<(), PullError> {
         // An ID refers to an image on this node.
         let Ok(ImageName::Reference(name)) = task.spec.container.image.value() else {
@@ -218,12 +218,14 @@ impl ImagePuller {
         let _pull = self.shared.pulls.acquire(&name).await;
         let image = self.shared.registry.resolve(&name, credentials).await?;
         let id = self.pull_from_registry(&name, image, credentials, progress).await?;
-        // Fetches a signature while the user's login is known. The use of the image reports a problem.
+        // Fetches a signature while the user's login is known. The use of the image reports a
+        // problem.
         drop(self.verify_local(&name.to_string(), id, None, credentials).await);
         Ok(id)
     }
 
-    /// Downloads the image of a task. With `is_here`, the node has an older image that the task can use.
+    /// Downloads the image of a task. With `is_here`, the node has an older image that the task can
+    /// use.
     async fn pull_for(
         &self,
         task: &Task,
@@ -340,7 +342,8 @@ impl ImagePuller {
             blocking(move || pull.discard()).await;
         }
         received?;
-        // A task and a copy can receive the same image. The first one moves its layers into the store.
+        // A task and a copy can receive the same image. The first one moves its layers into the
+        // store.
         let _finish = self.shared.layers.acquire(&config).await;
         let id = blocking(move || pull.finish()).await.map_err(invalid)?;
         self.shared.images.report("pull", name, name);

@@ -216,7 +216,8 @@ impl RegistrySignatures<'_> {
     }
 }
 
-/// How likely a referrer is a signature. None is excluded, because lists do not reliably have the types.
+/// How likely a referrer is a signature. None is excluded, because lists do not reliably have the
+/// types.
 fn likelihood(referrer: &Referrer) -> u8 {
     let kind = referrer.artifact_type.as_str();
     match referrer.descriptor.annotations.get(PREDICATE_ANNOTATION) {

@@ -41,8 +41,9 @@ use crate::limits::Limits;
 
 /// How long a request waits for the permission of the managers, and for the start of a download.
 const WAIT_MAX: Duration = Duration::from_secs(20);
-/// Maximum number of requests of a node for an image that are served at the same time. Each one uses a
-/// thread. Requests for other images do not wait, because this image may itself arrive slowly.
+/// Maximum number of requests of a node for an image that are served at the same time. Each one
+/// uses a thread. Requests for other images do not wait, because this image may itself arrive
+/// slowly.
 const REQUESTS_MAX: usize = 4;
 /// Maximum time to wait for a node that does not read what it has requested. A node that receives
 /// nothing gives up earlier.

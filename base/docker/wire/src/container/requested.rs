@@ -1,7 +1,8 @@
 //! The fields of a request that a spec does not keep in their form.
 //!
-//! Several forms give the same spec: a volume in `Binds` or in `Mounts`, a capability with or without `CAP_`.
-//! Clients replace a container whose description has another form than their request.
+//! Several forms give the same spec: a volume in `Binds` or in `Mounts`, a capability with or
+//! without `CAP_`. Clients replace a container whose description has another form than their
+//! request.
 
 use serde_json::{Map, Value, json};
 use types::local::{NetworkMode, Requested};
@@ -12,8 +13,8 @@ use crate::json::get;
 use crate::{Empty, mount};
 
 impl NewContainer {
-    /// The fields that descriptions repeat. `request` is the body from which it was decoded, which tells a
-    /// missing list from an empty one.
+    /// The fields that descriptions repeat. `request` is the body from which it was decoded, which
+    /// tells a missing list from an empty one.
     pub fn requested(&self, request: &Map<String, Value>) -> Requested {
         let host = &self.host_config;
         let none = Map::new();
@@ -86,7 +87,8 @@ impl NewContainer {
         fields
     }
 
-    /// The fields of `HostConfig` that no update changes, without unknown keys and with Docker's case.
+    /// The fields of `HostConfig` that no update changes, without unknown keys and with Docker's
+    /// case.
     fn host_fields(&self) -> [(&'static str, Value); 25] {
         let host = &self.host_config;
         [

@@ -1,4 +1,5 @@
-//! The settings of an existing container as they follow from its spec. Clients copy them when they replace it.
+//! The settings of an existing container as they follow from its spec. Clients copy them when they
+//! replace it.
 
 use types::container_spec::{
     AppArmorMode, BindRecursive, DOMAIN_NAME, Mount, MountKind, Privileges, Propagation, Relabel,

@@ -52,7 +52,8 @@ impl HostConfig {
         Ok(())
     }
 
-    /// The protected paths, unless they are the defaults, which clients send when they copy a container.
+    /// The protected paths, unless they are the defaults, which clients send when they copy a
+    /// container.
     pub(crate) fn system_paths(&self) -> Option<SystemPaths> {
         let mut defaults = SystemPaths::default();
         if !self.privileged {

@@ -1,5 +1,5 @@
-//! The JSON of a description: with the fields as they were requested, and with those that have only one value
-//! here. Templates fail on a missing field.
+//! The JSON of a description: with the fields as they were requested, and with those that have only
+//! one value here. Templates fail on a missing field.
 
 use serde_json::{Value, json};
 

@@ -10,7 +10,8 @@ use crate::some;
 
 const MODE: &str = "NetworkMode";
 
-/// Records the network mode of a new container, which its description keeps when its networks change.
+/// Records the network mode of a new container, which its description keeps when its networks
+/// change.
 pub fn keep_network_mode(spec: &mut LocalSpec) {
     // The creation replaces the name of another container with its ID.
     if !matches!(spec.network_mode, NetworkMode::Container(_)) {
@@ -28,7 +29,8 @@ fn present_mode(spec: &LocalSpec) -> String {
 }
 
 impl ContainerDocument {
-    /// Adds the requested settings, and the networks if the container has no addresses at the moment.
+    /// Adds the requested settings, and the networks if the container has no addresses at the
+    /// moment.
     pub(super) fn add_networks(&mut self, spec: &LocalSpec) {
         let mode = spec.requested.get(MODE).and_then(Value::as_str);
         self.host_config.network_mode = mode.map_or_else(|| present_mode(spec), str::to_owned);
@@ -63,7 +65,8 @@ impl ContainerDocument {
         self.add_links(spec);
     }
 
-    /// On the default bridge, links are a setting of the container. Elsewhere, they belong to its networks.
+    /// On the default bridge, links are a setting of the container. Elsewhere, they belong to its
+    /// networks.
     fn add_links(&mut self, spec: &LocalSpec) {
         let networks = &mut self.network_settings.networks;
         if NetworkMode::new(&self.host_config.network_mode) == NetworkMode::Bridge {
@@ -80,8 +83,8 @@ impl ContainerDocument {
         }
     }
 
-    /// Adds the names that the container has on its networks since its first start, and on those that were
-    /// `added` while it did not run.
+    /// Adds the names that the container has on its networks since its first start, and on those
+    /// that were `added` while it did not run.
     pub fn add_dns_names(&mut self, added: &[String]) {
         let short_id = self.id.get(..SHORT_ID_LEN).unwrap_or_default();
         for (network, settings) in &mut self.network_settings.networks {

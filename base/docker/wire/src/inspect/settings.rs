@@ -14,8 +14,8 @@ use super::{Config, ContainerDocument};
 use crate::{Empty, some};
 
 impl From<&ContainerSpec> for Config {
-    /// The settings without those of the image. [`HostConfig`](crate::host_config::HostConfig) has the
-    /// other fields of the spec.
+    /// The settings without those of the image. [`HostConfig`](crate::host_config::HostConfig) has
+    /// the other fields of the spec.
     fn from(spec: &ContainerSpec) -> Self {
         let domain = spec.sysctls.get(&Text::from(DOMAIN_NAME));
         Self {
@@ -68,7 +68,8 @@ impl ContainerDocument {
         }
     }
 
-    /// Gives each mount the options of its entry in `Binds`, and removes those of `Tmpfs`, as in Docker.
+    /// Gives each mount the options of its entry in `Binds`, and removes those of `Tmpfs`, as in
+    /// Docker.
     fn add_modes(&mut self) {
         let derived = json!(self.host_config);
         let field = |name: &str| self.requested.get(name).unwrap_or(&derived[name]);

@@ -47,8 +47,8 @@ impl From<&NetworkEndpoint> for EndpointIpam {
 }
 
 impl EndpointSettings {
-    /// The MAC address, unless the node has derived it from the IP address of a copied container. The next
-    /// container with that IP address gets it too.
+    /// The MAC address, unless the node has derived it from the IP address of a copied container.
+    /// The next container with that IP address gets it too.
     fn requested_mac(&self) -> String {
         let mac = self.mac_address.to_ascii_lowercase();
         let derived = self.assigned_address.parse::<Ipv4Addr>().map(|address| {

@@ -1,5 +1,5 @@
-//! The form in which a client has written the spec of a service. Docker returns it, and clients update a
-//! service whose spec differs from their request.
+//! The form in which a client has written the spec of a service. Docker returns it, and clients
+//! update a service whose spec differs from their request.
 //!
 //! A spelling is only shown while it means the same as the spec, which other clients can change.
 
@@ -35,8 +35,8 @@ const OPTIONAL: [&str; 10] = [
     ENDPOINT,
 ];
 
-/// Objects that answers also have if they are empty, unless the request lacks them. Docker's client always sends
-/// both, and programs in Go read their fields without a check.
+/// Objects that answers also have if they are empty, unless the request lacks them. Docker's client
+/// always sends both, and programs in Go read their fields without a check.
 const RESOURCES: [&str; 2] =
     ["/TaskTemplate/Resources/Limits", "/TaskTemplate/Resources/Reservations"];
 
@@ -65,7 +65,8 @@ struct Spelling {
 }
 
 impl ServiceSpec {
-    /// Like [`Self::apply`], but the spec also keeps the spelling of `request`, from which this was decoded.
+    /// Like [`Self::apply`], but the spec also keeps the spelling of `request`, from which this was
+    /// decoded.
     pub fn apply_as_written(
         self,
         request: &Map<String, Value>,

@@ -10,9 +10,9 @@ use rustix::io::Errno;
 
 use super::frame::{BLOCK_BYTES, Block, Key, put_block, put_size};
 
-/// Compares blocks by their AES-GCM tags. That is several times faster than a cryptographic digest, and no
-/// program can construct a collision, because only the sender and the receiver see the key and the tags.
-/// The nonce can be constant, because the ciphertext is discarded.
+/// Compares blocks by their AES-GCM tags. That is several times faster than a cryptographic digest,
+/// and no program can construct a collision, because only the sender and the receiver see the key
+/// and the tags. The nonce can be constant, because the ciphertext is discarded.
 pub(super) struct Blocks {
     key: LessSafeKey,
     buffer: Vec<u8>,

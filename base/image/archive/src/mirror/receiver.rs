@@ -18,8 +18,8 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// Uses the empty directory `path`, which error messages call `what`. `trash`, on the same file system,
-    /// receives removed directories.
+    /// Uses the empty directory `path`, which error messages call `what`. `trash`, on the same file
+    /// system, receives removed directories.
     pub fn new(path: &Path, trash: &Path, what: &str) -> Result<Self, Error> {
         let tree = || Tree::exact(path, trash, what);
         Ok(Self {

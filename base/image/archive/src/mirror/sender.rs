@@ -60,7 +60,8 @@ impl Sender {
         })
     }
 
-    /// Sends the changes of a directory. `now_secs` is the time since 1970, or `None` for the last pass.
+    /// Sends the changes of a directory. `now_secs` is the time since 1970, or `None` for the last
+    /// pass.
     pub fn pass(
         &mut self,
         directory: &Path,

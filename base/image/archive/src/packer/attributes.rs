@@ -7,8 +7,8 @@ use crate::{Ids, xattrs};
 
 const CAPABILITY: &[u8] = b"security.capability";
 
-/// The records of an extended header for the attributes of a file. Those of overlayfs and of the node's
-/// security policy do not belong to the file.
+/// The records of an extended header for the attributes of a file. Those of overlayfs and of the
+/// node's security policy do not belong to the file.
 pub(super) fn attributes(file: impl AsFd, ids: Ids) -> io::Result<Vec<u8>> {
     let mut records = Vec::new();
     for name in xattrs::names(&file)? {
@@ -42,8 +42,8 @@ pub(super) fn exact_attributes(file: impl AsFd) -> io::Result<Vec<u8>> {
     Ok(records)
 }
 
-/// Converts capabilities that are valid for root of a user namespace (version 3) to those for any root
-/// (version 2), as the user namespace itself sees them.
+/// Converts capabilities that are valid for root of a user namespace (version 3) to those for any
+/// root (version 2), as the user namespace itself sees them.
 fn without_namespace(mut value: Vec<u8>, ids: Ids) -> Vec<u8> {
     const VERSION_2: u8 = 2;
     const VERSION_3: u8 = 3;

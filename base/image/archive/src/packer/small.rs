@@ -1,4 +1,5 @@
-//! Reads the small files of a layer with two threads, because system calls take most of the time of its archive.
+//! Reads the small files of a layer with two threads, because system calls take most of the time of
+//! its archive.
 
 use std::io::{self, Read as _, Write};
 use std::panic::resume_unwind;

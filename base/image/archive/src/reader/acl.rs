@@ -1,6 +1,8 @@
-//! Converts access control lists from the text that `tar --acls` writes to the attributes in which Linux keeps them.
+//! Converts access control lists from the text that `tar --acls` writes to the attributes in which
+//! Linux keeps them.
 //!
-//! The text has entries such as `user:33:rwx`. star and bsdtar add the ID after a name: `user:www-data:rwx:33`.
+//! The text has entries such as `user:33:rwx`. star and bsdtar add the ID after a name:
+//! `user:www-data:rwx:33`.
 
 /// The records of an extended header, and the attributes for them.
 pub(super) const RECORDS: [(&[u8], &[u8]); 2] = [
@@ -12,7 +14,8 @@ const VERSION: u32 = 2;
 /// The ID in entries for the owner, the group, the mask and others.
 const NO_ID: u32 = u32::MAX;
 
-/// The value of the attribute, which is empty for an empty list. The error is the reason, after the name of a file.
+/// The value of the attribute, which is empty for an empty list. The error is the reason, after the
+/// name of a file.
 pub(super) fn attribute(text: &[u8]) -> Result<Vec<u8>, String> {
     let text = String::from_utf8_lossy(text);
     let lines = text.lines().filter_map(|line| line.split('#').next());

@@ -17,8 +17,8 @@ impl<R: Read> TarReader<R> {
         if self.has_end_marker { Ok(()) } else { Err(self.truncated()) }
     }
 
-    /// Reads the stream behind the last entry, and rejects it if the end marker was only a block of zeros in
-    /// other data. Disk images begin with one, and damaged archives can contain one.
+    /// Reads the stream behind the last entry, and rejects it if the end marker was only a block of
+    /// zeros in other data. Disk images begin with one, and damaged archives can contain one.
     pub fn require_only_padding(&mut self) -> Result<(), Error> {
         // The count includes the end marker.
         if self.entries <= 1 {

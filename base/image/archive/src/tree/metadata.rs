@@ -34,7 +34,8 @@ impl Ids {
         (id < self.count).then(|| self.first.saturating_add(id))
     }
 
-    /// The ID in an archive. Users outside of a user namespace are the kernel's overflow user there.
+    /// The ID in an archive. Users outside of a user namespace are the kernel's overflow user
+    /// there.
     pub(crate) fn in_archive(self, id: u32) -> u32 {
         const OVERFLOW: u32 = 65534;
         let inside = id.checked_sub(self.first).filter(|id| *id < self.count);

@@ -48,8 +48,8 @@ impl RemoteFile {
 }
 
 impl Client {
-    /// Requests a file, and follows redirects. Only the first server receives `authorization`. Loopback and
-    /// link-local addresses, where clouds serve credentials, need `allows_host`.
+    /// Requests a file, and follows redirects. Only the first server receives `authorization`.
+    /// Loopback and link-local addresses, where clouds serve credentials, need `allows_host`.
     ///
     /// # Errors
     /// If the request is invalid, or no server provides the file.

@@ -10,8 +10,8 @@ use super::hosts::Host;
 use crate::{Credentials, Error};
 
 impl Client {
-    /// Passes each page of the manifests whose subject has this digest to `add`. Returns false if the
-    /// registry cannot list them: clients then keep an index under the tag `sha256-HEX`.
+    /// Passes each page of the manifests whose subject has this digest to `add`. Returns false if
+    /// the registry cannot list them: clients then keep an index under the tag `sha256-HEX`.
     pub async fn referrers(
         &self,
         repository: &Reference,

@@ -119,8 +119,8 @@ impl Session {
         Ok(challenged)
     }
 
-    /// Sends the request, and follows redirects. Only the registry itself receives the authorization
-    /// and the configured headers.
+    /// Sends the request, and follows redirects. Only the registry itself receives the
+    /// authorization and the configured headers.
     pub(crate) async fn follow(
         &self,
         host: &Host,

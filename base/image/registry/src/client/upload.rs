@@ -80,8 +80,8 @@ impl Client {
         }
     }
 
-    /// Makes a blob of another repository in the same registry available. Returns false if the registry
-    /// wants an upload instead.
+    /// Makes a blob of another repository in the same registry available. Returns false if the
+    /// registry wants an upload instead.
     pub async fn mount(
         &self,
         image: &Reference,

@@ -1,7 +1,7 @@
 //! The images at the end of a backup file, which need not fit into memory.
 //!
-//! They are a second stream with the same key and other nonces. Its size is not known in advance: the
-//! first chunk that is not full is the last one.
+//! They are a second stream with the same key and other nonces. Its size is not known in advance:
+//! the first chunk that is not full is the last one.
 
 use std::io::Read;
 

@@ -109,8 +109,8 @@ impl AccessRequest<'_> {
         }
     }
 
-    /// Rejects invalid certificates even for operations that require none, because a caller that presents
-    /// a certificate relies on it.
+    /// Rejects invalid certificates even for operations that require none, because a caller that
+    /// presents a certificate relies on it.
     fn check(&self, origin: Origin) -> Result<Origin, Denial> {
         let peer = match origin.peer {
             CallerIdentity::Anonymous => CallerIdentity::Anonymous,

@@ -22,8 +22,8 @@ use super::{Error, Tls, config, socket};
 /// Timeout for DNS, TCP and TLS of a connection together.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Size of the read buffer and of the largest HTTP/2 frame of a bulk connection. Without the buffer, TLS reads
-/// 4 KiB at a time.
+/// Size of the read buffer and of the largest HTTP/2 frame of a bulk connection. Without the
+/// buffer, TLS reads 4 KiB at a time.
 pub const BULK_BYTES: u32 = 128 << 10;
 
 type Stream = TlsStream<BufReader<TcpStream>>;
@@ -72,8 +72,8 @@ pub struct DialOptions {
     pub keepalive_while_idle: bool,
     /// Timeout for DNS, TCP and TLS of a connection together.
     pub connect_timeout: Duration,
-    /// Timeout for DNS and TCP alone. A machine that is on responds within a round trip, however busy
-    /// it is.
+    /// Timeout for DNS and TCP alone. A machine that is on responds within a round trip, however
+    /// busy it is.
     pub tcp_timeout: Duration,
     /// Maximum size of the unread responses of a connection, in bytes; `None` for the default.
     pub window_bytes: Option<u32>,

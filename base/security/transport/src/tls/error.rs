@@ -94,8 +94,8 @@ pub fn refusal(error: &(dyn StdError + 'static)) -> Option<CertificateRejection>
     None
 }
 
-/// Whether the peer's certificate is not valid at the time of this machine. The certificate expired, or
-/// a clock is wrong.
+/// Whether the peer's certificate is not valid at the time of this machine. The certificate
+/// expired, or a clock is wrong.
 #[must_use]
 pub fn is_outside_validity(error: &(dyn StdError + 'static)) -> bool {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};

@@ -89,7 +89,8 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Removes the URLs from the sources of an `ADD`, and returns a copy of their downloads for each.
+    /// Removes the URLs from the sources of an `ADD`, and returns a copy of their downloads for
+    /// each.
     fn remote_copies(
         &mut self,
         local: &mut CopyStep,

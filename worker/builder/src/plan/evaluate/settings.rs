@@ -111,7 +111,8 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// The arguments of `CMD` or `ENTRYPOINT`. Warns if the default shell would receive the program's signals.
+    /// The arguments of `CMD` or `ENTRYPOINT`. Warns if the default shell would receive the
+    /// program's signals.
     fn command(
         &mut self,
         state: &StageState,

@@ -42,8 +42,8 @@ impl ImagePuller {
         });
     }
 
-    /// Protects the images of [`Self::keep`] and downloads the missing ones, until dropped. `shortage`
-    /// returns what a nearly full disk lacks.
+    /// Protects the images of [`Self::keep`] and downloads the missing ones, until dropped.
+    /// `shortage` returns what a nearly full disk lacks.
     pub async fn keep_copies(self, shortage: impl Fn() -> Option<String> + Send + Sync) {
         let downloading = Box::pin(self.download_copies(&shortage));
         tokio::join!(self.protect_copies(), downloading);
@@ -165,7 +165,8 @@ fn digests_of(copies: &[ImageCopy]) -> BTreeSet<Digest> {
     digests.filter_map(|digest| digest.parse().ok()).collect()
 }
 
-/// Waits until the disk is nearly full. Copies must not use the space that is left for the Raft log.
+/// Waits until the disk is nearly full. Copies must not use the space that is left for the Raft
+/// log.
 async fn wait_for_shortage(shortage: &(dyn Fn() -> Option<String> + Sync)) -> String {
     loop {
         if let Some(what) = shortage() {

@@ -1,4 +1,5 @@
-//! Downloads plugins, which have the manifests and layers of images, but a configuration of their own.
+//! Downloads plugins, which have the manifests and layers of images, but a configuration of their
+//! own.
 
 use std::path::Path;
 
@@ -52,7 +53,8 @@ impl ImagePuller {
         Err(PullError::NoPlugin { name, reason })
     }
 
-    /// Unpacks the layers of a plugin to subdirectories of `dir`. Returns their names, the topmost first.
+    /// Unpacks the layers of a plugin to subdirectories of `dir`. Returns their names, the topmost
+    /// first.
     pub async fn unpack_plugin(
         &self,
         plugin: &RemotePlugin,

@@ -79,7 +79,8 @@ impl ImagePuller {
         verified.map_err(|reason| Untrusted::new(reason, name, &keys))
     }
 
-    /// Makes sure that the node has a trusted signature of an image that a task uses, if it needs one.
+    /// Makes sure that the node has a trusted signature of an image that a task uses, if it needs
+    /// one.
     pub async fn prepare_signature(&self, task: &Task, name: &str) -> Result<(), Untrusted> {
         let Some(keys) = self.keys_for(name).await else {
             return Ok(());
@@ -125,8 +126,8 @@ impl ImagePuller {
         self.shared.local_keys.send_replace(keys);
     }
 
-    /// Checks an image for a container without a service or for a build. Never waits for managers. `index`
-    /// lists the image, if it was downloaded without it.
+    /// Checks an image for a container without a service or for a build. Never waits for managers.
+    /// `index` lists the image, if it was downloaded without it.
     #[boxed::future]
     pub async fn verify_local(
         &self,

@@ -5,30 +5,85 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use types::endpoint_table::EndpointTable;
 use types::host_check::{Finding, HostCheck, HostCheckOrder};
 use types::image_copies::ImageCopy;
 use types::local::ContainerAttachments;
+use types::logs::LogOptions;
 use types::network_check::NetworkCheck;
 use types::node::{NodeDescription, NodeNetwork};
+use types::task::ContainerStatus;
 use types::{NodeId, Task, TaskId};
 
 use crate::{
     ConnectedContainers, ContainerStatistics, Contents, Controller, DeadPeers, Error, Executor,
-    ImageSources, NetworkStatistics, NodeNetworks,
+    Exit, ImageSources, LogStream, NetworkStatistics, NodeNetworks,
 };
 
+/// The simulated containers of a machine. Clones share them, so they keep running while the daemon
+/// restarts, like real containers.
+#[derive(Clone, Default)]
+pub struct SimulatedContainers(Arc<Mutex<BTreeMap<TaskId, Container>>>);
+
+struct Container {
+    /// Unique among the containers of the machine; also the process ID.
+    number: u32,
+    created_at: Instant,
+    is_started: bool,
+    exit_code: watch::Sender<Option<i32>>,
+}
+
+impl SimulatedContainers {
+    /// Running containers, each with a number that is unique on this machine.
+    pub fn running(&self) -> BTreeMap<TaskId, u32> {
+        let containers = self.0.lock();
+        containers
+            .iter()
+            .filter(|(_, container)| container.is_started && container.exit_code.borrow().is_none())
+            .map(|(task, container)| (*task, container.number))
+            .collect()
+    }
+
+    /// The exit code of a container, with its changes. `None` if the task has no container.
+    pub fn exit_code(&self, task: TaskId) -> Option<watch::Receiver<Option<i32>>> {
+        self.0.lock().get(&task).map(|container| container.exit_code.subscribe())
+    }
+
+    /// Ends a started container as if its program had exited.
+    pub fn end(&self, task: TaskId, code: i32) {
+        if let Some(container) = self.0.lock().get(&task).filter(|container| container.is_started) {
+            container.exit_code.send_replace(Some(code));
+        }
+    }
+}
+
 /// An [`Executor`] of simulated containers. Requests that concern its machine have no effect.
-pub trait SimulatedExecutor: Send + Sync + 'static {
+///
+/// A test provides the description and the logs, and can record requests or make them fail.
+pub trait SimulatedExecutor: Clone + Send + Sync + 'static {
+    fn containers(&self) -> &SimulatedContainers;
+
     fn describe(&self) -> NodeDescription;
 
-    fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller>;
+    fn logs(&self, task: TaskId, options: LogOptions) -> LogStream;
 
-    fn retain(&self, known: &BTreeSet<TaskId>);
+    /// Called with the name of a method of [`Controller`], such as `start`, before it takes effect.
+    /// An error becomes the result of the request.
+    fn on_request(&self, _request: &'static str, _task: TaskId) -> Result<(), Error> {
+        Ok(())
+    }
 
-    fn cpu_times(&self) -> BTreeMap<TaskId, Duration> {
-        BTreeMap::new()
+    /// Whether `prepare` never completes.
+    fn hangs_in_prepare(&self) -> bool {
+        false
+    }
+
+    /// The problem of every task; see [`Controller::problem`].
+    fn problem(&self) -> watch::Receiver<String> {
+        watch::channel(String::new()).1
     }
 }
 
@@ -60,19 +115,112 @@ impl<T: SimulatedExecutor> Executor for T {
         vec![]
     }
 
+    /// Each container uses half of a CPU.
     async fn cpu_times(&self) -> BTreeMap<TaskId, Duration> {
-        SimulatedExecutor::cpu_times(self)
+        let containers = self.containers().0.lock();
+        containers
+            .iter()
+            .map(|(task, container)| (*task, container.created_at.elapsed() / 2))
+            .collect()
     }
 
     fn pause(&self, _: bool) {}
 
     fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller> {
-        SimulatedExecutor::controller(self, task)
+        Arc::new(SimulatedController { machine: self.clone(), task: task.id })
     }
 
     async fn retain(&self, known: &BTreeSet<TaskId>) -> Result<(), Error> {
-        SimulatedExecutor::retain(self, known);
+        self.containers().0.lock().retain(|task, _| known.contains(task));
         Ok(())
+    }
+}
+
+struct SimulatedController<T> {
+    machine: T,
+    task: TaskId,
+}
+
+fn gone() -> Error {
+    Error::Fatal("the container is gone".to_owned())
+}
+
+#[boxed::future]
+impl<T: SimulatedExecutor> Controller for SimulatedController<T> {
+    async fn update(&self, _: Arc<Task>) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn prepare(&self) -> Result<(), Error> {
+        self.machine.on_request("prepare", self.task)?;
+        if self.machine.hangs_in_prepare() {
+            std::future::pending::<()>().await;
+        }
+        let mut containers = self.machine.containers().0.lock();
+        let number = containers.values().map(|container| container.number).max().unwrap_or(0) + 1;
+        containers.entry(self.task).or_insert_with(|| Container {
+            number,
+            created_at: Instant::now(),
+            is_started: false,
+            exit_code: watch::Sender::new(None),
+        });
+        Ok(())
+    }
+
+    async fn start(&self) -> Result<(), Error> {
+        self.machine.on_request("start", self.task)?;
+        let mut containers = self.machine.containers().0.lock();
+        containers.get_mut(&self.task).ok_or_else(gone)?.is_started = true;
+        Ok(())
+    }
+
+    async fn wait(&self) -> Result<Exit, Error> {
+        self.machine.on_request("wait", self.task)?;
+        // A container that was not started has no status, and would never exit.
+        self.status().ok_or_else(gone)?;
+        let mut exit_code = self.machine.containers().exit_code(self.task).ok_or_else(gone)?;
+        let code = *exit_code.wait_for(Option::is_some).await.map_err(|_| gone())?;
+        Ok(Exit { code: code.ok_or_else(gone)?, reason: String::new() })
+    }
+
+    async fn shutdown(&self) -> Result<(), Error> {
+        self.machine.on_request("shutdown", self.task)?;
+        // 128 + SIGTERM.
+        self.machine.containers().end(self.task, 143);
+        Ok(())
+    }
+
+    async fn terminate(&self) -> Result<(), Error> {
+        self.machine.on_request("terminate", self.task)?;
+        // 128 + SIGKILL.
+        self.machine.containers().end(self.task, 137);
+        Ok(())
+    }
+
+    async fn remove(&self) -> Result<(), Error> {
+        self.machine.on_request("remove", self.task)?;
+        self.machine.containers().0.lock().remove(&self.task);
+        Ok(())
+    }
+
+    fn status(&self) -> Option<ContainerStatus> {
+        let containers = self.machine.containers().0.lock();
+        let container = containers.get(&self.task).filter(|container| container.is_started)?;
+        let exit_code = *container.exit_code.borrow();
+        Some(ContainerStatus {
+            container_id: self.task.to_string(),
+            pid: if exit_code.is_none() { container.number } else { 0 },
+            exit_code,
+            ..ContainerStatus::default()
+        })
+    }
+
+    fn problem(&self) -> watch::Receiver<String> {
+        self.machine.problem()
+    }
+
+    fn logs(&self, options: LogOptions) -> LogStream {
+        self.machine.logs(self.task, options)
     }
 }
 

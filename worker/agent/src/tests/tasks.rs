@@ -124,7 +124,7 @@ async fn complete_set_removes_missing_tasks() {
 #[tokio::test]
 async fn removed_task_cancels_its_current_step() {
     let (_manager, node, mut session) = in_session().await;
-    node.machine.hang_in_prepare(true);
+    node.machine.hang_in_prepare();
     session.complete(&[task(1)]).await;
     node.until(|node| node.machine.requests().contains(&"prepare 1".to_owned())).await;
     session.change(vec![remove(1)]).await;
@@ -137,7 +137,7 @@ async fn removed_task_cancels_its_current_step() {
 async fn waiting_tasks_stop_no_others() {
     const WAITING: u128 = 60;
     let (_manager, node, mut session) = in_session().await;
-    node.machine.hang_in_prepare(true);
+    node.machine.hang_in_prepare();
     let waiting: Vec<_> = (1..=WAITING).map(task).collect();
     session.complete(&waiting).await;
     let begun = RefCell::new(BTreeSet::new());

@@ -1,7 +1,7 @@
 //! Measures proposals per second, failover time and the restart of a single member, over loopback.
 //!
-//! Prints `name: value unit` lines. The argument is a directory for the log, by default the system's
-//! temporary directory.
+//! Prints `name: value unit` lines. The argument is a directory for the log, by default the
+//! system's temporary directory.
 
 use std::path::PathBuf;
 use std::sync::Arc;

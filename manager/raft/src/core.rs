@@ -69,6 +69,7 @@ pub(crate) enum CoreError {
     Failed(String),
 }
 
+/// A single step that changes the members of the group.
 #[derive(Clone, Debug)]
 pub(crate) enum MembershipChange {
     AddLearner {
@@ -92,6 +93,14 @@ pub(crate) enum MembershipChange {
     },
     /// Completes a change that a previous leader began.
     Complete,
+}
+
+/// The round of an election.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Ballot {
+    /// Asks whether the candidate would win, without starting a new term.
+    PreVote,
+    Vote,
 }
 
 /// Consensus of one member.
@@ -168,13 +177,13 @@ impl Core {
     }
 
     /// Enables or disables openraft's timer, which starts elections.
-    pub(crate) fn keep_time(&self, enabled: bool) {
+    pub(crate) fn set_timer_enabled(&self, enabled: bool) {
         self.raft.runtime_config().tick(enabled);
     }
 
     /// Sends a heartbeat to all members, as leader.
     pub(crate) async fn send_heartbeat(&self) {
-        // The status shows that the member has stopped.
+        // This only fails if the member has stopped, which its status shows.
         drop(self.raft.trigger().heartbeat().await);
     }
 
@@ -222,6 +231,7 @@ impl Core {
             MembershipChange::RemoveLearner { id } => ChangeMembers::RemoveNodes(one(id)),
             MembershipChange::Complete => ChangeMembers::AddVoterIds(BTreeSet::new()),
         };
+        // With `false`, a removed voter does not remain as a learner.
         match self.raft.change_membership(members, false).await {
             Ok(_) => Ok(()),
             Err(e) => Err(declined_write(e)),

@@ -19,7 +19,8 @@ pub enum Error {
     /// The operation timed out. Nothing was written.
     #[error("{what} did not finish within {waited_ms} ms")]
     Timeout { what: &'static str, waited_ms: u64 },
-    /// The proposal is larger than [`Options::proposal_bytes_max`](crate::Options::proposal_bytes_max).
+    /// The proposal is larger than
+    /// [`Options::proposal_bytes_max`](crate::Options::proposal_bytes_max).
     #[error("proposal of {size_bytes} bytes is larger than the limit of {max_bytes}")]
     TooLarge { size_bytes: usize, max_bytes: usize },
     /// This member, or the one in the request, was removed. Its ID cannot be used again.

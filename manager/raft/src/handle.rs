@@ -201,8 +201,8 @@ impl Raft {
         self.rotate_key_with_progress(key, Arc::new(|_| ())).await
     }
 
-    /// Like [`rotate_key`](Self::rotate_key), and calls `progress` after each change on disk, so that
-    /// tests can copy the directory as a crash would leave it.
+    /// Like [`rotate_key`](Self::rotate_key), and calls `progress` after each change on disk, so
+    /// that tests can copy the directory as a crash would leave it.
     #[boxed::future]
     pub async fn rotate_key_with_progress(
         &self,
@@ -211,7 +211,7 @@ impl Raft {
     ) -> Result<(), Error> {
         let inner = &self.inner;
         let older = {
-            let mut keys = inner.keys();
+            let mut keys = inner.keys.lock();
             let older = keys.clone();
             keys.push(key.clone());
             older
@@ -224,12 +224,12 @@ impl Raft {
             .await
             .map_err(|e| Error::Failed { reason: interrupted("re-encryption", &e) })??;
         inner.keyring.replace(Sealer::new(&key, &[]));
-        *inner.keys() = vec![key];
+        *inner.keys.lock() = vec![key];
         Ok(())
     }
 
-    /// gRPC service for other members. The caller must authorize requests. Without an [`Admission`],
-    /// it adds every member that requests it.
+    /// gRPC service for other members. The caller must authorize requests. Without an
+    /// [`Admission`], it adds every member that requests it.
     pub fn grpc_service(&self, admission: Option<Arc<dyn Admission>>) -> RaftServer {
         RaftServer::new(GrpcService::new(self.clone(), admission))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -308,10 +308,6 @@ fn open(options: &Options, keyring: &ActiveSealer) -> Result<Opened, Error> {
 }
 
 impl Inner {
-    fn keys(&self) -> parking_lot::MutexGuard<'_, Vec<DataKey>> {
-        self.keys.lock()
-    }
-
     /// Requests a snapshot when the log has grown by many bytes.
     fn spawn_compaction(&self) {
         let core = self.core.clone();

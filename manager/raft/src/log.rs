@@ -63,7 +63,7 @@ pub(crate) trait Backend: Send {
     fn rewrite(&mut self, seal: &mut Seal<'_>, _progress: &ProgressHook) -> io::Result<()> {
         let mut copies = rewrite::Batches::default();
         self.scan(b"", &mut |name, value| copies.push(name, seal(name, value)?))?;
-        for ops in copies.0 {
+        for ops in copies.batches {
             self.commit(ops, Durability::Now)?;
         }
         Ok(())

@@ -2,11 +2,28 @@
 
 use crate::{Error, Member};
 
+/// How a request for a change has reached a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    /// From its original sender. A follower forwards the request to the leader.
+    Direct,
+    /// From a follower. The request is not forwarded again, so that it cannot loop.
+    Forwarded,
+}
+
+impl Delivery {
+    /// Converts the field `forwarded` of a request.
+    pub(crate) fn of(forwarded: bool) -> Self {
+        if forwarded { Self::Forwarded } else { Self::Direct }
+    }
+}
+
 /// Steps for adding a member.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Addition {
     /// It is already a voter with this address.
     Nothing,
+    /// It is a member with another address.
     Readdress {
         /// Whether it must also be promoted.
         promote: bool,

@@ -11,7 +11,8 @@ pub struct Options {
     /// Random 64-bit ID for a new directory. An existing directory keeps its ID, see
     /// [`Raft::member_id`](crate::Raft::member_id). Never reused after removal.
     pub member_id: u64,
-    /// Heartbeat interval of the leader, up to doubled while it is idle. Like the next two, it is multiplied on slow networks.
+    /// Heartbeat interval of the leader, up to doubled while it is idle. Like the next two, it is
+    /// multiplied on slow networks.
     pub heartbeat_ms: u64,
     pub election_min_ms: u64,
     /// Maximum election timeout, and how long a leader counts as alive. An election starts at most

@@ -1,4 +1,20 @@
 //! Proposals and linearizable reads. Followers forward them to the leader.
+//!
+//! A call is repeated with another leader as long as it certainly has written nothing. If a
+//! proposal was sent and no response arrives, it may still be committed: the call then fails with
+//! [`Error::Indeterminate`] and is not repeated. A read has no effect, so it can always be
+//! repeated. Both return only after this member has applied the entry, so that its caller can read
+//! the result.
+//!
+//! ```text
+//! follower -> leader   Propose(data)
+//! leader   -> follower Committed(index 42, result), after a quorum has the entry
+//! follower             waits until it has applied entry 42, and returns the result
+//!
+//! follower -> leader   ReadIndex
+//! leader   -> follower 57, after a quorum has confirmed its leadership
+//! follower             waits until it has applied entry 57
+//! ```
 
 use std::time::Duration;
 
@@ -11,6 +27,7 @@ use crate::handle::Inner;
 use crate::transport::{CallError, Lane};
 use crate::{Error, Member, MemberState, Raft};
 
+/// Minimum delay between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// Maximum time to wait for another leader between attempts. A new leader becomes ready without a
 /// notification, and a change of the leader should interrupt writes for less than 100 ms.
@@ -120,13 +137,13 @@ impl Inner {
         let total = Duration::from_millis(self.options.proposal_timeout_ms);
         let timeouts = &self.shared.timeouts;
         let leader_wait = timeouts.scaled(Duration::from_millis(self.options.leader_wait_ms));
-        // Another member is the leader or will be elected soon, but possibly not reachable by a
-        // disconnected leader.
+        // A leader without quorum gives up sooner: another member is the leader or will be elected
+        // soon, but a disconnected member may not reach it.
         let quorum_wait = timeouts.contact();
         // Time since which there is no leader, and since which this member is a leader without
         // quorum.
-        let mut leaderless = None;
-        let mut cut_off = None;
+        let mut leaderless_since = None;
+        let mut cut_off_since = None;
         loop {
             self.check_running()?;
             let left = total.saturating_sub(started.elapsed());
@@ -135,21 +152,22 @@ impl Inner {
             }
             let term = self.status.borrow().term;
             let outcome = attempt(left).await;
-            let since = *leaderless.get_or_insert_with(Instant::now);
-            let (not_by, patience) = match outcome {
+            let since = *leaderless_since.get_or_insert_with(Instant::now);
+            let (rejected_by, patience) = match outcome {
                 Try::Done(done) => return Ok(done),
                 Try::Failed(error) => {
                     // A stopped member returns its own error, whatever openraft reports.
                     self.check_running()?;
                     return Err(with_waited(error, started.elapsed()));
                 }
-                Try::Again(not_by) => {
-                    cut_off = None;
-                    (not_by, leader_wait.saturating_sub(since.elapsed()))
+                Try::Again(rejected_by) => {
+                    cut_off_since = None;
+                    (rejected_by, leader_wait.saturating_sub(since.elapsed()))
                 }
-                // A new leader also has no responses yet.
+                // A leader that was just elected has no responses from a quorum yet, so it waits
+                // briefly.
                 Try::NoQuorum => {
-                    let since = *cut_off.get_or_insert_with(Instant::now);
+                    let since = *cut_off_since.get_or_insert_with(Instant::now);
                     let patience = quorum_wait.saturating_sub(since.elapsed());
                     (Some(self.shared.member_id()), patience)
                 }
@@ -163,7 +181,7 @@ impl Inner {
                 self.separated().await;
             };
             tokio::select! {
-                () = self.wait_for_leader(not_by, term, patience) => {}
+                () = self.wait_for_leader(rejected_by, term, patience) => {}
                 () = is_separated => return Err(Error::NoLeader),
             }
         }
@@ -193,7 +211,8 @@ impl Inner {
         status.leader.is_none() && contacts * 2 <= voters().count()
     }
 
-    /// Writes as leader. The result is unknown after `timeout`, or if this member is separated meanwhile.
+    /// Writes as leader. The result is unknown after `timeout`, or if this member is separated
+    /// meanwhile.
     async fn write(&self, data: Bytes, timeout: Duration) -> Result<AppliedEntry, CoreError> {
         tokio::select! {
             biased;
@@ -202,8 +221,8 @@ impl Inner {
         }
     }
 
-    /// Waits for a leader other than `not_by`, or for a later term.
-    async fn wait_for_leader(&self, not_by: Option<u64>, term: u64, patience: Duration) {
+    /// Waits for a leader other than `rejected_by`, or for a later term.
+    async fn wait_for_leader(&self, rejected_by: Option<u64>, term: u64, patience: Duration) {
         tokio::time::sleep(RETRY_PAUSE.min(patience)).await;
         if self.status.borrow().leader.is_none() {
             // Any leader is acceptable, including the previous one if it was not ready.
@@ -215,7 +234,7 @@ impl Inner {
         }
         // The known leader only needs time to become ready, or will be replaced.
         self.wait_status(patience.min(RETRY_PAUSE_MAX), |status| {
-            let other = status.leader.is_some_and(|leader| Some(leader) != not_by);
+            let other = status.leader.is_some_and(|leader| Some(leader) != rejected_by);
             let later = status.leader.is_some() && status.term > term;
             other || later || status.condition != MemberState::Running
         })

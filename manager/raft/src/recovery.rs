@@ -2,9 +2,9 @@
 //! from a snapshot.
 //!
 //! Both append a membership that only contains this member. At the next start it elects itself and
-//! commits its complete log, as if it had won an election. So everything that it has acknowledged to
-//! a leader remains, also entries of which it does not know that they are committed. All changes are
-//! written at once: a crash leaves either the old or the new group.
+//! commits its complete log, as if it had won an election. So everything that it has acknowledged
+//! to a leader remains, also entries of which it does not know that they are committed. All changes
+//! are written at once: a crash leaves either the old or the new group.
 
 use std::sync::Arc;
 
@@ -36,11 +36,11 @@ pub struct Seed {
 
 /// Makes a stopped member, reachable at `addr`, the only one of its group. The others are removed.
 ///
-/// The group splits if a quorum of the others still works.
+/// If a quorum of the other members still works, two separate groups exist afterwards.
 ///
 /// # Errors
-/// [`Error::Empty`] if the member has never joined a group, or if its files are unusable. Nothing is
-/// changed then.
+/// [`Error::Empty`] if the member has never joined a group, or if its files are unusable. Nothing
+/// is changed then.
 #[boxed::future]
 pub async fn force_new_group(
     options: Options,

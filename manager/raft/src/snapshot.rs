@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use files::failed_to;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message as _;
 use proto::raft as pb;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -97,17 +97,17 @@ impl SnapshotFile {
         keyring: ActiveSealer,
     ) -> Result<Self, Error> {
         let this = Self { dir, disk, keyring, current: Arc::default() };
-        *this.lock() = this.read_header()?;
+        *this.current.lock() = this.read_header()?;
         Ok(this)
     }
 
     pub(crate) fn current(&self) -> Option<Snapshot> {
-        self.lock().clone()
+        self.current.lock().clone()
     }
 
     /// Whether the snapshot file already contains `image`.
     pub(crate) fn holds(&self, image: &Snapshot) -> bool {
-        let current = self.lock();
+        let current = self.current.lock();
         match (&image.state, current.as_ref().map(|c| &c.state)) {
             (StateBytes::File(a), Some(StateBytes::File(b))) => Arc::ptr_eq(a, b),
             (StateBytes::Memory(_) | StateBytes::File(_), _) => false,
@@ -130,6 +130,7 @@ impl SnapshotFile {
             };
             read().map_err(failed_to("read", &path))?;
         }
+        // The state follows the magic (8 bytes), the length of the header (4 bytes) and the header.
         let start = sealed
             .get(8..12)
             .and_then(|l| l.try_into().ok())
@@ -178,7 +179,7 @@ impl SnapshotFile {
         header: pb::SnapshotHeader,
         state: Vec<u8>,
     ) -> Result<Snapshot, Error> {
-        let mut current = self.lock();
+        let mut current = self.current.lock();
         if let Some(image) = &*current
             && last_index(&image.header) > last_index(&header)
         {
@@ -192,7 +193,7 @@ impl SnapshotFile {
         &self,
         progress: &(dyn Fn(&'static str) + Send + Sync),
     ) -> Result<(), Error> {
-        let mut current = self.lock();
+        let mut current = self.current.lock();
         let Some(image) = current.clone() else {
             return Ok(());
         };
@@ -202,8 +203,8 @@ impl SnapshotFile {
         Ok(())
     }
 
-    /// The lock is held until the end, because a key rotation must see either the old or the new
-    /// file.
+    /// Writes a new file and makes it the `current` snapshot. The caller holds the lock until the
+    /// end, because a key rotation must see either the old or the new file.
     fn replace(
         &self,
         current: &mut Option<Snapshot>,
@@ -311,10 +312,6 @@ impl SnapshotFile {
 
     fn corrupt(&self, reason: impl Into<String>) -> Error {
         Error::Corrupt { dir: self.dir.clone(), record: FILE.to_owned(), reason: reason.into() }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Snapshot>> {
-        self.current.lock()
     }
 }
 

@@ -10,8 +10,8 @@ pub trait StateMachine: Send + Sync + 'static {
     /// indexes. Indexes of internal entries are skipped.
     ///
     /// # Errors
-    /// If this version cannot apply the entry. The member stops, because its state would differ from
-    /// that of the others.
+    /// If this version cannot apply the entry. The member stops, because its state would differ
+    /// from that of the others.
     fn apply(&self, index: u64, data: &[u8]) -> Result<Vec<u8>, BoxError>;
 
     /// Checks a proposal of another member before this one, as the leader, writes it to the log.

@@ -156,6 +156,7 @@ impl Peers {
         self.dialer.generation()
     }
 
+    /// Creates a connection attempt, which advances while any call waits for it.
     fn connect(&self, addr: &str, generation: u64) -> Connection {
         let dialer = Arc::clone(&self.dialer);
         let addr = addr.to_owned();
@@ -273,8 +274,8 @@ mod tests {
         }
     }
 
-    /// Connects as heartbeats do, `calls` times. Returns how many got a connection, and the number of
-    /// attempts to make one.
+    /// Connects as heartbeats do, `calls` times. Returns how many got a connection, and the number
+    /// of attempts to make one.
     async fn connect(after: Duration, calls: usize) -> (usize, usize) {
         let dialer = Arc::new(Slow(after, AtomicUsize::new(0)));
         let peers = Peers::new(Arc::clone(&dialer) as Arc<dyn Dialer>);

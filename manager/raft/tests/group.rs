@@ -232,7 +232,8 @@ fn large_states_and_proposals_are_replicated() {
         let mut group = Group::with(1, |options| {
             options.snapshot_interval_bytes = 4 << 20;
             options.snapshot_keep_entries = 1;
-            // On a busy machine, such entries stall the leader for so long that a follower gives up its write.
+            // On a busy machine, such entries stall the leader for so long that a follower gives up
+            // its write.
             options.election_min_ms = 1_500;
             options.election_max_ms = 2_500;
         })

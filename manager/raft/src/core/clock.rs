@@ -1,7 +1,8 @@
 //! The clock of openraft, which runs slower on slow networks.
 //!
-//! The timeouts of openraft cannot change while it runs. A slower clock extends all of them by the same
-//! factor. The library has no parameter for its clock, so each of its tasks has a task-local one.
+//! The timeouts of openraft cannot change while it runs. A slower clock extends all of them by the
+//! same factor. The library has no parameter for its clock, so each of its tasks has a task-local
+//! one.
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Keeps each clock ahead of the real time. A request that openraft stamps outside of its tasks then looks old,
-/// and can never confirm a later read.
+/// Keeps each clock ahead of the real time. A request that openraft stamps outside of its tasks
+/// then looks old, and can never confirm a later read.
 const LEAD: Duration = Duration::from_hours(100 * 365 * 24);
 
 tokio::task_local! {
@@ -27,7 +28,9 @@ pub(crate) struct Clock(Arc<Mutex<Setting>>);
 /// The clock at its last change.
 #[derive(Clone, Copy, Debug)]
 struct Setting {
+    /// Real time of the change.
     at: Instant,
+    /// Time that the clock showed then.
     shown: Time,
     factor: u32,
 }
@@ -146,6 +149,7 @@ impl Sub for Time {
     }
 }
 
+/// Converts a duration on the task's clock to real time.
 fn real(time: Duration) -> Duration {
     time.saturating_mul(CLOCK.try_with(Clock::factor).unwrap_or(1))
 }

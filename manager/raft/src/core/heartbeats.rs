@@ -1,12 +1,12 @@
-//! The heartbeats for a member, on one stream. A call for each would cost several times as much, and its
-//! timeout would hide how long a late response takes.
+//! The heartbeats for a member, on one stream. A separate call for each heartbeat would cost
+//! several times as much, and its timeout would hide how long a late response takes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::raft as pb;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -18,7 +18,8 @@ use crate::transport::{CallError, Lane, Peers};
 
 /// Time without a response after which the connection is replaced, on a LAN.
 const STALL_MAX: Duration = Duration::from_millis(1_500);
-/// Limit of the former on slow networks. TCP waits longer and longer before it repeats a packet.
+/// Upper limit of [`STALL_MAX`] when it is scaled for a slow network. TCP waits longer and longer
+/// before it repeats a packet.
 const SLOW_STALL_MAX: Duration = Duration::from_secs(6);
 
 type Response = Result<pb::AppendEntriesResponse, CallError>;
@@ -40,18 +41,15 @@ struct Unanswered(Arc<Mutex<VecDeque<Sent>>>);
 
 struct Sent {
     at: Instant,
-    /// Whether it was sent after the previous response. One stall delays all others together.
+    /// Whether its round trip is recorded. Only one unanswered heartbeat is measured, because a
+    /// single stall delays all of them.
     is_measured: bool,
     reply: oneshot::Sender<Response>,
 }
 
 impl Unanswered {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Sent>> {
-        self.0.lock()
-    }
-
     fn push(&self, reply: oneshot::Sender<Response>) {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let is_measured = all.iter().all(|sent| !sent.is_measured);
         all.push_back(Sent { at: Instant::now(), is_measured, reply });
     }
@@ -80,10 +78,11 @@ impl Heartbeats {
         }
     }
 
-    /// Whether the stream works, with the current address and credentials. Drops a stalled connection.
+    /// Whether the stream works, with the current address and credentials. Drops a stalled
+    /// connection.
     pub(super) fn is_usable(&mut self, addr: &str, shared: &SharedState) -> bool {
         let limit = shared.timeouts.scaled(STALL_MAX).min(SLOW_STALL_MAX);
-        let oldest = self.unanswered.lock().front().map(|sent| sent.at);
+        let oldest = self.unanswered.0.lock().front().map(|sent| sent.at);
         if oldest.is_some_and(|at| at.elapsed() > limit) {
             self.peers.forget(&self.addr, Lane::Control);
             return false;
@@ -110,7 +109,8 @@ struct Reader {
 }
 
 impl Reader {
-    /// The oldest heartbeat receives the error that ends the stream.
+    /// Sends the queued heartbeats and delivers their responses. The error that ends the stream
+    /// goes to the oldest unanswered heartbeat.
     async fn run(self, mut queued: mpsc::Receiver<Heartbeat>) {
         let client = match self.peers.client(&self.addr, Lane::Control).await {
             Ok(client) => client,
@@ -137,19 +137,19 @@ impl Reader {
             Ok(()) => ended(&self.addr),
             Err(status) => self.peers.failed(&self.addr, Lane::Control, &status),
         };
-        let mut unanswered = std::mem::take(&mut *self.unanswered.lock());
+        let mut unanswered = std::mem::take(&mut *self.unanswered.0.lock());
         if let Some(sent) = unanswered.pop_front() {
             drop(sent.reply.send(Err(error)));
         }
     }
 
     fn deliver(&self, response: pb::AppendEntriesResponse) {
-        let Some(sent) = self.unanswered.lock().pop_front() else {
+        let Some(sent) = self.unanswered.0.lock().pop_front() else {
             return;
         };
         let round_trip = sent.is_measured.then(|| sent.at.elapsed());
         self.shared.timeouts.record(self.member, round_trip);
-        // Nothing waits for a late response.
+        // The sender of the heartbeat no longer waits if the response is late.
         drop(sent.reply.send(Ok(response)));
     }
 }

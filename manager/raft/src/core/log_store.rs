@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message as _;
 
 use super::codec::{self, Malformed};
@@ -18,6 +18,9 @@ use crate::log::wal::{self, Done, Wal};
 
 /// Maximum size of the entries in a message, beyond the first one.
 const READ_BYTES_MAX: usize = 1 << 20;
+
+/// Size that is counted for each entry in addition to its payload.
+const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// The log of a member.
 #[derive(Clone)]
@@ -54,10 +57,6 @@ impl LogStore {
         }
         Ok(Self { cache: Arc::new(Mutex::new(cache)), wal })
     }
-
-    fn lock(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock()
-    }
 }
 
 impl RaftLogReader<TypeConfig> for LogReader {
@@ -72,7 +71,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
         let mut bytes = 0;
         let fits = |entry: &&Entry| {
             let first = bytes == 0;
-            bytes += 64 + payload_bytes(entry);
+            bytes += ENTRY_OVERHEAD_BYTES + payload_bytes(entry);
             first || bytes <= READ_BYTES_MAX
         };
         let cache = self.cache.lock();
@@ -95,7 +94,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = LogReader;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let cache = self.lock();
+        let cache = self.cache.lock();
         let last = cache.entries.last_key_value().map(|(_, entry)| entry.log_id);
         Ok(LogState { last_purged_log_id: cache.purged, last_log_id: last.or(cache.purged) })
     }
@@ -107,12 +106,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let encoded = codec::vote_to(vote).encode_to_vec();
         self.wal.run(|done| wal::Command::Vote(encoded, done)).await?;
-        self.lock().vote = Some(*vote);
+        self.cache.lock().vote = Some(*vote);
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.lock().committed = committed;
+        self.cache.lock().committed = committed;
         let Some(committed) = committed else {
             return Ok(());
         };
@@ -122,7 +121,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        Ok(self.lock().committed)
+        Ok(self.cache.lock().committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
@@ -132,7 +131,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let mut records = Vec::new();
         {
-            let mut cache = self.lock();
+            let mut cache = self.cache.lock();
             for entry in entries {
                 let index = entry.log_id.index;
                 records.push((index, codec::entry_to(&entry).encode_to_vec()));
@@ -145,13 +144,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |id| id.index + 1);
-        drop(self.lock().entries.split_off(&from));
+        drop(self.cache.lock().entries.split_off(&from));
         self.wal.run(|done| wal::Command::Truncate(from, done)).await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         {
-            let mut cache = self.lock();
+            let mut cache = self.cache.lock();
             cache.entries = cache.entries.split_off(&(upto.index + 1));
             cache.purged = cache.purged.max(Some(upto));
         }

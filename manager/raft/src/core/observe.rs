@@ -29,7 +29,8 @@ pub(crate) struct Observation {
     pub(crate) ages: BTreeMap<u64, Duration>,
     /// Members that do not respond to the leader.
     pub(crate) lost_by_leader: BTreeSet<u64>,
-    /// Members that do not respond to this one, which only contacts them if there is no leader.
+    /// Members that do not respond to this member. A follower only contacts others while it has no
+    /// leader.
     pub(crate) lost: BTreeSet<u64>,
     /// On the leader, the last replicated entry of each member.
     pub(crate) matched: BTreeMap<u64, u64>,
@@ -99,8 +100,8 @@ impl Core {
     /// Waits until leadership, membership or health may have changed.
     pub(crate) async fn changed(&self, seen: &mut MetricsWatch) {
         if seen.0.changed().await.is_err() {
-            // Consensus has ended, possibly by a panic, which the metrics do not contain. The caller's
-            // timer continues.
+            // Consensus has ended, possibly by a panic, which the metrics do not contain. The
+            // caller's timer continues.
             self.shared.set_ended();
             std::future::pending::<()>().await;
         }
@@ -137,8 +138,8 @@ pub(crate) struct MetricsWatch(
     >,
 );
 
-/// A leader only counts as one while it has a quorum, and for followers while its heartbeats
-/// arrive.
+/// Derives the status. A leader only counts as such while a quorum has responded within `contact`.
+/// A follower only names a leader whose heartbeats arrive.
 fn status(observed: &Observation, contact: Duration, has_contact: impl Fn(u64) -> bool) -> Status {
     let me = observed.member_id;
     let recent = |age: Duration| age <= contact;
@@ -180,6 +181,7 @@ fn status(observed: &Observation, contact: Duration, has_contact: impl Fn(u64) -
         timeout_factor: 1,
         condition: match &observed.failure {
             None => MemberState::Running,
+            // The observation only has the text of the error; this one is `Fatal::Stopped`.
             Some(reason) if reason == "raft stopped" => MemberState::Stopped,
             Some(reason) => MemberState::Failed { reason: reason.clone() },
         },

@@ -23,6 +23,7 @@ use proto::rpc::Streaming;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::Ballot;
 use super::codec::{self, Malformed};
 use super::heartbeats::Heartbeats;
 use super::shared_state::SharedState;
@@ -58,14 +59,14 @@ impl PeerFactory {
         Self { peers, snapshots, shared }
     }
 
-    fn link(&self, target: u64, node: &BasicNode, heartbeats: bool) -> PeerClient {
+    fn client(&self, target: u64, node: &BasicNode) -> PeerClient {
         self.shared.set_addr(target, &node.addr);
         PeerClient {
             peers: self.peers.clone(),
             snapshots: self.snapshots.clone(),
             shared: Arc::clone(&self.shared),
             target,
-            heartbeats,
+            is_for_heartbeats: false,
             stream: None,
         }
     }
@@ -75,11 +76,11 @@ impl RaftNetworkFactory<TypeConfig> for PeerFactory {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerClient {
-        self.link(target, node, false)
+        self.client(target, node)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &BasicNode) -> PeerClient {
-        self.link(target, node, true)
+        PeerClient { is_for_heartbeats: true, ..self.client(target, node) }
     }
 }
 
@@ -89,8 +90,8 @@ pub(crate) struct PeerClient {
     snapshots: SnapshotFile,
     shared: Arc<SharedState>,
     target: u64,
-    /// Only sends requests without entries, one at a time.
-    heartbeats: bool,
+    /// Whether this client only sends requests without entries, one at a time.
+    is_for_heartbeats: bool,
     stream: Option<Heartbeats>,
 }
 
@@ -146,7 +147,7 @@ impl PeerClient {
         &self,
         rpc: VoteRequest<TypeConfig>,
         option: &RPCOption,
-        pre: bool,
+        ballot: Ballot,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let request = pb::VoteRequest {
             to: self.target,
@@ -159,18 +160,21 @@ impl PeerClient {
         let addr = self.addr();
         let member = self.target;
         let (reply, response) = oneshot::channel();
-        // It outlasts the election, so that a late response still shows how slow the network is.
+        // The call can outlast the election, so that a late response still shows how slow the
+        // network is.
         self.peers.continue_with(async move {
-            let ask = |client: RaftClient| async move {
+            let send = |client: RaftClient| async move {
                 let sent_at = Instant::now();
-                let response =
-                    if pre { client.pre_vote(request).await } else { client.vote(request).await };
+                let response = match ballot {
+                    Ballot::PreVote => client.pre_vote(request).await,
+                    Ballot::Vote => client.vote(request).await,
+                };
                 if response.is_ok() {
                     shared.timeouts.record(member, Some(sent_at.elapsed()));
                 }
                 response
             };
-            drop(reply.send(peers.call(&addr, Lane::Control, VOTE_TIMEOUT, ask).await));
+            drop(reply.send(peers.call(&addr, Lane::Control, VOTE_TIMEOUT, send).await));
         });
         let waited = self.shared.timeouts.scaled(option.soft_ttl());
         let response = match tokio::time::timeout(waited, response).await {
@@ -230,8 +234,8 @@ impl PeerClient {
             header: Some(header),
         };
         let bytes = state.len();
-        let eighths = u32::try_from(bytes / (8 << 20)).unwrap_or(u32::MAX);
-        let timeout = SNAPSHOT_TIMEOUT.saturating_mul(eighths.saturating_add(1));
+        let extensions = u32::try_from(bytes / (8 << 20)).unwrap_or(u32::MAX);
+        let timeout = SNAPSHOT_TIMEOUT.saturating_mul(extensions.saturating_add(1));
         let chunks = chunks(request, state);
         let sent =
             self.peers
@@ -281,17 +285,17 @@ impl PeerClient {
                 return self.outcome(RPCTypes::AppendEntries, Lane::Entries, Err(error));
             }
         };
-        let link: &Self = self;
+        let this: &Self = self;
         let results = futures::stream::unfold(Some(responses), move |responses| {
             let unanswered = Arc::clone(&unanswered);
             let addr = addr.clone();
             async move {
                 let mut responses = responses?;
                 let result =
-                    link.next_response(&addr, &mut responses, &unanswered).await.transpose()?;
+                    this.next_response(&addr, &mut responses, &unanswered).await.transpose()?;
                 // After a mismatch openraft restarts from another entry.
-                let goes_on = matches!(result, Ok(Ok(_)));
-                Some((result, goes_on.then_some(responses)))
+                let continues = matches!(result, Ok(Ok(_)));
+                Some((result, continues.then_some(responses)))
             }
         });
         Ok(Box::pin(results))
@@ -313,6 +317,8 @@ impl PeerClient {
         Ok(Some(result))
     }
 
+    /// Waits for the next response. Fails if requests are unanswered after two consecutive periods
+    /// of [`STALL_TIMEOUT`]; an idle stream stays open.
     async fn receive(
         &self,
         addr: &str,
@@ -347,7 +353,7 @@ impl NetVote<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        self.request_vote(rpc, &option, false).await
+        self.request_vote(rpc, &option, Ballot::Vote).await
     }
 
     async fn pre_vote(
@@ -355,7 +361,7 @@ impl NetVote<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        self.request_vote(rpc, &option, true).await
+        self.request_vote(rpc, &option, Ballot::PreVote).await
     }
 }
 
@@ -369,7 +375,7 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            if !self.heartbeats {
+            if !self.is_for_heartbeats {
                 return self.open_stream(input).await;
             }
             let timeout = option.soft_ttl();

@@ -11,10 +11,9 @@ use proto::rpc::{Responses, Streaming};
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::Core;
-use super::codec;
 use super::shared_state::SharedState;
 use super::types::TypeConfig;
+use super::{Ballot, Core, codec};
 use crate::snapshot::Snapshot;
 use crate::transport::removed_status;
 
@@ -84,7 +83,7 @@ impl Core {
     pub(crate) async fn serve_vote(
         &self,
         request: pb::VoteRequest,
-        pre: bool,
+        ballot: Ballot,
     ) -> Result<pb::VoteResponse, Status> {
         self.admit(request.to, request.vote)?;
         if let Some(vote) = request.vote {
@@ -95,7 +94,10 @@ impl Core {
             request.last_log_id.map(codec::log_id_from),
         );
         rpc.leadership_transfer = request.leadership_transfer;
-        let response = if pre { self.raft.pre_vote(rpc).await } else { self.raft.vote(rpc).await };
+        let response = match ballot {
+            Ballot::PreVote => self.raft.pre_vote(rpc).await,
+            Ballot::Vote => self.raft.vote(rpc).await,
+        };
         let response = response.map_err(|e| Status::unavailable(e.to_string()))?;
         Ok(pb::VoteResponse {
             vote: Some(codec::vote_to(&response.vote)),
@@ -174,7 +176,8 @@ impl Core {
     }
 }
 
-/// Also records the leader's heartbeat.
+/// Converts a request for openraft. If it is from a leader, also records the contact, and the
+/// timeout factor and unreachable members that a heartbeat contains.
 fn append_from(
     request: pb::AppendEntriesRequest,
     shared: &SharedState,

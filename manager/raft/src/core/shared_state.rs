@@ -177,8 +177,8 @@ impl SharedState {
         self.fault.lock().take()
     }
 
-    /// Counts an applied entry of `bytes`. Requests a snapshot after `entries_max` entries, or as soon
-    /// as there are too many bytes.
+    /// Counts an applied entry of `bytes`. Requests a snapshot after `entries_max` entries, or as
+    /// soon as there are too many bytes.
     pub(crate) fn record_entry(&self, bytes: usize, entries_max: u64) {
         let mut growth = self.growth.lock();
         growth.entries += 1;
@@ -200,7 +200,7 @@ impl SharedState {
         *self.writes.lock()
     }
 
-    /// A snapshot was started.
+    /// Restarts the count of entries and bytes, because a snapshot was started.
     pub(crate) fn reset_growth(&self) {
         *self.growth.lock() = Growth::default();
     }

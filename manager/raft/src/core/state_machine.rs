@@ -50,7 +50,8 @@ impl StateMachineAdapter {
         }
     }
 
-    /// A member was removed permanently.
+    /// Applies a new membership. Members that it no longer contains are recorded as removed,
+    /// permanently.
     fn follow_membership(&mut self, log_id: LogId, membership: Membership) {
         let stays = |id: &u64| membership.get_node(id).is_some();
         let gone = self.membership.nodes().map(|(id, _)| *id).filter(|id| !stays(id));

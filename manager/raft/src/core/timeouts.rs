@@ -1,13 +1,20 @@
 //! Timeouts that fit the network: the configured ones, multiplied by a factor.
 //!
-//! The leader derives the factor from the round-trip times of its heartbeats, and sends it with them. Members
-//! without a leader can only raise it, after slow responses to their requests for votes. Different factors
-//! on two members can cause an election, but no wrong result: neither reads nor writes rely on a lease.
+//! The leader derives the factor from the round-trip times of its heartbeats, and sends it with
+//! them. Members without a leader can only raise it, after slow responses to their requests for
+//! votes. Different factors on two members can cause an election, but no wrong result: neither
+//! reads nor writes rely on a lease.
 //!
 //! The heartbeat interval is 1.5 times the round trip to the slowest member, without the three
 //! slowest of the last 64. Lost packets count as slow ones. Heartbeats carry the factor because the
 //! log cannot advance while the timeouts are too short. After 5 s, the leader also stores it, for
 //! managers that restart.
+//!
+//! ```text
+//! slowest round trip   needed interval   factor, with heartbeats of 100 ms
+//! 2 ms                 3 ms              1
+//! 150 ms               225 ms            3
+//! ```
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -19,7 +26,7 @@ use tokio::time::Instant;
 use super::clock::Clock;
 use crate::Options;
 
-/// With the default options, enough for round trips of 1.3 s.
+/// Largest factor. With the default options, it suffices for round trips of 1.3 s.
 const FACTOR_MAX: u32 = 20;
 /// Number of round trips that count for each member. Several are slow if a link loses packets.
 const ROUND_TRIPS_KEPT: usize = 64;
@@ -35,7 +42,7 @@ const STEADY_MIN: Duration = Duration::from_secs(2);
 
 /// The current timeouts of a member.
 pub(crate) struct Timeouts {
-    /// Has the factor.
+    /// The clock of openraft, which also holds the current factor.
     pub(crate) clock: Clock,
     heartbeat: Duration,
     election_max: Duration,
@@ -60,7 +67,7 @@ struct State {
 struct Contact {
     first_at: Instant,
     last_at: Instant,
-    /// With the times of their ends, the newest first.
+    /// The end and the duration of each recent round trip, the newest first.
     round_trips: VecDeque<(Instant, Duration)>,
 }
 
@@ -97,9 +104,10 @@ impl Timeouts {
         self.scaled(self.heartbeat)
     }
 
-    /// Time until the next heartbeat while nothing is written. It is longer if all members have answered quickly for
-    /// some time. A lost one is repeated within the lease, see [`Self::missed`]. Elections count from the last one, so
-    /// none starts later.
+    /// Time until the next heartbeat while nothing is written. It is longer if all members have
+    /// answered quickly for some time. A lost heartbeat is repeated within the lease, see
+    /// [`Self::missed`]. Elections count from the last heartbeat, so the longer interval delays no
+    /// election.
     pub(crate) fn idle_heartbeat(&self) -> Duration {
         let is_quick = |contact: &Contact| {
             let round_trip = contact.round_trip(OUTLIERS);
@@ -121,12 +129,14 @@ impl Timeouts {
         self.scaled(self.election_max)
     }
 
-    /// Time for which a contact counts. An election starts at most this long after the last heartbeat.
+    /// Time for which a contact counts. An election starts at most this long after the last
+    /// heartbeat.
     pub(crate) fn contact(&self) -> Duration {
         self.lease() * 2
     }
 
-    /// Takes the role of this member, and the factor in its state machine.
+    /// Records whether this member leads, and the factor that its state machine has stored. Without
+    /// a stored factor, the timeouts do not adapt.
     pub(crate) fn update(&self, is_leading: bool, stored: Option<u32>) {
         let mut state = self.state.lock();
         state.is_leading = is_leading;
@@ -136,7 +146,7 @@ impl Timeouts {
         }
     }
 
-    /// Takes the factor of the leader.
+    /// Adopts the factor in a heartbeat of the leader.
     pub(crate) fn follow(&self, factor: u32) {
         let mut state = self.state.lock();
         state.is_known = true;
@@ -177,7 +187,8 @@ impl Timeouts {
         self.missed.notify_one();
     }
 
-    /// Waits for a heartbeat without a response, which ends the interval of [`Self::idle_heartbeat`].
+    /// Waits for a heartbeat without a response, which ends the interval of
+    /// [`Self::idle_heartbeat`].
     pub(crate) async fn missed(&self) {
         self.missed.notified().await;
     }
@@ -189,8 +200,9 @@ impl Timeouts {
         at.max(state.paused_at).is_some_and(|at| at.elapsed() <= self.contact())
     }
 
-    /// A response must arrive before the next heartbeat. The factor falls in steps, because followers take a
-    /// lower one while the leader still waits for the longer interval, and only with a wider margin.
+    /// Adapts the factor to the round trips: a response must arrive before the next heartbeat. The
+    /// factor falls in steps, because followers adopt a lower factor while the leader still waits
+    /// for the longer interval. It only falls if the lower factor leaves a wider margin.
     fn adapt(&self, state: &mut State, is_observed: bool) {
         let factor_for = |outliers: usize, percent: u32| {
             let members = state.members.values();

@@ -1,5 +1,17 @@
 //! Membership changes and leadership transfer. Any member accepts requests and forwards them to the
 //! leader.
+//!
+//! A new member first receives the log as a learner, so that the quorum never depends on a member
+//! that is far behind. A voter is only removed if a quorum of the remaining voters responds. Each
+//! step is idempotent, so after a change of leader the request is simply repeated.
+//!
+//! ```text
+//! new member -> follower   AddMember(4, addr)
+//! follower   -> leader     AddMember(4, addr, forwarded)
+//! leader     -> addr       Health: does member 4 respond there?
+//! leader                   commits AddLearner(4), and waits until 4 lacks at most 100 entries
+//! leader                   commits Promote(4), and responds
+//! ```
 
 use std::time::Duration;
 
@@ -10,7 +22,7 @@ use tokio::time::Instant;
 
 use crate::core::{CoreError, MembershipChange, within};
 use crate::handle::Inner;
-use crate::membership::{self, Addition, Removal};
+use crate::membership::{self, Addition, Delivery, Removal};
 use crate::transport::{CallError, Lane};
 use crate::{Error, Member, Raft, Status};
 
@@ -30,13 +42,13 @@ impl Raft {
     /// [`Error::MemberRemoved`] for a removed ID, [`Error::Timeout`] if it does not catch up.
     #[boxed::future]
     pub async fn add_member(&self, id: u64, addr: &str) -> Result<(), Error> {
-        self.inner.add_member(id, addr, false).await
+        self.inner.add_member(id, addr, Delivery::Direct).await
     }
 
     /// Removes member `id`. A leader that removes itself transfers leadership first.
     #[boxed::future]
     pub async fn remove_member(&self, id: u64) -> Result<(), Error> {
-        self.inner.remove_member(id, false).await
+        self.inner.remove_member(id, Delivery::Direct).await
     }
 
     /// Completes a change of the voters that a previous leader began. Only on the leader.
@@ -63,7 +75,7 @@ impl Raft {
     #[boxed::future]
     pub async fn join(&self, remote: &str, own_addr: &str) -> Result<(), Error> {
         let id = self.member_id();
-        let joined = self.inner.forward_add(remote, id, own_addr, false).await;
+        let joined = self.inner.forward_add(remote, id, own_addr, Delivery::Direct).await;
         if matches!(joined, Err(Error::MemberRemoved { id: removed }) if removed == id) {
             // Removals are permanent, so this is true even if the remote's state is old. A learner
             // requests no votes and would not learn of its removal otherwise.
@@ -88,38 +100,45 @@ impl Inner {
         &self,
         id: u64,
         addr: &str,
-        forwarded: bool,
+        delivery: Delivery,
     ) -> Result<(), Error> {
         let budget = self.options.health_check_ms + self.options.catch_up_timeout_ms;
         let deadline = Instant::now() + Duration::from_millis(budget);
         loop {
-            let tried = match self.leader_or_wait().await? {
+            let result = match self.leader_or_wait().await? {
                 Leader::Me => self.add_here(id, addr, deadline).await,
-                Leader::Other { .. } if forwarded => return Err(Error::NoLeader),
-                Leader::Other { addr: leader } => self.forward_add(&leader, id, addr, true).await,
+                Leader::Other { .. } if delivery == Delivery::Forwarded => {
+                    return Err(Error::NoLeader);
+                }
+                Leader::Other { addr: leader } => {
+                    self.forward_add(&leader, id, addr, Delivery::Forwarded).await
+                }
             };
-            if !again(&tried, deadline) {
-                return tried;
+            if !should_repeat(&result, deadline) {
+                return result;
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
-    pub(crate) async fn remove_member(&self, id: u64, forwarded: bool) -> Result<(), Error> {
+    pub(crate) async fn remove_member(&self, id: u64, delivery: Delivery) -> Result<(), Error> {
         let deadline = Instant::now() + Duration::from_millis(self.options.proposal_timeout_ms);
         loop {
-            let tried = match self.leader_or_wait().await? {
+            let result = match self.leader_or_wait().await? {
                 Leader::Me => self.remove_here(id, deadline).await,
-                Leader::Other { .. } if forwarded => return Err(Error::NoLeader),
+                Leader::Other { .. } if delivery == Delivery::Forwarded => {
+                    return Err(Error::NoLeader);
+                }
                 Leader::Other { addr } => self.forward_remove(&addr, id).await,
             };
-            if !again(&tried, deadline) {
-                return tried;
+            if !should_repeat(&result, deadline) {
+                return result;
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
+    /// Adds a member, as the leader.
     async fn add_here(&self, id: u64, addr: &str, deadline: Instant) -> Result<(), Error> {
         if self.shared.is_removed(id) {
             return Err(Error::MemberRemoved { id });
@@ -132,7 +151,8 @@ impl Inner {
         let promote = match plan {
             Addition::Nothing | Addition::Promote => true,
             Addition::Readdress { promote } => {
-                // Immediately, because the group may need its vote to commit the change.
+                // The new address is used before the change is committed, because the commit may
+                // need the vote of this member.
                 self.shared.set_addr(id, addr);
                 let change = MembershipChange::Readdress { id, addr: addr.to_owned() };
                 self.change(change, deadline).await?;
@@ -152,6 +172,7 @@ impl Inner {
         Ok(())
     }
 
+    /// Removes a member, as the leader.
     async fn remove_here(&self, id: u64, deadline: Instant) -> Result<(), Error> {
         let members = self.fresh_status().members;
         let removal = membership::plan_removal(&members, id, self.shared.is_removed(id))?;
@@ -176,8 +197,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Confirms that the other voters can continue. The status still shows a member as reachable for
-    /// some time after it has failed.
+    /// Confirms that the other voters can continue. The status still shows a member as reachable
+    /// for some time after it has failed.
     async fn confirm_quorum_without(&self, id: u64, members: &[Member]) -> Result<(), Error> {
         let others = || members.iter().filter(|member| member.voter && member.id != id);
         let quorum = others().count() / 2 + 1;
@@ -250,7 +271,6 @@ impl Inner {
 
     async fn await_catch_up(&self, id: u64, deadline: Instant) -> Result<(), Error> {
         let left = deadline.saturating_duration_since(Instant::now());
-        let mut leads = true;
         let caught_up = self
             .core
             .wait_for(left, |observed| {
@@ -261,7 +281,7 @@ impl Inner {
                         .is_some_and(|matched| matched + CATCH_UP_LAG_MAX >= observed.last_log)
             })
             .await;
-        leads &= self.core.observation().leads;
+        let leads = self.core.observation().leads;
         match (caught_up, leads) {
             (true, true) => Ok(()),
             (_, false) => Err(Error::NoLeader),
@@ -312,8 +332,9 @@ impl Inner {
         remote: &str,
         id: u64,
         addr: &str,
-        forwarded: bool,
+        delivery: Delivery,
     ) -> Result<(), Error> {
+        let forwarded = delivery == Delivery::Forwarded;
         let request =
             pb::AddMemberRequest { member: Some(crate::transport::member(id, addr)), forwarded };
         let budget = self.options.health_check_ms + self.options.catch_up_timeout_ms;
@@ -366,6 +387,6 @@ enum Leader {
 }
 
 /// Whether to repeat a change. Changes are idempotent, so a change of leader is no reason to fail.
-fn again(tried: &Result<(), Error>, deadline: Instant) -> bool {
-    matches!(tried, Err(Error::NoLeader)) && Instant::now() < deadline
+fn should_repeat(result: &Result<(), Error>, deadline: Instant) -> bool {
+    matches!(result, Err(Error::NoLeader)) && Instant::now() < deadline
 }

@@ -1,7 +1,7 @@
 //! The timer of a member: sends heartbeats, allows elections and publishes the status.
 //!
-//! The timer of openraft wakes five times in each heartbeat interval, so it only runs when an election may be
-//! necessary.
+//! The timer of openraft wakes five times in each heartbeat interval, so it only runs when an
+//! election may be necessary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const ALONE_PERIOD: Duration = Duration::from_secs(2);
 /// The next heartbeat, and the applied entry at the previous one.
 struct Heartbeat {
     due_at: Instant,
-    /// Whether it is later than usual.
+    /// Whether `due_at` is later than usual, because the group is idle.
     is_delayed: bool,
     applied: u64,
 }
@@ -32,9 +32,9 @@ pub(super) async fn run(member: Arc<Inner>, status: watch::Sender<Status>) {
         if *evicted.borrow_and_update() {
             member.core.forbid_elections();
         }
-        let now = member.observe();
-        let wake_at = member.keep_time(&now, &mut heartbeat).await;
-        status.send_if_modified(|last| std::mem::replace(last, now) != *last);
+        let current = member.observe();
+        let wake_at = member.keep_time(&current, &mut heartbeat).await;
+        status.send_if_modified(|last| std::mem::replace(last, current) != *last);
         tokio::select! {
             () = member.token.cancelled() => break,
             () = member.core.changed(&mut changes) => {}
@@ -42,6 +42,7 @@ pub(super) async fn run(member: Arc<Inner>, status: watch::Sender<Status>) {
             () = tokio::time::sleep_until(wake_at) => {}
             () = member.shared.timeouts.missed(), if heartbeat.is_delayed => heartbeat.due_at = Instant::now(),
         }
+        // Waking up this late means that the process was suspended or overloaded.
         if wake_at.elapsed() > member.shared.timeouts.heartbeat() {
             member.shared.timeouts.record_pause();
         }
@@ -75,7 +76,7 @@ impl Inner {
         let timeouts = &self.shared.timeouts;
         let now = Instant::now();
         if self.core.leads() {
-            self.core.keep_time(false);
+            self.core.set_timer_enabled(false);
             if status.is_leader && status.members.len() == 1 {
                 return now + ALONE_PERIOD;
             }
@@ -83,7 +84,8 @@ impl Inner {
                 let is_idle = std::mem::replace(&mut heartbeat.applied, status.last_applied)
                     == status.last_applied
                     && status.members.iter().all(|member| member.reachable);
-                // Read first: followers learn of a longer interval from this heartbeat.
+                // The interval is read before the heartbeat is sent, because followers learn of a
+                // longer interval from this heartbeat.
                 let usual = timeouts.heartbeat();
                 let interval = if is_idle { timeouts.idle_heartbeat() } else { usual };
                 heartbeat.due_at = now + interval;
@@ -92,9 +94,10 @@ impl Inner {
             }
             return heartbeat.due_at;
         }
+        // A follower needs no election timer until the lease of the last heartbeat has ended.
         let contact = status.leader.and_then(|leader| self.shared.leader_contact(leader));
         let quiet_until = contact.map(|at| at + timeouts.lease()).filter(|until| *until > now);
-        self.core.keep_time(quiet_until.is_none());
+        self.core.set_timer_enabled(quiet_until.is_none());
         quiet_until.unwrap_or_else(|| now + Duration::from_millis(self.options.heartbeat_ms))
     }
 }

@@ -3,6 +3,14 @@
 //! The leader first completes a membership change. It responds to the proposals that it has
 //! accepted, and rejects new ones, which their senders repeat with the successor. The successor
 //! connects to the others before it requests votes.
+//!
+//! ```text
+//! leader 1                 selects the reachable voter with the longest log: 2
+//! leader 1 -> member 2     TransferLeader(successor 2)
+//! member 2 -> members      Health, until it has connections to a quorum
+//! member 2 -> members      Vote, without waiting for an election timeout
+//! leader 1                 returns when it knows another leader, or repeats the request
+//! ```
 
 use std::sync::Arc;
 
@@ -23,11 +31,10 @@ impl Inner {
         to: Option<u64>,
         except: Option<u64>,
     ) -> Result<(), Error> {
-        // The next leader could not complete a change of the voters without a quorum of the previous
-        // ones, and this member may be about to stop.
+        // The next leader could not complete a change of the voters without a quorum of the
+        // previous ones, and this member may be about to stop.
         let patience = self.shared.timeouts.contact();
-        let is_complete = self.core.wait_for(patience, |o| !o.is_changing || !o.leads);
-        is_complete.await;
+        self.core.wait_for(patience, |observed| !observed.is_changing || !observed.leads).await;
         let observed = self.core.observation();
         if !observed.leads {
             return Err(Error::NoLeader);
@@ -36,13 +43,13 @@ impl Inner {
         if to == Some(me) {
             return Ok(());
         }
-        let responses = |id: u64| {
+        let is_reachable_voter = |id: u64| {
             self.fresh_status().members.iter().any(|m| m.id == id && m.voter && m.reachable)
         };
         let furthest = || {
             let candidates = observed.voters.iter().copied();
             candidates
-                .filter(|id| *id != me && Some(*id) != except && responses(*id))
+                .filter(|id| *id != me && Some(*id) != except && is_reachable_voter(*id))
                 .max_by_key(|id| observed.matched.get(id).copied())
         };
         let successor = to.or_else(furthest).ok_or(Error::UnknownMember { id: 0 })?;
@@ -77,8 +84,8 @@ impl Inner {
         self.core.serve_transfer(request).await
     }
 
-    /// Connects to the other voters, until a quorum responds. Followers have no connections to each other,
-    /// and requests for votes do not wait for slow ones.
+    /// Connects to the other voters, until a quorum responds. Followers have no connections to each
+    /// other, and requests for votes do not wait for slow ones.
     async fn connect_to_quorum(self: &Arc<Self>) {
         let me = self.shared.member_id();
         let members = self.fresh_status().members.into_iter();
@@ -99,7 +106,8 @@ impl Inner {
             .map(|member| {
                 let votes = connect(member.addr.clone(), Lane::Control);
                 let entries = connect(member.addr, Lane::Entries);
-                // The slower ones continue, because the new leader needs them, too.
+                // Slower connection attempts continue after a quorum is reached, because the new
+                // leader needs all members.
                 self.tasks.spawn(async { tokio::join!(votes, entries) })
             })
             .collect();

@@ -34,12 +34,12 @@ struct Content {
 impl MemoryDisk {
     /// Simulates the end of the member's process: it can no longer read or write.
     pub fn detach(&self) {
-        self.lock().owner += 1;
+        self.0.lock().owner += 1;
     }
 
     /// Simulates a power failure: reverts all writes since the last sync.
     pub fn lose_unsynced(&self) {
-        let mut content = self.lock();
+        let mut content = self.0.lock();
         content.owner += 1;
         for (key, previous) in std::mem::take(&mut content.unsynced).into_iter().rev() {
             match previous {
@@ -52,11 +52,8 @@ impl MemoryDisk {
     /// Opens the disk for a member. Earlier members can no longer use it.
     pub(crate) fn attach(&self) -> AttachedDisk {
         self.detach();
-        AttachedDisk { owner: self.lock().owner, disk: self.clone() }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Content> {
-        self.0.lock()
+        let owner = self.0.lock().owner;
+        AttachedDisk { owner, disk: self.clone() }
     }
 }
 
@@ -69,7 +66,7 @@ pub(crate) struct AttachedDisk {
 
 impl AttachedDisk {
     fn content(&self) -> io::Result<MutexGuard<'_, Content>> {
-        let content = self.disk.lock();
+        let content = self.disk.0.lock();
         if content.owner == self.owner {
             Ok(content)
         } else {

@@ -66,7 +66,17 @@ pub(crate) fn put_entry(
 /// Reassembles entries from their parts, which arrive in order.
 #[derive(Default)]
 pub(crate) struct Assembler {
-    current: Option<(u64, u16, u16, Vec<u8>)>,
+    current: Option<PartialEntry>,
+}
+
+/// An entry whose last parts have not arrived yet.
+struct PartialEntry {
+    index: u64,
+    /// Number of parts of the whole entry.
+    parts: u16,
+    /// Number of parts in `bytes`.
+    received: u16,
+    bytes: Vec<u8>,
 }
 
 impl Assembler {
@@ -78,28 +88,30 @@ impl Assembler {
         part: u16,
         plain: Vec<u8>,
     ) -> Result<Option<(Vec<u8>, u16)>, &'static str> {
-        let (parts, have, bytes) = match self.current.take() {
+        let entry = match self.current.take() {
             None if part == 0 => {
                 let (parts, chunk) =
                     plain.split_first_chunk::<PARTS_BYTES>().ok_or("the record is too short")?;
-                (u16::from_be_bytes(*parts), 1, chunk.to_vec())
+                let parts = u16::from_be_bytes(*parts);
+                PartialEntry { index, parts, received: 1, bytes: chunk.to_vec() }
             }
-            Some((current, parts, have, mut bytes)) if current == index && have == part => {
-                bytes.extend_from_slice(&plain);
-                (parts, have + 1, bytes)
+            Some(mut entry) if entry.index == index && entry.received == part => {
+                entry.bytes.extend_from_slice(&plain);
+                entry.received += 1;
+                entry
             }
             None | Some(_) => return Err("a part of the entry is missing"),
         };
-        if have == parts {
-            return Ok(Some((bytes, parts)));
+        if entry.received == entry.parts {
+            return Ok(Some((entry.bytes, entry.parts)));
         }
-        self.current = Some((index, parts, have, bytes));
+        self.current = Some(entry);
         Ok(None)
     }
 
     /// The incomplete entry, if any.
     pub(crate) fn unfinished(&self) -> Option<u64> {
-        self.current.as_ref().map(|(index, ..)| *index)
+        self.current.as_ref().map(|entry| entry.index)
     }
 }
 

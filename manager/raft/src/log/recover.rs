@@ -32,7 +32,8 @@ pub(crate) struct Recovered {
 /// Reads the log, or initializes an empty one for `member_id`.
 ///
 /// # Errors
-/// [`Error::WrongKey`], [`Error::Corrupt`], [`Error::Newer`] or [`Error::File`]. Nothing on disk is changed.
+/// [`Error::WrongKey`], [`Error::Corrupt`], [`Error::Newer`] or [`Error::File`]. Nothing on disk is
+/// changed.
 pub(crate) fn recover(
     backend: &mut dyn Backend,
     sealer: &Sealer,

@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{FallocateFlags, fallocate};
 
-/// Bytes that the log can grow on a full disk: a share of the file system within these bounds.
+/// The log can grow on a full disk by the size of the file system divided by `SHARE`, within the
+/// bounds of `BYTES`.
 const SHARE: u64 = 32;
 const BYTES: std::ops::RangeInclusive<u64> = 4 << 20..=32 << 20;
 /// Size of the spare file; opening the log writes some hundred kilobytes.

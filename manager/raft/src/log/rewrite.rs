@@ -4,6 +4,13 @@
 //! they are written as `.new` and synced, the old ones are renamed to `.old`, the new ones take
 //! their names, and the old ones are removed. After a crash the existing names show how far the
 //! replacement had come.
+//!
+//! ```text
+//! found at the start   action
+//! log, log.new         the copy may be incomplete: remove log.new
+//! log.old, log.new     the copy is complete: rename log.new to log, remove log.old
+//! log, log.old         remove log.old
+//! ```
 
 use std::fs::File;
 use std::io;
@@ -32,16 +39,20 @@ pub(super) struct LogFiles {
 
 /// Operations in batches of limited size.
 #[derive(Default)]
-pub(super) struct Batches(pub(super) Vec<Vec<Op>>, usize);
+pub(super) struct Batches {
+    pub(super) batches: Vec<Vec<Op>>,
+    /// Size of the values in the last batch.
+    last_bytes: usize,
+}
 
 impl Batches {
     pub(super) fn push(&mut self, name: &[u8], value: Vec<u8>) -> io::Result<()> {
-        if self.0.is_empty() || self.1 + value.len() > BATCH_BYTES_MAX {
-            self.0.push(Vec::new());
-            self.1 = 0;
+        if self.batches.is_empty() || self.last_bytes + value.len() > BATCH_BYTES_MAX {
+            self.batches.push(Vec::new());
+            self.last_bytes = 0;
         }
-        self.1 += value.len();
-        if let Some(batch) = self.0.last_mut() {
+        self.last_bytes += value.len();
+        if let Some(batch) = self.batches.last_mut() {
             batch.push(Op::Put(name.to_vec(), value));
         }
         Ok(())
@@ -92,7 +103,7 @@ impl LogFiles {
         self.log()?.scan(b"", &mut |name, value| copies.push(name, seal(name, value)?))?;
         let mut target = SledLog::open(&new).map_err(io::Error::other)?;
         progress("new log created");
-        for ops in copies.0 {
+        for ops in copies.batches {
             target.commit(ops, Durability::Now)?;
             progress("batch of the new log written");
         }

@@ -33,7 +33,7 @@ pub(super) struct SledLog {
     db: sled::Db,
     /// sled's own file, for the additional sync.
     file: File,
-    /// Its size at the last sync.
+    /// Size of `file` at the last sync.
     size: u64,
     reserve: Reserve,
 }
@@ -75,9 +75,10 @@ impl SledLog {
 
     fn sync(&mut self) -> io::Result<()> {
         self.db.flush()?;
-        // After `stat`, the next write would change the time of the file, and its sync would wait for the inode.
+        // The size is read with `seek`. After `stat`, the next write would change the time of the
+        // file, and its sync would wait for the inode.
         let size = self.file.seek(SeekFrom::End(0))?;
-        // Without it, the next syncs only take longer.
+        // An error is ignored: an incomplete segment only makes the next syncs slower.
         drop(self.complete_segment(size));
         self.file.sync_data()?;
         if size != self.size || !self.reserve.is_complete() {
@@ -87,8 +88,9 @@ impl SledLog {
         Ok(())
     }
 
-    /// Fills the rest of a new segment with zeros, which sled reads as its end. If the file grew with each write,
-    /// each sync would also wait for its size. sled writes nothing between a flush and the next change.
+    /// Fills the rest of a new segment with zeros, which sled reads as its end. If the file grew
+    /// with each write, each sync would also wait for its size. sled writes nothing between a flush
+    /// and the next change.
     fn complete_segment(&self, size: u64) -> io::Result<()> {
         let rest = size.next_multiple_of(SEGMENT_BYTES as u64) - size;
         let rest = usize::try_from(rest).map_err(io::Error::other)?;
@@ -137,10 +139,12 @@ impl Backend for SledLog {
     }
 }
 
-/// The threads of a closed database hold its lock a little longer.
+/// Opens the database, with retries: the threads of a closed database hold its lock a little
+/// longer.
 fn open_when_unlocked(config: &sled::Config) -> sled::Result<sled::Db> {
     let started = Instant::now();
     loop {
+        // sled has no kind of error for a locked file, only a text.
         match config.open() {
             Err(sled::Error::Io(e))
                 if e.to_string().starts_with("could not acquire lock")

@@ -2,9 +2,9 @@
 //!
 //! A storage library can drop damaged records at the end of its file without an error, as after a
 //! crash. The member would forget entries and votes that it has acknowledged. A separate file
-//! therefore contains the last index and the term of the last vote. It never promises more than the log
-//! contains: a later end is written after the log was synced, and an earlier end is synced before the
-//! log changes.
+//! therefore contains the last index and the term of the last vote. It never promises more than the
+//! log contains: a later end is written after the log was synced, and an earlier end is synced
+//! before the log changes.
 
 use std::fs::File;
 use std::io;
@@ -77,13 +77,15 @@ impl Tail {
             return Ok(());
         }
         self.write(End { index: end.index, ..self.written })?;
-        // The kernel writes files back in any order.
+        // The kernel writes files back in any order, so the record must be on disk before the log
+        // changes.
         self.file.sync_data()
     }
 
     /// Must be called after a batch was synced.
     pub(crate) fn after_sync(&mut self, end: End) {
-        // Without it, only the detection of damage is missing.
+        // An error is not fatal: with an old record, only a loss of the latest entries would not be
+        // detected.
         if end != self.written
             && let Err(error) = self.write(end)
         {
@@ -103,8 +105,7 @@ impl Tail {
 /// The record in the file. `None` if it is missing or incomplete.
 fn read(file: &File) -> Option<End> {
     let mut bytes = [0; 24];
-    let read: io::Result<()> = file.read_exact_at(&mut bytes, 0);
-    read.ok()?;
+    file.read_exact_at(&mut bytes, 0).ok()?;
     let field = |number: usize| {
         let field = bytes[number * 8..].first_chunk();
         field.map_or(0, |bytes| u64::from_be_bytes(*bytes))

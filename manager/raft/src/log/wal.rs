@@ -50,7 +50,9 @@ impl Drop for Done {
 
 /// Commands for the thread.
 pub(crate) enum Command {
+    /// Appends encoded entries, each with its index.
     Append(Vec<(u64, Vec<u8>)>, Done),
+    /// Stores an encoded vote.
     Vote(Vec<u8>, Done),
     /// Removes all entries from this index on.
     Truncate(u64, Done),
@@ -126,7 +128,8 @@ impl Wal {
         self.failure.get().cloned()
     }
 
-    /// Queues [`Command::Committed`] with the next command: alone, it would wake the thread for nothing.
+    /// Queues [`Command::Committed`] with the next command: alone, it would wake the thread for
+    /// nothing.
     pub(crate) fn set_committed(&self, encoded: Vec<u8>) {
         *self.committed.lock() = Some(encoded);
     }
@@ -354,7 +357,8 @@ impl Writer {
             }
             batch.ops.extend(deletions(&slice));
         }
-        // With nothing but entries of one part, the log is valid after each operation.
+        // If the batch only appends entries that have a single part, the log is valid after each
+        // operation, so the batch need not be atomic.
         let is_divisible = batch.durable && batch.ops.len() == batch.entries;
         if batch.durable
             && let Some(encoded) = self.committed.take()
@@ -375,6 +379,7 @@ impl Writer {
         // The library may panic instead of returning an error; the member then stops in the same
         // way.
         std::panic::catch_unwind(move || {
+            // Captures the whole wrapper instead of its field, which is not unwind safe.
             let backend = backend;
             if is_divisible {
                 backend.0.commit_in_order(ops)

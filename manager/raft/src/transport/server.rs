@@ -8,6 +8,8 @@ use proto::raft::raft_server;
 use proto::rpc::{Responses, Streaming};
 use tonic::{Request, Response, Status};
 
+use crate::core::Ballot;
+use crate::membership::Delivery;
 use crate::{Admission, Error, Raft};
 
 /// gRPC service of a member, created by [`Raft::grpc_service`].
@@ -50,11 +52,12 @@ impl raft_server::Raft for GrpcService {
     }
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> GrpcResult<pb::VoteResponse> {
-        self.raft.inner.core.serve_vote(request.into_inner(), false).await.map(Response::new)
+        self.raft.inner.core.serve_vote(request.into_inner(), Ballot::Vote).await.map(Response::new)
     }
 
     async fn pre_vote(&self, request: Request<pb::VoteRequest>) -> GrpcResult<pb::VoteResponse> {
-        self.raft.inner.core.serve_vote(request.into_inner(), true).await.map(Response::new)
+        let core = &self.raft.inner.core;
+        core.serve_vote(request.into_inner(), Ballot::PreVote).await.map(Response::new)
     }
 
     async fn install_snapshot(
@@ -68,7 +71,8 @@ impl raft_server::Raft for GrpcService {
         &self,
         request: Request<pb::TransferLeaderRequest>,
     ) -> GrpcResult<pb::TransferLeaderResponse> {
-        // In its own task, because the leader does not wait long for the response.
+        // The transfer runs in its own task, because the leader does not wait long for the
+        // response.
         let inner = Arc::clone(&self.raft.inner);
         let request = request.into_inner();
         let tasks = &self.raft.inner.tasks;
@@ -120,7 +124,7 @@ impl raft_server::Raft for GrpcService {
             }
             Some(_) | None => {
                 let inner = &self.raft.inner;
-                inner.add_member(member.id, &member.addr, request.forwarded).await
+                inner.add_member(member.id, &member.addr, Delivery::of(request.forwarded)).await
             }
         };
         Ok(self.membership_response(added))
@@ -131,7 +135,8 @@ impl raft_server::Raft for GrpcService {
         request: Request<pb::RemoveMemberRequest>,
     ) -> GrpcResult<pb::MembershipResponse> {
         let request = request.into_inner();
-        let removed = self.raft.inner.remove_member(request.id, request.forwarded).await;
+        let removed =
+            self.raft.inner.remove_member(request.id, Delivery::of(request.forwarded)).await;
         Ok(self.membership_response(removed))
     }
 

@@ -12,8 +12,8 @@ use crate::snapshot::SnapshotFile;
 /// Directory of the small file system, set in the copy of this process that has one.
 const DIR: &str = "SWARM_TEST_SMALL_DISK";
 
-/// Runs the named test again where a file system of 24 MiB and 100 files is mounted, and checks that
-/// it passes. Returns its directory in that copy.
+/// Runs the named test again where a file system of 24 MiB and 100 files is mounted, and checks
+/// that it passes. Returns its directory in that copy.
 fn small_disk(test: &str) -> Option<PathBuf> {
     if let Some(dir) = std::env::var_os(DIR) {
         return Some(dir.into());

@@ -10,8 +10,8 @@ fn end(file: &[u8]) -> usize {
     file.iter().rposition(|byte| *byte != 0).unwrap() + 1
 }
 
-/// Appends entries of these sizes to entry 0. Returns the numbers of entries that remain if a part of
-/// this write is lost.
+/// Appends entries of these sizes to entry 0. Returns the numbers of entries that remain if a part
+/// of this write is lost.
 async fn lengths_after_failures(sizes: &[usize]) -> Vec<usize> {
     let dir = tempfile::tempdir().unwrap();
     let keys = keyring(1);

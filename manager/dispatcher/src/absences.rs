@@ -1,5 +1,5 @@
-//! Nodes that have just lost their session. Their load balancers keep the last endpoint table, so a stop
-//! waits for the restart of their daemon, or for their session with a new leader.
+//! Nodes that have just lost their session. Their load balancers keep the last endpoint table, so a
+//! stop waits for the restart of their daemon, or for their session with a new leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,9 +13,10 @@ use crate::{Answers, endpoints};
 
 /// Time after which a node no longer delays stops.
 const ABSENCE_MAX: Duration = Duration::from_secs(5);
-/// Gossip has no notifications.
+/// Interval for checking whether absent machines still answer gossip, which has no notifications.
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 
+/// The nodes without a session, each with the time since which it has had none.
 pub(crate) struct Absences {
     store: Store,
     answers: Answers,
@@ -51,6 +52,7 @@ impl Absences {
         concerns
     }
 
+    /// Waits until no absent node delays stops on these networks.
     pub(crate) async fn wait(&self, networks: &BTreeSet<NetworkId>) {
         while self.concern(networks) {
             tokio::time::sleep(POLL_PERIOD).await;

@@ -1,4 +1,15 @@
 //! Assignment sets: the tasks that a node must know, and their changes.
+//!
+//! A session starts with a complete set, which replaces everything that the node has. Incremental
+//! sets follow. Each set names the number of its predecessor, and an agent that finds a gap opens a
+//! new session. Secrets and configs precede the tasks that use them, and are removed after them.
+//!
+//! ```text
+//! kind          applies_to   results_in   changes
+//! complete      0            1            update secret db, update task web.1
+//! incremental   1            2            update task web.1 (desired state: shutdown)
+//! incremental   2            3            remove task web.1, remove secret db
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,6 +25,7 @@ use crate::content::{self, Difference};
 pub(crate) struct Assignments {
     node: NodeId,
     sent: BTreeMap<TaskId, Arc<Task>>,
+    /// Number of the last set.
     number: u64,
 }
 
@@ -22,7 +34,8 @@ impl Assignments {
         Self { node, sent: BTreeMap::new(), number: 0 }
     }
 
-    /// Returns the complete set. Dependencies of tasks precede them. The `held` tasks replace the stored ones.
+    /// Returns the complete set. Dependencies of tasks precede them. The `held` tasks replace the
+    /// stored ones.
     pub(crate) fn complete(
         &mut self,
         state: &State,
@@ -42,7 +55,8 @@ impl Assignments {
         self.sent.get(&task).map(Arc::as_ref)
     }
 
-    /// Returns the changes for these tasks; `None` if there are none, and no endpoints to send with them.
+    /// Returns the changes for these tasks; `None` if there are none, and no endpoints to send with
+    /// them.
     pub(crate) fn incremental(
         &mut self,
         state: &State,
@@ -53,15 +67,15 @@ impl Assignments {
         // Dependencies are added before their tasks and removed after them.
         let mut changes = contents.updates;
         for id in dirty {
-            let now = state.task(*id).filter(|task| is_assigned(task, self.node));
-            match (now, self.sent.get(id)) {
-                (Some(now), Some(sent)) if is_same_assignment(sent, now) => {
+            let current = state.task(*id).filter(|task| is_assigned(task, self.node));
+            match (current, self.sent.get(id)) {
+                (Some(current), Some(sent)) if is_same_assignment(sent, current) => {
                     // Shares the store's copy instead of keeping an old one alive.
-                    self.sent.insert(*id, now.clone());
+                    self.sent.insert(*id, current.clone());
                 }
-                (Some(now), _) => {
-                    changes.push(update(now));
-                    self.sent.insert(*id, now.clone());
+                (Some(current), _) => {
+                    changes.push(update(current));
+                    self.sent.insert(*id, current.clone());
                 }
                 (None, Some(_)) => {
                     changes.push(remove(*id));
@@ -101,7 +115,8 @@ pub(crate) fn is_of_interest(old: &Task, new: &Task) -> bool {
         || content::is_of_interest(old, new)
 }
 
-/// The node runs local containers itself.
+/// Whether the node must receive this task. Tasks of local containers are not sent, because the
+/// node runs those itself.
 fn is_assigned(task: &Task, node: NodeId) -> bool {
     task.node_id == Some(node) && task.status.state >= TaskState::Assigned && !task.is_local()
 }

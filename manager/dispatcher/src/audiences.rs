@@ -1,4 +1,5 @@
-//! The sessions on each network, so that a change of a network does not ask all sessions.
+//! The sessions on each network, so that a change of a network only visits the sessions that it
+//! affects.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use crate::mailbox::Mailbox;
 pub(crate) struct Audiences(HashMap<NetworkId, BTreeMap<SessionKey, Arc<Mailbox>>>);
 
 impl Audiences {
-    /// Sets the networks of a session. It must read the state afterwards: that contains all earlier
-    /// commits, and later ones set marks.
+    /// Sets the networks of a session. The session must read the state afterwards: that state
+    /// contains all earlier commits, and later commits set marks in its mailbox.
     pub(crate) fn set(&mut self, key: SessionKey, mailbox: &Arc<Mailbox>, on: BTreeSet<NetworkId>) {
         let before = mailbox.on();
         for network in before.difference(&on) {

@@ -24,7 +24,7 @@ impl Dispatcher {
         let leadership = self.leadership()?;
         let until = Instant::now() + RESPONSE_TIME_MAX;
         let state = leadership.store.state();
-        let mut callers = Vec::new();
+        let mut requests = Vec::new();
         for node in state.nodes() {
             let session = leadership.liveness().session(node.id).cloned();
             let response = match (session, node.status.state) {
@@ -38,10 +38,10 @@ impl Dispatcher {
                 (None, NodeState::Unknown) => Err("the leader is waiting for the node to connect"),
                 (None, NodeState::Ready) => Err("the node is not connected"),
             };
-            callers.push((node.id, node.hostname(), response));
+            requests.push((node.id, node.hostname(), response));
         }
         let mut checks = Vec::new();
-        for (node, hostname, response) in callers {
+        for (node, hostname, response) in requests {
             let verdict = match response {
                 Ok(response) => {
                     let waiting = wait(response, until);

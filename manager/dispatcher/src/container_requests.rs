@@ -9,8 +9,8 @@ use crate::Dispatcher;
 use crate::leadership::{Leadership, not_registered};
 
 impl Dispatcher {
-    /// Allows a manager to send a request to a node, and returns the ID of the permission. `None` if
-    /// this manager is not the leader.
+    /// Allows a manager to send a request to a node, and returns the ID of the permission. `None`
+    /// if this manager is not the leader.
     pub fn permit(
         &self,
         manager: NodeId,
@@ -30,8 +30,7 @@ impl Leadership {
         request: &ContainerRequest,
     ) -> Result<String, Status> {
         let state = self.store.state();
-        let hostname = state.node(node).ok_or_else(|| not_registered(node))?;
-        let hostname = hostname.hostname();
+        let hostname = state.node(node).ok_or_else(|| not_registered(node))?.hostname();
         if let Some(id) = request.task
             && state.task(id).is_none_or(|task| task.node_id != Some(node))
         {

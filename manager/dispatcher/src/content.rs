@@ -59,11 +59,12 @@ impl Contents {
         self.difference(state)
     }
 
+    /// Compares the contents that the tasks of the node need with those that were sent.
     fn difference(&mut self, state: &State) -> Difference {
         let mut needed = BTreeSet::new();
         self.users.clear();
         let tasks = state.tasks_on_node(self.node);
-        for task in tasks.filter(|task| holds(task)) {
+        for task in tasks.filter(|task| needs_contents(task)) {
             for used in task.spec.container.contents() {
                 self.users.insert(task.id);
                 let key = key_for(state, task, used.key());
@@ -136,6 +137,7 @@ impl Contents {
         Some(wire::AssignmentChange { change: Some(Change::UpdateSecret(content)) })
     }
 
+    /// The change that sends a stored secret or config. `None` if it cannot be sent.
     fn update(
         &mut self,
         state: &State,
@@ -200,11 +202,11 @@ fn key_for(state: &State, task: &Task, key: ContentKey) -> ContentKey {
 /// Whether a change from `old` to `new` may change the contents on the node: a secret or config is
 /// removed with the last task that uses it.
 pub(crate) fn is_of_interest(old: &Task, new: &Task) -> bool {
-    uses_any(new) && holds(old) != holds(new)
+    uses_any(new) && needs_contents(old) != needs_contents(new)
 }
 
 /// Whether a task needs its contents.
-fn holds(task: &Task) -> bool {
+fn needs_contents(task: &Task) -> bool {
     task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
 }
 

@@ -1,10 +1,12 @@
 //! Decides which nodes keep the images that no registry has.
 //!
-//! Every manager keeps them, so that each can make a backup. Workers are added until [`COPIES`] nodes
-//! have a copy; drained nodes count last, and those with [`NODE_COPIES_MAX`] get no more. The plan follows
-//! from the specs and the descriptions of the nodes, so a new leader needs nothing from the previous one.
+//! Every manager keeps them, so that each can make a backup. Workers are added until [`COPIES`]
+//! nodes have a copy; drained nodes count last, and those with [`NODE_COPIES_MAX`] get no more. The
+//! plan follows from the specs and the descriptions of the nodes, so a new leader needs nothing
+//! from the previous one.
 //!
-//! The target of a move also gets the images of the tasks that follow the volumes, wherever these are from.
+//! The target of a move also gets the images of the tasks that follow the volumes, wherever these
+//! are from.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +34,8 @@ pub(crate) type CopyKey = (NodeId, String);
 pub(crate) struct CopyPlan {
     /// The images that each node must keep, starting with those of current specs.
     pub(crate) copies: BTreeMap<NodeId, Vec<ImageCopy>>,
-    /// Nodes that have or had an image, by its digest. The store forgets those that have deleted it.
+    /// Nodes that have or had an image, by its digest. The store forgets those that have deleted
+    /// it.
     pub(crate) hostnames: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -109,8 +112,8 @@ impl CopyPlan {
     }
 }
 
-/// Nodes by the hash of their ID. Each image starts at another position, which spreads the copies without a
-/// look at all nodes.
+/// Nodes by the hash of their ID. Each image starts at another position, which spreads the copies
+/// without a look at all nodes.
 type Ring<'a> = BTreeMap<u64, &'a Node>;
 
 /// The nodes that have room for further copies.
@@ -163,9 +166,11 @@ impl<'a> Candidates<'a> {
             }
         }
         nodes.retain(|node| !self.full.contains(&node.id));
-        // The order is stable, so holders stay before their equals.
+        // The sort is stable, so among equally suitable nodes those that have the image stay first.
         nodes.sort_by_key(|node| (is_drained(node), is_worker(node)));
         let mut keepers = BTreeMap::new();
+        // `expected` counts the copies that exist or are still awaited. `complete` only counts
+        // those that exist on nodes that are not drained.
         let mut expected = 0;
         let mut complete = 0;
         for node in nodes {
@@ -184,7 +189,7 @@ impl<'a> Candidates<'a> {
     }
 }
 
-/// Enough workers for all copies of an image, of those that lack it.
+/// The next workers in the ring that can get the image, until there are enough for all copies.
 fn next_workers<'a>(
     ring: &Ring<'a>,
     digest: &str,

@@ -26,7 +26,8 @@ const ORPHANS_PERIOD: Duration = Duration::from_secs(60);
 /// value.
 const INHERIT_PAUSE_MIN: Duration = Duration::from_millis(50);
 const INHERIT_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Shortest time between two evaluations of what nodes report of each other: any node can cause one.
+/// Shortest time between two evaluations of what nodes report of each other: any node can cause
+/// one.
 const INVESTIGATION_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// Delay after which this manager counts as suspended.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
@@ -67,7 +68,8 @@ impl Dispatcher {
         let watch = options.store.watch();
         let copy_watch = options.store.watch();
         if shutdown.run_until_cancelled(inherit(&leadership)).await.is_some() {
-            // Before the first session, whose node would otherwise release its copies for a moment.
+            // The plan must exist before the first session. An empty one would make nodes release
+            // their copies of images for a moment.
             let mut copier = Copier::default();
             copier.plan(&leadership);
             self.set_leadership(Some(leadership.clone()));
@@ -156,16 +158,16 @@ async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMo
     look_for_orphans.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut version = leadership.store.state().version();
     leadership.resync(&leadership.store.state());
-    let mut look_at = Instant::now();
-    let mut may_look_at = look_at;
+    let mut investigate_at = Instant::now();
+    let mut may_investigate_at = investigate_at;
     loop {
         let step = monitor.activity().begin();
-        // All earlier changes are marked in the sessions.
+        // All changes up to `version` are marked in the sessions.
         monitor.record_run(leadership.system.now(), version, leadership.writer.queue_length());
-        if look_at <= Instant::now() {
+        if investigate_at <= Instant::now() {
             let again_at = leadership.investigate(&leadership.store.state(), Instant::now());
-            look_at = again_at.unwrap_or_else(|| Instant::now() + IDLE_PERIOD);
-            may_look_at = Instant::now() + INVESTIGATION_INTERVAL_MIN;
+            investigate_at = again_at.unwrap_or_else(|| Instant::now() + IDLE_PERIOD);
+            may_investigate_at = Instant::now() + INVESTIGATION_INTERVAL_MIN;
         }
         let expiry =
             leadership.liveness().next_expiry().unwrap_or_else(|| Instant::now() + IDLE_PERIOD);
@@ -186,12 +188,13 @@ async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMo
                 continue;
             }
             () = leadership.expiry_changed.notified() => {
-                look_at = look_at.min(may_look_at);
+                investigate_at = investigate_at.min(may_investigate_at);
                 continue;
             }
-            () = tokio::time::sleep_until(look_at) => {
-                // Heartbeats may be waiting to be read.
-                if look_at.elapsed() >= PAUSE_MIN {
+            () = tokio::time::sleep_until(investigate_at) => {
+                // After a suspension of this manager, responses to its probes may be waiting to be
+                // read.
+                if investigate_at.elapsed() >= PAUSE_MIN {
                     leadership.failure_detector().postpone(Instant::now());
                 }
                 continue;
@@ -206,7 +209,8 @@ async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMo
         };
         if !actions.is_empty() {
             let _step = monitor.activity().begin();
-            // Not waited for: a failed write is repeated a moment later.
+            // The result is not awaited: after a failed write, the same changes are due again a
+            // moment later.
             drop(leadership.writer.write(actions).await);
         }
     }

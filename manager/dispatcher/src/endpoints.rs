@@ -2,8 +2,15 @@
 //!
 //! A node uses the networks of its tasks, and the ingress network as soon as a service publishes a
 //! port there. It receives these networks, the tasks and services on them, and the nodes of those
-//! tasks. Managers also receive all other nodes, and these the managers, for gossip. Each record is a function of the state; dirty marks only tell which records to derive
-//! again.
+//! tasks. For gossip, managers also receive all other nodes, and all nodes receive the managers.
+//! Each record is a function of the state; dirty marks only tell which records to derive again.
+//!
+//! ```text
+//! commit                task web.2 on the network "front" becomes running
+//! dirty::concerns       marks the record of web.2 in all sessions on "front"
+//! SentEndpoints         derives the record, and compares its fingerprint with the sent one
+//! session -> agent      UpdateEndpoint(web.2, serving), only if the fingerprints differ
+//! ```
 
 mod audit;
 mod derive;
@@ -46,7 +53,7 @@ pub(crate) struct SentEndpoints {
     services: BTreeMap<ServiceId, u64>,
     tasks: BTreeMap<TaskId, u64>,
     nodes: BTreeMap<NodeId, u64>,
-    /// Networks of the node at that time.
+    /// Networks of the node when these records were sent.
     on: BTreeSet<NetworkId>,
 }
 

@@ -3,6 +3,13 @@
 //! The detector probes each reported node by requesting an immediate heartbeat. A node counts as
 //! down only if it does not respond and most of its gossip peers report it. A malicious or
 //! partitioned worker therefore cannot take down a healthy node. No I/O, no clock.
+//!
+//! ```text
+//! n2, n3 -> leader   DeadPeers: n1
+//! leader -> n1       Probe
+//! n1 responds        it stays ready, and is probed each second while it is reported
+//! n1 is silent       after a second it is lost, if most of its peers report it
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,15 +24,16 @@ pub(crate) const PEERS_MAX: usize = 4096;
 /// Time limit for the response to a probe.
 pub(crate) const RESPONSE_TIME_MAX: Duration = Duration::from_secs(1);
 /// Minimum interval between two probes of a node that is still reported.
-const CALL_PERIOD: Duration = Duration::from_secs(1);
+const PROBE_PERIOD: Duration = Duration::from_secs(1);
 /// Minimum number of reports for a node without a session, which cannot respond because its daemon
 /// may be restarting.
 const WITHOUT_SESSION_MIN: usize = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct FailureDetector {
+    /// The dead peers that each node has reported, with the session of the report.
     reports: BTreeMap<NodeId, (SessionKey, BTreeSet<NodeId>)>,
-    calls: BTreeMap<NodeId, Probe>,
+    probes: BTreeMap<NodeId, Probe>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -36,13 +44,12 @@ struct Probe {
 
 impl Probe {
     fn new(at: Instant) -> Self {
-        let is_answered = false;
-        Self { at, is_answered }
+        Self { at, is_answered: false }
     }
 
     /// Time of the next evaluation.
     fn due(&self) -> Instant {
-        let after = if self.is_answered { CALL_PERIOD } else { RESPONSE_TIME_MAX };
+        let after = if self.is_answered { PROBE_PERIOD } else { RESPONSE_TIME_MAX };
         self.at + after
     }
 }
@@ -81,50 +88,51 @@ impl FailureDetector {
     }
 
     pub(crate) fn responded(&mut self, node: NodeId) {
-        if let Some(call) = self.calls.get_mut(&node) {
-            call.is_answered = true;
+        if let Some(probe) = self.probes.get_mut(&node) {
+            probe.is_answered = true;
         }
     }
 
     /// Extends all probes after this manager was suspended.
     pub(crate) fn postpone(&mut self, now: Instant) {
-        for call in self.calls.values_mut() {
-            call.at = now;
+        for probe in self.probes.values_mut() {
+            probe.at = now;
         }
     }
 
+    /// Decides which reported nodes must be probed now, and which are down.
     pub(crate) fn evaluate(&mut self, now: Instant, known: &impl NodeLookup) -> Detection {
-        let mut findings = Detection::default();
+        let mut detection = Detection::default();
         let named = self.reports.values().flat_map(|(_, lost)| lost).copied();
         let suspects: BTreeSet<NodeId> = named.filter(|node| known.is_in_use(*node)).collect();
-        self.calls.retain(|node, _| suspects.contains(node));
+        self.probes.retain(|node, _| suspects.contains(node));
         let mut silent = BTreeSet::new();
         for node in suspects {
             if !known.has_session(node) {
                 silent.insert(node);
                 continue;
             }
-            let call = self.calls.entry(node).or_insert_with(|| {
-                findings.to_probe.push(node);
+            let probe = self.probes.entry(node).or_insert_with(|| {
+                detection.to_probe.push(node);
                 Probe::new(now)
             });
-            if call.due() <= now {
-                if !call.is_answered {
+            if probe.due() <= now {
+                if !probe.is_answered {
                     silent.insert(node);
                     continue;
                 }
-                findings.to_probe.push(node);
-                *call = Probe::new(now);
+                detection.to_probe.push(node);
+                *probe = Probe::new(now);
             }
-            let due = Some(call.due());
-            findings.again_at = [findings.again_at, due].into_iter().flatten().min();
+            let due = Some(probe.due());
+            detection.again_at = [detection.again_at, due].into_iter().flatten().min();
         }
         let lost = silent.iter().copied();
-        findings.lost = lost.filter(|node| self.is_lost(*node, &silent, known)).collect();
-        for node in &findings.lost {
-            self.calls.remove(node);
+        detection.lost = lost.filter(|node| self.is_lost(*node, &silent, known)).collect();
+        for node in &detection.lost {
+            self.probes.remove(node);
         }
-        findings
+        detection
     }
 
     /// Whether most gossip peers of an unresponsive node report it. Peers that are unresponsive
@@ -224,16 +232,16 @@ mod tests {
         let five = cluster(5);
         let mut detector = FailureDetector::default();
         reports(&mut detector, &[(1, &[5]), (2, &[5]), (3, &[5]), (4, &[5])]);
-        let mut calls = 0;
+        let mut probes = 0;
         for step in 0..200 {
             let found = detector.evaluate(later(start, step * 50), &five);
             assert_eq!(found.lost, []);
-            calls += found.to_probe.len();
+            probes += found.to_probe.len();
             if !found.to_probe.is_empty() {
                 detector.responded(id(5));
             }
         }
-        assert_eq!(calls, 10, "probed every second, not at every evaluation");
+        assert_eq!(probes, 10, "probed every second, not at every evaluation");
         // After it stops responding, the next probe fails.
         let at = later(start, 10_000);
         assert_eq!(detector.evaluate(at, &five).to_probe, ids(&[5]));

@@ -69,6 +69,8 @@ impl Copier {
         }
     }
 
+    /// Allows the nodes to read their missing copies from the sources, and notes since when each
+    /// copy is missing.
     fn permit(&mut self, leadership: &Leadership, state: &State, plan: &CopyPlan) {
         let before = std::mem::take(self);
         let now = Instant::now();

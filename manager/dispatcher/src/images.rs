@@ -1,5 +1,5 @@
 //! Answers requests for the images of tasks: from where the node downloads them, with which
-//! credentials, who has their signatures, and which other images it can remove for them.
+//! credentials, which nodes have their signatures, and which other images it can remove for them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -21,9 +21,9 @@ use crate::leadership::Leadership;
 const SIGNATURE_SOURCES_MAX: usize = 4;
 
 impl Leadership {
-    /// Selects a source for the image of a task, and allows the node to read the image there. If the
-    /// node needs disk space first, selects the images that it can remove instead. `None` if the
-    /// node has no such task or needs no response.
+    /// Selects a source for the image of a task, and allows the node to read the image there. If
+    /// the node needs disk space first, selects the images that it can remove instead. `None` if
+    /// the node has no such task or needs no response.
     pub(crate) fn image_source(
         &self,
         node: NodeId,
@@ -118,7 +118,8 @@ impl Leadership {
         }
     }
 
-    /// Other nodes with the image. One that reports no signatures can have received one a moment ago.
+    /// Other nodes with the image. A node that reports no signatures is included, because it can
+    /// have received one a moment ago.
     fn signature_sources(
         &self,
         state: &State,
@@ -135,7 +136,8 @@ impl Leadership {
         permitted.take(SIGNATURE_SOURCES_MAX).collect()
     }
 
-    /// Allows `reader` to read an image from `holder`. Returns the address of the latter if it is connected.
+    /// Allows `reader` to read an image from `holder`. Returns the address of the latter if it is
+    /// connected.
     pub(crate) fn permit_reader(
         &self,
         state: &State,
@@ -171,14 +173,15 @@ fn credentials(
     seal_key: &SealKey,
 ) -> Option<Vec<u8>> {
     let cluster = state.cluster()?;
-    // During a trial, those of the service belong to the registry of its candidates.
+    // During a trial, the credentials of the service belong to the registry of its candidates.
     let service = state.service(task.service_id).filter(|service| {
         let tried = service.spec.task.container.image.value();
         service.trial.is_none()
             || matches!(tried, Ok(ImageName::Reference(name)) if name.domain() == image.domain())
     });
     let of_service = service.map(|service| &service.registry_auth);
-    let (sealed, context): (&SecretBytes, _) = match of_service.filter(|hint| !hint.is_empty()) {
+    let (sealed, context): (&SecretBytes, _) = match of_service.filter(|sealed| !sealed.is_empty())
+    {
         Some(sealed) => (sealed, Service::registry_context(task.service_id)),
         None => {
             let login = cluster.access.registries.get(image.domain())?;

@@ -32,7 +32,7 @@ use crate::{Answers, Options, SecretDrivers, assignments, route_keys};
 const DAEMON_LOST: &str =
     "no connection to swarmd, but the machine answers: its tasks keep running";
 
-/// Status of a node that is not down yet.
+/// Status of a node whose machine does not answer, until its grace period ends.
 const CONTACT_LOST: &str = "the machine does not answer: replacements of its tasks start";
 
 /// Everything that ends when this manager loses leadership.
@@ -138,7 +138,7 @@ impl Leadership {
                 NodeState::Unknown | NodeState::Disconnected => {}
                 NodeState::Ready => {
                     let message = "node moved to \"unknown\" state due to leadership change";
-                    actions.push(status(node, NodeState::Unknown, message, false));
+                    actions.push(set_state(node, NodeState::Unknown, message));
                 }
             }
             self.absences.begin(node.id, now);
@@ -176,7 +176,8 @@ impl Leadership {
                         self.mark_all_nodes();
                     }
                 }
-                // Nodes start or end the measurement of its tasks.
+                // Autoscaling was switched on or off, so nodes start or stop measuring the tasks of
+                // the service.
                 (Some(Object::Service(old)), Some(Object::Service(new)))
                     if old.scaling.is_some() != new.scaling.is_some() =>
                 {
@@ -211,8 +212,8 @@ impl Leadership {
         }
     }
 
-    /// Marks expired nodes as unreachable, as down, or as disconnected if only their daemon has failed, and
-    /// ends their sessions.
+    /// Marks expired nodes as unreachable, as down, or as disconnected if only their daemon has
+    /// failed, and ends their sessions.
     pub(crate) fn expire(&self, state: &State, now: Instant) -> Vec<Action> {
         let limits = self.limits();
         let expired = self.liveness().expire(now, limits, &*self.answers);
@@ -229,15 +230,16 @@ impl Leadership {
             match state.node(expired.node) {
                 Some(node) if expired.loss == Loss::Contact => {
                     tracing::warn!(node = %node.id, "node is unreachable");
-                    actions.push(status(node, new, reason, true));
+                    let status = NodeStatus { is_unreachable: true, ..status(node, new, reason) };
+                    actions.push(Action::NodeStatus { node: node.id, status, description: None });
                 }
                 Some(node) if node.status.state != new => {
                     if !expired.is_repeated {
                         tracing::warn!(node = %node.id, reason, "node is {new}");
                     }
-                    actions.push(status(node, new, reason, false));
+                    actions.push(set_state(node, new, reason));
                 }
-                // The machine may still fail.
+                // A disconnected node is not settled, because its machine may still fail.
                 Some(_) if expired.loss == Loss::Daemon => {}
                 Some(_) | None => self.liveness().settled(expired.node),
             }
@@ -249,18 +251,18 @@ impl Leadership {
     /// expires unreachable ones after the grace. Returns when to evaluate again.
     pub(crate) fn investigate(&self, state: &State, now: Instant) -> Option<Instant> {
         let known = NodeTable { leadership: self, state };
-        let findings = self.failure_detector().evaluate(now, &known);
+        let detection = self.failure_detector().evaluate(now, &known);
         let limits = self.limits();
         let mut liveness = self.liveness();
-        for node in &findings.to_probe {
+        for node in &detection.to_probe {
             if let Some(mailbox) = liveness.session(*node) {
                 mailbox.mark(|dirty| dirty.probe = true);
             }
         }
-        for node in &findings.lost {
+        for node in &detection.lost {
             liveness.unreachable(*node, limits);
         }
-        findings.again_at
+        detection.again_at
     }
 
     fn mark_endpoints(&self, marked: &DirtyRecord) {
@@ -361,9 +363,12 @@ pub(crate) fn not_registered(node: NodeId) -> Status {
     Status::not_found(format!("node {node} is not registered with the swarm"))
 }
 
-/// Creates a change of a node's state; its address stays.
-fn status(node: &Node, state: NodeState, message: &str, is_unreachable: bool) -> Action {
-    let status =
-        NodeStatus { state, message: message.to_owned(), addr: node.status.addr, is_unreachable };
-    Action::NodeStatus { node: node.id, status, description: None }
+/// Creates a change of a node's state.
+fn set_state(node: &Node, state: NodeState, message: &str) -> Action {
+    Action::NodeStatus { node: node.id, status: status(node, state, message), description: None }
+}
+
+/// The status of a node in a new state; its address stays.
+fn status(node: &Node, state: NodeState, message: &str) -> NodeStatus {
+    NodeStatus { state, message: message.to_owned(), addr: node.status.addr, is_unreachable: false }
 }

@@ -1,8 +1,9 @@
-//! The load of tasks with autoscaling: which ones a node measures, and its reports. Also those of proxies.
+//! Reports of nodes for autoscaling and trials: the processor use of the tasks that a node
+//! measures, and the requests that its proxy counts.
 
 use std::collections::{BTreeSet, HashMap};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::dispatcher as wire;
 use store::State;
 use types::autoscale::TaskLoad;
@@ -17,14 +18,15 @@ pub(crate) struct Loads {
 }
 
 impl Loads {
-    /// Ignores the tasks that the node was not requested to measure, such as those of other nodes.
+    /// Records the load of tasks. Ignores the tasks that the node was not requested to measure,
+    /// such as those of other nodes.
     pub(crate) fn add(
         &self,
         report: &wire::LoadReport,
         measured: &MeasuredTasks,
         received_at: Timestamp,
     ) {
-        let mut loads = self.lock();
+        let mut loads = self.tasks.lock();
         for &task in &measured.0 {
             if let Some(&nano_cpus) = report.nano_cpus.get(task.as_str()) {
                 loads.insert(task, TaskLoad { task, nano_cpus, received_at });
@@ -33,10 +35,11 @@ impl Loads {
     }
 
     pub(crate) fn take(&self) -> Vec<TaskLoad> {
-        std::mem::take(&mut *self.lock()).into_values().collect()
+        std::mem::take(&mut *self.tasks.lock()).into_values().collect()
     }
 
-    /// Ignores nodes without a proxy, which must not be able to end trials or to scale services.
+    /// Adds up the requests that a proxy reports. Ignores nodes without a proxy, which must not be
+    /// able to end trials or to scale services.
     pub(crate) fn add_requests(&self, state: &State, node: NodeId, message: wire::RequestReports) {
         if !state.node(node).is_some_and(|node| state.has_proxy(node)) {
             return;
@@ -62,10 +65,6 @@ impl Loads {
     pub(crate) fn take_requests(&self) -> Vec<(NodeId, RequestReport)> {
         let mut sums = self.requests.lock();
         sums.drain().map(|((node, _), report)| (node, report)).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<TaskId, TaskLoad>> {
-        self.tasks.lock()
     }
 }
 

@@ -1,7 +1,8 @@
-//! Local containers on attachable networks. The leader stores a task without a service for each of them, which
-//! holds its addresses and makes its names known to other nodes.
+//! Local containers on attachable networks. The leader stores a task without a service for each of
+//! them, which holds its addresses and makes its names known to other nodes.
 //!
-//! A node always sends all of them, so that nothing remains of those that ended while it had no session.
+//! A node always sends all of them, so that nothing remains of those that ended while it had no
+//! session.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,7 +47,7 @@ pub(crate) async fn respond(
             // The session may have ended.
             drop(outgoing.send(Ok(message.into())).await);
         }
-        // This manager loses its leadership. The node sends them to the next leader.
+        // This manager is losing its leadership. The node sends its containers to the next leader.
         Err(status) => mailbox.end(status),
     }
 }
@@ -96,7 +97,7 @@ pub(crate) async fn remove_others(
         };
         let remove = Action::Remove { id: ObjectId::Task(task.id), version: None };
         match leadership.proposer.propose(vec![remove]).await {
-            // Otherwise it was removed at the same time.
+            // A refusal means that the task was removed at the same time.
             Ok(_) | Err(ProposeError::Refused(_)) => {}
             Err(error) => return Err(unwritten(error)),
         }
@@ -183,22 +184,25 @@ fn plan(state: &State, node: NodeId, container: &ConnectedContainer) -> Result<P
     let mut new = vec![];
     for requested in &container.networks {
         let network = find(state, &requested.network)?;
-        let is_met = |one: &&NetworkAttachment| is_met(one, network.id, requested);
+        let is_met = |existing: &&NetworkAttachment| is_met(existing, network.id, requested);
         match before.iter().find(is_met) {
             Some(attachment) => kept.push(attachment.clone()),
             None => new.push(attachment(state, network, id, requested)?),
         }
     }
-    let others = before.iter().filter(|one| !kept.contains(one));
-    actions.extend(others.map(|one| Action::TaskDisconnect { task: id, network: one.network }));
+    let others = before.iter().filter(|existing| !kept.contains(existing));
+    actions.extend(
+        others.map(|existing| Action::TaskDisconnect { task: id, network: existing.network }),
+    );
     actions.extend(new.into_iter().map(|attachment| Action::TaskConnect { task: id, attachment }));
     Ok(if actions.is_empty() { Plan::Attached(kept) } else { Plan::Change(actions) })
 }
 
-fn is_met(one: &NetworkAttachment, network: NetworkId, requested: &NetworkEndpoint) -> bool {
-    let has = |ip| one.addresses.iter().any(|address| address.addr() == ip);
-    one.network == network
-        && one.aliases == requested.aliases
+/// Whether an attachment already is what the container requests on this network.
+fn is_met(existing: &NetworkAttachment, network: NetworkId, requested: &NetworkEndpoint) -> bool {
+    let has = |ip| existing.addresses.iter().any(|address| address.addr() == ip);
+    existing.network == network
+        && existing.aliases == requested.aliases
         && requested.ips.iter().copied().all(has)
 }
 
@@ -244,7 +248,8 @@ fn find<'a>(state: &'a State, key: &str) -> Result<&'a Network, String> {
     }
 }
 
-/// Earlier managers would remove tasks without a service.
+/// The action that raises the feature level of the cluster, if that is necessary. Managers of
+/// earlier versions would remove tasks without a service.
 fn raise_level(state: &State) -> Result<Option<Action>, String> {
     let cluster = state.cluster();
     let cluster = cluster.filter(|cluster| cluster.feature_level < LOCAL_CONTAINER_LEVEL);
@@ -263,6 +268,7 @@ fn raise_level(state: &State) -> Result<Option<Action>, String> {
     Ok(Some(Action::Update(raised.into())))
 }
 
+/// The task that represents a local container in the store.
 fn task(node: NodeId, container: &ConnectedContainer) -> Task {
     Task {
         id: container.id,

@@ -4,6 +4,12 @@
 //! A session first audits its node's endpoint table. Recent commits may still be in transit, so a
 //! difference only counts if a second audit finds it again. Then the node compares its networks.
 //! Its response contains a fingerprint of its records, which must match those that were sent.
+//!
+//! ```text
+//! Idle      a caller waits: audit       no difference: Sent; otherwise Audited
+//! Audited   after 300 ms: audit again   send the records that still differ, then Sent
+//! Sent      the node responds           answer the callers, then Idle
+//! ```
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +26,8 @@ use types::{Node, NodeId, Timestamp};
 
 use crate::endpoints::{SentEndpoints, Stale};
 
-/// Time limit for an update in transit.
-const SECOND_LOOK: Duration = Duration::from_millis(300);
+/// Time between the two audits, in which an update in transit arrives.
+const SECOND_AUDIT_DELAY: Duration = Duration::from_millis(300);
 /// Maximum number of waiting requests per node.
 pub(crate) const WAITING_MAX: usize = 16;
 
@@ -114,7 +120,7 @@ impl Checks {
         match std::mem::take(&mut self.stage) {
             Stage::Idle if found.is_empty() => self.start_check(Stale::default(), sent),
             Stage::Idle => {
-                let again_at = Instant::now() + SECOND_LOOK;
+                let again_at = Instant::now() + SECOND_AUDIT_DELAY;
                 self.stage = Stage::Audited { again_at, first: found };
                 Next::Wait
             }
@@ -127,8 +133,8 @@ impl Checks {
                 self.stage = Stage::Idle;
                 Next::SendMissed(missed)
             }
-            callers @ Stage::Sent { .. } => {
-                self.stage = callers;
+            stage @ Stage::Sent { .. } => {
+                self.stage = stage;
                 Next::Wait
             }
         }
@@ -164,8 +170,8 @@ impl Checks {
                 return true;
             }
         };
-        let holds = response.fingerprint == verdict.fingerprint;
-        if !holds {
+        let records_match = response.fingerprint == verdict.fingerprint;
+        if !records_match {
             let what = "its records do not match: all records are sent again";
             verdict.stale.push(what.to_owned());
         }
@@ -188,7 +194,7 @@ impl Checks {
             // The caller may have dropped the receiver.
             drop(caller.reply.send(verdict.clone()));
         }
-        holds
+        records_match
     }
 }
 

@@ -54,8 +54,8 @@ impl Leadership {
     }
 }
 
-/// Waits until the events are stored, forever if there are none. Returns the number of their message.
-/// Cancel safe.
+/// Waits until the events are stored, forever if there are none. Returns the number of their
+/// message. Cancel safe.
 pub(crate) async fn stored(events: &mut Option<PendingEvents>) -> Result<u64, Status> {
     let Some(pending) = events else {
         return std::future::pending().await;

@@ -11,8 +11,8 @@ use crate::SecretDrivers;
 /// Returns the leader's address as `host:port`, if known.
 pub type LeaderAddr = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
-/// Whether the machine of a node answers gossip, which continues without the daemon. `None` if gossip
-/// has never reached it.
+/// Whether the machine of a node answers gossip, which continues without the daemon. `None` if
+/// gossip has never reached it.
 pub type Answers = Arc<dyn Fn(NodeId) -> Option<bool> + Send + Sync>;
 
 /// Options of a dispatcher.

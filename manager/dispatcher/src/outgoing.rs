@@ -21,7 +21,8 @@ pub(crate) struct Outgoing {
     pub(crate) endpoints: Vec<EncodedChange>,
 }
 
-/// An encoded set with only one change. In Protocol Buffers, concatenating messages joins their lists.
+/// An encoded set with only one change. In Protocol Buffers, concatenating messages joins their
+/// lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EncodedChange(Arc<[u8]>);
 

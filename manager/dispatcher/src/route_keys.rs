@@ -10,7 +10,7 @@ use types::feature_level::ROUTE_LEVEL;
 use types::service::labels::ROUTE;
 use types::{NodeId, Version};
 
-/// With the largest chains, a message has 2 MiB.
+/// Maximum number of hosts in a message, which has 2 MiB with the largest chains.
 const HOSTS_PER_MESSAGE: usize = 64;
 
 /// The keys that a session has sent.
@@ -18,6 +18,7 @@ const HOSTS_PER_MESSAGE: usize = 64;
 pub(crate) struct SentRouteKeys {
     /// `None` before the first message, which replaces the keys of earlier sessions.
     thumbprint: Option<String>,
+    /// The version and encryption context of the chain that was sent for each host.
     hosts: BTreeMap<String, (Version, Vec<u8>)>,
 }
 
@@ -39,6 +40,7 @@ impl SentRouteKeys {
         let chains: BTreeMap<_, _> =
             routes.filter_map(|(route, _)| Some((&route.host, state.chain(route)?))).collect();
         let removed = self.hosts.extract_if(.., |host, _| !chains.contains_key(host));
+        // An empty certificate removes the host.
         let mut changes: Vec<_> = removed.map(|(host, _)| (host, vec![])).collect();
         for (host, chain) in chains {
             let source = (chain.version, chain.context);

@@ -45,7 +45,8 @@ impl Dispatcher {
         status
     }
 
-    /// Creates the gRPC service. Requests need an origin in their extensions ([`transport::authorize`]).
+    /// Creates the gRPC service. Requests need an origin in their extensions
+    /// ([`transport::authorize`]).
     #[must_use]
     pub fn into_service(self) -> DispatcherServer {
         DispatcherServer::new(self).max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -67,12 +68,13 @@ impl Rpc for Dispatcher {
             return Err(self.not_leader());
         };
         let mut incoming = request.into_inner();
-        let (description, seal_key, own) = registration(&mut incoming).await?;
+        let Registration { description, seal_key, own_addresses } =
+            registration(&mut incoming).await?;
         let mailbox = Arc::new(Mailbox::new(&leadership.token));
         let registered = register(&leadership, node, &mailbox)?;
         let key = registered.key;
         if let Err(status) =
-            note_ready(&leadership, node, (addr, &own), description, &registered).await
+            note_ready(&leadership, node, addr, &own_addresses, description, &registered).await
         {
             leadership.liveness().broken(node, key, Instant::now(), leadership.limits());
             leadership.expiry_changed.notify_one();
@@ -105,10 +107,19 @@ impl Rpc for Dispatcher {
     }
 }
 
-/// Reads the registration message, which ends with the addresses of the machine.
+/// The first message of an agent.
+struct Registration {
+    description: NodeDescription,
+    /// An agent without a key receives no secrets.
+    seal_key: Option<SealKey>,
+    /// The addresses from which the machine can connect.
+    own_addresses: Vec<IpAddr>,
+}
+
+/// Reads the first message of a session.
 async fn registration(
     incoming: &mut Streaming<wire::AgentMessage>,
-) -> Result<(NodeDescription, Option<SealKey>, Vec<IpAddr>), Status> {
+) -> Result<Registration, Status> {
     let first = tokio::time::timeout(REGISTER_TIMEOUT, incoming.message())
         .await
         .map_err(|_| Status::deadline_exceeded("the registration message is missing"))??;
@@ -120,8 +131,8 @@ async fn registration(
         })) => {
             let own = own_addresses.iter().filter_map(|address| address.parse().ok());
             let description = description_of(description.unwrap_or_default())?;
-            // An agent without a key receives no secrets.
-            Ok((description, SealKey::try_from(&seal_key[..]).ok(), own.collect()))
+            let seal_key = SealKey::try_from(&seal_key[..]).ok();
+            Ok(Registration { description, seal_key, own_addresses: own.collect() })
         }
         Some(_) | None => Err(Status::invalid_argument("the first message must be a registration")),
     }
@@ -156,10 +167,13 @@ fn register(
 
 /// Marks the node as ready. A return within the grace period needs no write, but a quorum must
 /// confirm the state: a leader that was replaced without noticing would send old assignments.
+/// `seen` is the source address of the connection, and `own` are the addresses that the node
+/// reports.
 async fn note_ready(
     leadership: &Leadership,
     node: NodeId,
-    (seen, own): (Option<IpAddr>, &[IpAddr]),
+    seen: Option<IpAddr>,
+    own: &[IpAddr],
     mut description: NodeDescription,
     registered: &Registered<Arc<Mailbox>>,
 ) -> Result<(), Status> {
@@ -202,8 +216,9 @@ fn advertised(node: &Node) -> Option<IpAddr> {
     Some(addr.parse::<std::net::SocketAddr>().ok()?.ip())
 }
 
-/// Whether the address belongs to a load balancer or NAT, which only forwards the port of a manager.
-/// Constraints select nodes by their address, so a worker that connects from elsewhere cannot claim one.
+/// Whether the address belongs to a load balancer or NAT, which only forwards the port of a
+/// manager. Constraints select nodes by their address, so a worker that connects from elsewhere
+/// cannot claim one.
 fn is_translated(
     addr: IpAddr,
     own: &[IpAddr],

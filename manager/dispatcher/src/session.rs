@@ -1,4 +1,18 @@
 //! Session of an agent: stores its reports and sends its assignments.
+//!
+//! `service` accepts the registration and starts one task for the session. The leader does not
+//! queue changes for it: it sets marks in the mailbox, and the session sends the difference between
+//! the current state and what it has sent before. The agent has at most one batch of statuses and
+//! one of events in transit, and each is acknowledged when it is stored.
+//!
+//! ```text
+//! agent  -> leader   Register(description, key for secrets)
+//! leader -> agent    Started(heartbeat period), Node(notice), Assignments(complete)
+//! agent  -> leader   Heartbeat                            leader -> agent   Heartbeat
+//! leader -> agent    Assignments(incremental: start web.1)
+//! agent  -> leader   Statuses(7: web.1 is running)        leader -> agent   Ack(7)
+//! agent  -> leader   Disconnect, when its daemon stops
+//! ```
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,11 +51,11 @@ use crate::traces;
 use crate::wireguard_keys;
 use crate::writer::{Written, unwritten};
 
-/// Minimum average interval between the descriptions of a node, because each is written to every manager's
-/// log.
+/// Minimum average interval between the descriptions of a node, because each is written to every
+/// manager's log.
 const DESCRIPTION_INTERVAL_MIN: Duration = Duration::from_millis(250);
-/// How much earlier a description is accepted. The last steps of a move follow each other quickly, and its
-/// tasks wait for them.
+/// How much earlier a description is accepted. The last steps of a move follow each other quickly,
+/// and its tasks wait for them.
 const DESCRIPTION_LEAD_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) struct Session {
@@ -59,7 +73,7 @@ pub(crate) struct Session {
     sent_notice: SentNotice,
     route_keys: SentRouteKeys,
     measured: MeasuredTasks,
-    /// The batch that is being stored.
+    /// The sequence number of the statuses that are being stored, and the result of the write.
     batch: Option<(u64, Written)>,
     /// Attaches the latest local containers.
     attaching: JoinSet<()>,
@@ -129,7 +143,7 @@ impl Session {
         let end = tokio::select! {
             biased;
             status = mailbox.ended() => End::Closed(status),
-            end = self.hold(&mut incoming) => end,
+            end = self.serve(&mut incoming) => end,
         };
         let now = Instant::now();
         let limits = self.leadership.limits();
@@ -138,10 +152,13 @@ impl Session {
             End::Disconnected { leaving } => {
                 tracing::info!(node = %self.node, leaving, "node disconnected gracefully");
                 if leaving {
-                    // After an error, they are removed with the node.
+                    // Removes the tasks of its local containers. If that fails, they are removed
+                    // with the node.
                     drop(remove_others(&self.leadership, self.node, &[]).await);
+                    self.leadership.liveness().left(self.node, self.key, now);
+                } else {
+                    self.leadership.liveness().disconnected(self.node, self.key, now, limits);
                 }
-                self.leadership.liveness().disconnected(self.node, self.key, now, limits, leaving);
             }
             End::Gone => {
                 tracing::info!(node = %self.node, "connection to node lost");
@@ -158,11 +175,11 @@ impl Session {
             self.leadership.absences.begin(self.node, now);
         }
         self.leadership.failure_detector().forget(self.node, self.key);
-        { self.leadership.audiences() }.set(self.key, &self.mailbox, BTreeSet::new());
+        self.leadership.audiences().set(self.key, &self.mailbox, BTreeSet::new());
         self.leadership.expiry_changed.notify_one();
     }
 
-    async fn hold(&mut self, incoming: &mut Streaming<wire::AgentMessage>) -> End {
+    async fn serve(&mut self, incoming: &mut Streaming<wire::AgentMessage>) -> End {
         if let Err(end) = self.start().await {
             return end;
         }
@@ -204,18 +221,17 @@ impl Session {
     /// Continues a network check.
     async fn check(&mut self) -> Result<(), End> {
         let state = self.leadership.store.state();
-        let mut next = self.checks.evaluate(&self.endpoints, &state, self.node);
-        if let Next::SendMissed(missed) = &next {
-            let texts = missed.texts();
-            tracing::error!(node = %self.node, ?texts, "node missed network updates, resending");
-            let mut dirty = Dirty::default();
-            missed.mark(&mut dirty.endpoints);
-            self.send_changes(dirty).await?;
-            let Next::SendMissed(missed) = next else {
-                return Ok(());
-            };
-            next = self.checks.start_check(missed, &self.endpoints);
-        }
+        let next = match self.checks.evaluate(&self.endpoints, &state, self.node) {
+            Next::SendMissed(missed) => {
+                let texts = missed.texts();
+                tracing::error!(node = %self.node, ?texts, "node missed network updates, resending");
+                let mut dirty = Dirty::default();
+                missed.mark(&mut dirty.endpoints);
+                self.send_changes(dirty).await?;
+                self.checks.start_check(missed, &self.endpoints)
+            }
+            next => next,
+        };
         match next {
             Next::SendCheck { id, with_host } => {
                 let host = with_host.then(|| (&network_check::host_check(&state)).into());
@@ -238,8 +254,7 @@ impl Session {
     /// changes so far.
     async fn send_changes(&mut self, dirty: Dirty) -> Result<(), End> {
         if dirty.probe {
-            let call = wire::HeartbeatProbe {};
-            self.send(manager_message::Message::Probe(call)).await?;
+            self.send(manager_message::Message::Probe(wire::HeartbeatProbe {})).await?;
         }
         for (node, image_digest) in dirty.image_readers {
             let permission = wire::ImagePermission { node_id: node.to_string(), image_digest };
@@ -265,13 +280,13 @@ impl Session {
         }
         let endpoints = self.endpoints(&state, dirty.all, dirty.endpoints);
         let set = if dirty.all {
-            let around = self.contents.complete(&state);
+            let contents = self.contents.complete(&state);
             let held = self.hold_recent_stops(&state);
-            Some(self.assignments.complete(&state, held, around))
+            Some(self.assignments.complete(&state, held, contents))
         } else {
             let tasks = self.hold_stops(&state, &dirty.tasks, dirty.released);
-            let around = self.contents.incremental(&state, &tasks);
-            self.assignments.incremental(&state, &tasks, around, !endpoints.is_empty())
+            let contents = self.contents.incremental(&state, &tasks);
+            self.assignments.incremental(&state, &tasks, contents, !endpoints.is_empty())
         };
         if let Some(mut set) = set {
             set.traces = traces::record(&set, &state, self.leadership.system.now());
@@ -286,7 +301,8 @@ impl Session {
         self.request_confirmation().await
     }
 
-    /// Returns the tasks to send now: the released ones, and those whose change waits for no other node.
+    /// Returns the tasks to send now: the released ones, and those whose change waits for no other
+    /// node.
     fn hold_stops(
         &mut self,
         state: &State,
@@ -337,8 +353,9 @@ impl Session {
     ) -> Vec<EncodedChange> {
         if all || dirty.interest {
             let on = endpoints::interest(before, self.node);
-            { self.leadership.audiences() }.set(self.key, &self.mailbox, on.clone());
-            // Must be read again afterwards.
+            self.leadership.audiences().set(self.key, &self.mailbox, on.clone());
+            // The state must be read after the networks are set: earlier commits on a new network
+            // have set no marks in this session.
             let state = self.leadership.store.state();
             let shared = &mut self.leadership.records();
             if all {
@@ -354,7 +371,7 @@ impl Session {
     async fn handle_message(&mut self, message: wire::AgentMessage) -> Result<(), End> {
         match message.message {
             Some(agent_message::Message::Heartbeat(wire::Heartbeat {})) => self.heartbeat().await,
-            Some(agent_message::Message::Statuses(batch)) => self.take(batch).await,
+            Some(agent_message::Message::Statuses(batch)) => self.store_statuses(batch).await,
             Some(agent_message::Message::Description(description)) => {
                 self.update_description(description).await
             }
@@ -381,7 +398,7 @@ impl Session {
             Some(agent_message::Message::ConnectedContainers(containers)) => {
                 let leadership = self.leadership.clone();
                 let outgoing = self.outgoing.clone();
-                // Ends the previous one.
+                // Replacing the set cancels the response to the previous message.
                 self.attaching = JoinSet::new();
                 let mailbox = self.mailbox.clone();
                 let responding = respond(leadership, self.node, containers, outgoing, mailbox);
@@ -438,7 +455,7 @@ impl Session {
         Ok(())
     }
 
-    async fn take(&mut self, batch: wire::StatusBatch) -> Result<(), End> {
+    async fn store_statuses(&mut self, batch: wire::StatusBatch) -> Result<(), End> {
         if self.batch.is_some() {
             let why = "received a batch before the previous one was acknowledged";
             return Err(Status::invalid_argument(why).into());
@@ -453,7 +470,8 @@ impl Session {
         Ok(())
     }
 
-    /// A node that reports on other nodes' tasks is faulty or malicious. Logged once per session.
+    /// A node that reports on other nodes' tasks is faulty or malicious. This is logged each time
+    /// their number doubles.
     fn count_foreign(&mut self, foreign: u64) {
         let before = self.foreign_reports;
         self.foreign_reports += foreign;
@@ -481,7 +499,7 @@ impl Session {
         description: proto::objects::NodeDescription,
     ) -> Result<(), End> {
         let mut description = description_of(description)?;
-        // A node that sends more only delays its own session.
+        // Limits the rate of descriptions. A node that sends more only delays its own session.
         let now = Instant::now();
         let lead = self.describe_at.saturating_duration_since(now);
         tokio::time::sleep(lead.saturating_sub(DESCRIPTION_LEAD_MAX)).await;

@@ -1,5 +1,16 @@
-//! Order of a stop: a node learns that its task must stop after all nodes have removed the task from
-//! their load balancers and from DNS.
+//! Order of a stop: a node learns that its task must stop after all nodes have removed the task
+//! from their load balancers and from DNS.
+//!
+//! The session of the task puts a [`Hold`] into the mailbox of each session on the task's networks.
+//! These drop their hold when their node has confirmed the new endpoint table. The stop is sent
+//! when all holds are dropped and no absent node is awaited, or after [`CONFIRMATION_TIMEOUT`].
+//!
+//! ```text
+//! commit          web.1 on n1 gets the desired state shutdown
+//! leader -> n2    Assignments(web.1 no longer serves), ConfirmEndpoints
+//! n2 -> leader    EndpointsApplied
+//! leader -> n1    Assignments(stop web.1), after all nodes on its networks have confirmed
+//! ```
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,8 +49,9 @@ pub(crate) fn must_wait(sent: &Task, now: &Task) -> bool {
         && attachments.any(|attachment| !attachment.addresses.is_empty())
 }
 
-/// The task as it was before a stop that an earlier session may still have held, and that must wait for an absent
-/// node. A node that has received the stop keeps it, because desired states only advance.
+/// Returns the task as it was before its stop, if the stop is recent and must still wait for an
+/// absent node. An earlier session may have been holding it. A node that has already received the
+/// stop keeps it, because desired states only advance.
 pub(crate) fn before_recent_stop(task: &Task, absences: &Absences, now: Timestamp) -> Option<Task> {
     if task.is_runnable() || now.since(task.meta.updated_at) >= CONFIRMATION_TIMEOUT {
         return None;
@@ -117,8 +129,8 @@ pub(crate) struct Confirmations {
 }
 
 impl Confirmations {
-    /// Adds stops whose endpoints were sent. A node that has let one stop wait in vain delays no other
-    /// until it has caught up.
+    /// Adds stops whose endpoints were sent. A node that has let one stop wait in vain delays no
+    /// other until it has caught up.
     pub(crate) fn add(&mut self, holds: Vec<Hold>, now: Instant) {
         let mut requested = self.requested.iter();
         let is_late = requested.any(|(since, _)| now >= *since + CONFIRMATION_TIMEOUT);

@@ -20,7 +20,7 @@ pub(crate) fn record(
         Some(Change::UpdateTask(task)) => state.task(task.id.parse().ok()?),
         _ => None,
     });
-    // The node has not accepted them yet.
+    // Tasks are new until the node has accepted them.
     let new = sent.filter(|task| task.status.state == TaskState::Assigned);
     let traced = new.filter_map(|task: &std::sync::Arc<Task>| {
         let parent = state.service(task.service_id)?.trace_at(now)?;

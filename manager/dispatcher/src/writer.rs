@@ -14,8 +14,8 @@ use types::System;
 /// Maximum number of queued writes.
 const WRITES_MAX: usize = 1024;
 
-/// Share of a node description in a transaction: twenty times that of a status, like its size limit.
-/// One node can therefore not make the transaction of others too large.
+/// Share of a node description in a transaction: twenty times that of a status, like its size
+/// limit. One node can therefore not make the transaction of others too large.
 const DESCRIPTION_ROOM: usize = 20;
 
 /// Actions to commit in order, not necessarily in one transaction.
@@ -105,7 +105,9 @@ async fn propose(proposer: &dyn Propose, actions: Vec<Action>) -> Result<(), Pro
     while rest.peek().is_some() {
         let mut transaction = vec![];
         let mut used = 0;
-        while let Some(action) = rest.next_if(|rest| used + room(rest) <= TRANSACTION_ACTIONS_MAX) {
+        while let Some(action) =
+            rest.next_if(|action| used + room(action) <= TRANSACTION_ACTIONS_MAX)
+        {
             used += room(&action);
             transaction.push(action);
         }
@@ -114,6 +116,7 @@ async fn propose(proposer: &dyn Propose, actions: Vec<Action>) -> Result<(), Pro
     Ok(())
 }
 
+/// How many of the actions of a transaction this action counts for.
 fn room(action: &Action) -> usize {
     match action {
         Action::NodeStatus { description: Some(_), .. } => DESCRIPTION_ROOM,

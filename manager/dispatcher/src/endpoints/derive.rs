@@ -174,15 +174,10 @@ pub(super) fn requested_networks(
     networks.filter_map(|attachment| Some((attachment.target.id()?, &attachment.aliases)))
 }
 
-/// Managers exchange gossip with all nodes. They learn from it whether a machine answers, also if its
-/// daemon does not.
+/// Managers exchange gossip with all nodes. They learn from it whether a machine answers, also if
+/// its daemon does not.
 pub(super) fn is_manager(state: &State, id: NodeId) -> bool {
     state.node(id).is_some_and(|node| node.manager_status.is_some())
-}
-
-/// Whether all other nodes are peers of this one.
-pub(super) fn knows_all_nodes(state: &State, own: NodeId, on: &BTreeSet<NetworkId>) -> bool {
-    is_manager(state, own) || on.iter().any(|id| is_ingress(state, *id))
 }
 
 /// Networks on which the tasks of a node have addresses.
@@ -194,10 +189,38 @@ pub(super) fn addressed_networks(state: &State, id: NodeId) -> impl Iterator<Ite
         .map(|attachment| attachment.network)
 }
 
-/// Whether two nodes share a network or one of them is a manager.
+/// Decides which other nodes are peers of the node `own`.
+pub(super) struct PeerRule<'a> {
+    own: NodeId,
+    on: &'a BTreeSet<NetworkId>,
+    /// Managers, and nodes on the ingress network, have all other nodes as peers.
+    knows_all_nodes: bool,
+}
+
+impl<'a> PeerRule<'a> {
+    /// The rule for a node on the networks `on`.
+    pub(super) fn new(state: &State, own: NodeId, on: &'a BTreeSet<NetworkId>) -> Self {
+        let knows_all_nodes = is_manager(state, own) || on.iter().any(|id| is_ingress(state, *id));
+        Self { own, on, knows_all_nodes }
+    }
+
+    /// Whether another node is a peer. `networks` are its [`addressed_networks`].
+    pub(super) fn includes(
+        &self,
+        id: NodeId,
+        is_manager: bool,
+        mut networks: impl Iterator<Item = NetworkId>,
+    ) -> bool {
+        id != self.own
+            && (self.knows_all_nodes
+                || is_manager
+                || networks.any(|network| self.on.contains(&network)))
+    }
+}
+
+/// Whether the node `id` is a peer of the node `own`, which is on the networks `on`.
 pub(crate) fn is_peer(state: &State, id: NodeId, own: NodeId, on: &BTreeSet<NetworkId>) -> bool {
-    let shares = || addressed_networks(state, id).any(|network| on.contains(&network));
-    id != own && (knows_all_nodes(state, own, on) || is_manager(state, id) || shares())
+    PeerRule::new(state, own, on).includes(id, is_manager(state, id), addressed_networks(state, id))
 }
 
 /// Returns the record of a node for its peers.

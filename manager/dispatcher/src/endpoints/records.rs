@@ -88,14 +88,14 @@ impl SharedRecords {
         record
     }
 
-    /// Returns the records of the nodes for which [`derive::is_peer`] is true.
+    /// Returns a function that gives the record of a node if it is a peer of `own`.
     pub(super) fn peers(
         &mut self,
         state: &State,
         own: NodeId,
         on: &BTreeSet<NetworkId>,
     ) -> impl FnMut(NodeId) -> Option<Record> {
-        let knows_all = derive::knows_all_nodes(state, own, on);
+        let rule = derive::PeerRule::new(state, own, on);
         move |id| {
             let peer = self.peers.entry(id).or_insert_with(|| {
                 Some(PeerRecord {
@@ -104,8 +104,8 @@ impl SharedRecords {
                     networks: derive::addressed_networks(state, id).collect(),
                 })
             });
-            let peer = peer.as_ref().filter(|_| id != own)?;
-            let is_peer = knows_all || peer.is_manager || !peer.networks.is_disjoint(on);
+            let peer = peer.as_ref()?;
+            let is_peer = rule.includes(id, peer.is_manager, peer.networks.iter().copied());
             is_peer.then(|| peer.record.clone())
         }
     }

@@ -66,7 +66,7 @@ fn node_can_reconnect_within_grace_period() {
     assert!(second.is_resumed && second.superseded.is_none());
     // The end of the old session does not affect the new one.
     liveness.broken(node(1), first.key, secs(start, 1.4), LIMITS);
-    liveness.disconnected(node(1), first.key, secs(start, 1.4), LIMITS, false);
+    liveness.disconnected(node(1), first.key, secs(start, 1.4), LIMITS);
     assert!(liveness.expired(secs(start, 4.0)).is_empty());
     liveness.broken(node(1), second.key, secs(start, 2.0), LIMITS);
     assert_eq!(expired(&mut liveness, secs(start, 3.5)), [(node(1), Reason::Broken)]);
@@ -106,10 +106,10 @@ fn down_after(silence: Silence, grace: f64, period: f64) -> f64 {
             }
             Silence::Unreachable => liveness.unreachable(node, limits),
             Silence::UnreachableWithoutSession => {
-                liveness.disconnected(node, key, start, limits, false);
+                liveness.disconnected(node, key, start, limits);
                 liveness.unreachable(node, limits);
             }
-            Silence::DaemonStopped => liveness.disconnected(node, key, start, limits, false),
+            Silence::DaemonStopped => liveness.disconnected(node, key, start, limits),
         }
     }
     let mut at = start;
@@ -171,7 +171,7 @@ fn planned_disconnect_leaves_time_to_replace_daemon() {
     let start = Instant::now();
     let mut liveness = Liveness::new();
     let session = liveness.register(node(1), "a", start, LIMITS).unwrap();
-    liveness.disconnected(node(1), session.key, start, LIMITS, false);
+    liveness.disconnected(node(1), session.key, start, LIMITS);
     // The stream ends right after the disconnect message.
     liveness.broken(node(1), session.key, start, LIMITS);
     assert!(liveness.expired(secs(start, 14.9)).is_empty());
@@ -183,7 +183,7 @@ fn leaving_node_expires_immediately() {
     let start = Instant::now();
     let mut liveness = Liveness::new();
     let session = liveness.register(node(1), "a", start, LIMITS).unwrap();
-    liveness.disconnected(node(1), session.key, start, LIMITS, true);
+    liveness.left(node(1), session.key, start);
     assert_eq!(expired(&mut liveness, start), [(node(1), Reason::Left)]);
 }
 
@@ -323,7 +323,8 @@ fn replacements_start_when_heartbeats_and_gossip_are_missing() {
         replace_after: Some(Duration::from_secs(2)),
         ..LIMITS
     };
-    // The time at which gossip notices the failure, and the losses with their times in whole seconds.
+    // The time at which gossip notices the failure, and the losses with their times in whole
+    // seconds.
     let table: [(_, &[(u64, Loss)]); 4] = [
         (Some(1), &[(2, Loss::Contact), (10, Loss::Machine)]),
         (Some(60), &[(10, Loss::Daemon), (61, Loss::Contact), (69, Loss::Machine)]),

@@ -27,8 +27,8 @@ impl Agent {
         Self { options, leaving: CancellationToken::new() }
     }
 
-    /// Must be canceled before shutdown if the node leaves the swarm permanently. The agent then tells
-    /// the managers not to wait for it.
+    /// Must be canceled before shutdown if the node leaves the swarm permanently. The agent then
+    /// tells the managers not to wait for it.
     pub fn leaving(&self) -> CancellationToken {
         self.leaving.clone()
     }

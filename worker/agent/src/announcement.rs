@@ -25,9 +25,10 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// Replaces the announcement, unless this one is from obsolete managers. Returns whether it was
-    /// accepted. An agent without a session then searches for the leader again, also if it knows these
-    /// managers already: they announce themselves because one of them has become the leader.
+    /// Replaces the announcement, unless `new` is from managers that a recovery has replaced.
+    /// Returns whether it was accepted. An agent without a session then searches for the leader
+    /// again, also if it knows these managers already: they announce themselves because one of them
+    /// has become the leader.
     fn update(&mut self, new: Self) -> bool {
         let is_current = new.recovered_at >= self.recovered_at;
         if is_current {
@@ -36,7 +37,7 @@ impl Announcement {
         is_current
     }
 
-    /// Records the recovery that a manager knows.
+    /// Records the recovery that a manager knows. Returns whether it is later than the known one.
     pub(crate) fn learn(&mut self, recovered_at: Timestamp) -> bool {
         let is_later = recovered_at > self.recovered_at;
         if is_later {

@@ -1,4 +1,15 @@
 //! Decodes assignment sets and checks their order.
+//!
+//! The first set of a session is complete. Each incremental set must apply to the number in which
+//! the previous set has resulted. Otherwise the agent opens a new session, which starts with a
+//! complete set again.
+//!
+//! ```text
+//! kind          applies_to   results_in
+//! complete      any          1            accepted
+//! incremental   1            2            accepted
+//! incremental   3            4            Mismatch: a set is missing
+//! ```
 
 use std::collections::BTreeMap;
 
@@ -8,13 +19,23 @@ use types::{Task, TaskId, TraceContext};
 
 use crate::content;
 
+/// How an assignment set changes the tasks, endpoints, secrets and configs of the node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// Everything that the set does not mention stays.
+    #[default]
+    Merge,
+    /// Everything that is missing in the set is removed.
+    Replace,
+}
+
 /// Content of an assignment set.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     /// Whether `updates` contains all tasks that the managers have assigned to the node.
     pub(crate) is_complete: bool,
-    /// Whether everything that is missing in this set is removed.
-    pub(crate) replaces_all: bool,
+    /// A complete set replaces everything, unless the managers have an older state than the node.
+    pub(crate) effect: Effect,
     /// Store index of the managers' state; zero if unknown.
     pub(crate) version: u64,
     /// New and changed tasks.
@@ -60,7 +81,7 @@ impl Cursor {
         });
         let mut changes = Changes {
             is_complete,
-            replaces_all: is_complete,
+            effect: if is_complete { Effect::Replace } else { Effect::Merge },
             version: set.version,
             traces: traces.collect(),
             ..Changes::default()

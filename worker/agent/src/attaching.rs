@@ -1,7 +1,8 @@
 //! Requests to the leader for the addresses of local containers on networks of the swarm.
 //!
-//! A leader of an earlier version ignores them, and does not report its version. But each session starts
-//! with a request, usually without containers, to which other leaders respond at once.
+//! A leader of an earlier version ignores them, and does not report its version. But each session
+//! starts with a request, usually without containers, to which leaders of later versions respond at
+//! once.
 
 use std::time::Duration;
 
@@ -39,7 +40,8 @@ impl Attaching {
     /// Notes a request, which the caller sends.
     ///
     /// # Errors
-    /// The response in place of a leader that would ignore it.
+    /// If the leader would ignore the request: a refusal for each container, in place of its
+    /// response.
     pub(crate) fn request(
         &mut self,
         containers: &ConnectedContainers,

@@ -1,8 +1,8 @@
 //! Audit events of this node that the leader has not confirmed, and their file.
 //!
-//! The file is written in the background, and not synced. Its name shows whether it is complete: a daemon
-//! renames it when it starts, and again when it has stopped and saved everything. Renaming also works on a
-//! full disk.
+//! The file is written in the background, and not synced. Its name shows whether it is complete: a
+//! daemon renames it when it starts, and again when it has stopped and saved everything. Renaming
+//! also works on a full disk.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -39,10 +39,12 @@ struct Stored {
     events: Vec<Vec<u8>>,
 }
 
-/// Equal for equal contents of a backlog: the first and last index, and the number of dropped events.
+/// Equal for equal contents of a backlog: the first and last index, and the number of dropped
+/// events.
 pub(crate) type Extent = (Option<(EventIndex, EventIndex)>, u64);
 
-/// Copies of the audit events in a journal, which keeps them neither long enough nor across restarts.
+/// Copies of the audit events in a journal, which keeps them neither long enough nor across
+/// restarts.
 #[derive(Debug)]
 pub(crate) struct Backlog {
     journal: Journal,
@@ -88,7 +90,8 @@ impl Backlog {
             std::fs::rename(dir.join(CLOSED), dir.join(OPEN))?;
             files::sync_dir(dir)?;
         }
-        // The leader recognizes repeated events by their index, so indexes rise even if the clock does not.
+        // The leader recognizes repeated events by their index, so indexes rise even if the clock
+        // does not.
         let entry = Journal::starting_at(now).last().entry.max(stored.entry.saturating_add(1));
         let mut backlog = Self::new(&Journal::after(EventIndex { entry, number: 0 }));
         backlog.dropped = stored.dropped;
@@ -112,7 +115,7 @@ impl Backlog {
         self.start
     }
 
-    /// Begins with new events.
+    /// Discards all events so far.
     pub(crate) fn forget(&mut self) {
         self.follower = self.journal.follow();
         self.events.clear();
@@ -163,7 +166,8 @@ impl Backlog {
         for event in stored.iter().filter(|event| event.kind == EventKind::Audit) {
             match self.events.front() {
                 Some((first, _)) if *first == event.index => self.pop(),
-                // It was dropped while it was on its way.
+                // The backlog has dropped this event while it was on its way, so it is not lost
+                // after all.
                 _ => self.dropped = self.dropped.saturating_sub(1),
             }
         }
@@ -177,7 +181,7 @@ impl Backlog {
     pub(crate) fn extent(&mut self) -> Extent {
         self.collect();
         let ends = self.events.front().zip(self.events.back());
-        (ends.map(|(first, last)| (first.0, last.0)), self.dropped)
+        (ends.map(|((first, _), (last, _))| (*first, *last)), self.dropped)
     }
 
     /// The content of the file.

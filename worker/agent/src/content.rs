@@ -7,6 +7,8 @@ use proto::dispatcher as wire;
 use types::SecretBytes;
 use types::secret::{ContentId, ContentKey};
 
+use crate::assignments::Effect;
+
 /// Changes of secrets and configs.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
@@ -42,9 +44,9 @@ impl Changes {
         self.removals.extend(config_key(Some(key)));
     }
 
-    /// Applies the changes. A complete set replaces everything.
-    pub(crate) fn apply(self, is_complete: bool, contents: &Contents) {
-        if is_complete {
+    /// Applies the changes to the contents of the node.
+    pub(crate) fn apply(self, effect: Effect, contents: &Contents) {
+        if effect == Effect::Replace {
             let known: BTreeSet<_> = self.updates.iter().map(|(key, _)| *key).collect();
             contents.retain(&known);
         }
@@ -109,12 +111,12 @@ mod tests {
             key: key("?".into(), 1),
             ..wire::SecretContent::default()
         });
-        first.apply(true, &contents);
+        first.apply(Effect::Replace, &contents);
         assert_eq!(contents.keys().len(), 2);
 
         let mut second = Changes::default();
         second.remove_config(key(config, 4).unwrap());
-        second.apply(false, &contents);
+        second.apply(Effect::Merge, &contents);
         assert_eq!(contents.keys().len(), 1);
 
         let mut third = Changes::default();
@@ -122,9 +124,9 @@ mod tests {
             key: key(secret, 2),
             ..wire::SecretContent::default()
         });
-        third.apply(true, &contents);
+        third.apply(Effect::Replace, &contents);
         assert_eq!(contents.keys()[0].version, 2);
-        Changes::default().apply(true, &contents);
+        Changes::default().apply(Effect::Replace, &contents);
         assert_eq!(contents.keys(), []);
     }
 }

@@ -1,8 +1,9 @@
 //! Endpoint table of the node: forwarded to its networks, and saved so that they work without
 //! managers.
 //!
-//! A daemon that was killed applies the saved table again. An older one than the kernel has would send connections
-//! to tasks that have stopped. So changes are first appended to the file, which is rewritten later.
+//! A daemon that was killed applies the saved table again. A table that is older than the rules in
+//! the kernel would send connections to tasks that have stopped. So changes are first appended to
+//! the file, which is rewritten later.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +17,10 @@ use tokio::time::Instant;
 use types::endpoint_table::EndpointTable;
 
 use crate::Files;
+use crate::assignments::Effect;
 
-/// Name of the file: a complete assignment set that contains only these records, and later changes. Protobuf
-/// reads them as one message.
+/// Name of the file: a complete assignment set that contains only these records, and later changes.
+/// Protobuf reads them as one message.
 const FILE: &str = "networks";
 
 /// Delay for collecting changes before the file is rewritten.
@@ -65,8 +67,10 @@ impl EndpointStore {
         self.networks.set_endpoints(endpoints);
     }
 
-    /// Applies the changes of a set. A complete set replaces everything.
-    pub(crate) fn apply(&mut self, changes: Vec<Change>, is_complete: bool) {
+    /// Applies the changes of an assignment set, saves them, and forwards the table to the
+    /// networks.
+    pub(crate) fn apply(&mut self, changes: Vec<Change>, effect: Effect) {
+        let is_complete = effect == Effect::Replace;
         if changes.is_empty() && !is_complete {
             return;
         }
@@ -74,11 +78,11 @@ impl EndpointStore {
         if is_complete {
             self.endpoints = EndpointTable::default();
         } else if self.can_append {
-            // The next write reports the error.
+            // If appending fails, the next complete write reports the error.
             self.can_append = self.files.append(FILE, &encode(changes.iter().cloned())).is_ok();
         }
         for change in changes {
-            if let Err(error) = take(&mut self.endpoints, change) {
+            if let Err(error) = apply_change(&mut self.endpoints, change) {
                 tracing::error!(%error, "failed to decode network update from manager");
             }
         }
@@ -123,7 +127,7 @@ impl EndpointStore {
 }
 
 /// Applies a change. Changes of other kinds are ignored.
-fn take(endpoints: &mut EndpointTable, change: Change) -> Result<(), ConvertError> {
+fn apply_change(endpoints: &mut EndpointTable, change: Change) -> Result<(), ConvertError> {
     let id =
         |field| move |error: types::id::ParseIdError| ConvertError::new(field, error.to_string());
     match change {
@@ -182,9 +186,10 @@ fn read(files: &Files) -> Result<Option<EndpointTable>, String> {
     let decoded = set.merge(bytes.as_slice());
     let mut endpoints = EndpointTable::default();
     for change in set.changes.into_iter().filter_map(|change| change.change) {
-        take(&mut endpoints, change).map_err(|error| error.to_string())?;
+        apply_change(&mut endpoints, change).map_err(|error| error.to_string())?;
     }
-    // The settings end the table itself. A power loss or a full disk can cut the changes after it.
+    // The settings are the last record of the complete table. If they were read, only appended
+    // changes are cut off, as after a power loss or on a full disk.
     match decoded {
         Err(error) if endpoints.settings.is_none() => Err(error.to_string()),
         Ok(()) | Err(_) => Ok(Some(endpoints)),
@@ -209,10 +214,10 @@ fn changes(endpoints: &EndpointTable) -> impl Iterator<Item = Change> {
     endpoints
         .networks
         .values()
-        .map(|one| Change::UpdateNetwork((&**one).into()))
-        .chain(endpoints.tasks.values().map(|one| Change::UpdateEndpoint((&**one).into())))
-        .chain(endpoints.services.values().map(|one| Change::UpdateService((&**one).into())))
-        .chain(endpoints.peers.values().map(|one| Change::UpdatePeer((&**one).into())))
+        .map(|record| Change::UpdateNetwork((&**record).into()))
+        .chain(endpoints.tasks.values().map(|record| Change::UpdateEndpoint((&**record).into())))
+        .chain(endpoints.services.values().map(|record| Change::UpdateService((&**record).into())))
+        .chain(endpoints.peers.values().map(|record| Change::UpdatePeer((&**record).into())))
         .chain(settings)
 }
 

@@ -1,4 +1,14 @@
 //! Events of this node on their way to the leader.
+//!
+//! Events come from the journal of the daemon, which only keeps recent ones. Audit events are also
+//! copied to the backlog, which is saved and survives a restart. One message is on its way at a
+//! time. It is sent again in the next session unless the leader has acknowledged it.
+//!
+//! ```text
+//! journal has dropped 1 to 5, of which 2 is an audit event, and still has 6 and 7
+//! message 1   2                                    from the backlog
+//! message 2   "missed" with a count of 4, 6, 7     after message 1 was acknowledged
+//! ```
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -6,7 +16,7 @@ use std::time::Duration;
 
 use background::blocking;
 use events::{Batch, Follower, Journal};
-use parking_lot::{Mutex as SyncMutex, MutexGuard};
+use parking_lot::Mutex as SyncMutex;
 use proto::dispatcher as wire;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio_util::sync::CancellationToken;
@@ -14,15 +24,16 @@ use types::{Event, EventKind, Timestamp};
 
 use crate::audit_backlog::{self, Backlog, Extent, NO_MANAGER, missed};
 
-/// Time after which unconfirmed audit events are saved. The leader usually confirms them earlier, and nothing
-/// is written.
+/// Time after which unconfirmed audit events are saved. The leader usually confirms them earlier,
+/// and nothing is written.
 const SAVE_DELAY: Duration = Duration::from_millis(250);
 /// Maximum number of events of the backlog in a message.
 const BACKLOG_BATCH_MAX: usize = 500;
 /// The extent of a backlog without events.
 const EMPTY: Extent = (None, 0);
 
-/// The events that the leader has not received yet. Clones share them, so that the next agent continues.
+/// The events that the leader has not received yet. Clones share them, so that the next agent
+/// continues.
 #[derive(Clone, Debug)]
 pub struct NodeEvents {
     outbox: Arc<Mutex<Outbox>>,
@@ -33,14 +44,7 @@ pub struct NodeEvents {
     saving: Arc<Mutex<()>>,
 }
 
-#[derive(Clone, Debug)]
-struct SharedBacklog(Arc<SyncMutex<Backlog>>);
-
-impl SharedBacklog {
-    fn lock(&self) -> MutexGuard<'_, Backlog> {
-        self.0.lock()
-    }
-}
+type SharedBacklog = Arc<SyncMutex<Backlog>>;
 
 /// The events of this node, while an agent sends them.
 #[derive(Debug)]
@@ -51,6 +55,7 @@ pub(crate) struct Outbox {
     held: Option<Batch>,
     /// The events in the last message, until it is acknowledged.
     sent: Vec<Event>,
+    /// Whether the last message is on its way, so that no other one may be sent.
     is_waiting: bool,
     /// Number of the last message.
     sequence: u64,
@@ -63,8 +68,8 @@ impl NodeEvents {
         Self::with_backlog(Backlog::new(journal), None)
     }
 
-    /// Creates the journal of a daemon that starts now. The audit events that the previous one has left in
-    /// the directory of the agent are sent first. Blocks.
+    /// Creates the journal of a daemon that starts now. The audit events that the previous one has
+    /// left in the directory of the agent are sent first. Blocks.
     #[must_use]
     pub fn restore(dir: PathBuf, now: Timestamp) -> Self {
         match Backlog::restore(&dir, now) {
@@ -81,7 +86,7 @@ impl NodeEvents {
 
     fn with_backlog(backlog: Backlog, dir: Option<PathBuf>) -> Self {
         let follower = backlog.journal().follow_all();
-        let backlog = SharedBacklog(Arc::new(SyncMutex::new(backlog)));
+        let backlog = Arc::new(SyncMutex::new(backlog));
         let outbox = Outbox {
             follower,
             backlog: backlog.clone(),
@@ -142,7 +147,8 @@ impl NodeEvents {
         }
     }
 
-    /// Runs `work` while nothing else writes to the directory, which could not be removed otherwise.
+    /// Runs `work` while nothing else writes to the directory, which could not be removed
+    /// otherwise.
     pub async fn without_saving<T>(&self, work: impl Future<Output = T>) -> T {
         let _saving = self.saving.lock().await;
         work.await
@@ -167,7 +173,8 @@ impl NodeEvents {
         self.dir.as_deref().filter(|dir| dir.is_dir())
     }
 
-    /// Writes the file unless it contains `saved`. Returns what it contains, `None` without a swarm. Blocks.
+    /// Writes the file unless it contains `saved`. Returns what it contains, `None` without a
+    /// swarm. Blocks.
     fn save(&self, saved: Option<Extent>) -> std::io::Result<Option<Extent>> {
         let Some(dir) = self.member_dir() else {
             return Ok(None);
@@ -200,7 +207,8 @@ impl Outbox {
         }
     }
 
-    /// The next events in the order of their indexes: first the audit events that only the backlog has.
+    /// The next events in the order of their indexes: first the audit events that only the backlog
+    /// has.
     async fn next_events(&mut self) -> Vec<Event> {
         let start = self.backlog.lock().start();
         let restored = self.backlog.lock().until(start, BACKLOG_BATCH_MAX);

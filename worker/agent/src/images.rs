@@ -101,7 +101,7 @@ impl ImageSources for SessionSources {
         };
         match keys {
             Some(keys) => keys,
-            // The node stops. No keys would permit all images.
+            // The node is stopping. An empty list of keys would permit all images.
             None => std::future::pending().await,
         }
     }
@@ -159,7 +159,7 @@ impl ImageRequests {
     pub(crate) async fn next(&mut self) -> wire::ImageRequest {
         match self.requests.recv().await {
             Some(Request::Select { message, task, reply }) => {
-                // Requests whose caller has given up.
+                // Removes the requests whose caller has given up.
                 self.waiting.retain(|_, (_, reply)| !reply.is_closed());
                 self.waiting.insert(task, (message.clone(), reply));
                 message

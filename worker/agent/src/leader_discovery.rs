@@ -2,6 +2,12 @@
 //!
 //! Attempts overlap, so that an unresponsive manager does not delay the others. Only the leader
 //! accepts a session, so at most one attempt succeeds.
+//!
+//! ```text
+//! 0 ms    agent -> m1   Register    no response yet
+//! 40 ms   agent -> m2   Register    rejected: m3 is the leader
+//! 41 ms   agent -> m3   Register    Started: the attempt at m1 is canceled
+//! ```
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,8 +36,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const QUICK_SPAN: Duration = Duration::from_secs(5);
 /// Mean delay between two attempts during this time.
 const QUICK_DELAY: Duration = Duration::from_millis(40);
-/// Mean delay afterwards, doubled from the first to the second value. All managers are then contacted
-/// at once, so it is also the delay between two attempts to reach the same one, which
+/// Mean delay afterwards, doubled from the first to the second value. All managers are then
+/// contacted at once, so it is also the delay between two attempts to reach the same one, which
 /// [`proto::SESSION_RETRY_MAX`] limits.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -91,6 +97,8 @@ pub(crate) async fn search(
         }
     };
     loop {
+        // At first, one manager is contacted in each turn. After each has had its turn and
+        // `QUICK_SPAN` has passed, all are contacted at once.
         let is_quick = turn + 1 < addrs.len() || began.elapsed() < QUICK_SPAN;
         let due = match addrs.len() {
             1.. if is_quick => &addrs[turn % addrs.len()..][..1],

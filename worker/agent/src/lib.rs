@@ -9,8 +9,8 @@
 //!   [`endpoint_store`]).
 //! - One [`logs`] publisher per session, with one task per subscription.
 //!
-//! Containers keep running when the agent stops. The panic of a task runner only restarts this runner;
-//! any other panic ends the agent, which its owner starts again.
+//! Containers keep running when the agent stops. The panic of a task runner only restarts this
+//! runner; any other panic ends the agent, which its owner starts again.
 
 mod agent;
 mod announcement;

@@ -1,5 +1,5 @@
-//! Publishes container logs to the leader's log broker: existing lines in the order of time, then new
-//! ones as they arrive.
+//! Publishes container logs to the leader's log broker: existing lines in the order of time, then
+//! new ones as they arrive.
 
 mod history;
 mod tail;
@@ -24,7 +24,7 @@ use types::{NodeId, TaskState, Timestamp};
 use crate::tasks::{LogSource, Tasks};
 use history::{History, TaskLog};
 
-/// Maximum credit per message, unless a single line costs more.
+/// Maximum credit that a message costs, unless a single line costs more.
 const MESSAGE_COST_MAX: usize = 32 << 10;
 /// Maximum number of messages that wait for the connection.
 const OUTGOING_MAX: usize = 16;
@@ -140,8 +140,8 @@ impl Publication {
                 new.retain(|source| seen.insert(source.task.id));
             }
         }
-        let err = problems.into_iter().collect::<Vec<_>>().join("; ");
-        self.send(wire::PublishMessage { done: true, error: err, ..self.message() }).await;
+        let error = problems.into_iter().collect::<Vec<_>>().join("; ");
+        self.send(wire::PublishMessage { done: true, error, ..self.message() }).await;
         self.id
     }
 

@@ -21,8 +21,8 @@ pub struct Options {
     pub dialer: Arc<dyn ManagerDialer>,
     /// `host:port` of known managers. The caller saves those of the latest notice.
     pub managers: Vec<String>,
-    /// Managers that contacted this node. The agent records the last recovery that it learns from its
-    /// manager.
+    /// Managers that contacted this node. The agent records the last recovery that it learns from
+    /// its manager.
     pub announcements: watch::Sender<Announcement>,
     /// Executor of the tasks.
     pub executor: Arc<dyn Executor>,
@@ -32,7 +32,7 @@ pub struct Options {
     pub notices: watch::Sender<Option<NodeNotice>>,
     /// Receives the permissions for requests that managers send to containers of this node.
     pub permissions: ContainerPermissions,
-    /// NodeEvents of this node for the leader.
+    /// Events of this node for the leader.
     pub events: NodeEvents,
     /// Receives whether the agent has a session with the leader.
     pub connected: watch::Sender<bool>,
@@ -50,7 +50,8 @@ pub trait ManagerDialer: Send + Sync + 'static {
     /// Opens a channel to the manager at `addr`. Broken channels are opened again.
     async fn dial(&self, addr: &str) -> Result<Channel, DialError>;
 
-    /// The addresses from which connections can start. Managers see another one behind a load balancer.
+    /// The addresses from which connections can start. Managers see another one behind a load
+    /// balancer.
     fn own_addresses(&self) -> Vec<std::net::IpAddr> {
         Vec::new()
     }

@@ -51,8 +51,8 @@ impl ContainerPermissions {
         self.changed.notify_waiters();
     }
 
-    /// Uses the permission of a manager for a request with this method. Waits for it, because it can
-    /// arrive after the request. `None` if there is none.
+    /// Uses the permission of a manager for a request with this method. Waits for it, because it
+    /// can arrive after the request. `None` if there is none.
     pub async fn take(&self, id: &str, manager: NodeId, method: &str) -> Option<ContainerRequest> {
         let arrived = async {
             loop {

@@ -39,7 +39,8 @@ pub(crate) fn receive_keys(
     }
 }
 
-/// Reports the requests of the services for which the table asks. Without them, it neither reads nor reports.
+/// Reports the requests of the services for which the table asks. Without them, it neither reads
+/// nor reports.
 pub(crate) async fn report_requests(
     mut table: watch::Receiver<Arc<EndpointTable>>,
     networks: Arc<dyn NodeNetworks>,
@@ -53,7 +54,8 @@ pub(crate) async fn report_requests(
             if services.is_empty() {
                 break;
             }
-            // The requests of the next step go into the next report.
+            // Reports early when the counted services change, as at a new step of a trial, so that
+            // no report mixes the requests of two steps.
             drop(
                 tokio::time::timeout(
                     REPORT_PERIOD,
@@ -90,12 +92,12 @@ fn counted(table: &EndpointTable) -> Vec<(ServiceId, Timestamp)> {
     services.filter_map(|service| Some((service.service, service.routing.counted_since?))).collect()
 }
 
-/// `None` if the proxy has failed to answer, because its next totals would then count as new requests.
+/// The requests of each service since the start of the proxy. `None` if the proxy has failed to
+/// answer, because its next totals would then count as new requests.
 fn totals(statistics: Option<ProxyStatistics>) -> Option<BTreeMap<ServiceId, RequestCounts>> {
     let mut totals: BTreeMap<ServiceId, RequestCounts> = BTreeMap::new();
-    for route in
-        statistics.filter(|statistics| statistics.is_up || !statistics.routes.is_empty())?.routes
-    {
+    let statistics = statistics.filter(|proxy| proxy.is_up || !proxy.routes.is_empty())?;
+    for route in statistics.routes {
         let sum = totals.entry(route.service).or_default();
         let (all, errors) = if route.is_candidate {
             (&mut sum.candidate, &mut sum.candidate_errors)
@@ -103,6 +105,7 @@ fn totals(statistics: Option<ProxyStatistics>) -> Option<BTreeMap<ServiceId, Req
             (&mut sum.stable, &mut sum.stable_errors)
         };
         *all = route.responses.into_iter().fold(*all, u64::saturating_add);
+        // The last class of responses is 5xx.
         *errors = errors.saturating_add(route.responses[4]).saturating_add(route.other_errors);
     }
     Some(totals)

@@ -1,4 +1,18 @@
 //! Session with the leader: sends heartbeats and statuses, receives assignments and notices.
+//!
+//! A session has no state that must survive it: tasks keep running without one, and their statuses
+//! and the node's events stay in outboxes until the leader acknowledges them. The session ends if
+//! the leader is silent for two heartbeat periods, if a set of assignments is missing, or if the
+//! queue of outgoing messages is full. The agent then searches for the leader again.
+//!
+//! ```text
+//! agent  -> leader   Register                    (in `leader_discovery`)
+//! leader -> agent    Started, Node(notice), Assignments(complete)
+//! agent  -> leader   Statuses(7), Events(3)      repeated if the last session has not stored them
+//! leader -> agent    Ack(7), EventsAck(3)
+//! agent  -> leader   Heartbeat                   each period; the leader answers each one
+//! agent  -> leader   Disconnect                  when the daemon stops
+//! ```
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +30,7 @@ use types::host_check::HostCheckOrder;
 use types::node::{NodeDescription, TlsInfo};
 use types::{Activity, FEATURE_LEVEL, NodeId, System, Timestamp};
 
-use crate::assignments::Cursor;
+use crate::assignments::{Cursor, Effect};
 use crate::attaching::Attaching;
 use crate::endpoint_store::EndpointStore;
 use crate::event_outbox::Outbox;
@@ -119,10 +133,10 @@ pub(crate) async fn run(
             return ended;
         }
     }
-    // A new leader does not have this information yet.
+    // A new leader does not know the dead peers yet.
     session.context.dead_peers.mark_changed();
     tokio::select! {
-        ended = session.hold(established.incoming, shutdown) => ended,
+        ended = session.serve(established.incoming, shutdown) => ended,
         never = publisher => match never {},
         never = requests => match never {},
     }
@@ -145,7 +159,7 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    async fn hold(
+    async fn serve(
         &mut self,
         mut incoming: Streaming<wire::ManagerMessage>,
         shutdown: &CancellationToken,
@@ -159,7 +173,7 @@ impl Session<'_> {
         let mut beat_at = Instant::now() + self.period;
         let mut announced = self.context.announcements.subscribe();
         let mut containers = networks.connected_containers();
-        // A new leader may not have them yet.
+        // A new leader may not know the local containers yet.
         containers.mark_changed();
         loop {
             let silent_at = self.last_message_at + self.period * SILENT_PERIODS_MAX;
@@ -213,8 +227,8 @@ impl Session<'_> {
         }
     }
 
-    /// Ends the session, unless this node itself was suspended or overloaded: the manager's messages
-    /// may then be waiting to be read.
+    /// Ends the session, unless this node itself was suspended or overloaded: the manager's
+    /// messages may then be waiting to be read.
     fn check_silence(&mut self, silent_at: Instant) -> Result<(), Ended> {
         let now = Instant::now();
         if now.duration_since(silent_at) < self.period / 2 {
@@ -301,10 +315,10 @@ impl Session<'_> {
                 version = changes.version,
                 "the managers have an old state: keeping tasks that it does not contain"
             );
-            changes.replaces_all = false;
+            changes.effect = Effect::Merge;
         }
         let endpoints = std::mem::take(&mut changes.networks);
-        self.context.endpoints.apply(endpoints, changes.replaces_all);
+        self.context.endpoints.apply(endpoints, changes.effect);
         self.context.tasks.apply(changes);
         Ok(())
     }
@@ -434,7 +448,8 @@ pub(crate) async fn describe(
     executor: &dyn Executor,
     networks: &dyn NodeNetworks,
 ) -> Result<NodeDescription, executor::Error> {
-    // First, so that an error below does not cause an immediate retry.
+    // The networks are described first, so that an error of the executor does not cause an
+    // immediate retry.
     let network = networks.describe();
     let description = executor.describe().await?;
     Ok(NodeDescription { network, feature_level: FEATURE_LEVEL, ..description })

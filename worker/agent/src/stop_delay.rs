@@ -6,8 +6,9 @@ use types::Task;
 use types::endpoint_table::{EndpointTable, TaskEndpoint};
 use types::network::{NetworkAttachment, TASK_DNS_TTL_SECS};
 
-/// Time for connections that are on their way, and for the nodes whose confirmation the leader has not
-/// awaited, such as those of earlier releases. They change their rules within 500 ms unless overloaded.
+/// Time for connections that are on their way, and for the nodes whose confirmation the leader has
+/// not awaited, such as those of earlier releases. They change their rules within 500 ms unless
+/// overloaded.
 const PROPAGATION_TIME: Duration = Duration::from_millis(750);
 
 /// The time between the request to stop a running task and its stop signal.
@@ -15,7 +16,7 @@ pub(crate) fn stop_delay(task: &Task, endpoints: &EndpointTable) -> Duration {
     if let Some(delay) = task.spec.container.stop_delay {
         return delay;
     }
-    if task.attachments.iter().all(|one| one.addresses.is_empty()) {
+    if task.attachments.iter().all(|attachment| attachment.addresses.is_empty()) {
         return Duration::ZERO;
     }
     // Cached addresses matter only while clients can switch to another task. Otherwise, as when the
@@ -31,10 +32,10 @@ pub(crate) fn stop_delay(task: &Task, endpoints: &EndpointTable) -> Duration {
 
 /// Whether clients find another task of the service under the same names.
 fn is_alternative(other: &TaskEndpoint, task: &Task, endpoints: &EndpointTable) -> bool {
-    let has_names = |one: &NetworkAttachment| {
-        let network = endpoints.networks.get(&one.network);
+    let has_names = |attachment: &NetworkAttachment| {
+        let network = endpoints.networks.get(&attachment.network);
         network.is_some_and(|network| !network.spec.ingress)
-            && task.attachments.iter().any(|own| own.network == one.network)
+            && task.attachments.iter().any(|own| own.network == attachment.network)
     };
     other.serving
         && other.task != task.id

@@ -1,8 +1,8 @@
 //! Task records of the agent: one file per task.
 //!
 //! Records contain everything a task receives, including secrets, so their directory is on a tmpfs,
-//! where writes take microseconds. Like containers they survive a restart of the daemon and are lost
-//! on reboot.
+//! where writes take microseconds. Like containers they survive a restart of the daemon and are
+//! lost on reboot.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -61,7 +61,8 @@ impl TaskRecords {
     }
 }
 
-/// The task keeps running. Only a restart of the daemon would now lose or repeat it.
+/// Logs a failed write of a record. The task keeps running; only a restart of the daemon would now
+/// lose or repeat it.
 fn log_error(result: io::Result<()>) {
     if let Err(error) = result {
         tracing::error!(%error, "failed to write task record");

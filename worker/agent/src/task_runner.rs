@@ -1,4 +1,14 @@
 //! Runs a task: advances its state, reports its status and follows its desired state.
+//!
+//! The runner repeats [`step`], which advances the task by one state, and reports each new status.
+//! A request to stop cancels `prepare`, `start` and `wait`. A task that has ended keeps its
+//! container, for its logs, until the managers withdraw the task.
+//!
+//! ```text
+//! assigned            accepted, preparing, ready, starting, running
+//! desired: shutdown   `wait` is canceled; after the stop delay, the container stops: shutdown
+//! withdrawn           the container and the record are removed, and the runner ends
+//! ```
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -183,14 +193,15 @@ impl TaskRunner {
             err
         };
         self.report(state, message.to_owned(), err);
-        // A restarted agent determines earlier states on its own. Requests to containers need the later
-        // ones, because a program runs while its task waits for a health check.
+        // A restarted agent determines earlier states on its own. Requests to containers need the
+        // later ones, because a program runs while its task waits for a health check.
         if state >= TaskState::Starting {
             self.save();
         }
     }
 
-    /// Reports a problem without a change of state. It is empty if the last one is over.
+    /// Reports a problem without a change of state. An empty `err` reports that the last problem is
+    /// solved.
     fn report_problem(&mut self, err: String) {
         if self.task.status.err != err {
             if err.is_empty() {

@@ -12,7 +12,7 @@ use types::endpoint_table::EndpointTable;
 use types::logs::LogSelector;
 use types::{Meta, NodeId, System, Task, TaskId, TaskState, TaskStatus, Timestamp, TraceContext};
 
-use crate::assignments::Changes;
+use crate::assignments::{Changes, Effect};
 use crate::outbox::Outbox;
 use crate::task_records::{Record, TaskRecords};
 use crate::task_runner::{DesiredTask, TaskRunner};
@@ -57,13 +57,9 @@ pub(crate) struct LogSource {
 }
 
 impl Shared {
-    fn entries(&self) -> parking_lot::MutexGuard<'_, BTreeMap<TaskId, Entry>> {
-        self.entries.lock()
-    }
-
     /// Removes a task after its runner has ended.
     pub(crate) fn forget(&self, task: TaskId) {
-        self.entries().remove(&task);
+        self.entries.lock().remove(&task);
         self.outbox.forget(task);
     }
 }
@@ -101,7 +97,7 @@ impl Tasks {
     /// removed. Tasks from before the last recovery do not count, because its state is old on
     /// purpose.
     pub(crate) fn are_newer_than(&self, version: u64, recovered_at: Timestamp) -> bool {
-        let entries = self.shared.entries();
+        let entries = self.shared.entries.lock();
         let mut assigned = entries.values().map(|entry| entry.wanted.borrow().task.meta);
         let is_newer = |meta: Meta| meta.version.index > version && meta.updated_at >= recovered_at;
         version > 0 && assigned.any(is_newer)
@@ -109,23 +105,23 @@ impl Tasks {
 
     /// Applies an assignment set.
     pub(crate) fn apply(&self, changes: Changes) {
-        // Must precede the tasks that use it.
-        changes.contents.apply(changes.replaces_all, &self.shared.contents);
+        // Secrets and configs must be there before the tasks that use them.
+        changes.contents.apply(changes.effect, &self.shared.contents);
         for (task, error) in changes.unreadable {
             tracing::error!(%task, %error, "rejected task with unsupported fields");
             let status = unreadable(&error, &self.shared.system);
             self.shared.outbox.put(task, status);
         }
-        if changes.replaces_all {
+        if changes.effect == Effect::Replace {
             let assigned: BTreeSet<TaskId> = changes.updates.iter().map(|task| task.id).collect();
-            for (task, entry) in &*self.shared.entries() {
+            for (task, entry) in &*self.shared.entries.lock() {
                 if !assigned.contains(task) {
                     withdraw(entry);
                 }
             }
         }
         for task in &changes.removals {
-            match self.shared.entries().get(task) {
+            match self.shared.entries.lock().get(task) {
                 Some(entry) => withdraw(entry),
                 None => self.shared.outbox.forget(*task),
             }
@@ -138,8 +134,8 @@ impl Tasks {
         if new.is_empty() {
             return;
         }
-        // Recorded before any resource is created, because a restart removes resources without a
-        // record.
+        // Tasks are recorded before any resource is created, because a restart removes resources
+        // without a record.
         for record in &new {
             self.shared.files.save(record);
         }
@@ -152,7 +148,7 @@ impl Tasks {
 
     /// Updates a known task, or returns it if it has no runner.
     fn update(&self, task: Task, is_complete: bool) -> Option<Task> {
-        let entries = self.shared.entries();
+        let entries = self.shared.entries.lock();
         let Some(entry) = entries.get(&task.id) else {
             return Some(task);
         };
@@ -173,15 +169,15 @@ impl Tasks {
         let id = record.task.id;
         let task = Arc::new(record.task);
         let controller = self.shared.executor.controller(task.clone());
-        let (observed, observe) = watch::channel(task.status.clone());
-        let (wanted, want) =
+        let (observed, status) = watch::channel(task.status.clone());
+        let (wanted, desired) =
             watch::channel(DesiredTask { task: task.clone(), is_withdrawn: record.is_withdrawn });
-        let entry = Entry { wanted, observed: observe, controller: controller.clone() };
-        self.shared.entries().insert(id, entry);
+        let entry = Entry { wanted, observed: status, controller: controller.clone() };
+        self.shared.entries.lock().insert(id, entry);
         let shared = self.shared.clone();
         let stopping = self.runners.stopping();
         let running = async move {
-            let run = || TaskRunner::new(&shared, &controller, &want, &observed, trace).run();
+            let run = || TaskRunner::new(&shared, &controller, &desired, &observed, trace).run();
             // The next runner resumes from the observed state and the existing resources.
             while caught(run()).await.is_none() {
                 tracing::error!(task = %id, "task runner panicked, starting another one");
@@ -197,7 +193,7 @@ impl Tasks {
     /// Tasks selected for logs, by ID.
     pub(crate) fn sources(&self, selector: &LogSelector, own: NodeId) -> Vec<LogSource> {
         let mut sources = vec![];
-        for (id, entry) in &*self.shared.entries() {
+        for (id, entry) in &*self.shared.entries.lock() {
             let task = entry.wanted.borrow().task.clone();
             if selector.tasks.contains(id)
                 || selector.services.contains(&task.service_id)

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use seal::{OpenKey, Plain, SealKey};
 use types::access::RegistryLogin;
 use types::secret::{ContentKey, ContentUse};
@@ -89,20 +89,20 @@ impl Contents {
 
     /// Adds or replaces a version.
     pub fn put(&self, key: ContentKey, content: Content) {
-        self.held().insert(key, content);
+        self.held.lock().insert(key, content);
     }
 
     pub fn remove(&self, key: &ContentKey) {
-        self.held().remove(key);
+        self.held.lock().remove(key);
     }
 
     /// Removes all other versions.
     pub fn retain(&self, known: &BTreeSet<ContentKey>) {
-        self.held().retain(|key, _| known.contains(key));
+        self.held.lock().retain(|key, _| known.contains(key));
     }
 
     pub fn keys(&self) -> Vec<ContentKey> {
-        self.held().keys().copied().collect()
+        self.held.lock().keys().copied().collect()
     }
 
     /// Returns a content that `task` uses: its own version if there is one, otherwise the shared
@@ -114,7 +114,7 @@ impl Contents {
         let name = used.name.to_owned();
         let version = used.version;
         let found = {
-            let held = self.held();
+            let held = self.held.lock();
             let own = held.get(&own).map(|content| (own, content.clone()));
             own.or_else(|| held.get(&shared).map(|content| (shared, content.clone())))
         };
@@ -151,11 +151,6 @@ impl Contents {
     /// Decrypts the certificate chain and the key of a host.
     pub fn open_route_key(&self, host: &str, sealed: &[u8]) -> Result<Plain, seal::Error> {
         self.key.open(&types::certificate::key_context(host), sealed)
-    }
-
-    fn held(&self) -> MutexGuard<'_, BTreeMap<ContentKey, Content>> {
-        // No code panics while it holds the lock, and each change is atomic.
-        self.held.lock()
     }
 }
 

@@ -32,7 +32,7 @@ pub trait Executor: Send + Sync + 'static {
     /// Sets the source for the contents of secrets and configs.
     fn set_contents(&self, contents: Contents);
 
-    /// Sets who selects the sources of images.
+    /// Sets the object that selects the sources of images.
     fn set_image_sources(&self, sources: Arc<dyn ImageSources>);
 
     /// Allows another node to read an image, given by the digest of its index or manifest.
@@ -41,8 +41,8 @@ pub trait Executor: Send + Sync + 'static {
     /// Sets the images that the node must keep, and downloads the missing ones in the background.
     fn keep_images(&self, copies: Vec<ImageCopy>);
 
-    /// Sets the keys of which the images of containers without a service and of builds need a signature.
-    /// They also apply after a restart without managers.
+    /// Sets the keys of which the images of containers without a service and of builds need a
+    /// signature. They also apply after a restart without managers.
     fn set_local_keys(&self, keys: Vec<TrustedKey>);
 
     /// Resource usage of the containers, with one entry for each slot.

@@ -18,7 +18,8 @@ use crate::{Error, NetworkStatistics, ProxyStatistics};
 /// Peers that no gossip member can reach; `None` while the node does not run gossip.
 pub type DeadPeers = Option<Arc<BTreeSet<NodeId>>>;
 
-/// Containers without a service on networks of the swarm. `None` until all of an earlier daemon are known.
+/// Containers without a service on networks of the swarm. `None` until all of an earlier daemon are
+/// known.
 pub type ConnectedContainers = Option<Arc<BTreeMap<TaskId, ConnectedContainer>>>;
 
 /// Networks of a node, to which its executor attaches tasks.

@@ -53,7 +53,8 @@ pub struct RouteStatistics {
     pub is_candidate: bool,
     /// By status class, from 1xx to 5xx.
     pub responses: [u64; 5],
-    /// Those of the requests below 5xx that were left unanswered, were interrupted or ended with a gRPC error.
+    /// Those of the requests below 5xx that were left unanswered, were interrupted or ended with a
+    /// gRPC error.
     pub other_errors: u64,
     /// Upper bounds in seconds, each with the number of requests above the previous one.
     pub durations: Vec<(f64, u64)>,

@@ -1,4 +1,14 @@
 //! State machine of a task.
+//!
+//! [`action`] decides from the current and the desired state, and [`step`] carries it out. States
+//! only advance. A temporary error repeats the step. A fatal error rejects a task that has not
+//! begun to start, and fails it afterwards.
+//!
+//! ```text
+//! assigned -> accepted -> preparing -> ready -> starting -> running -> complete (exit code 0)
+//!                          prepare              start       wait   -> failed   (other codes)
+//! any state that is not final -> shutdown, if that is desired
+//! ```
 
 use std::time::Duration;
 
@@ -84,7 +94,8 @@ pub async fn step(task: &Task, controller: &dyn Controller) -> Outcome {
         }
         Action::BeginStart => moved(TaskState::Starting, "starting"),
         Action::Start => match controller.start().await {
-            // RUNNING, however briefly, would attract connections and let an update stop the previous task.
+            // The container has already exited. Reporting it as running, however briefly, would
+            // attract connections and let an update stop the previous task.
             Ok(()) if has_exited(controller) => wait(state, controller).await,
             result => settle(state, "starting", result, TaskState::Running, "started"),
         },
@@ -110,6 +121,8 @@ fn moved(state: TaskState, message: &'static str) -> Outcome {
     Outcome::Moved { state, message, err: String::new() }
 }
 
+/// Converts the result of a request: the state `to` with the message `done`, or a failure with the
+/// message `doing`.
 fn settle(
     from: TaskState,
     doing: &'static str,

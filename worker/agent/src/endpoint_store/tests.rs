@@ -43,15 +43,15 @@ async fn records_are_applied_saved_and_restored() {
         Change::UpdatePeer((&peer(5)).into()),
         Change::NetworkSettings((&settings(vec![key])).into()),
     ];
-    networks.apply(first, true);
+    networks.apply(first, Effect::Replace);
     assert!(received.has_changed().unwrap());
-    networks.apply(vec![Change::RemoveNetwork(network(2).id.to_string())], false);
+    networks.apply(vec![Change::RemoveNetwork(network(2).id.to_string())], Effect::Merge);
     // An invalid record does not affect the others.
     let broken = proto::objects::Network { id: "no id".to_owned(), ..Default::default() };
     let more = vec![Change::UpdateNetwork(broken), Change::UpdateNetwork((&network(3)).into())];
-    networks.apply(more, false);
+    networks.apply(more, Effect::Merge);
     let last = received.borrow_and_update().clone().unwrap();
-    networks.apply(vec![], false);
+    networks.apply(vec![], Effect::Merge);
     assert!(!received.has_changed().unwrap(), "nothing has changed");
     let ids: Vec<_> = last.networks.keys().copied().collect();
     assert_eq!(ids, [network(1).id, network(3).id]);
@@ -67,7 +67,7 @@ async fn records_are_applied_saved_and_restored() {
     let kept = EndpointTable { settings: Some(settings(vec![])), ..EndpointTable::clone(&last) };
     assert_eq!(received.borrow().as_deref(), Some(&kept));
     // A complete set without networks removes all of them.
-    networks.apply(vec![], true);
+    networks.apply(vec![], Effect::Replace);
     assert_eq!(received.borrow().as_deref(), Some(&EndpointTable::default()));
 }
 
@@ -87,7 +87,7 @@ async fn killed_daemon_restores_the_table_that_it_has_applied() {
     let keys =
         || Change::NetworkSettings((&settings(vec![SecretBytes::new(b"hunter2".to_vec())])).into());
     let peers = || Vec::from_iter(saved_endpoints(&files).unwrap().peers.into_keys());
-    store.apply(vec![Change::UpdatePeer((&peer(1)).into()), keys()], true);
+    store.apply(vec![Change::UpdatePeer((&peer(1)).into()), keys()], Effect::Replace);
     assert_eq!(peers(), [peer(1).node]);
     let table = files.read(FILE).unwrap().unwrap().len();
     store.apply(
@@ -96,7 +96,7 @@ async fn killed_daemon_restores_the_table_that_it_has_applied() {
             Change::UpdatePeer((&peer(2)).into()),
             Change::RemovePeer(peer(1).node.to_string()),
         ],
-        false,
+        Effect::Merge,
     );
     assert_eq!(peers(), [peer(2).node]);
 

@@ -1,5 +1,5 @@
-//! Existing log lines of several tasks in the order of time. Holds one batch per task, and only reads
-//! the tasks that existed at the time of the current line.
+//! Existing log lines of several tasks in the order of time. Holds one batch per task, and only
+//! reads the tasks that existed at the time of the current line.
 //!
 //! For `--tail`, it first reads only the times of the lines.
 

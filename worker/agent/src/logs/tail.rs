@@ -9,7 +9,8 @@ use types::logs::LogOptions;
 
 use crate::tasks::LogSource;
 
-/// Maximum number of lines, because the time of each one is kept in memory. More are not limited.
+/// Maximum number of lines, because the time of each one is kept in memory. A request for more
+/// returns all lines.
 pub(super) const LINES_MAX: u64 = 1_000_000;
 
 /// Selects the last lines by their time, so that only their times are in memory.
@@ -20,7 +21,8 @@ pub(super) struct Tail {
     times: BinaryHeap<Reverse<Timestamp>>,
     /// Number of lines at the earliest of these times that are not selected.
     excluded: usize,
-    /// Start without a tail.
+    /// The start that the caller has requested, which applies while fewer than `length_max` lines
+    /// are known.
     since: Timestamp,
 }
 

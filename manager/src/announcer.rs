@@ -1,8 +1,8 @@
 //! Contacts nodes that have no session with the leader, and announces the managers to them.
 //!
-//! A node only knows the managers of its last session. It cannot find others that replaced them while
-//! it was off, or that were restored from a backup at other addresses. Managers that were replaced in
-//! a recovery and return learn of it in the same way.
+//! A node only knows the managers of its last session. It cannot find others that replaced them
+//! while it was off, or that were restored from a backup at other addresses. Managers that were
+//! replaced in a recovery and return learn of it in the same way.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,8 +17,8 @@ use types::NodeId;
 
 use crate::loop_context::LoopContext;
 
-/// Interval for selecting nodes. Also the time that nodes have to find a new leader. Those that have
-/// waited for long do not look for one all the time.
+/// Interval for selecting nodes. Also the time that nodes have to find a new leader. Those that
+/// have waited for long do not look for one all the time.
 const PERIOD: Duration = Duration::from_millis(500);
 /// Delay before a node is contacted again, doubled from the first to the second value.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);

@@ -49,7 +49,7 @@ pub(crate) async fn run(leader: &Leader, shutdown: CancellationToken) {
             leading.cancel();
         };
         let lead = lead(leader, &leading);
-        let by_itself = {
+        let has_failed = {
             tokio::pin!(lead);
             tokio::select! {
                 () = &mut lead => !shutdown.is_cancelled(),
@@ -59,7 +59,7 @@ pub(crate) async fn run(leader: &Leader, shutdown: CancellationToken) {
                 }
             }
         };
-        if by_itself {
+        if has_failed {
             // A loop has ended: transfer leadership, or start again.
             drop(raft.transfer_leadership(None).await);
         }

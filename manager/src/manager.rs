@@ -244,8 +244,9 @@ impl Manager {
         &self.signer
     }
 
-    /// gRPC services for other nodes. The caller must authorize requests ([`transport::authorize`]), and
-    /// serve the control API as well, because managers forward requests to the leader.
+    /// gRPC services for other nodes. The caller must authorize requests
+    /// ([`transport::authorize`]), and serve the control API as well, because managers forward
+    /// requests to the leader.
     pub fn routes(&self) -> Routes {
         let ca = CaServer::new(self.signer.clone());
         Routes::new(ca.max_decoding_message_size(CA_REQUEST_BYTES_MAX))
@@ -299,7 +300,7 @@ impl Manager {
     }
 }
 
-/// The Raft member. Without it, nothing continues.
+/// Waits for the start of the Raft member. If that fails, stops the tasks that are already running.
 async fn or_stopped(
     raft: impl Future<Output = Result<Raft, raft::Error>>,
     tasks: &TaskGroup,

@@ -2,6 +2,12 @@
 //!
 //! A new manager declares its member ([`declaration`]) before the leader adds it, and a demoted one
 //! stays declared until the leader has removed it. So the next leader can always continue.
+//!
+//! ```text
+//! promotion   the new manager declares member 7 in its node   plan: Add(7)
+//! demotion    a user sets the role of the node to worker      plan: Remove(7)
+//!             member 7 has left the group                     plan: Release(node)
+//! ```
 
 pub(crate) mod declaration;
 mod plan;
@@ -22,8 +28,8 @@ use crate::loop_context::{Leader, LoopContext};
 const PLAN_PAUSE: Duration = Duration::from_millis(10);
 /// Delay before failed steps are repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Time limit for adding a member, so that an unresponsive one does not delay removals. It remains a
-/// learner, and the next attempt continues.
+/// Time limit for adding a member, so that an unresponsive one does not delay removals. It remains
+/// a learner, and the next attempt continues.
 const ADD_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs until this manager loses leadership.

@@ -18,8 +18,8 @@ impl LocalMembership {
         Self { self_id, raft }
     }
 
-    /// Addresses of the managers, the leader first. This manager, whose current address is `own`, is
-    /// the last one unless it leads: if it was removed, it cannot respond for the group.
+    /// Addresses of the managers, the leader first. This manager, whose current address is `own`,
+    /// is the last one unless it leads: if it was removed, it cannot respond for the group.
     pub fn addrs(&self, own: &str) -> Vec<String> {
         addrs(&self.raft.status().borrow(), own)
     }

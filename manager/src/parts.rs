@@ -12,7 +12,8 @@ use types::{NodeId, System};
 /// The parts of a manager. None of them requires a socket or a directory.
 pub struct Parts {
     pub node_id: NodeId,
-    /// Address at which other nodes reach the services of [`Manager::routes`](crate::Manager::routes).
+    /// Address at which other nodes reach the services of
+    /// [`Manager::routes`](crate::Manager::routes).
     pub advertise_addr: String,
     /// Storage, keys and timing of the Raft member.
     pub raft: raft::Options,

@@ -59,9 +59,7 @@ impl Propose for RaftProposer {
         let transaction = Transaction { now: self.system.now(), actions };
         let data = codec::encode_entry(&transaction, &record);
         if data.len() > TRANSACTION_BYTES_MAX {
-            let bytes = data.len();
-            let max = TRANSACTION_BYTES_MAX;
-            return Err(ProposeError::TooLarge { bytes, max });
+            return Err(ProposeError::TooLarge { bytes: data.len(), max: TRANSACTION_BYTES_MAX });
         }
         let proposed = match self.scope {
             ProposeScope::AnyLeader => self.raft.propose(data).await,

@@ -50,8 +50,8 @@ pub struct RestoredState {
 
 impl RestoredState {
     /// Decodes the state of a backup and issues a certificate to this machine. A manager with the
-    /// same hostname continues on this machine, with its labels and availability, unless `volumes` lacks one
-    /// that its tasks need: they would start on an empty one.
+    /// same hostname continues on this machine, with its labels and availability, unless `volumes`
+    /// lacks one that its tasks need: they would start on an empty one.
     pub fn new(
         encoded: Vec<u8>,
         hostname: &str,
@@ -96,6 +96,8 @@ impl RestoredState {
             encoded,
             system,
         };
+        // Applies the first transaction to a copy, so that an unusable backup fails before anything
+        // is written.
         let mut restored = state;
         let version = Version { index: this.index + 1 };
         let first = this.transaction(ManagerStatus::default());
@@ -110,8 +112,8 @@ impl RestoredState {
         Transaction { now: self.system.now(), actions: vec![self.node.clone(), recover] }
     }
 
-    /// Creates the Raft group, reachable at `addr`. The manager finds it when it starts. Returns the
-    /// snapshot with which the group starts.
+    /// Creates the Raft group, reachable at `addr`. The manager finds it when it starts. Returns
+    /// the snapshot with which the group starts.
     pub(crate) async fn write(
         mut self,
         options: raft::Options,

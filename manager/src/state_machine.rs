@@ -84,7 +84,8 @@ impl StateMachine for StoreStateMachine {
 
     fn timeout_factor(&self) -> Option<u32> {
         let state = self.store.state();
-        // A new manager reports its version only after it has joined, which can need longer timeouts.
+        // A new manager reports its version only after it has joined, which can need longer
+        // timeouts.
         let mut versions = state.managers().filter_map(|manager| manager.description.as_ref());
         let follows = versions.all(|description| description.feature_level >= TIMEOUT_LEVEL);
         let cluster = state.cluster().filter(|_| follows);
@@ -97,7 +98,8 @@ impl StateMachine for StoreStateMachine {
             Some(decoded) => decoded.state,
             None => codec::decode_snapshot(data)?,
         };
-        // Its events are not part of a snapshot. The store is empty when a manager starts or joins.
+        // A snapshot contains no events, so those of the replaced entries are missed. Nothing is
+        // replaced when a manager starts or joins, because its store is empty.
         if self.store.state().cluster().is_some() {
             self.events.skip();
         }
@@ -107,8 +109,8 @@ impl StateMachine for StoreStateMachine {
     }
 }
 
-/// Decodes a transaction unless a newer version has written it. Without it, the state would differ from
-/// that of the other managers.
+/// Decodes a transaction unless a newer version has written it. Skipping such a transaction would
+/// make the state differ from that of the other managers, so it is an error.
 fn known_transaction(data: &[u8]) -> Result<(Transaction, EventRecord), BoxError> {
     let (transaction, record) = codec::decode_entry(data).map_err(|error| {
         format!("a newer version of swarmd wrote this change ({error}): install it on this manager")

@@ -1,4 +1,5 @@
-//! The connection to an ACME authority: its directory, the account of the cluster, and `Retry-After`.
+//! The connection to an ACME authority: its directory, the account of the cluster, and
+//! `Retry-After`.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const ACCOUNT_CONTEXT: &[u8] = b"ACME account";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const URL_BYTES_MAX: usize = 2048;
 const ROOT_BYTES_MAX: usize = 64 << 10;
-/// The longest quota of Let's Encrypt is that of a week.
+/// Longest accepted `Retry-After`. The longest quota of Let's Encrypt is that of a week.
 const RETRY_AFTER_MAX: Duration = Duration::from_hours(7 * 24);
 
 /// Checks the address and the root of an authority, without contacting it.
@@ -44,7 +45,8 @@ pub fn check_settings(settings: &RouteSettings) -> Result<(), Error> {
     }
 }
 
-/// Registers the `known` account or a new one, and so accepts the terms. Returns it with their address.
+/// Registers the `known` account or a new one, and so accepts the terms. Returns the account and
+/// the URL of the terms.
 #[boxed::future]
 pub async fn register(
     internet: Arc<dyn Internet>,
@@ -66,7 +68,8 @@ pub async fn register(
     Ok((AcmeAccount { key, thumbprint }, terms))
 }
 
-/// Clones share the last `Retry-After`.
+/// The HTTP client for an authority, with the key of the account. Clones share the last
+/// `Retry-After`.
 #[derive(Clone)]
 pub(crate) struct Authority {
     internet: Arc<dyn Internet>,
@@ -111,7 +114,7 @@ impl Authority {
             .await?)
     }
 
-    /// The time from the last response; not set if it had none.
+    /// The time that `Retry-After` in the last response names; not set if it had none.
     pub(crate) fn retry_after(&self) -> Timestamp {
         Timestamp(self.retry_after.load(Ordering::Relaxed))
     }
@@ -143,7 +146,8 @@ impl Authority {
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let mut response = sent.map_err(|error| failed(failure::chain(&error)))?;
-        // The library would add any number to the clock of the machine, and requires one for renewal information.
+        // The header is evaluated here and replaced by 0: the library would add any number to the
+        // clock of the machine, and requires the header for renewal information.
         let header = response.headers_mut().insert(RETRY_AFTER, 0.into());
         let at = header.and_then(|header| retry_time(header.to_str().ok()?, self.system.now()));
         self.retry_after.store(at.unwrap_or_default().0, Ordering::Relaxed);

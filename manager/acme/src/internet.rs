@@ -21,8 +21,8 @@ const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
 #[boxed::future]
 pub trait Internet: Send + Sync + 'static {
-    /// Sends a request to its URL, without a time limit. Trusts the PEM certificates in `root`, or those of the
-    /// system if it is empty.
+    /// Sends a request to its URL, without a time limit. Trusts the PEM certificates in `root`, or
+    /// those of the system if it is empty.
     async fn request(&self, request: Request<Bytes>, root: String) -> io::Result<Response<Bytes>>;
 
     /// The addresses of a host; none if DNS fails.
@@ -113,6 +113,6 @@ async fn exchange(
             Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(io::Error::other)?;
         Ok(Response::from_parts(head, body.to_bytes()))
     };
-    // The connection ends with the sender, which reports its errors.
+    // The connection ends when the sender is dropped. Its errors also appear in the response.
     tokio::join!(response, connection).0
 }

@@ -12,14 +12,16 @@ use types::{Certificate, System, Timestamp, Version};
 use crate::job::Job;
 use crate::{Error, Internet, schedule};
 
+/// Maximum number of hosts that are served at the same time.
 const JOBS_MAX: usize = 4;
 /// Time between two jobs for a host, unless something has changed.
 const REST: Duration = Duration::from_mins(1);
-/// Timers do not follow a clock that is set.
+/// Longest sleep between two plans, because timers do not notice when the clock is set.
 const SLEEP_MAX: Duration = Duration::from_mins(10);
 /// Time in which changes are collected, because each plan reads all routes.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// Orders, renews and removes the certificates of routes.
 #[derive(Clone)]
 pub struct Issuer {
     pub store: Store,
@@ -38,6 +40,8 @@ impl Issuer {
         let mut watch = self.store.watch();
         let mut jobs = JoinSet::new();
         let mut busy = BTreeSet::new();
+        // The end of the last job of each host, and the versions at that time. The host rests until
+        // `REST` has passed or a version changes.
         let mut ended: BTreeMap<String, (Timestamp, Versions)> = BTreeMap::new();
         loop {
             let state = self.store.state();
@@ -101,6 +105,7 @@ impl Issuer {
         while watch.try_next().is_some() {}
     }
 
+    /// Runs the job for a host, or removes its certificate if no route has needed it for long.
     async fn serve(&self, host: &str) -> Result<(), Error> {
         let state = self.store.state();
         if is_needed(&state, host) {
@@ -122,16 +127,19 @@ impl Issuer {
     }
 }
 
-fn is_needed(state: &State, host: &str) -> bool {
+/// Whether a route of the host needs a certificate from the authority.
+pub(crate) fn is_needed(state: &State, host: &str) -> bool {
     state.routes_of_host(host).any(|(route, _)| route.tls == Tls::Auto)
 }
 
-/// A route that returns finds its certificate, its open order and its failures, and so costs no quota.
+/// Time until which a certificate without a route is kept. A route that returns finds its
+/// certificate, its open order and its failures, and so costs no quota.
 fn kept_until(certificate: &Certificate) -> Timestamp {
     let expiry = certificate.issued.as_ref().map(|issued| issued.not_after).unwrap_or_default();
     expiry.max(certificate.meta.updated_at.plus(Duration::from_hours(7 * 24)))
 }
 
+/// The time from which each host needs a job.
 fn due_times(state: &State) -> BTreeMap<String, Timestamp> {
     let unused = state.certificates().filter(|certificate| !is_needed(state, &certificate.host));
     let mut times: BTreeMap<_, _> =

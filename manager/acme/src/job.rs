@@ -1,4 +1,18 @@
 //! The work for one host: asks when to renew, watches its addresses, and orders its certificate.
+//!
+//! An order is stored with its key as soon as it exists, so that another attempt or another leader
+//! continues it. The proxies answer the authority's HTTP-01 challenge on their own, from the
+//! thumbprint of the account; the leader only checks that they are ready. [`Job::complete`] follows
+//! the status that the authority reports:
+//!
+//! ```text
+//! no order     create a key and an order, and store both
+//! pending      wait until the proxies answer for the host, then accept the challenge
+//! ready        send the certificate request for the stored key
+//! processing   poll
+//! valid        download the chain, check it, and store it with the key
+//! invalid      record the failure; `schedule` decides when a new order starts
+//! ```
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,28 +34,35 @@ use types::{Certificate, CertificateId, SecretBytes, Timestamp};
 use crate::authority::Authority;
 use crate::chain::from_unix;
 use crate::error::detail;
+use crate::issuer::is_needed;
 use crate::{Chain, Error, Issuer, schedule};
 
 /// Time limit for an attempt. The next one continues its order.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(3);
+/// Delay between two polls of an order, doubled from the first to the second value.
 const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(3);
 /// Time that proxies have to learn of a new route, and time for the response of one.
 const PROXIES_TIMEOUT: Duration = Duration::from_secs(10);
 const PROXY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of proxies that are checked before a challenge.
 const PROXIES_MAX: usize = 16;
 /// After so many failures, an order is given up even if the authority has not refused it.
 const FAILURES_PER_ORDER: u32 = 8;
+/// Maximum number of addresses of a host that are stored.
 const ADDRESSES_MAX: usize = 16;
 const NO_ADDRESS: &str = "the host has no address in DNS, or the manager's resolver fails";
 
+/// One attempt to do what the certificate of a host needs.
 pub(crate) struct Job<'a> {
     issuer: &'a Issuer,
     authority: Authority,
     store_key: StoreKey,
     thumbprint: String,
     http_port: u16,
+    /// The certificate object with the changes of this job.
     certificate: Certificate,
+    /// The object as it was last read or stored.
     saved: Option<Certificate>,
 }
 
@@ -108,7 +129,7 @@ impl<'a> Job<'a> {
         self.issuer.system.now()
     }
 
-    /// The certificate of this authority.
+    /// The issued certificate, unless it is from another authority than the configured one.
     fn present(&self) -> Option<&Issued> {
         self.certificate
             .issued
@@ -116,13 +137,15 @@ impl<'a> Job<'a> {
             .filter(|issued| issued.directory == self.certificate.directory)
     }
 
+    /// The identifier of the present certificate, for requests about its renewal (RFC 9773).
     fn identifier(&self) -> Option<CertificateIdentifier<'static>> {
         let chain =
             Chain::check(&self.open(&self.present()?.pem).ok()?, &self.certificate.host).ok()?;
         CertificateIdentifier::try_from(&chain.leaf).ok()
     }
 
-    /// Without an answer, the time of the renewal stays.
+    /// Requests the window in which the authority suggests a renewal. Without an answer, the time
+    /// of the renewal stays.
     async fn request_window(&mut self) {
         let window = async {
             let (info, _) = self
@@ -149,7 +172,8 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// Returns whether the host has an address.
+    /// Looks up the host in DNS, and returns whether it has an address. New addresses advance the
+    /// next attempt, because they may have solved the problem.
     async fn resolve(&mut self) -> bool {
         let Certificate { host, addresses, failures, .. } = &mut self.certificate;
         let found = self.issuer.internet.resolve(host.clone()).await;
@@ -212,7 +236,8 @@ impl<'a> Job<'a> {
         let names = [Identifier::Dns(self.certificate.host.clone())];
         if let Some(old) = self.identifier() {
             match account.new_order(&NewOrder::new(&names).replaces(old)).await {
-                // The authority lacks ARI, or knows of another replacement, as after the restore of a backup.
+                // Falls back to an order that replaces nothing: the authority lacks renewal
+                // information, or knows of another replacement, as after the restore of a backup.
                 Err(_) if !self.authority.retry_after().is_set() => {}
                 result => return Ok(result?),
             }
@@ -241,7 +266,8 @@ impl<'a> Job<'a> {
             sleep(self.authority.retry_after().since(self.now()).max(pause)).await;
             handled = Some(status);
             pause = POLL_MAX.min(2 * pause);
-            // A step is also refused if the previous leader has just taken it.
+            // The error of a step only counts if the status stays: the authority also refuses a
+            // step that the previous leader has just taken.
             if order.refresh().await?.status == status {
                 step?;
             }
@@ -249,15 +275,10 @@ impl<'a> Job<'a> {
     }
 
     async fn accept_challenges(&self, order: &mut Order) -> Result<(), Error> {
-        // A proxy that stays behind may not be in DNS.
+        // The order continues after the timeout, because a proxy that does not answer may not be in
+        // DNS.
         drop(timeout(PROXIES_TIMEOUT, self.until_proxies_answer()).await);
-        if self
-            .issuer
-            .store
-            .state()
-            .routes_of_host(&self.certificate.host)
-            .all(|(route, _)| route.tls != types::route::Tls::Auto)
-        {
+        if !is_needed(&self.issuer.store.state(), &self.certificate.host) {
             return Err(Error::Unavailable("the route was removed during the order".to_owned()));
         }
         let mut authorizations = order.authorizations();
@@ -273,7 +294,8 @@ impl<'a> Job<'a> {
         Ok(())
     }
 
-    /// The authority tries only once, and a new route takes a moment to reach the proxies.
+    /// Waits until the proxies answer challenges for the host. The authority tries only once, and a
+    /// new route takes a moment to reach the proxies.
     async fn until_proxies_answer(&self) {
         loop {
             let state = self.issuer.store.state();
@@ -288,7 +310,8 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// True also if a firewall between the nodes hides the answer.
+    /// Whether a proxy answers challenges for the host. A timeout also counts, because a firewall
+    /// between the nodes can hide the answer.
     async fn answers(&self, proxy: SocketAddr) -> bool {
         let Ok(request) = http::Request::get(format!(
             "http://{proxy}/.well-known/acme-challenge/check-of-the-swarm-leader"
@@ -321,7 +344,8 @@ impl<'a> Job<'a> {
         Ok(self.store_key.open(&key_context(&self.certificate.host), sealed.bytes())?)
     }
 
-    /// Stores the certificate if this job has changed it. That overwrites the only change of others, a retry.
+    /// Stores the certificate object if this job has changed it. This can overwrite a concurrent
+    /// change, which can only be a request for a retry.
     async fn save(&mut self) -> Result<(), Error> {
         let stored = self.issuer.store.state().certificate(&self.certificate.host).cloned();
         if self.saved.as_ref() == Some(&self.certificate) {

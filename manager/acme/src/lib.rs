@@ -1,6 +1,8 @@
-//! Certificates of routes: the leader orders them from an ACME authority (RFC 8555), and renews them.
+//! Certificates of routes: the leader orders them from an ACME authority (RFC 8555), and renews
+//! them.
 //!
-//! [`schedule`] decides what is due, [`Issuer`] does it. Everything that a new leader needs is in the store.
+//! [`schedule`] decides what is due, [`Issuer`] does it. Everything that a new leader needs is in
+//! the store.
 
 mod authority;
 mod chain;

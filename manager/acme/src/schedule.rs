@@ -1,5 +1,5 @@
-//! When certificates are ordered, as pure functions. The limits are below those of Let's Encrypt: five failures
-//! of a name in an hour, and 1,152 in a row, of which one is forgiven each day.
+//! When certificates are ordered, as pure functions. The limits are below those of Let's Encrypt:
+//! five failures of a name in an hour, and 1,152 in a row, of which one is forgiven each day.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use types::{Certificate, Timestamp};
 const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);
 const FAILURES_PER_HOUR: usize = 4;
-/// Later changes of addresses advance no attempt: those of a CDN change all the time.
+/// Number of failures after which new addresses no longer advance an attempt: those of a CDN change
+/// all the time.
 const ADVANCED_FAILURES_MAX: u32 = 50;
 
 /// The time of the next order at this authority.
@@ -20,7 +21,7 @@ pub fn order_at(certificate: &Certificate, directory: &str) -> Timestamp {
     let failures = Some(&certificate.failures).filter(|_| certificate.directory == directory);
     issued
         .map(|issued| issued.renew_at)
-        .max(failures.map(|failure| failure.next_at))
+        .max(failures.map(|failures| failures.next_at))
         .unwrap_or_default()
 }
 
@@ -33,13 +34,15 @@ pub(crate) fn due_at(certificate: &Certificate, directory: &str) -> Timestamp {
     issued.map(|issued| issued.renew_at.min(issued.ask_at)).unwrap_or_default()
 }
 
+/// Counts a failed order, and sets the time of the next attempt.
 pub(crate) fn record_failure(
     certificate: &mut Certificate,
     error: String,
     retry_after: Timestamp,
     now: Timestamp,
 ) {
-    // A private authority can issue certificates for a day, which would expire between two attempts.
+    // A private authority can issue certificates for a day, which would expire between two
+    // attempts.
     let lifetime =
         certificate.issued.as_ref().map(|issued| issued.not_after.since(issued.not_before));
     let later = lifetime.map_or(6 * HOUR, |time| (time / 48).clamp(HOUR / 4, 6 * HOUR));
@@ -76,7 +79,8 @@ pub(crate) fn record_new_addresses(failures: &mut Failures) {
     }
 }
 
-/// After two thirds of the lifetime. A wrong clock must not cause one order after the other.
+/// The time of renewal without a window from the authority: after two thirds of the lifetime. It is
+/// never immediate, so that a wrong clock does not cause one order after the other.
 pub(crate) fn default_renewal(validity: Range<Timestamp>, now: Timestamp) -> Timestamp {
     let third = validity.end.since(validity.start) / 3;
     validity.start.plus(2 * third).max(now.plus(third.min(2 * DAY)))
@@ -93,6 +97,7 @@ pub(crate) fn record_window(
     if let Some(window) =
         window.filter(|window| !window.is_empty() && window.end <= issued.not_after)
     {
+        // A random time in the window spreads the renewals of all clients.
         issued.renew_at =
             window.start.plus(window.end.since(window.start) / 1000 * (random % 1000));
     }

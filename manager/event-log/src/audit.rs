@@ -1,4 +1,4 @@
-//! Audit events of changes: who has changed which fields.
+//! Audit events of changes: which user has changed which fields.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -10,8 +10,8 @@ use crate::changes::action;
 /// Maximum number of fields in an event.
 const FIELDS_MAX: usize = 20;
 
-/// The audit event of a change that a user has requested. It contains names of fields, but no values: an
-/// environment variable can be a password.
+/// The audit event of a change that a user has requested. It contains names of fields, but no
+/// values: an environment variable can be a password.
 pub(crate) fn event(change: &Change, author: &Author, now: Timestamp) -> Event {
     let object = change.object();
     let fields = match (&change.old, &change.new) {

@@ -65,12 +65,12 @@ fn service_update(event: Event, old: &Service, new: &Service) -> Option<Event> {
     ];
     let before = release_attributes(old);
     let after = release_attributes(new);
-    let is_visible = old.spec != new.spec || changes[0].1 != changes[0].2 || before != after;
+    let is_visible = old.spec != new.spec || state(old) != state(new) || before != after;
     let event = after.into_iter().fold(event, |event, (name, value)| event.with(name, value));
     is_visible.then(|| with_changes(event, changes))
 }
 
-/// The state of its trial, autoscaling and rebalancing, as far as it has them.
+/// The state of a service's trial, autoscaling and rebalancing, as far as it has them.
 fn release_attributes(service: &Service) -> Vec<(&'static str, String)> {
     let mut attributes = vec![];
     if let Some(trial) = service.trial {
@@ -104,7 +104,9 @@ fn certificate_update(
         (expiry(certificate), certificate.failures.count, certificate.failures.error.clone())
     };
     let (_, service) = state.routes_of_host(&new.host).next()?;
-    // A retry removes the error, which is no success.
+    // `swarmctl route retry` clears the error of a failed order and keeps the number of failures.
+    // That change gets no event, because an event without an error would look like a new
+    // certificate.
     let is_retry = new.failures.count > 0 && new.failures.error.is_empty();
     (!is_retry && old.map(visible).unwrap_or_default() != visible(new)).then(|| {
         Event::of_cluster(now, EventKind::Service, "certificate", service.id)
@@ -116,21 +118,18 @@ fn certificate_update(
 }
 
 fn node_update(event: Event, old: &Node, new: &Node) -> Option<Event> {
-    let texts = |node: &Node| {
-        (node.spec.availability.to_string(), node.role.to_string(), node.status.state.to_string())
-    };
-    let before = texts(old);
-    let after = texts(new);
-    let is_visible = old.spec != new.spec || before != after;
     let changes = [
-        ("availability", before.0, after.0),
-        ("role", before.1, after.1),
-        ("state", before.2, after.2),
+        ("availability", old.spec.availability.to_string(), new.spec.availability.to_string()),
+        ("role", old.role.to_string(), new.role.to_string()),
+        ("state", old.status.state.to_string(), new.status.state.to_string()),
     ];
+    let is_visible =
+        old.spec != new.spec || changes.iter().any(|(_, before, after)| before != after);
     is_visible.then(|| with_changes(event, changes))
 }
 
-/// The assignment of a task, its start and its end. Docker reports only the events of its container.
+/// The assignment of a task, its start and its end. Docker reports only the events of its
+/// container.
 fn task_update(event: Event, old: &Task, new: &Task, state: &State) -> Option<Event> {
     let before = old.status.state;
     let after = new.status.state;

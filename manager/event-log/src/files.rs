@@ -1,7 +1,7 @@
 //! Events on the disk of a manager, encrypted like its Raft log.
 //!
-//! Each file consists of blocks: the length in four bytes, and an encrypted `WatchResponse`. Audit events have
-//! their own files, so that busy containers do not displace them.
+//! Each file consists of blocks: the length in four bytes, and an encrypted `WatchResponse`. Audit
+//! events have their own files, so that busy containers do not displace them.
 
 use std::fs::File;
 use std::io;
@@ -71,6 +71,7 @@ pub(crate) struct Files {
 
 struct State {
     keys: Arc<Vec<StoreKey>>,
+    /// The ordinary events and the audit log, in the order of [`series_of`].
     series: [Series; 2],
     /// Index of the last event on disk or in `unwritten`.
     written: EventIndex,
@@ -123,7 +124,8 @@ impl Files {
         state.unwritten.extend(events.filter(|event| event.index > after));
     }
 
-    /// Writes the appended events. Blocks. After an error, the next call continues with the same ones.
+    /// Writes the appended events. Blocks. After an error, the next call continues with the same
+    /// ones.
     pub(crate) fn flush(&self) -> Result<(), FileError> {
         let mut state = self.state.lock();
         while !state.unwritten.events().is_empty() {
@@ -166,7 +168,7 @@ impl Files {
             }
             let found = read(&path, &keys).unwrap_or_else(|error| {
                 if error.kind() == io::ErrorKind::NotFound {
-                    // It has reached its age or the size limit in the meantime.
+                    // The file was deleted in the meantime, because of its age or the size limit.
                     return vec![];
                 }
                 tracing::warn!(path = %path.display(), %error, "failed to read stored events");
@@ -175,7 +177,7 @@ impl Files {
             });
             events.extend(found.into_iter().filter(|event| is_next(event)));
         }
-        // Those that were unwritten may be in the files by now.
+        // Events that were unwritten above may be in the files by now, and then appear twice.
         events.sort_by_key(|event| (event.index, event.kind, event.time));
         events.dedup_by(|second, first| ***second == ***first);
         let batch = Batch { missed: 0, events };
@@ -196,8 +198,8 @@ impl Files {
 }
 
 impl State {
-    /// Writes the first unwritten events to both series, or to none: after a restart, the Raft log only
-    /// repeats the events after the last one on disk.
+    /// Writes the first unwritten events to both series, or to none: after a restart, the Raft log
+    /// only repeats the events after the last one on disk.
     fn write_next(&mut self) -> io::Result<()> {
         let count = self.unwritten.events().len().min(BLOCK_EVENTS_MAX);
         let ends = self.series.each_ref().map(Series::end);
@@ -237,8 +239,8 @@ impl State {
     }
 }
 
-/// The index of the last event of a series. Deletes the files at its end that a crash or a full disk has
-/// left without an event.
+/// The index of the last event of a series. Deletes the files at its end that a crash or a full
+/// disk has left without an event.
 fn last_index(series: &mut Series, keys: &[StoreKey]) -> io::Result<EventIndex> {
     while let Some(path) = series.paths().pop() {
         match read(&path, keys).map(|events| events.last().map(|event| event.index)) {

@@ -19,7 +19,8 @@ use crate::files::{DiskOptions, Files};
 use crate::unwritten::missed_before;
 use crate::{audit, changes, history};
 
-/// Pause between two writes to disk. The Raft log still contains what a crash prevents.
+/// Pause between two writes to disk. Events that a crash prevents from being written are recorded
+/// again from the Raft log.
 const WRITE_PAUSE: Duration = Duration::from_millis(200);
 
 const SKIPPED: &str = "this manager has caught up with a snapshot: other managers may have them";
@@ -72,8 +73,8 @@ impl EventLog {
         Files::open(options).map(|files| Self::new(Some(files)))
     }
 
-    /// Records the events of a log entry. All entries must follow in order; those of the time before a
-    /// restart have no effect.
+    /// Records the events of a log entry. All entries must follow in order; those of the time
+    /// before a restart have no effect.
     pub fn record(&self, entry: Entry<'_>) {
         let Entry { now, state, .. } = entry;
         let mut events = vec![];
@@ -88,29 +89,29 @@ impl EventLog {
             }
             events.push(event);
         }
-        let events = (0..).zip(events).map(|(number, event)| {
-            let entry = entry.version.index;
-            let index = EventIndex { entry, number };
-            Event { index, ..event }
+        let events = (0..).zip(events).map(|(number, event)| Event {
+            index: EventIndex { entry: entry.version.index, number },
+            ..event
         });
         if self.has_gap.swap(false, Ordering::Relaxed) {
-            let entry = entry.version.index;
-            let first = EventIndex { entry, number: 0 };
+            let first = EventIndex { entry: entry.version.index, number: 0 };
             self.journal.record(missed_before(first, now, SKIPPED));
         }
         self.journal.record(events);
     }
 
-    /// Notes that a snapshot replaces the entries before the next one, whose events it does not contain.
+    /// Notes that a snapshot replaces the entries before the next one, whose events it does not
+    /// contain.
     pub fn skip(&self) {
         self.has_gap.store(true, Ordering::Relaxed);
     }
 
-    /// Removes the events that were already recorded: a node repeats those for which the previous leader has
-    /// sent no confirmation.
+    /// Removes the events that were already recorded: a node repeats those for which the previous
+    /// leader has sent no confirmation.
     pub fn retain_new(&self, node: NodeId, events: &mut Vec<Event>) {
         let last = self.nodes.lock().get(&node).copied().unwrap_or_default();
-        // After a restart, the clock of the node may have been set back.
+        // Indexes are only compared within one run of the daemon, which `entry` identifies: after a
+        // restart, the clock of the node may have been set back.
         events.retain(|event| event.index.entry != last.entry || event.index > last);
     }
 
@@ -119,8 +120,8 @@ impl EventLog {
         self.end.cancel();
     }
 
-    /// The events that match a query, in order, until the manager stops. A reader that is too slow misses
-    /// some.
+    /// The events that match a query, in order, until the manager stops. A reader that is too slow
+    /// misses some.
     pub fn watch(&self, query: EventQuery, now: Timestamp) -> Result<EventStream, Deleted> {
         let events = self.read(query, now)?;
         Ok(events.take_until(self.end.clone().cancelled_owned()).boxed())

@@ -20,7 +20,8 @@ pub(crate) struct Series {
     dir: PathBuf,
     limit: Limit,
     segments: BTreeMap<u64, Segment>,
-    /// The last file, if this process has created it. Another one can end with an incomplete block.
+    /// The last file, if this process has created it. A file of an earlier process can end with an
+    /// incomplete block.
     current: Option<File>,
     /// Whether the last file has changed since it was synchronized.
     is_dirty: bool,
@@ -59,8 +60,8 @@ impl Series {
         segments.map(|(number, segment)| self.path(*number, segment.first)).collect()
     }
 
-    /// The file that contains the next event after this one, and the last index that it can contain, unless
-    /// it is the last file.
+    /// The file that contains the next event after this one, and the last index that it can
+    /// contain, unless it is the last file.
     pub(crate) fn next_after(&self, after: EventIndex) -> Option<(PathBuf, Option<EventIndex>)> {
         let ends =
             self.segments.values().skip(1).map(|next| Some(next.first.previous())).chain([None]);
@@ -105,7 +106,7 @@ impl Series {
         Ok(())
     }
 
-    /// The end of the series, for [`Self::truncate`].
+    /// The number and the size of the last file, for [`Self::truncate`].
     pub(crate) fn end(&self) -> Option<(u64, u64)> {
         let last = self.segments.last_key_value();
         last.map(|(number, segment)| (*number, segment.bytes))

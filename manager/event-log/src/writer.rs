@@ -73,7 +73,7 @@ async fn propose(proposer: &dyn Propose, events: Vec<Event>) -> Result<(), Propo
         let mut events = vec![];
         let mut bytes = 0;
         while let Some(event) =
-            rest.next_if(|batch| bytes == 0 || bytes + batch.bytes() < PART_BYTES_MAX)
+            rest.next_if(|event| bytes == 0 || bytes + event.bytes() < PART_BYTES_MAX)
         {
             bytes += event.bytes();
             events.push(event);

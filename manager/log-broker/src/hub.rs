@@ -1,4 +1,17 @@
 //! State of publishers and subscriptions behind one lock. No I/O.
+//!
+//! A subscription has a source for each node with selected tasks. A node spends credit with each
+//! line, and receives it back after the reader has taken the line. If the stream of a node breaks,
+//! a subscription with `follow` continues after the node's latest line on its next stream; any
+//! other one reports that node as incomplete.
+//!
+//! ```text
+//! broker -> node   Open(id, selector, options, credit 256 KiB)
+//! node -> broker   lines, which cost credit
+//! broker -> node   Credit, after the reader has taken half of the credit
+//! node -> broker   caught_up with `follow`, otherwise done
+//! broker -> node   Close(id), if the reader leaves before the node is done
+//! ```
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -199,7 +212,8 @@ impl Inner {
                 && !subscriber.nodes.contains_key(&node)
             {
                 let source = subscriber.nodes.entry(node).or_default();
-                // Its lines are new.
+                // The task was assigned after the subscription, so other nodes need not wait for
+                // earlier lines of it.
                 source.has_caught_up = true;
                 let options = subscriber.options;
                 request_logs(

@@ -13,7 +13,8 @@ use crate::LogBroker;
 use crate::hub::{MESSAGES_MAX, MessageSender};
 
 impl LogBroker {
-    /// Creates the gRPC service. Requests need an origin in their extensions ([`transport::authorize`]).
+    /// Creates the gRPC service. Requests need an origin in their extensions
+    /// ([`transport::authorize`]).
     #[must_use]
     pub fn into_service(self) -> LogBrokerServer {
         LogBrokerServer::new(self)

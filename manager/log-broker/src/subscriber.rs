@@ -18,7 +18,9 @@ pub(crate) struct Subscriber {
     pub(crate) selector: LogSelector,
     pub(crate) options: LogOptions,
     pub(crate) nodes: BTreeMap<NodeId, Source>,
+    /// Reasons why output is missing, for the last batch.
     pub(crate) incomplete: Vec<String>,
+    /// Whether no more lines will arrive.
     pub(crate) is_over: bool,
     pub(crate) wake: Arc<Notify>,
 }
@@ -63,7 +65,8 @@ impl Subscriber {
                 None => {}
             }
         }
-        // Each node has sent the tail of its own lines.
+        // Each node has sent the last lines of its own tasks. Of all these, only the last `tail`
+        // are returned.
         let tail = self.options.tail.unwrap_or(u64::MAX);
         let mut unread: u64 = self.nodes.values().map(|source| source.tail_length).sum();
         let mut lines = Vec::new();

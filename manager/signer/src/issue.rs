@@ -111,7 +111,7 @@ pub(crate) fn renew(
 ) -> Result<PendingCertificate, IssueError> {
     let mut keys = vec![new];
     keys.extend(old.filter(|old| *old != new));
-    again(state, peer.node_id, keys, now)
+    for_existing_node(state, peer.node_id, keys, now)
 }
 
 /// Decides on the certificate of a machine that replaces a lost one. It continues as the same node,
@@ -126,7 +126,7 @@ pub(crate) fn replace(
     if existing(state, node_id)?.status.state == NodeState::Ready {
         return Err(IssueError::InUse(node_id));
     }
-    again(state, node_id, vec![key], now)
+    for_existing_node(state, node_id, vec![key], now)
 }
 
 /// Decides on a certificate for a node whose certificate is no longer valid. The signature of the
@@ -141,7 +141,7 @@ pub(crate) fn reissue(
     if !node.certificate.keys.contains(&key) {
         return Err(IssueError::UnknownKey(node_id));
     }
-    again(state, node_id, node.certificate.keys.clone(), now)
+    for_existing_node(state, node_id, node.certificate.keys.clone(), now)
 }
 
 /// Returns the node. Only the record of its removal proves that it was removed: a restored cluster
@@ -178,7 +178,9 @@ pub fn issue_restored(
     Authority::of(&cluster)?.sign_own(&order)
 }
 
-fn again(
+/// Decides on a certificate for a node that the cluster knows, in its desired role. `keys` become
+/// the keys with which it can request the next one.
+fn for_existing_node(
     state: &State,
     node_id: NodeId,
     keys: Vec<KeyDigest>,

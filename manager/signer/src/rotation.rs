@@ -1,5 +1,15 @@
 //! Root rotation: asks nodes to renew their certificates in batches, and removes the old root CA
 //! when no node needs it.
+//!
+//! During a rotation, nodes trust both roots, and the signer issues certificates from the new one,
+//! which the old one has cross-signed.
+//!
+//! ```text
+//! leader   sets `renew_now` for up to 30 ready nodes with a certificate of the old root
+//! node     renews its certificate, and reports the new issuer in its description
+//! leader   continues with further nodes; a slow node no longer counts after 10 s
+//! leader   makes the new root the only one, when all awaited nodes report it
+//! ```
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,6 +29,7 @@ const RETRY: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct RootRotator {
     notified: BTreeMap<NodeId, Timestamp>,
+    /// The PEM of the new root and its parsed form, so that it is only parsed once.
     issuer: Option<(String, Issuer)>,
 }
 
@@ -69,7 +80,7 @@ impl Planner for RootRotator {
         let under_way = ready.iter().filter(|node| !due(&self.notified, node.id)).count();
         let mut actions = vec![];
         for node in ready.iter().filter(|node| due(&self.notified, node.id)) {
-            // Notified by a previous leader, or slow.
+            // This node was already notified, by a previous leader or too long ago.
             if node.certificate.renew_now {
                 continue;
             }

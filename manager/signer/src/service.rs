@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use identity::effective_validity;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::ca::ca_server::Ca;
 use proto::ca::{
     GetRootCertificateRequest, GetRootCertificateResponse, IssueNodeCertificateRequest,
@@ -70,7 +70,8 @@ pub struct Options {
     pub proposer: Arc<dyn Propose>,
     /// Identity of this manager, for external CAs.
     pub tls: Tls,
-    /// Shortest accepted lifetime of a certificate: [`identity::NODE_VALIDITY_MIN`] except in tests.
+    /// Shortest accepted lifetime of a certificate: [`identity::NODE_VALIDITY_MIN`] except in
+    /// tests.
     pub validity_min: Duration,
     /// Time and random numbers.
     pub system: System,
@@ -128,36 +129,36 @@ impl Signer {
         for _ in 0..JOIN_TRIES_MAX {
             let state = self.state(Basis::Committed).await?;
             let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(status)?;
-            let entry =
+            let grant =
                 token_grant::token_grant(cluster, &request.token, now).map_err(|refusal| {
                     if self.bad_tokens.lock().note(from, now) {
                         tracing::warn!(%from, %refusal, "rejected invalid join token");
                     }
                     status(refusal)
                 })?;
-            let pending = match entry.replaced {
+            let pending = match grant.replaced {
                 Some(id) => issue::replace(&state, id, key, now).map_err(status)?,
                 None => {
                     let id = NodeId::generate(&mut self.system.random());
-                    issue::join(cluster, id, entry.role, availability, key, now)
+                    issue::join(cluster, id, grant.role, availability, key, now)
                 }
             };
             let issued = self.sign(cluster, pending, &request.csr_pem).await?;
             let id = issued.subject.node_id;
             let role = issued.subject.role;
             let node = issued.node.clone().into();
-            let mut actions = vec![match entry.replaced {
+            let mut actions = vec![match grant.replaced {
                 Some(_) => Action::Update(node),
                 None => Action::Create(node),
             }];
-            if let Some(name) = &entry.counted {
+            if let Some(name) = &grant.counted {
                 // Applied atomically, so that a limited token is never exceeded.
                 actions.push(Action::Update(token_grant::count_use(cluster, name).into()));
             }
             match self.proposer.propose(actions).await {
                 Ok(_) => {
-                    let is_replacement = entry.replaced.is_some();
-                    tracing::info!(node = %id, %role, token = entry.counted, is_replacement, "node joined");
+                    let is_replacement = grant.replaced.is_some();
+                    tracing::info!(node = %id, %role, token = grant.counted, is_replacement, "node joined");
                     return Ok(issued);
                 }
                 Err(ProposeError::Refused(refusal))
@@ -175,7 +176,7 @@ impl Signer {
         csr_pem: &str,
     ) -> Result<Issued, Status> {
         let new = key_of(csr_pem)?;
-        self.again(csr_pem, Basis::Committed, |state| {
+        self.issue_to_existing(csr_pem, Basis::Committed, |state| {
             issue::renew(state, peer, old, new, self.system.now())
         })
         .await
@@ -198,14 +199,16 @@ impl Signer {
     ) -> Result<Issued, Status> {
         let key = key_of(csr_pem)?;
         let issued = self
-            .again(csr_pem, basis, |state| issue::reissue(state, node_id, key, self.system.now()))
+            .issue_to_existing(csr_pem, basis, |state| {
+                issue::reissue(state, node_id, key, self.system.now())
+            })
             .await?;
         tracing::info!(node = %node_id, "reissued certificate to known node key");
         Ok(issued)
     }
 
     /// Signs the certificate and stores the node object if it has changed.
-    async fn again(
+    async fn issue_to_existing(
         &self,
         csr_pem: &str,
         basis: Basis,

@@ -66,7 +66,8 @@ impl Admission for Declarations {
         let group = self.raft.current_status();
         if group.members.iter().any(|member| member.id == id && member.voter && member.addr != addr)
         {
-            // First, because the group may need the vote of this member to change the store.
+            // The address changes in the group before it does in the store, because the group may
+            // need the vote of this member to change the store.
             self.raft.add_member(id, addr).await?;
         }
         let addr = addr.to_owned();

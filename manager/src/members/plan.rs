@@ -42,8 +42,8 @@ impl Undeclared {
         self.removals.values().min().copied()
     }
 
-    /// A member that is no longer declared was replaced, as after damage to its log. It would count
-    /// for the quorum.
+    /// Schedules the removal of undeclared members. One that was declared before is removed at
+    /// once: it was replaced, as after damage to its log, and would still count for the quorum.
     fn update(&mut self, undeclared: &BTreeSet<u64>, declared: BTreeSet<u64>, now: Instant) {
         self.removals.retain(|id, _| undeclared.contains(id));
         for id in undeclared {

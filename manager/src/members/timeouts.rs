@@ -1,4 +1,5 @@
-//! Stores the factor of Raft's timeouts, so that restarted managers begin with it and users can see it.
+//! Stores the factor of Raft's timeouts, so that restarted managers begin with it and users can see
+//! it.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ pub(super) async fn store_factor(context: &LoopContext) {
         };
         let cluster = Cluster { timeout_factor, ..Cluster::clone(&cluster) };
         let update = vec![Action::Update(cluster.into())];
-        // After an error, the factors still differ.
+        // After an error, the factors still differ, so the next round tries again.
         if context.proposer.propose(update).await.is_ok() {
             tracing::info!(timeout_factor, "adapted the Raft timeouts to the network");
         }

@@ -224,8 +224,8 @@ impl Machine {
     pub async fn power_off(&mut self) {
         if let Some(daemon) = self.daemon.take() {
             daemon.shutdown().await;
-            // Connections can outlast the daemon and keep its image store open. The end of a process would
-            // release the lock, and so does another file.
+            // Connections can outlast the daemon and keep its image store open. The end of a
+            // process would release the lock, and so does another file.
             let lock = self.dir.join("state/images/images.lock");
             let replaced = std::fs::remove_file(&lock).and_then(|()| std::fs::write(&lock, ""));
             replaced.expect("the daemon has created the file");

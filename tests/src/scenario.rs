@@ -12,13 +12,13 @@
 //! settle      advance 5s      tasks [web]      nodes      services
 //! ```
 //!
-//! Every command is printed after `> `. After a command that changes something, all leader loops run
-//! until nothing changes without time passing, unless the command ends in ` …`. The name of an image
-//! determines the behavior of its containers: `web:2+fail@3s` fails after three seconds, `+exit@3s`
-//! completes, `+start@3s` and `+stop@3s` take three seconds to start or stop, `+busy@3s` uses two CPUs at
-//! first, and `+reject` cannot be prepared. `+crash` fails before it is ready, `+port@81` listens there instead of on
-//! port 80, and `+hang` leaves requests unanswered. The variable `DOES` can contain the same words.
-//! `task fail web.1/v2` selects a task by its image.
+//! Every command is printed after `> `. After a command that changes something, all leader loops
+//! run until nothing changes without time passing, unless the command ends in ` …`. The name of an
+//! image determines the behavior of its containers: `web:2+fail@3s` fails after three seconds,
+//! `+exit@3s` completes, `+start@3s` and `+stop@3s` take three seconds to start or stop, `+busy@3s`
+//! uses two CPUs at first, and `+reject` cannot be prepared. `+crash` fails before it is ready,
+//! `+port@81` listens there instead of on port 80, and `+hang` leaves requests unanswered. The
+//! variable `DOES` can contain the same words. `task fail web.1/v2` selects a task by its image.
 
 mod audit;
 mod load;

@@ -97,8 +97,8 @@ impl Simulation {
             ending: TaskTracker::new(),
         };
         let node_id = initial.node.id;
-        let found = Bootstrap::Create(Box::new((initial.cluster, initial.node)));
-        this.add_machine(node_id, found).await;
+        let bootstrap = Bootstrap::Create(Box::new((initial.cluster, initial.node)));
+        this.add_machine(node_id, bootstrap).await;
         for _ in 1..managers {
             this.add_manager().await;
         }
@@ -111,8 +111,8 @@ impl Simulation {
     /// Adds a manager and waits until it is a member of the Raft group.
     pub async fn add_manager(&mut self) {
         let node_id = self.join(NodeRole::Manager).await;
-        let begin = Bootstrap::Join(self.addrs());
-        let index = self.add_machine(node_id, begin).await;
+        let bootstrap = Bootstrap::Join(self.addrs());
+        let index = self.add_machine(node_id, bootstrap).await;
         self.until("the manager has joined", |cluster| {
             let manager = cluster.managers[index].manager();
             manager.is_some_and(|manager| *manager.joined().borrow())
@@ -146,11 +146,11 @@ impl Simulation {
     /// Starts a stopped manager with its disk.
     pub async fn restart(&mut self, index: usize) {
         self.managers[index].is_off = false;
-        let begin = Bootstrap::Join(self.addrs());
-        self.run(index, begin).await;
+        let bootstrap = Bootstrap::Join(self.addrs());
+        self.run(index, bootstrap).await;
     }
 
-    async fn add_machine(&mut self, node_id: NodeId, begin: Bootstrap) -> usize {
+    async fn add_machine(&mut self, node_id: NodeId, bootstrap: Bootstrap) -> usize {
         let index = self.managers.len();
         self.managers.push(Machine {
             node_id,
@@ -159,12 +159,12 @@ impl Simulation {
             is_off: false,
             running: None,
         });
-        self.run(index, begin).await;
+        self.run(index, bootstrap).await;
         index
     }
 
     /// Runs a manager as the daemon does, with simulated connections.
-    async fn run(&mut self, index: usize, begin: Bootstrap) {
+    async fn run(&mut self, index: usize, bootstrap: Bootstrap) {
         let identity = self.identity(self.managers[index].node_id, NodeRole::Manager);
         let machine = &mut self.managers[index];
         let (port, incoming) = self.network.listen(identity, &machine.addr);
@@ -190,7 +190,7 @@ impl Simulation {
             own_images: None,
             system: self.system.clone(),
         };
-        let manager = Manager::start(parts, begin).await.expect("the disk is intact");
+        let manager = Manager::start(parts, bootstrap).await.expect("the disk is intact");
         let serving = network::serve(manager.routes(), incoming);
         manager.tasks().spawn("services for other nodes", serving);
         machine.running = Some((Arc::new(manager), port));

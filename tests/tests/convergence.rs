@@ -310,7 +310,8 @@ fn random_histories_converge() {
     assert!(failed.is_empty(), "seeds {failed:?} failed");
 }
 
-/// The times of `30 2,8,14,20 * * *` in Berlin, in seconds since the epoch, for the days after the start.
+/// The times of `30 2,8,14,20 * * *` in Berlin, in seconds since the epoch, for the days after the
+/// start.
 fn expected_runs(days: u64) -> Vec<u64> {
     // 2001-09-10T00:00:00, and the changes of the clocks in UTC.
     const FIRST_DAY: u64 = 1_000_080_000;

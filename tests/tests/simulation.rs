@@ -66,7 +66,7 @@ async fn tasks_are_replaced_after_loss_of_worker_and_leader() {
         .await;
     let running = cluster.workers[2].executor.running();
     assert!(
-        kept.iter().all(|entry| running.get(entry.0) == Some(entry.1)),
+        kept.iter().all(|(task, number)| running.get(task) == Some(number)),
         "other tasks are not affected"
     );
 
@@ -102,8 +102,8 @@ async fn restarted_worker_keeps_its_containers() {
         })
         .await;
     let after = cluster.workers[0].executor.running();
-    let mut others = before.iter().filter(|entry| *entry.0 != ended);
-    assert!(others.all(|entry| after.get(entry.0) == Some(entry.1)));
+    let mut others = before.iter().filter(|(task, _)| **task != ended);
+    assert!(others.all(|(task, number)| after.get(task) == Some(number)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -104,7 +104,9 @@ impl Audit {
     }
 }
 
-/// An open trial stops no sound stable task, unless it lacks a restart or a new secret, its slot has another one or the service has too many.
+/// Whether the orchestrator may stop a task. During an open trial, it must not stop a healthy
+/// stable task, unless that task lacks a restart or a new secret, its slot has another task, or the
+/// service has too many slots.
 fn may_stop(state: &State, task: &Task) -> bool {
     let Some(service) =
         state.service(task.service_id).filter(|service| service.open_trial().is_some())

@@ -30,7 +30,10 @@ impl Demands {
     /// The loops of a new leader.
     pub(super) fn planners(&self) -> [(&'static str, Box<dyn Planner>); 2] {
         [
-            ("autoscaler", Box::new(WithReports(Autoscaler::default(), self.clone()))),
+            (
+                "autoscaler",
+                Box::new(WithReports { autoscaler: Autoscaler::default(), demands: self.clone() }),
+            ),
             ("error rates", Box::new(WithRequests::default())),
         ]
     }
@@ -72,19 +75,23 @@ impl Planner for WithRequests {
     }
 }
 
-struct WithReports(Autoscaler, Demands);
+/// Reports the load of the running tasks before each plan of the autoscaler.
+struct WithReports {
+    autoscaler: Autoscaler,
+    demands: Demands,
+}
 
 impl Planner for WithReports {
     fn observe(&mut self, change: &Change) {
-        self.0.observe(change);
+        self.autoscaler.observe(change);
     }
 
     fn resync(&mut self, state: &State) {
-        self.0.resync(state);
+        self.autoscaler.resync(state);
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        let Self(autoscaler, demands) = self;
+        let Self { autoscaler, demands } = self;
         let state = context.state;
         let now = context.now;
         let reports = |task: &Task| {

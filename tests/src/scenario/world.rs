@@ -135,7 +135,8 @@ impl World {
         self.advance_with(by, &mut |_| {});
     }
 
-    /// Like [`Self::advance`]. Calls `witness` after each round of the leader loops, and of the workers.
+    /// Like [`Self::advance`]. Calls `witness` after each round of the leader loops, and of the
+    /// workers.
     pub fn advance_with(&mut self, by: Duration, witness: &mut dyn FnMut(&mut Self)) {
         let end = self.now.plus(by);
         loop {
@@ -177,7 +178,7 @@ impl World {
             let plan = self.plan(index);
             let name = self.planners[index].0;
             let mut refused = false;
-            // It works in parts.
+            // A planner that wants to run again at once has only done a part of its work.
             changed |= plan.wake_at == Some(self.now);
             for actions in plan.transactions {
                 changed = true;

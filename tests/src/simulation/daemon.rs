@@ -11,8 +11,8 @@ impl Simulation {
     /// Adds a manager that joins the Raft group in the background.
     pub async fn start_manager(&mut self) {
         let node_id = self.join(NodeRole::Manager).await;
-        let begin = Bootstrap::Join(self.addrs());
-        self.add_machine(node_id, begin).await;
+        let bootstrap = Bootstrap::Join(self.addrs());
+        self.add_machine(node_id, bootstrap).await;
     }
 
     /// Starts or stops the manager of a machine according to the current role of its node, as the
@@ -33,8 +33,8 @@ impl Simulation {
         let ended = match machine.manager() {
             Some(manager) => manager.ended().now_or_never(),
             None if is_manager && !machine.is_off => {
-                let begin = Bootstrap::Join(self.addrs());
-                return self.run(index, begin).await;
+                let bootstrap = Bootstrap::Join(self.addrs());
+                return self.run(index, bootstrap).await;
             }
             None => return,
         };

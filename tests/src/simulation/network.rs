@@ -109,10 +109,6 @@ impl Network {
         let incoming = port.listen(identity.node_id, addr);
         (port, incoming)
     }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Listener>> {
-        self.listeners.lock()
-    }
 }
 
 impl Port {
@@ -134,7 +130,7 @@ impl Port {
     ) -> mpsc::Receiver<io::Result<Connection>> {
         let (connections, incoming) = mpsc::channel(BACKLOG_MAX);
         let listener = Listener { node_id, plugged: self.unplugged.clone(), connections };
-        self.network.lock().insert(addr.to_owned(), listener);
+        self.network.listeners.lock().insert(addr.to_owned(), listener);
         incoming
     }
 
@@ -156,7 +152,7 @@ impl Port {
     async fn connect(&self, addr: &str) -> io::Result<DuplexStream> {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let (link, connections, ends) = {
-            let listeners = self.network.lock();
+            let listeners = self.network.listeners.lock();
             let listener = listeners.get(addr).ok_or_else(refused)?;
             let link = Link {
                 sides: self.network.sides.subscribe(),

@@ -20,6 +20,7 @@ struct Settings {
     round_trip: Duration,
     /// Percentage of lost packets.
     loss: u64,
+    /// State of the random number generator (MINSTD), so that runs are reproducible.
     dice: u64,
 }
 

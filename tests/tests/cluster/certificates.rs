@@ -24,8 +24,10 @@ async fn view(machine: &Machine) -> anyhow::Result<control::ClusterView> {
     Ok(response.cluster.unwrap_or_default())
 }
 
-async fn rotate(machine: &Machine, only_skip: bool) -> anyhow::Result<control::ClusterView> {
-    let request = RotateRootRequest { only_skip, ..RotateRootRequest::default() };
+async fn rotate(
+    machine: &Machine,
+    request: RotateRootRequest,
+) -> anyhow::Result<control::ClusterView> {
     let response = machine.control().await?.rotate_root(request).await?;
     Ok(response.cluster.unwrap_or_default())
 }
@@ -60,7 +62,7 @@ async fn two_root_rotations_interrupt_no_task() {
     cluster.machines[0].create_service("web", 5).await.unwrap();
     let before = cluster.running("web", 5).await.unwrap();
     let first = view(&cluster.machines[0]).await.unwrap();
-    rotate(&cluster.machines[0], false).await.unwrap();
+    rotate(&cluster.machines[0], RotateRootRequest::default()).await.unwrap();
     rotated(&cluster.machines[0], &first.trust_root_digest, 5).await;
     let second = view(&cluster.machines[1]).await.unwrap();
     assert_ne!(first.worker_token, second.worker_token);
@@ -73,8 +75,9 @@ async fn two_root_rotations_interrupt_no_task() {
     // One node is down and skipped. It returns with a root that no longer exists.
     cluster.machines[4].power_off().await;
     cluster.ready(4).await.unwrap();
-    rotate(&cluster.machines[0], false).await.unwrap();
-    rotate(&cluster.machines[0], true).await.unwrap();
+    rotate(&cluster.machines[0], RotateRootRequest::default()).await.unwrap();
+    let skip = RotateRootRequest { only_skip: true, ..RotateRootRequest::default() };
+    rotate(&cluster.machines[0], skip).await.unwrap();
     rotated(&cluster.machines[0], &second.trust_root_digest, 4).await;
     cluster.machines[4].power_on().await.unwrap();
     let back = cluster.ready(5).await;
@@ -145,7 +148,7 @@ async fn certificate_renewal_interrupts_no_write() {
     }
     println!(
         "{writes} writes, renewals: {:?}",
-        renewals.values().map(|renewal| renewal.1).collect::<Vec<_>>()
+        renewals.values().map(|(_, count)| count).collect::<Vec<_>>()
     );
     cluster.shutdown().await;
 }

@@ -82,8 +82,8 @@ async fn state_directory_is_used_by_one_daemon() {
     cluster.shutdown().await;
 }
 
-/// This version was installed again after a newer one has changed the state. The other managers could
-/// replace the log.
+/// This version was installed again after a newer one has changed the state. The other managers
+/// could replace the log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn state_of_a_newer_version_is_kept() {
     let mut cluster = Cluster::new().managers(3).start().await.unwrap();

@@ -158,6 +158,6 @@ async fn nodes_survive_a_manager_that_was_restored_from_an_old_copy() {
     cluster.machines[0].create_service("next", 2).await.unwrap();
     cluster.running("next", 2).await.unwrap();
     let running = cluster.machines[1].executor.running();
-    assert!(known.iter().all(|entry| running.contains_key(entry.0)), "{running:?}");
+    assert!(known.keys().all(|task| running.contains_key(task)), "{running:?}");
     cluster.shutdown().await;
 }

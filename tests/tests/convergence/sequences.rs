@@ -1,10 +1,12 @@
 //! Random sequences of commands, against the real control API and all leader loops in virtual time.
 //!
-//! A sequence deploys a stack with a routed service and a database, and then changes them, their secret, their volume
-//! and the nodes, mostly without waiting for the last command to settle. `rules` watches it like a user and a
-//! visitor. A sequence that breaks a rule is shortened, and printed with its seed.
+//! A sequence deploys a stack with a routed service and a database, and then changes them, their
+//! secret, their volume and the nodes, mostly without waiting for the last command to settle.
+//! `rules` watches it like a user and a visitor. A sequence that breaks a rule is shortened, and
+//! printed with its seed.
 //!
-//! `SEED=n` runs one sequence. `RUN_SECONDS=n` runs new ones for that time, beginning with `FIRST_SEED`.
+//! `SEED=n` runs one sequence. `RUN_SECONDS=n` runs new ones for that time, beginning with
+//! `FIRST_SEED`.
 
 mod cluster;
 mod command;
@@ -39,7 +41,7 @@ fn shrink(mut commands: Vec<Command>, mut violation: Violation) -> (Vec<Command>
         while end > 0 {
             let start = end.saturating_sub(size);
             let shorter = [&commands[..start], &commands[end..]].concat();
-            if let Some(same) = run(&shorter).err().filter(|other| other.0 == violation.0) {
+            if let Some(same) = run(&shorter).err().filter(|(rule, _)| *rule == violation.0) {
                 commands = shorter;
                 violation = same;
             }

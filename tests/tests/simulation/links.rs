@@ -28,7 +28,7 @@ fn spec(name: &str, replicas: u64) -> ServiceSpec {
 
 /// The timeout factors that the running managers use, and that they have stored.
 fn factors(cluster: &Simulation) -> Vec<u32> {
-    let managers = cluster.managers.iter().filter_map(|manager| manager.manager());
+    let managers = cluster.managers.iter().filter_map(|machine| machine.manager());
     let factors = managers.map(Manager::status).flat_map(|status| {
         let stored = status.state.cluster().map_or(0, |cluster| cluster.timeout_factor);
         [status.raft.timeout_factor, stored.max(1)]

@@ -140,14 +140,14 @@ async fn only_long_separations_of_a_machine_replace_its_containers() {
         })
         .await;
     let all = containers(&cluster);
-    assert!(running.iter().all(|entry| all.get(entry.0) == Some(entry.1)), "its containers run");
+    assert!(running.iter().all(|(key, number)| all.get(key) == Some(number)), "its containers run");
     tokio::time::sleep(Duration::from_secs(50)).await;
     cluster.network.partition(&[]);
     // The surplus is stopped.
     settle(&cluster).await;
     let others = running.iter().filter(|((node, _), _)| *node != separated);
     let all = containers(&cluster);
-    assert!(others.into_iter().all(|entry| all.get(entry.0) == Some(entry.1)));
+    assert!(others.into_iter().all(|(key, number)| all.get(key) == Some(number)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,5 @@
-//! The commands of a sequence. Each is valid in any state, or is refused, so any part of a sequence can run.
+//! The commands of a sequence. Each is valid in any state, or is refused, so any part of a sequence
+//! can run.
 
 use types::update::{FailureAction, UpdateOrder};
 
@@ -25,7 +26,8 @@ pub(super) enum Kind {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Command {
-    /// Writes the settings of updates and rollbacks into the files, or into the service once it exists.
+    /// Writes the settings of updates and rollbacks into the files, or into the service once it
+    /// exists.
     Settings(UpdateOrder, u64, FailureAction),
     Steps(&'static str),
     /// Makes the routed service a global one, unless it exists.

@@ -24,6 +24,7 @@ use super::command::{Command, Kind, Target};
 use super::rules::{Rules, SECOND_HOST, STACK};
 
 const SECRET: &str = "pw";
+/// Shortest wait in milliseconds after which the histories are checked.
 const HISTORY_WAIT_MIN: u64 = 8000;
 const VOLUME: &str = "data";
 
@@ -196,7 +197,7 @@ impl Operator {
             Command::StackRollback => self.call(self.api.roll_back_stack(STACK, None, false)),
             Command::StackPromote => self.call(self.api.promote_stack(STACK, false)),
             Command::MoveVolume(node) => {
-                self.call(self.api.move_volume(VOLUME, "", &format!("n{node}")))
+                self.call(self.api.move_volume(VOLUME, None, Some(&format!("n{node}"))))
             }
             Command::Drain(node) => {
                 self.update_node(id(node), |spec| spec.availability = Availability::Drain)

@@ -1,5 +1,6 @@
-//! The rules for a sequence. They only use its commands, what `inspect`, `ps` and `history` show, and the answers that
-//! visitors would get. Versions are the tags of images, and later ones have higher numbers.
+//! The rules for a sequence. They only use its commands, what `inspect`, `ps` and `history` show,
+//! and the answers that visitors would get. Versions are the tags of images, and later ones have
+//! higher numbers.
 
 mod visitors;
 
@@ -33,7 +34,8 @@ pub(super) struct Rules {
 /// The observations of one service.
 #[derive(Default)]
 struct Seen {
-    /// The versions that had all visitors at some time, before two further ones were deployed, and not as candidates.
+    /// The versions that had all visitors at some time, before two further ones were deployed, and
+    /// not as candidates.
     worked: BTreeSet<u64>,
     /// The faulty versions that were rolled back, although they may have served for a moment.
     rejected: BTreeSet<u64>,
@@ -197,7 +199,8 @@ impl Rules {
         check_results_stay(&history, &mut self.stack_results)
     }
 
-    /// Checks that new secrets have reached all tasks of services that are at rest, and have nothing to wait for.
+    /// Checks that new secrets have reached all tasks of services that are at rest, and have
+    /// nothing to wait for.
     pub(super) fn check_secrets(&self, world: &World) -> Result<(), Violation> {
         let state = world.state();
         let runs = |task: &types::Task| {
@@ -232,8 +235,8 @@ impl Rules {
     }
 }
 
-/// The results of deployments, by their number and time. The number alone is ambiguous: a stack that
-/// is removed and deployed again between two checks starts with 1.
+/// The results of deployments, by their number and time. The number alone is ambiguous: a stack
+/// that is removed and deployed again between two checks starts with 1.
 type Results = BTreeMap<(u64, types::Timestamp), Outcome>;
 
 fn check_results_stay(history: &[DeploymentView], results: &mut Results) -> Result<(), Violation> {
@@ -295,8 +298,8 @@ impl Seen {
         let number = service.present_deployment().number;
         let version = version(&service.spec.task);
         let is_unproven = self.deployments.values().any(|known| *known == (version, false));
-        let entry = self.deployments.entry(number).or_insert((version, !is_unproven));
-        entry.1 &= service.spec.mode.replicas() != Some(0) && !service.spec.mode.is_global();
+        let (_, has_tasks) = self.deployments.entry(number).or_insert((version, !is_unproven));
+        *has_tasks &= service.spec.mode.replicas() != Some(0) && !service.spec.mode.is_global();
         self.tried.extend(service.open_trial().map(|_| version));
     }
 

@@ -94,7 +94,8 @@ fn allowed(config: &UpdateConfig) -> usize {
     }
 }
 
-/// Checks the working tasks that the leader has stopped since `last`. `served` are the slots that have had one.
+/// Checks the working tasks that the leader has stopped since `last`. `served` are the slots that
+/// have had one.
 pub(super) fn check_stops(
     world: &World,
     last: &State,

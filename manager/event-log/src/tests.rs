@@ -42,12 +42,19 @@ async fn write(log: &EventLog) {
     log.clone().run(stop).await;
 }
 
+/// Whether a reader also receives the audit log.
+#[derive(PartialEq)]
+enum Audit {
+    Included,
+    Omitted,
+}
+
 /// The indexes of all events after this one, and the number of reports about lost ones.
-async fn read(log: &EventLog, after: &str, with_audit: bool) -> (Vec<EventIndex>, u64) {
+async fn read(log: &EventLog, after: &str, audit: Audit) -> (Vec<EventIndex>, u64) {
     let query = EventQuery {
         after: Some(after.parse().unwrap()),
         until: Some(NOW),
-        with_audit,
+        with_audit: audit == Audit::Included,
         ..EventQuery::default()
     };
     let mut events = vec![];
@@ -83,9 +90,9 @@ async fn events_survive_restarts_and_key_rotations() {
     // The Raft log repeats entries whose events were not written.
     let log = EventLog::open(options(dir.path(), &[2])).unwrap();
     record(&log, 2..8);
-    assert_eq!(read(&log, "0.0", true).await, (indexes(1..8, 0..2), 0));
-    assert_eq!(read(&log, "0.0", false).await, (indexes(1..8, 0..1), 0));
-    assert_eq!(read(&log, "2.1", true).await, (indexes(3..8, 0..2), 0));
+    assert_eq!(read(&log, "0.0", Audit::Included).await, (indexes(1..8, 0..2), 0));
+    assert_eq!(read(&log, "0.0", Audit::Omitted).await, (indexes(1..8, 0..1), 0));
+    assert_eq!(read(&log, "2.1", Audit::Included).await, (indexes(3..8, 0..2), 0));
     write(&log).await;
 
     let files = std::fs::read_dir(dir.path().join("events")).unwrap();
@@ -94,7 +101,10 @@ async fn events_survive_restarts_and_key_rotations() {
         assert!(!content.windows(5).any(|text| text == b"image"), "readable");
     }
     let wrong = EventLog::open(options(dir.path(), &[1])).unwrap();
-    assert!(read(&wrong, "0.0", true).await.1 > 0, "the reader learns that events are missing");
+    assert!(
+        read(&wrong, "0.0", Audit::Included).await.1 > 0,
+        "the reader learns that events are missing"
+    );
 }
 
 #[tokio::test]
@@ -116,7 +126,7 @@ async fn incomplete_writes_of_a_crash_are_skipped() {
     record(&log, 1..5);
     write(&log).await;
     let log = EventLog::open(options(dir.path(), &[1])).unwrap();
-    assert_eq!(read(&log, "0.0", true).await, (indexes(1..5, 0..2), 0));
+    assert_eq!(read(&log, "0.0", Audit::Included).await, (indexes(1..5, 0..2), 0));
 }
 
 #[tokio::test]
@@ -139,10 +149,10 @@ async fn zeros_of_a_power_loss_only_end_a_file() {
             }
         }
         let log = EventLog::open(options(dir.path(), &[1])).unwrap();
-        assert_eq!(read(&log, "0.0", true).await, (indexes(1..last, 0..2), 0));
+        assert_eq!(read(&log, "0.0", Audit::Included).await, (indexes(1..last, 0..2), 0));
         log.rotate_key(Zeroizing::new([2; 32])).await.unwrap();
         record(&log, 1..4);
-        assert_eq!(read(&log, "0.0", true).await, (indexes(1..4, 0..2), 0));
+        assert_eq!(read(&log, "0.0", Audit::Included).await, (indexes(1..4, 0..2), 0));
     }
 }
 
@@ -200,7 +210,7 @@ async fn failed_writes_are_repeated_also_after_a_restart() {
         }
         record(&log, 1..6);
         write(&log).await;
-        assert_eq!(read(&open(), "0.0", true).await, (indexes(1..6, 0..2), 0));
+        assert_eq!(read(&open(), "0.0", Audit::Included).await, (indexes(1..6, 0..2), 0));
     }
 }
 
@@ -232,7 +242,7 @@ async fn entries_that_a_snapshot_replaces_are_reported() {
     record(&log, 1..2);
     log.skip();
     record(&log, 9..11);
-    assert_eq!(read(&log, "1.1", true).await, (indexes(9..11, 0..2), 2));
+    assert_eq!(read(&log, "1.1", Audit::Included).await, (indexes(9..11, 0..2), 2));
 }
 
 #[tokio::test]

@@ -144,14 +144,15 @@ async fn until(condition: impl Fn() -> bool) {
 async fn read_all(mut subscription: Subscription) -> (Vec<(u128, String)>, Vec<String>) {
     let mut lines = vec![];
     let mut incomplete = vec![];
-    while let Some(batch) = read(&mut subscription).await {
+    while let Some((new_lines, missing)) = read(&mut subscription).await {
         assert!(incomplete.is_empty(), "missing logs are reported last");
-        lines.extend(batch.0);
-        incomplete.extend(batch.1);
+        lines.extend(new_lines);
+        incomplete.extend(missing);
     }
     (lines, incomplete)
 }
 
+/// Lines with the numbers of their nodes, and the reasons for missing output.
 type Read = (Vec<(u128, String)>, Vec<String>);
 
 async fn read(subscription: &mut Subscription) -> Option<Read> {
@@ -245,7 +246,7 @@ async fn existing_lines_are_in_the_order_of_time() {
     }
 }
 
-/// Such as one of an earlier version, which does not say that it has caught up.
+/// A node of an earlier version is silent, because it does not report that it has caught up.
 #[tokio::test(start_paused = true)]
 async fn silent_node_does_not_hide_the_lines_of_others() {
     let tasks = [task(1, Some(1)), task(2, Some(2))];

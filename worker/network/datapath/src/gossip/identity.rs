@@ -1,14 +1,21 @@
 //! Identity of a node in gossip.
 
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
 use types::NodeId;
 
-/// Increase of the generation when a node was declared dead by mistake, in milliseconds like the
-/// initial generation.
+/// First increase of the generation when a node was declared dead by mistake, in milliseconds like
+/// the initial generation.
 const GENERATION_STEP: u64 = 1000;
 
-/// Maximum number of doublings, enough to exceed any clock that was ever set.
-const DOUBLINGS_MAX: u32 = 40;
+/// A renewal after this pause starts again with [`GENERATION_STEP`]. A node whose generation is
+/// still too low is rejected at every contact, which is much sooner.
+const STEP_RESET_AFTER: Duration = Duration::from_secs(10);
+
+/// A step uses at most one in this many of the remaining generations. That is still thousands of
+/// years, and leaves room for two million renewals without a pause.
+const STEP_DIVISOR: u64 = 1 << 16;
 
 /// An incarnation of a node.
 ///
@@ -21,15 +28,27 @@ pub struct Identity {
     /// milliseconds, so a restarted process is ahead of its predecessor.
     pub generation: u64,
     pub address: SocketAddr,
-    /// Number of renewals. Only known to the node itself.
-    renewals: u32,
+    /// Time and step of the last renewal. Only known to the node itself.
+    last_renewal: Option<(Instant, u64)>,
 }
 
 impl Identity {
     /// Creates the identity of an incarnation.
     #[must_use]
     pub fn new(node: NodeId, generation: u64, address: SocketAddr) -> Self {
-        Self { node, generation, address, renewals: 0 }
+        Self { node, generation, address, last_renewal: None }
+    }
+
+    /// The next incarnation. The step doubles while renewals follow each other closely, because
+    /// other nodes may remember a generation far in the future after a clock was set back.
+    fn renew_at(&self, now: Instant) -> Option<Self> {
+        let step = match self.last_renewal {
+            Some((at, step)) if now.duration_since(at) < STEP_RESET_AFTER => step * 2,
+            Some(_) | None => GENERATION_STEP,
+        };
+        let step = step.min((u64::MAX - self.generation) / STEP_DIVISOR).max(1);
+        let generation = self.generation.checked_add(step)?;
+        Some(Self { generation, last_renewal: Some((now, step)), ..*self })
     }
 }
 
@@ -45,14 +64,7 @@ impl foca::Identity for Identity {
     type Addr = NodeId;
 
     fn renew(&self) -> Option<Self> {
-        // The step doubles, because other nodes may remember a generation far in the future after a
-        // clock was set back.
-        let step = GENERATION_STEP << self.renewals.min(DOUBLINGS_MAX);
-        Some(Self {
-            generation: self.generation.checked_add(step)?,
-            renewals: self.renewals + 1,
-            ..*self
-        })
+        self.renew_at(Instant::now())
     }
 
     fn addr(&self) -> NodeId {
@@ -80,5 +92,27 @@ mod tests {
             refusals += 1;
         }
         assert!(refusals < 40, "{refusals}");
+    }
+
+    #[test]
+    fn step_starts_again_after_a_pause() {
+        let start = Instant::now();
+        let mut identity = Identity::new(NodeId::from_number(1), 0, ([10, 0, 0, 1], 7946).into());
+        let generations = [0, 1, 2, 60, 61].map(|second| {
+            identity = identity.renew_at(start + Duration::from_secs(second)).unwrap();
+            identity.generation
+        });
+        assert_eq!(generations, [1000, 3000, 7000, 8000, 10_000]);
+    }
+
+    #[test]
+    fn renewals_without_a_pause_do_not_exhaust_the_generations() {
+        let now = Instant::now();
+        let mut identity = Identity::new(NodeId::from_number(1), 0, ([10, 0, 0, 1], 7946).into());
+        for _ in 0..1_000_000 {
+            let next = identity.renew_at(now).unwrap();
+            assert!(next.win_addr_conflict(&identity));
+            identity = next;
+        }
     }
 }

@@ -4,7 +4,8 @@
 //! daemon holds the program in memory, of which symbols and line tables would be most.
 
 fn main() {
-    // The proxy uses this script too. If the path did not exist for it, cargo would build it every time.
+    // The proxy uses this script too. If the path did not exist for it, cargo would build it every
+    // time.
     println!("cargo:rerun-if-changed=../datapath/build.rs");
     let static_glibc = std::env::var("CARGO_CFG_TARGET_ENV").as_deref() == Ok("gnu")
         && std::env::var("CARGO_CFG_TARGET_FEATURE")

@@ -25,10 +25,10 @@ pub(crate) enum Command {
     RemoveNetwork { id: NetworkId, reply: Reply<()> },
     Verify { reply: Reply<VerifyResult> },
     Flush { reply: Reply<()> },
-    Look { reply: Reply<()> },
+    ReconcileNow { reply: Reply<()> },
 }
 
-pub(crate) fn response<T>(reply: Reply<T>, result: Result<T, Error>) {
+pub(crate) fn respond<T>(reply: Reply<T>, result: Result<T, Error>) {
     // The caller may have dropped the receiver.
     let _ = reply.send(result);
 }

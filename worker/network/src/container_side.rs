@@ -41,14 +41,14 @@ pub(crate) fn set_up(
         let has_ipv6 = std::fs::exists("/proc/sys/net/ipv6")?;
         for (interface, mtu) in sandbox.interfaces.iter().zip(mtus) {
             let name = LinkName::existing(&interface.name);
-            let index = links.iter().find(|(_, found, _)| *found == name).map(|link| link.0);
+            let index = links.iter().find(|(_, link, _)| *link == name).map(|(index, ..)| *index);
             let missing = || io::Error::new(io::ErrorKind::NotFound, interface.name.clone());
             let index = index.ok_or_else(missing)?;
             indices.push(index);
             let all = requests(interface, index, *mtu, replies);
-            steps.extend(all.into_iter().filter(|one| has_ipv6 || !one.is_ipv6()));
+            steps.extend(all.into_iter().filter(|request| has_ipv6 || !request.is_ipv6()));
         }
-        // Before a new interface is up.
+        // The limits come before the steps that activate a new interface.
         let mtu = mtus.iter().copied().max().unwrap_or_default();
         bandwidth::limit(&mut socket, sandbox.bandwidth, &indices, mtu)?;
         add(&mut socket, &steps)
@@ -62,7 +62,7 @@ fn add(socket: &mut Socket, requests: &[Request]) -> io::Result<()> {
     error.map_or(Ok(()), |errno| Err(errno.into()))
 }
 
-/// Removes interfaces on devices of the node. The others disappear with their host side.
+/// Removes interfaces on devices of the node. Interfaces on bridges disappear with their host side.
 pub(crate) fn remove(namespace: &OwnedFd, interfaces: &[&Interface]) -> io::Result<()> {
     let names = interfaces.iter().map(|interface| LinkName::existing(&interface.name));
     let requests: Vec<Request> = names.map(|name| message::delete_link(&name)).collect();
@@ -92,7 +92,8 @@ fn requests(interface: &Interface, index: u32, mtu: u32, replies: ReplyRoute) ->
     requests
 }
 
-/// `/proc/sys/net` belongs to the namespace of the thread.
+/// Sets the kernel parameters of an interface. The calling thread must be in the container's
+/// namespace, to which `/proc/sys/net` then refers.
 fn set_parameters(interface: &Interface) -> io::Result<()> {
     let name = &interface.name;
     let set = |path: &str, value: &str| match std::fs::write(path, value) {

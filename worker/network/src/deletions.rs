@@ -1,7 +1,8 @@
 //! Deletes links without waiting until the kernel has freed them.
 //!
-//! A link is gone within a millisecond. The request only returns about 30 ms later, after an RCU barrier, and
-//! no container could be attached meanwhile. Therefore other threads send it.
+//! A link is gone within a millisecond. The request only returns about 30 ms later, after an RCU
+//! barrier, and no container could be attached meanwhile. Therefore other threads send the
+//! requests.
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,7 +25,8 @@ pub(crate) struct Deletions(VecDeque<JoinHandle<()>>);
 impl Deletions {
     /// Returns when the links no longer exist, or the kernel has refused to delete them.
     pub(crate) fn delete(&mut self, socket: &mut Socket, names: &[&LinkName]) -> io::Result<()> {
-        // A late request must not delete a new link with the same name, so it only knows the mark.
+        // A late request must not delete a new link with the same name. So the links are marked
+        // first, and the request deletes by that mark.
         let marks: Vec<_> = names.iter().map(|name| message::mark_link(name)).collect();
         if socket.execute(&marks)?.len() == names.len() {
             return Ok(());
@@ -51,7 +53,7 @@ impl Deletions {
     fn wait_until_at_most(&mut self, count: usize) {
         self.0.retain(|thread| !thread.is_finished());
         let surplus = self.0.len().saturating_sub(count);
-        // They do not panic.
+        // The threads do not panic, so their results are empty.
         self.0.drain(..surplus).for_each(|thread| drop(thread.join()));
     }
 }

@@ -54,7 +54,8 @@ impl NetworkInputs {
     /// Overlay networks of a node with these containers: theirs, and the ingress network.
     pub(crate) fn overlays(&self, sandboxes: &[&Sandbox]) -> Vec<&Network> {
         let interfaces = sandboxes.iter().flat_map(|sandbox| &sandbox.interfaces);
-        let mut present: BTreeSet<NetworkId> = interfaces.filter_map(|one| one.network).collect();
+        let mut present: BTreeSet<NetworkId> =
+            interfaces.filter_map(|interface| interface.network).collect();
         present.extend(self.ingress().map(|network| network.id));
         let networks = present.iter().filter_map(|id| self.network(*id));
         networks
@@ -108,8 +109,8 @@ pub(crate) fn desired(inputs: DesiredInputs<'_>) -> KernelState {
     state
 }
 
-/// Returns what these containers add to `known`, which has all other containers of the node. `None` if they also need
-/// changes of it, such as a bridge or the address of another endpoint.
+/// Returns what these containers add to `known`, which has all other containers of the node. `None`
+/// if they need more than new ports, such as a bridge or the address of another endpoint.
 pub(crate) fn additions(inputs: DesiredInputs<'_>, known: &KernelState) -> Option<KernelState> {
     let mut added = KernelState::default();
     for sandbox in inputs.sandboxes {
@@ -167,7 +168,7 @@ fn overlay(inputs: DesiredInputs<'_>, network: &Network, mac: Mac, state: &mut K
                 remote.node = tunnel::tunnel_address(remote.peer).into();
             }
         }
-        vxlan_devices(inputs, network, &remotes, (port, mtu), state);
+        vxlan_devices(inputs, network, &remotes, port, mtu, state);
     }
     let tunnels = tunnels_of(network);
     for remote in remotes {
@@ -197,7 +198,8 @@ fn vxlan_devices(
     inputs: DesiredInputs<'_>,
     network: &Network,
     remotes: &[RemoteEndpoint],
-    (port, mtu): (u16, u32),
+    port: u16,
+    mtu: u32,
     state: &mut KernelState,
 ) {
     let locals: BTreeSet<IpAddr> = remotes.iter().map(|remote| remote.local).collect();
@@ -209,7 +211,7 @@ fn vxlan_devices(
             inputs.guarded.contains(&subnet.vni)
         }
     });
-    for (subnet, local) in guarded.flat_map(|one| locals.iter().map(move |at| (one, at))) {
+    for (subnet, local) in guarded.flat_map(|subnet| locals.iter().map(move |at| (subnet, at))) {
         let kind = LinkKind::Vxlan { vni: subnet.vni, port, local: *local };
         state.links.insert(
             LinkName::tunnel(subnet.vni, local.is_ipv6()),
@@ -260,7 +262,8 @@ fn ports(inputs: DesiredInputs<'_>, sandbox: &Sandbox, mac: Mac, state: &mut Ker
             continue;
         };
         let mtu = inputs.mtu(interface.network, interface.requested_mtu);
-        // Also without information from the managers, because the container has the interface.
+        // The bridge stays even if the managers have not sent its network, because the container
+        // has an interface on it.
         state.links.entry(name.clone()).or_insert_with(|| bridge(mac, mtu));
         let subnets = match interface.network {
             None => inputs.local.outbound(),
@@ -281,7 +284,8 @@ fn ports(inputs: DesiredInputs<'_>, sandbox: &Sandbox, mac: Mac, state: &mut Ker
                 is_up: true,
                 port: Some(BridgePort {
                     reflects: !subnets.is_empty(),
-                    ..BridgePort::container(name.clone(), *is_isolated)
+                    is_isolated: *is_isolated,
+                    ..BridgePort::container(name.clone())
                 }),
             },
         );

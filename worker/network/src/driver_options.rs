@@ -7,8 +7,8 @@ use crate::state::{LinkName, WIREGUARD_DEVICE};
 
 /// Option of a bridge network: the name of its bridge, for the firewall rules of an administrator.
 pub const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";
-/// Option of a bridge network: with the value `false`, packets leave the node with the address of their
-/// container.
+/// Option of a bridge network: with the value `false`, packets leave the node with the address of
+/// their container.
 pub const MASQUERADE_OPTION: &str = "com.docker.network.bridge.enable_ip_masquerade";
 /// Option of a bridge network: the address of the node with which its IPv4 packets leave.
 pub const SOURCE_OPTION: &str = "com.docker.network.host_ipv4";

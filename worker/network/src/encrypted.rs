@@ -53,7 +53,7 @@ pub(crate) fn tunnel_desired(inputs: DesiredInputs<'_>) -> DesiredTunnels {
     for network in encrypted {
         let mtu = inputs.mtu(Some(network.id), requested_mtu(network));
         let neighbors = neighbors(inputs, network);
-        peers.extend(neighbors.iter().filter_map(|station| station.peer));
+        peers.extend(neighbors.iter().filter_map(|neighbor| neighbor.peer));
         // An address belongs to one of several subnets, but its owner sends to all of them.
         let vnis: BTreeSet<u32> = network.subnets.iter().map(|subnet| subnet.vni).collect();
         networks.extend(vnis.intersection(&inputs.encryption.vnis).map(|vni| EncryptedNetwork {
@@ -80,7 +80,7 @@ pub(crate) fn tunnel_senders(inputs: DesiredInputs<'_>) -> BTreeMap<u32, BTreeSe
         let remotes = remote_endpoints(inputs, network);
         let remotes: BTreeSet<_> =
             remotes.iter().map(|remote| (tunnel_address(remote.peer), remote.mac)).collect();
-        // As above, they send to all subnets.
+        // An endpoint sends to all subnets of its network, not only to its own.
         let subnets = network.subnets.iter();
         senders.extend(subnets.map(|subnet| (subnet.vni, remotes.clone())));
     }
@@ -98,7 +98,7 @@ fn neighbors(inputs: DesiredInputs<'_>, network: &Network) -> Vec<NeighborEntry>
         );
     }
     let interfaces = inputs.sandboxes.iter().flat_map(|sandbox| &sandbox.interfaces);
-    for interface in interfaces.filter(|one| one.network == Some(network.id)) {
+    for interface in interfaces.filter(|interface| interface.network == Some(network.id)) {
         neighbors.insert(
             interface.mac,
             NeighborEntry {

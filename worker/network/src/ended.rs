@@ -34,7 +34,7 @@ impl EndedEndpoints {
             .map(|(endpoint, _)| endpoint)
             .collect();
         self.refused.extend(&ended);
-        self.refused.retain(|one| !existing.contains_key(one));
+        self.refused.retain(|endpoint| !existing.contains_key(endpoint));
         let excess = self.refused.len().saturating_sub(REFUSED_MAX);
         self.refused.drain(..excess);
         self.existing = existing;
@@ -60,7 +60,8 @@ impl EndedEndpoints {
 fn existing(view: &NetworkInputs) -> impl Iterator<Item = (Endpoint, TaskId)> {
     let is_up = |node| view.endpoints.peers.get(node).is_none_or(|peer| peer.alive);
     let tasks = view.endpoints.tasks.values().filter(move |task| is_up(&task.node));
-    let attachments = tasks.flat_map(|task| task.attachments.iter().map(|one| (task.task, one)));
+    let attachments =
+        tasks.flat_map(|task| task.attachments.iter().map(|attachment| (task.task, attachment)));
     attachments.flat_map(|(task, one)| {
         let addresses = one.addresses.iter();
         addresses.map(move |address| ((one.network, address.addr()), task))
@@ -83,8 +84,15 @@ mod tests {
         IpAddr::from([10, 0, 1, u8::try_from(number).unwrap()])
     }
 
+    #[derive(Clone, Copy, PartialEq)]
+    enum State {
+        Serving,
+        Draining,
+        NodeDown,
+    }
+
     /// A task on each of these nodes, at an address with the node's number.
-    fn view(nodes: &[u128], is_serving: bool, are_up: bool) -> NetworkInputs {
+    fn view(nodes: &[u128], state: State) -> NetworkInputs {
         let mut endpoints = EndpointTable::default();
         for number in nodes {
             let node = NodeId::from_number(*number);
@@ -100,13 +108,18 @@ mod tests {
                     addresses: vec![ipnet::IpNet::new(address(*number), 24).unwrap()],
                     aliases: vec![],
                 }],
-                serving: is_serving,
+                serving: state == State::Serving,
                 weight: 1,
                 other_routes: vec![],
                 is_candidate: false,
             };
-            let peer =
-                Peer { node, index: 1, data_path: vec![], wireguard_keys: vec![], alive: are_up };
+            let peer = Peer {
+                node,
+                index: 1,
+                data_path: vec![],
+                wireguard_keys: vec![],
+                alive: state != State::NodeDown,
+            };
             endpoints.tasks.insert(task.task, Arc::new(task));
             endpoints.peers.insert(node, Arc::new(peer));
         }
@@ -115,21 +128,21 @@ mod tests {
 
     fn endpoints(numbers: &[u128]) -> BTreeSet<Endpoint> {
         let numbers = numbers.iter();
-        numbers.map(|one| (NETWORK, address(*one))).collect()
+        numbers.map(|number| (NETWORK, address(*number))).collect()
     }
 
     #[test]
     fn connections_are_reset_after_final_exit() {
         let silent = Arc::new([NodeId::from_number(2)].into());
         for (what, after, expected) in [
-            ("unchanged", view(&[1, 2], true, true), &[][..]),
-            ("draining", view(&[1, 2], false, true), &[]),
-            ("silent node", view(&[1, 2], true, true).with_dead_nodes(silent), &[]),
-            ("removed", view(&[1], true, true), &[2]),
-            ("node down", view(&[1, 2], false, false), &[1, 2]),
+            ("unchanged", view(&[1, 2], State::Serving), &[][..]),
+            ("draining", view(&[1, 2], State::Draining), &[]),
+            ("silent node", view(&[1, 2], State::Serving).with_dead_nodes(silent), &[]),
+            ("removed", view(&[1], State::Serving), &[2]),
+            ("node down", view(&[1, 2], State::NodeDown), &[1, 2]),
         ] {
             let mut tracked = EndedEndpoints::default();
-            assert_eq!(tracked.update(&view(&[1, 2], true, true)), endpoints(&[]));
+            assert_eq!(tracked.update(&view(&[1, 2], State::Serving)), endpoints(&[]));
             let expected = endpoints(expected);
             assert_eq!(tracked.update(&after), expected, "{what}");
             let refused: BTreeSet<Endpoint> = tracked.refused().copied().collect();
@@ -141,9 +154,9 @@ mod tests {
     #[test]
     fn reused_address_accepts_connections() {
         let mut tracked = EndedEndpoints::default();
-        tracked.update(&view(&[1], true, true));
-        tracked.update(&view(&[], true, true));
-        assert_eq!(tracked.update(&view(&[1], true, true)), endpoints(&[]));
+        tracked.update(&view(&[1], State::Serving));
+        tracked.update(&view(&[], State::Serving));
+        assert_eq!(tracked.update(&view(&[1], State::Serving)), endpoints(&[]));
         assert_eq!(tracked.refused().count(), 0);
         assert!(tracked.exists(&(NETWORK, address(1))));
     }
@@ -153,7 +166,7 @@ mod tests {
     #[test]
     fn connections_to_the_previous_task_of_an_address_are_reset() {
         let mut tracked = EndedEndpoints::default();
-        let mut inputs = view(&[1], true, true);
+        let mut inputs = view(&[1], State::Serving);
         tracked.update(&inputs);
         let endpoint = inputs.endpoints.tasks.values().next().unwrap();
         let next = TaskEndpoint { task: TaskId::from_number(9), ..TaskEndpoint::clone(endpoint) };
@@ -165,7 +178,7 @@ mod tests {
 
     #[test]
     fn all_connections_are_reset_if_many_tasks_end_together() {
-        let mut inputs = view(&[1], true, true);
+        let mut inputs = view(&[1], State::Serving);
         let endpoint = inputs.endpoints.tasks.values().next().unwrap();
         let tasks: BTreeMap<_, _> = (0..2 * REFUSED_MAX as u128)
             .map(|number| {
@@ -179,7 +192,7 @@ mod tests {
         Arc::make_mut(&mut inputs.endpoints).tasks = tasks;
         let mut tracked = EndedEndpoints::default();
         tracked.update(&inputs);
-        let ended = tracked.update(&view(&[], true, true));
+        let ended = tracked.update(&view(&[], State::Serving));
         assert_eq!(ended.len(), 2 * REFUSED_MAX);
         assert_eq!(tracked.refused().count(), REFUSED_MAX);
     }

@@ -32,8 +32,8 @@ pub enum Error {
     /// The packet filter rejected a change.
     #[error("failed to set up a container's packet filter")]
     Filter(#[source] Box<nft::Error>),
-    /// The port is published for another container on this node. Docker's clients look for the words "port is
-    /// already allocated".
+    /// The port is published for another container on this node. Docker's clients look for the
+    /// words "port is already allocated".
     #[error(
         "port {port}/{protocol} of this node is in use by container {holder}, so the port is already \
          allocated: publish another port, or stop the container"

@@ -64,7 +64,7 @@ impl BalancerInputs {
             for port in service.ports.iter().filter(is_ingress) {
                 for frontend in frontends(port) {
                     let family = of_family(on(service.service, ingress.id), frontend.address);
-                    let to_port = |one: Backend| one.with_port(port.target_port);
+                    let to_port = |backend: Backend| backend.with_port(port.target_port);
                     let to = Service {
                         backends: family.into_iter().map(to_port).collect(),
                         affinity: affinity(service.affinity),
@@ -89,7 +89,7 @@ impl BalancerInputs {
 
     /// Virtual IPs for a container: services on its networks, and its DNS server.
     pub(crate) fn inside(&self, sandbox: &Sandbox) -> Services {
-        let networks = sandbox.interfaces.iter().filter_map(|one| one.network);
+        let networks = sandbox.interfaces.iter().filter_map(|interface| interface.network);
         let mut services: Services = networks
             .filter_map(|network| self.by_network.get(&network))
             .flatten()
@@ -112,7 +112,8 @@ impl BalancerInputs {
             let outer = sandbox.outer_addresses();
             for port in &sandbox.host_ports {
                 for frontend in frontends(port) {
-                    let of_family = |one: &&IpAddr| one.is_ipv4() == frontend.address.is_ipv4();
+                    let of_family =
+                        |address: &&IpAddr| address.is_ipv4() == frontend.address.is_ipv4();
                     let Some(address) = outer.iter().find(of_family) else {
                         continue;
                     };
@@ -169,7 +170,7 @@ fn backends(view: &NetworkInputs) -> Backends {
                 };
                 backend.is_local = task.node == view.node;
                 // An address occurs once, with the serving task.
-                match all.iter_mut().find(|one| one.address == backend.address) {
+                match all.iter_mut().find(|known| known.address == backend.address) {
                     Some(known) if known.weight == 0 => *known = backend,
                     Some(_) => {}
                     None => all.push(backend),
@@ -181,7 +182,7 @@ fn backends(view: &NetworkInputs) -> Backends {
 }
 
 fn of_family(backends: &[Backend], like: IpAddr) -> Vec<Backend> {
-    let is_like = |one: &&Backend| one.address.is_ipv4() == like.is_ipv4();
+    let is_like = |backend: &&Backend| backend.address.is_ipv4() == like.is_ipv4();
     backends.iter().filter(is_like).copied().collect()
 }
 
@@ -233,8 +234,8 @@ pub(crate) fn node_bridges(
             continue;
         };
         let network = interface.network.and_then(|id| view.network(id));
-        let is_local = network.is_none_or(|one| one.spec.driver == NetworkDriver::Bridge);
-        let is_internal = network.is_some_and(|one| one.spec.internal);
+        let is_local = network.is_none_or(|network| network.spec.driver == NetworkDriver::Bridge);
+        let is_internal = network.is_some_and(|network| network.spec.internal);
         if interface.is_ingress {
             continue;
         }
@@ -249,16 +250,16 @@ pub(crate) fn node_bridges(
         outbound.entry(bridge.clone()).or_insert_with(|| Outbound {
             bridge: bridge.to_string(),
             source: network
-                .and_then(|one| one.spec.options.get(crate::SOURCE_OPTION)?.parse().ok()),
+                .and_then(|network| network.spec.options.get(crate::SOURCE_OPTION)?.parse().ok()),
             subnets: subnets
                 .iter()
-                .map(|one| Subnet {
-                    address: one.subnet.addr(),
-                    prefix_bits: one.subnet.prefix_len(),
+                .map(|local| Subnet {
+                    address: local.subnet.addr(),
+                    prefix_bits: local.subnet.prefix_len(),
                 })
                 .collect(),
             isolated: *is_isolated,
-            masquerades: network.is_none_or(|one| masquerades(&one.spec)),
+            masquerades: network.is_none_or(|network| masquerades(&network.spec)),
         });
     }
     node_bridges.internal = internal.into_iter().collect();

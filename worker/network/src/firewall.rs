@@ -2,8 +2,8 @@
 //!
 //! In netfilter, a packet must pass all tables, so a table of ours cannot accept what another one
 //! drops. These firewalls drop forwarded packets by default, and with them all traffic of
-//! containers. [`Admission`] therefore adds the interfaces of containers to the firewall itself, with
-//! the firewall's own program. The kernel reports each change of the firewall's table, so the
+//! containers. [`Admission`] therefore adds the interfaces of containers to the firewall itself,
+//! with the firewall's own program. The kernel reports each change of the firewall's table, so the
 //! interfaces return after `ufw reload`, for example.
 //!
 //! Ports of the host are the business of its administrator: [`closed_ports`] only names them.
@@ -21,8 +21,8 @@ use types::host_check::{Finding, Firewall};
 
 use crate::state::PREFIX;
 
-/// A firewall is loaded in many steps, each of which the kernel reports. A check waits as long as the
-/// last one took, within these limits, so that it does not slow the loading down.
+/// A firewall is loaded in many steps, each of which the kernel reports. A check waits as long as
+/// the last one took, within these limits, so that it does not slow the loading down.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Delay of the first attempt after a failure. It doubles up to [`PERIOD`].
@@ -118,14 +118,16 @@ fn interfaces(named_bridges: &BTreeSet<String>) -> BTreeSet<String> {
     named.chain([format!("{PREFIX}+")]).collect()
 }
 
-/// `trusted` has the interfaces that were added to firewalld before.
+/// Adds the interfaces to all firewalls of the host. `trusted` has the interfaces that were added
+/// to firewalld before.
 fn admit(interfaces: &BTreeSet<String>, trusted: &mut BTreeSet<String>) -> io::Result<()> {
     // Only firewalls with a table here count: that of another network namespace may answer too.
     let firewalls = nft::foreign::firewalls().map_err(io::Error::other)?;
     let programs = iptables::programs(firewalls).into_iter();
     let mut results: Vec<_> =
         programs.map(|program| iptables::admit(&program, interfaces)).collect();
-    // The program of firewalld is slow, and most changes, such as those of fail2ban, do not concern us.
+    // The program of firewalld is slow, and most changes, such as those of fail2ban, do not concern
+    // us.
     let is_known = |name: &String| nft::foreign::firewalld_knows(name.trim_end_matches('+'));
     let is_current = || {
         trusted == interfaces
@@ -149,9 +151,10 @@ fn withdraw() {
 /// The machines for which a port must be open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Callers {
-    /// Their addresses are unknown, so each rule for some source or interface counts.
+    /// The other nodes. Their addresses are unknown, so each rule for some source or interface
+    /// counts.
     Nodes,
-    /// A rule that trusts one source or interface, such as a VPN, does not count.
+    /// Clients anywhere. A rule that trusts one source or interface, such as a VPN, does not count.
     Visitors,
 }
 

@@ -33,9 +33,9 @@ pub(crate) fn settings() -> KernelSettings {
     }
 }
 
-/// Enables forwarding in the network namespace of the calling thread, if it is off. `allowed` is what the
-/// firewall permits over IPv4 and IPv6: if an administrator has just disabled forwarding, that is still
-/// everything, and the node would be an open router until the next pass.
+/// Enables forwarding in the network namespace of the calling thread, if it is off. `allowed` is
+/// what the firewall permits over IPv4 and IPv6: if an administrator has just disabled forwarding,
+/// that is still everything, and the node would be an open router until the next pass.
 pub(crate) fn enable_forwarding(has_ipv6: bool, allowed: [&Forwarding; 2]) -> io::Result<()> {
     let [guards_v4, guards_v6] = allowed.map(|forwarding| *forwarding != Forwarding::Everything);
     if guards_v4 && read(IPV4, "all", "forwarding")? == OFF {
@@ -127,8 +127,8 @@ fn interfaces(family: &str) -> io::Result<BTreeSet<String>> {
     Ok(interfaces)
 }
 
-/// The IPv6 parameters of the interfaces, if the kernel has them. They stay open, because the kernel searches their
-/// path among those of all containers.
+/// The IPv6 parameters of the interfaces, if the kernel has them. They stay open, because the
+/// kernel searches their path among those of all containers.
 #[derive(Debug)]
 pub(crate) struct Parameters(Option<File>);
 

@@ -24,28 +24,28 @@ pub(crate) struct MachineFacts {
     pub(crate) forwarding_v6: Forwarding,
 }
 
-pub(crate) fn host_policy(inputs: DesiredInputs<'_>, bridges: &MachineFacts) -> HostPolicy {
+pub(crate) fn host_policy(inputs: DesiredInputs<'_>, facts: &MachineFacts) -> HostPolicy {
     let view = inputs.view;
     let peers = view.endpoints.peers.values();
     let others = peers.filter(|peer| peer.node != view.node);
     let mut policy = HostPolicy {
         container_prefix: PREFIX.to_owned(),
         vxlan_port: data_path_port(view),
-        vxlan_interfaces: bridges.vxlan_interfaces.clone(),
+        vxlan_interfaces: facts.vxlan_interfaces.clone(),
         vxlan_peers: vxlan_peers(inputs),
         cluster_ports: ClusterPorts {
             tcp: [view.manager_port, IMAGE_PORT].into(),
             udp: [GOSSIP_PORT, ENCRYPTED_PORT].into(),
         },
         nodes: others.flat_map(|peer| &peer.data_path).copied().collect(),
-        forwarding_v4: bridges.forwarding_v4.clone(),
-        forwarding_v6: bridges.forwarding_v6.clone(),
+        forwarding_v4: facts.forwarding_v4.clone(),
+        forwarding_v6: facts.forwarding_v6.clone(),
         ..HostPolicy::default()
     };
     if let Some(ingress) = view.ingress() {
         policy.answering_bridges.insert(bridge_of(ingress).to_string());
     }
-    for interface in inputs.sandboxes.iter().flat_map(|one| &one.interfaces) {
+    for interface in inputs.sandboxes.iter().flat_map(|sandbox| &sandbox.interfaces) {
         let InterfaceKind::Bridge { bridge, .. } = &interface.base else {
             continue;
         };

@@ -79,15 +79,16 @@ impl NetworkInputs {
         Arc::new(inputs)
     }
 
-    /// Removes subnets of the ingress network that contain one of these addresses, which the machine
-    /// needs: the node has an address in each of them, and would lose its connections. The managers
-    /// move the network.
+    /// Removes subnets of the ingress network that contain one of these addresses, which the
+    /// machine needs: the node has an address in each of them, and would lose its connections. The
+    /// managers move the network.
     #[must_use]
     pub(crate) fn without_conflict(self: &Arc<Self>, machine: &BTreeSet<IpAddr>) -> Arc<Self> {
         let Some(ingress) = self.ingress() else {
             return Arc::clone(self);
         };
-        let is_used = |one: &&Subnet| machine.iter().any(|address| one.subnet.contains(address));
+        let is_used =
+            |subnet: &&Subnet| machine.iter().any(|address| subnet.subnet.contains(address));
         let used = ingress.subnets.iter().filter(is_used);
         // A task has an address in each subnet of its segment.
         let used: BTreeSet<u32> = used.map(|subnet| subnet.vni).collect();
@@ -102,11 +103,11 @@ impl NetworkInputs {
         };
         let mut endpoints = EndpointTable::clone(&self.endpoints);
         for task in endpoints.tasks.values_mut() {
-            let is_gone = |one: &NetworkAttachment| {
-                one.network == network.id && !one.addresses.iter().any(has)
+            let is_gone = |attachment: &NetworkAttachment| {
+                attachment.network == network.id && !attachment.addresses.iter().any(has)
             };
             if task.attachments.iter().any(is_gone) {
-                Arc::make_mut(task).attachments.retain(|one| !is_gone(one));
+                Arc::make_mut(task).attachments.retain(|attachment| !is_gone(attachment));
             }
         }
         if network.subnets.is_empty() {
@@ -139,14 +140,16 @@ impl NetworkInputs {
     }
 }
 
-/// Returns the network with the driver options and subnets of the network `source`.
+/// Returns the network with the driver options and subnets of the network that its `config_from`
+/// names; `None` if that is not among `networks`.
 fn configured<'n>(
     network: &Network,
     mut networks: impl Iterator<Item = &'n Arc<Network>>,
 ) -> Option<Arc<Network>> {
     let source = network.spec.config_from.as_deref()?;
-    let source =
-        networks.find(|one| one.spec.config_only && one.spec.name.eq_ignore_ascii_case(source))?;
+    let source = networks.find(|network| {
+        network.spec.config_only && network.spec.name.eq_ignore_ascii_case(source)
+    })?;
     let spec = NetworkSpec {
         options: source.spec.options.clone(),
         pools: source.spec.pools.clone(),

@@ -57,7 +57,8 @@ pub fn is_interface_name(name: &str) -> bool {
         && !["lo", "all", "default"].contains(&name)
 }
 
-/// Parses `net.ipv4.conf.IFNAME.log_martians=1`. The path never leaves the parameters of the interface.
+/// Parses `net.ipv4.conf.IFNAME.log_martians=1`. The path never leaves the parameters of the
+/// interface.
 fn sysctl(text: &str) -> Result<(String, String), String> {
     let is_word = |word: &str| {
         let fits = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';

@@ -4,14 +4,14 @@
 //! node's containers ([`Sandbox`]): `desired` derives it, `plan` compares it with the observed
 //! state, and `machine` applies the changes. All objects are in the node's network namespace with
 //! names that start with `sw-`, or in a container's namespace. Therefore nothing is lost when the
-//! daemon crashes, and unknown objects with this prefix can be removed. A bridge that a user has named
-//! is recognized by its link group instead.
+//! daemon crashes, and unknown objects with this prefix can be removed. A bridge that a user has
+//! named is recognized by its link group instead.
 //!
 //! An overlay network is a bridge without addresses and with one VXLAN device per subnet and
 //! address family. There is no learning and no flooding to other nodes: FDB and neighbor entries
-//! come from the endpoint table. An encrypted network uses the kernel's [`wireguard`] device, or a TAP
-//! device instead, which the datapath process creates ([`NetworkHandle::encryption`]). The packet
-//! filter blocks plaintext first.
+//! come from the endpoint table. An encrypted network uses the kernel's [`wireguard`] device, or a
+//! TAP device instead, which the datapath process creates ([`NetworkHandle::encryption`]). The
+//! packet filter blocks plaintext first.
 //!
 //! Virtual IPs, published ports and outbound NAT are implemented by the packet filter ([`nft`]);
 //! `filter` derives its inputs.

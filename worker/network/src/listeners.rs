@@ -92,15 +92,15 @@ pub(crate) fn overlap(one: Option<IpAddr>, other: Option<IpAddr>) -> bool {
         && (one == other || one.is_unspecified() || other.is_unspecified())
 }
 
-/// Returns the programs that use ports of this node in a swarm instead of the daemon and its datapath
-/// process, with the port.
+/// Returns the programs that use ports of this node in a swarm instead of the daemon and its
+/// datapath process, with the port.
 #[must_use]
 pub fn programs_on_node_ports() -> Vec<(String, String)> {
     let listeners = Listeners::read();
     let ports = [(Protocol::Tcp, IMAGE_PORT), (Protocol::Udp, GOSSIP_PORT)];
     let program = |(protocol, port)| {
         let program = program_of(listeners.at(protocol, port, None)?);
-        // Those of this node are always visible.
+        // The daemon's own processes are always visible, so an invisible owner is another program.
         let program = program.unwrap_or_else(|| "another program".to_owned());
         let is_own = program.starts_with("swarmd ") || program.starts_with("swarm-datapath ");
         (!is_own).then(|| (format!("{port}/{protocol}"), program))

@@ -28,8 +28,8 @@ pub(crate) struct LocalSubnet {
 pub(crate) struct LocalSubnets {
     outbound: Vec<LocalSubnet>,
     networks: BTreeMap<NetworkId, Vec<LocalSubnet>>,
-    /// The MAC address with which each address was last used. Other containers keep it in their neighbor
-    /// tables for up to a minute, and would not reach a successor with another one.
+    /// The MAC address with which each address was last used. Other containers keep it in their
+    /// neighbor tables for up to a minute, and would not reach a successor with another one.
     #[serde(skip)]
     macs: BTreeMap<IpAddr, Mac>,
 }
@@ -88,7 +88,7 @@ impl LocalSubnets {
                 has_bridge || (network.spec.ipv6 && requested.is_empty())
             }
         };
-        if needs_ipv6 && !chosen.iter().any(|one| one.gateway.is_ipv6()) {
+        if needs_ipv6 && !chosen.iter().any(|subnet| subnet.gateway.is_ipv6()) {
             chosen.push(subnet_of(free_ipv6(node, &all)?));
         }
         match purpose {
@@ -131,16 +131,20 @@ impl LocalSubnets {
         let mut given = Vec::new();
         let mut mac = chosen.mac;
         for is_ipv4 in [true, false] {
-            let of_family: Vec<LocalSubnet> =
-                subnets.iter().filter(|one| one.gateway.is_ipv4() == is_ipv4).copied().collect();
-            let (subnet, address) = match chosen.ips.iter().find(|one| one.is_ipv4() == is_ipv4) {
-                Some(address) => (check_chosen(&of_family, *address, taken)?, *address),
-                None if of_family.is_empty() || !(is_ipv4 || with_ipv6) => continue,
-                None => {
-                    let found = self.lowest_free(&of_family, mac, taken);
-                    found.ok_or(Error::Exhausted(subnets[0].subnet))?
-                }
-            };
+            let of_family: Vec<LocalSubnet> = subnets
+                .iter()
+                .filter(|subnet| subnet.gateway.is_ipv4() == is_ipv4)
+                .copied()
+                .collect();
+            let (subnet, address) =
+                match chosen.ips.iter().find(|address| address.is_ipv4() == is_ipv4) {
+                    Some(address) => (check_chosen(&of_family, *address, taken)?, *address),
+                    None if of_family.is_empty() || !(is_ipv4 || with_ipv6) => continue,
+                    None => {
+                        let found = self.lowest_free(&of_family, mac, taken);
+                        found.ok_or(Error::Exhausted(subnets[0].subnet))?
+                    }
+                };
             self.macs.insert(address, *mac.get_or_insert(endpoint_mac(address)));
             let length = subnet.subnet.prefix_len();
             let address = IpNet::new(address, length).expect("the length is that of its subnet");
@@ -149,8 +153,8 @@ impl LocalSubnets {
         Ok(given)
     }
 
-    /// The lowest free address, if possible one that had no other MAC address before. Without `mac`, that
-    /// follows from the address.
+    /// The lowest free address, if possible one that had no other MAC address before. Without
+    /// `mac`, that follows from the address.
     fn lowest_free(
         &self,
         subnets: &[LocalSubnet],
@@ -178,7 +182,7 @@ fn check_chosen(
 ) -> Result<LocalSubnet, Error> {
     let subnet = subnets
         .iter()
-        .find(|one| is_host(&one.subnet, &address))
+        .find(|local| is_host(&local.subnet, &address))
         .ok_or(Error::NotInSubnet(address))?;
     if is_free(subnet, &address, taken) { Ok(*subnet) } else { Err(Error::AddressTaken(address)) }
 }
@@ -189,7 +193,7 @@ fn is_free(subnet: &LocalSubnet, address: &IpAddr, taken: &BTreeSet<IpAddr>) -> 
 
 /// The first free subnet of the default pools.
 pub(crate) fn free_ipv4(taken: &[IpNet]) -> Result<IpNet, Error> {
-    let free = pools().find(|pool| !taken.iter().any(|one| overlap(one, pool)));
+    let free = pools().find(|pool| !taken.iter().any(|used| overlap(used, pool)));
     free.ok_or(Error::NoSubnet)
 }
 
@@ -206,7 +210,7 @@ pub fn next_pool(taken: &[IpNet]) -> Option<AddressPool> {
 
 /// The first free IPv6 subnet of a node.
 pub(crate) fn free_ipv6(node: NodeId, taken: &[IpNet]) -> Result<IpNet, Error> {
-    let free = ipv6_pools(node).find(|pool| !taken.iter().any(|one| overlap(one, pool)));
+    let free = ipv6_pools(node).find(|pool| !taken.iter().any(|used| overlap(used, pool)));
     free.ok_or(Error::NoSubnet)
 }
 

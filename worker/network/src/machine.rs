@@ -45,7 +45,7 @@ pub(crate) struct KernelNetwork {
 struct Step<'a> {
     request: Request,
     change: &'a Change,
-    passes: &'static [Errno],
+    tolerated: &'static [Errno],
 }
 
 impl KernelNetwork {
@@ -81,7 +81,7 @@ impl KernelNetwork {
         Ok(refusals)
     }
 
-    /// Creates an interface of a container on a device of the node.
+    /// Sends a single request that is not part of a plan.
     pub(crate) fn execute_one(&mut self, request: Request) -> io::Result<()> {
         self.socket.execute_one(request)
     }
@@ -104,7 +104,7 @@ impl KernelNetwork {
 
     /// Since Linux 6.8, a request for a link first completes a pending change of its carrier.
     pub(crate) fn await_carrier(&mut self, name: &LinkName) {
-        // A link that is missing has none.
+        // A missing link has no carrier to wait for.
         drop(observe::index_of(&mut self.socket, name));
     }
 
@@ -136,7 +136,7 @@ impl KernelNetwork {
         let requests: Vec<Request> = steps.iter().map(|step| step.request.clone()).collect();
         for (at, errno) in self.socket.execute(&requests)? {
             let step = &steps[at];
-            if !step.passes.contains(&errno) {
+            if !step.tolerated.contains(&errno) {
                 refusals.push(FailedChange { change: step.change.clone(), errno });
             }
         }
@@ -161,7 +161,7 @@ impl KernelNetwork {
         for change in changes {
             if let Change::DeleteLink(name) = change {
                 let request = message::delete_link(name);
-                steps.push(Step { request, change, passes: &[Errno::NODEV] });
+                steps.push(Step { request, change, tolerated: &[Errno::NODEV] });
                 self.indices.remove(name);
             }
         }
@@ -189,7 +189,7 @@ impl KernelNetwork {
             if let Some(request) = message::add_link(name, &link.kind, device) {
                 // If the link was created meanwhile, it is configured below and checked in the next
                 // pass.
-                steps.push(Step { request, change, passes: &[Errno::EXIST] });
+                steps.push(Step { request, change, tolerated: &[Errno::EXIST] });
                 self.indices.remove(name);
             }
         }
@@ -217,7 +217,7 @@ impl KernelNetwork {
                         namespace: inside.namespace.as_fd(),
                     };
                     let request = message::add_veth(name, bridge, &inner);
-                    steps.push(Step { request, change, passes: &[Errno::EXIST] });
+                    steps.push(Step { request, change, tolerated: &[Errno::EXIST] });
                 }
                 (None, _) | (Some(_), None | Some(Err(_))) => {
                     let change = change.clone();
@@ -242,7 +242,7 @@ impl KernelNetwork {
                 Change::SetLink(name, link) => (name, link, link.kind == LinkKind::Tap),
                 _ => continue,
             };
-            let step = |request| Step { request, change, passes: &[] };
+            let step = |request| Step { request, change, tolerated: &[] };
             let Ok(index) = self.index(name) else {
                 refusals.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
                 continue;
@@ -251,8 +251,8 @@ impl KernelNetwork {
                 self.parameters.protect(name, link.kind == LinkKind::Bridge)?;
                 let request = message::no_own_addresses(index);
                 // Kernels without IPv6 reject the request.
-                let passes = &[Errno::AFNOSUPPORT, Errno::OPNOTSUPP, Errno::INVAL];
-                steps.push(Step { request, change, passes });
+                let tolerated = &[Errno::AFNOSUPPORT, Errno::OPNOTSUPP, Errno::INVAL];
+                steps.push(Step { request, change, tolerated });
             }
             let mut attributes = vec![LinkAttribute::Mtu(link.mtu)];
             attributes.extend(link.mac.map(|mac| LinkAttribute::Address(mac.to_vec())));
@@ -280,7 +280,7 @@ impl KernelNetwork {
         const GONE: &[Errno] = &[Errno::NOENT, Errno::NODEV, Errno::ADDRNOTAVAIL, Errno::SRCH];
         let mut steps = Vec::new();
         for change in changes {
-            let (name, passes): (_, &[Errno]) = match change {
+            let (name, tolerated): (_, &[Errno]) = match change {
                 Change::DeleteLink(_) | Change::AddLink(..) | Change::SetLink(..) => continue,
                 Change::DeleteAddress(name, _)
                 | Change::DeletePortMac(name, _)
@@ -298,7 +298,7 @@ impl KernelNetwork {
                 _ => Ok(None),
             };
             let (Ok(index), Ok(device)) = (self.index(name), device) else {
-                if passes.is_empty() {
+                if tolerated.is_empty() {
                     refusals.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
                 }
                 continue;
@@ -322,7 +322,7 @@ impl KernelNetwork {
                     message::add_neighbor(index, *address, *mac)
                 }
             };
-            steps.push(Step { request, change, passes });
+            steps.push(Step { request, change, tolerated });
         }
         self.run(steps, refusals)
     }

@@ -35,7 +35,7 @@ pub(crate) fn read(
     ours: &BTreeSet<u32>,
 ) -> io::Result<MachineSubnets> {
     let mut machine = MachineSubnets::default();
-    for address in addresses.filter(|one| !is_local(one)) {
+    for address in addresses.filter(|address| !is_local(address)) {
         machine.subnets.push(address.trunc());
         machine.addresses.insert(address.addr());
         if types::node::is_public(address.addr()) {
@@ -54,8 +54,8 @@ pub(crate) fn read(
 }
 
 impl MachineSubnets {
-    /// Adds the bridge networks that belong to this node only: the networks of the cluster avoid them
-    /// like other subnets of the machine.
+    /// Adds the bridge networks that belong to this node only: the networks of the cluster avoid
+    /// them like other subnets of the machine.
     pub(crate) fn with_networks(mut self, networks: &NodeOnlyNetworks) -> Self {
         let networks = networks.values();
         let bridges = networks.filter(|network| network.spec.driver == NetworkDriver::Bridge);
@@ -70,7 +70,7 @@ impl MachineSubnets {
     fn limit(&mut self) {
         self.subnets = IpNet::aggregate(&self.subnets);
         // The largest subnets matter most.
-        self.subnets.sort_by_key(|one| (one.prefix_len(), *one));
+        self.subnets.sort_by_key(|subnet| (subnet.prefix_len(), *subnet));
         self.subnets.truncate(MACHINE_SUBNETS_MAX);
     }
 }

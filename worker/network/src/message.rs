@@ -48,7 +48,7 @@ pub(crate) fn add_link(name: &LinkName, kind: &LinkKind, device: Option<u32>) ->
                 InfoBridge::NfCallArpTables(false),
                 // Multicast snooping drops neighbor solicitations.
                 InfoBridge::MulticastSnooping(false),
-                // Also without STP, its end would look like a change of each new port.
+                // Even without STP, the end of the delay would look like a change of each new port.
                 InfoBridge::ForwardDelay(0),
             ]),
         ),
@@ -76,7 +76,7 @@ pub(crate) fn add_link(name: &LinkName, kind: &LinkKind, device: Option<u32>) ->
     Some(Request { message: RouteNetlinkMessage::NewLink(message), flags: CREATE })
 }
 
-/// An interface in a container's namespace; `outer` is the host side.
+/// An interface in a container's namespace.
 pub(crate) struct ContainerInterface<'a> {
     pub(crate) name: &'a str,
     pub(crate) mac: Mac,
@@ -180,7 +180,8 @@ pub(crate) fn set_port(index: u32, port: &BridgePort) -> Request {
 /// Group of the links to delete. Unused by others: the number consists of the letters "swrm".
 const MARKED: LinkAttribute = LinkAttribute::Group(0x7377_726d);
 
-/// Group of the bridges that users have named, which they have from their creation: the letters "swbr".
+/// Group of the bridges that users have named, which they have from their creation: the letters
+/// "swbr".
 pub const NAMED_BRIDGE_GROUP: u32 = 0x7377_6272;
 const NAMED: LinkAttribute = LinkAttribute::Group(NAMED_BRIDGE_GROUP);
 
@@ -195,7 +196,8 @@ pub(crate) fn mark_link(name: &LinkName) -> Request {
     set_link(0, vec![name, MARKED], None)
 }
 
-/// The kernel waits for all users of deleted links once per request.
+/// Deletes all marked links in one request, because the kernel waits for the users of deleted links
+/// once per request.
 pub(crate) fn delete_marked_links() -> Request {
     let mut message = LinkMessage::default();
     message.attributes = vec![MARKED];
@@ -243,12 +245,12 @@ fn address_message(index: u32, address: IpNet) -> AddressMessage {
 /// Adds an FDB entry: a MAC address on a bridge port.
 pub(crate) fn add_port_mac(port: u32, mac: Mac) -> Request {
     let state = NeighbourState::Noarp;
-    forwarding(port, mac, None, NeighbourFlags::Controller, state, true)
+    add_entry(fdb_entry(port, mac, None, NeighbourFlags::Controller, state))
 }
 
 pub(crate) fn delete_port_mac(port: u32, mac: Mac) -> Request {
     let state = NeighbourState::Noarp;
-    forwarding(port, mac, None, NeighbourFlags::Controller, state, false)
+    delete_entry(fdb_entry(port, mac, None, NeighbourFlags::Controller, state))
 }
 
 /// The location of a MAC address: a node, and the device through which packets to it must leave.
@@ -261,22 +263,21 @@ pub(crate) struct RemoteNode {
 /// Adds an FDB entry: a MAC address on another node.
 pub(crate) fn add_tunnel_mac(tunnel: u32, mac: Mac, node: RemoteNode) -> Request {
     let state = NeighbourState::Permanent;
-    forwarding(tunnel, mac, Some(node), NeighbourFlags::Own, state, true)
+    add_entry(fdb_entry(tunnel, mac, Some(node), NeighbourFlags::Own, state))
 }
 
 pub(crate) fn delete_tunnel_mac(tunnel: u32, mac: Mac, node: RemoteNode) -> Request {
     let state = NeighbourState::Permanent;
-    forwarding(tunnel, mac, Some(node), NeighbourFlags::Own, state, false)
+    delete_entry(fdb_entry(tunnel, mac, Some(node), NeighbourFlags::Own, state))
 }
 
-fn forwarding(
+fn fdb_entry(
     index: u32,
     mac: Mac,
     node: Option<RemoteNode>,
     flags: NeighbourFlags,
     state: NeighbourState,
-    is_added: bool,
-) -> Request {
+) -> NeighbourMessage {
     let mut message = NeighbourMessage::default();
     message.header.family = AddressFamily::Bridge;
     message.header.ifindex = index;
@@ -289,7 +290,7 @@ fn forwarding(
         let device = device.map(NeighbourAttribute::IfIndex);
         message.attributes.extend(device);
     }
-    neighbor_request(message, is_added)
+    message
 }
 
 /// Adds a neighbor entry.
@@ -297,11 +298,11 @@ pub(crate) fn add_neighbor(index: u32, address: IpAddr, mac: Mac) -> Request {
     let mut message = neighbor(index, address);
     message.header.state = NeighbourState::Permanent;
     message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
-    neighbor_request(message, true)
+    add_entry(message)
 }
 
 pub(crate) fn delete_neighbor(index: u32, address: IpAddr) -> Request {
-    neighbor_request(neighbor(index, address), false)
+    delete_entry(neighbor(index, address))
 }
 
 fn neighbor(index: u32, address: IpAddr) -> NeighbourMessage {
@@ -312,12 +313,12 @@ fn neighbor(index: u32, address: IpAddr) -> NeighbourMessage {
     message
 }
 
-fn neighbor_request(message: NeighbourMessage, is_added: bool) -> Request {
-    if is_added {
-        Request { message: RouteNetlinkMessage::NewNeighbour(message), flags: PUT }
-    } else {
-        Request { message: RouteNetlinkMessage::DelNeighbour(message), flags: 0 }
-    }
+fn add_entry(message: NeighbourMessage) -> Request {
+    Request { message: RouteNetlinkMessage::NewNeighbour(message), flags: PUT }
+}
+
+fn delete_entry(message: NeighbourMessage) -> Request {
+    Request { message: RouteNetlinkMessage::DelNeighbour(message), flags: 0 }
 }
 
 /// Adds a route with a gateway, or an on-link route.

@@ -68,7 +68,8 @@ pub(crate) fn smallest_mtu(known: impl Iterator<Item = u32>) -> u32 {
 #[must_use]
 pub fn path(own: &[IpAddr], of_peer: &[IpAddr]) -> Option<(IpAddr, IpAddr)> {
     [true, false].into_iter().find_map(|is_ipv4| {
-        let pick = |all: &[IpAddr]| all.iter().find(|one| one.is_ipv4() == is_ipv4).copied();
+        let pick =
+            |all: &[IpAddr]| all.iter().find(|address| address.is_ipv4() == is_ipv4).copied();
         Some((pick(own)?, pick(of_peer)?))
     })
 }
@@ -100,7 +101,7 @@ mod tests {
     #[test]
     fn paths_use_one_address_family() {
         let list = |text: &str| -> Vec<IpAddr> {
-            text.split_ascii_whitespace().map(|one| one.parse().unwrap()).collect()
+            text.split_ascii_whitespace().map(|text| text.parse().unwrap()).collect()
         };
         for (own, peer, expected) in [
             ("10.0.0.1", "10.0.0.2", Some("10.0.0.1 10.0.0.2")),

@@ -91,8 +91,8 @@ impl NetworkHandle {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Waits until the thread ends, which only happens after the last handle was dropped. The result
-    /// refers to no handle.
+    /// Waits until the thread ends, which only happens after the last handle was dropped. The
+    /// result refers to no handle.
     ///
     /// # Errors
     /// If the thread panicked. All requests fail then.
@@ -151,8 +151,9 @@ impl NetworkHandle {
         let is_complete = |view: &Option<Arc<NetworkInputs>>| {
             let view = view.as_ref();
             view.is_some_and(|view| {
-                attachments.iter().all(|one| {
-                    own.contains_key(&one.network) || view.network(one.network).is_some()
+                attachments.iter().all(|attachment| {
+                    own.contains_key(&attachment.network)
+                        || view.network(attachment.network).is_some()
                 })
             })
         };
@@ -164,13 +165,14 @@ impl NetworkHandle {
         self.request(|reply| Command::Release { task, reply }).await
     }
 
-    /// Releases all other tasks. Returns those with a running container and its init process.
+    /// Releases all tasks except `known`. Returns the running containers with the PIDs of their
+    /// init processes.
     pub async fn retain(&self, known: BTreeSet<TaskId>) -> Result<Vec<(Sandbox, u32)>, Error> {
         self.request(|reply| Command::Retain { known, reply }).await
     }
 
-    /// Creates a network that belongs to this node only. Subnets and gateways that are not requested
-    /// are chosen, and stay the same.
+    /// Creates a network that belongs to this node only. Subnets and gateways that are not
+    /// requested are chosen, and stay the same.
     ///
     /// # Errors
     /// If the name or a subnet is in use.
@@ -242,7 +244,7 @@ impl NetworkHandle {
 
     /// Starts a pass immediately, for example because a device was created.
     pub async fn reconcile_now(&self) -> Result<(), Error> {
-        self.request(|reply| Command::Look { reply }).await
+        self.request(|reply| Command::ReconcileNow { reply }).await
     }
 
     pub fn counts(&self) -> Counts {

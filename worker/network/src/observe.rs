@@ -84,7 +84,7 @@ pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
     let ours: BTreeSet<u32> =
         names.iter().filter(|(_, name)| !is_other(name)).map(|(index, _)| *index).collect();
     let others = observed.addresses.iter().filter(|(_, link, _)| is_other(link));
-    observed.machine = machine_subnets::read(socket, others.map(|one| one.0), &ours)?;
+    observed.machine = machine_subnets::read(socket, others.map(|(address, ..)| *address), &ours)?;
     observe_forwarding(socket, &own, &mut observed.state)?;
     observe_neighbors(socket, &own, &mut observed.state)?;
     Ok(observed)
@@ -199,7 +199,7 @@ fn link_kind(kind: Option<&InfoKind>, data: Option<&InfoData>) -> LinkKind {
 }
 
 fn port(bridge: &LinkName, flags: &[InfoBridgePort]) -> BridgePort {
-    let mut port = BridgePort::container(bridge.clone(), false);
+    let mut port = BridgePort::container(bridge.clone());
     let mut unicast = true;
     let mut multicast = true;
     let mut broadcast = true;
@@ -339,7 +339,7 @@ fn address_of(bytes: &[u8]) -> Option<IpAddr> {
     ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-/// Added by the kernel.
+/// Whether it is an IPv6 link-local address, which the kernel adds by itself.
 fn is_link_local(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(_) => false,

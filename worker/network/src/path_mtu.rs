@@ -1,10 +1,10 @@
 //! Lets the kernel learn the MTU of the paths to other nodes, and notices when it has.
 //!
-//! A router that cannot forward a packet answers with ICMP, and the kernel remembers the smaller MTU
-//! for ten minutes, without a notification. VXLAN packets over IPv4 cause no such answer, because
-//! routers may fragment them. Two nodes would then use different MTUs, and the one with the smaller
-//! would drop large datagrams of the other. Each node therefore sends probes that must not be
-//! fragmented, and watches the answers to all its packets.
+//! A router that cannot forward a packet answers with ICMP, and the kernel remembers the smaller
+//! MTU for ten minutes, without a notification. VXLAN packets over IPv4 cause no such answer,
+//! because routers may fragment them. Two nodes would then use different MTUs, and the one with the
+//! smaller would drop large datagrams of the other. Each node therefore sends probes that must not
+//! be fragmented, and watches the answers to all its packets.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -39,7 +39,8 @@ pub(crate) struct PathMtu {
 }
 
 impl PathMtu {
-    /// Without a family or without `CAP_NET_RAW`, a change is only noticed in the next periodic pass.
+    /// Without a family or without `CAP_NET_RAW`, a change is only noticed in the next periodic
+    /// pass.
     pub(crate) fn open() -> Self {
         // A raw socket sees the IP header only for IPv4.
         let skip_header = SockFilter::new(LOAD_IPV4_HEADER_LENGTH, 0, 0, 0);
@@ -59,8 +60,8 @@ impl PathMtu {
         any
     }
 
-    /// Sends a packet of `mtu` bytes on each path, which is a local and a remote address. The port of
-    /// gossip is open in every swarm, and gossip ignores packets that it cannot decrypt.
+    /// Sends a packet of `mtu` bytes on each path, which is a local and a remote address. The port
+    /// of gossip is open in every swarm, and gossip ignores packets that it cannot decrypt.
     pub(crate) fn probe(&mut self, paths: &[(IpAddr, IpAddr)], mtu: u32) {
         let is_used = |address| paths.iter().any(|(own, _)| *own == address);
         self.senders.retain(|(own, _)| is_used(*own));
@@ -69,6 +70,7 @@ impl PathMtu {
             if !self.senders.iter().any(|(address, _)| *address == own) {
                 self.senders.extend(sender(own).map(|sender| (own, sender)));
             }
+            // The headers of IP and UDP.
             let headers = if own.is_ipv4() { 28 } else { 48 };
             let payload = zeros.get(headers..).unwrap_or_default();
             for (_, socket) in self.senders.iter().filter(|(address, _)| *address == own) {

@@ -132,7 +132,7 @@ pub(crate) fn plan(desired: &KernelState, observed: &KernelState) -> Vec<Change>
     let mut changes = Vec::new();
     // Links that are created, removed or moved to another bridge, which loses their entries.
     let mut fresh: BTreeSet<&LinkName> = BTreeSet::new();
-    // Removed links.
+    // Links that are removed or created, so that nothing observed on them remains.
     let mut gone: BTreeSet<&LinkName> = BTreeSet::new();
     for (name, link) in &observed.links {
         let fits = desired.links.get(name).is_some_and(|wanted| wanted.kind == link.kind);
@@ -190,7 +190,8 @@ fn is_set_up(found: &Link, wanted: &Link) -> bool {
         && found.port == wanted.port
 }
 
-/// Deletions first, so that a moved address is not removed from its new location.
+/// Plans addresses, FDB entries and neighbor entries. Deletions come first, so that a moved address
+/// is not removed from its new location.
 fn plan_entries(
     desired: &KernelState,
     observed: &KernelState,
@@ -198,40 +199,45 @@ fn plan_entries(
     fresh: &BTreeSet<&LinkName>,
     changes: &mut Vec<Change>,
 ) {
-    for at in observed.addresses.difference(&desired.addresses).filter(|at| !gone.contains(&at.0)) {
-        changes.push(Change::DeleteAddress(at.0.clone(), at.1));
-    }
-    for at in observed.port_macs.difference(&desired.port_macs).filter(|at| !gone.contains(&at.0)) {
-        changes.push(Change::DeletePortMac(at.0.clone(), at.1));
-    }
-    for (at, node) in observed.tunnel_macs.iter().filter(|(at, _)| !gone.contains(&at.0)) {
-        if !desired.tunnel_macs.contains_key(at) {
-            changes.push(Change::DeleteTunnelMac(at.0.clone(), at.1, *node));
+    for (link, address) in observed.addresses.difference(&desired.addresses) {
+        if !gone.contains(link) {
+            changes.push(Change::DeleteAddress(link.clone(), *address));
         }
     }
-    for at in observed.neighbors.keys().filter(|at| !gone.contains(&at.0)) {
-        if !desired.neighbors.contains_key(at) {
-            changes.push(Change::DeleteNeighbor(at.0.clone(), at.1));
+    for (link, mac) in observed.port_macs.difference(&desired.port_macs) {
+        if !gone.contains(link) {
+            changes.push(Change::DeletePortMac(link.clone(), *mac));
         }
     }
-    for at in &desired.addresses {
-        if gone.contains(&at.0) || !observed.addresses.contains(at) {
-            changes.push(Change::AddAddress(at.0.clone(), at.1));
+    for (key @ (link, mac), node) in &observed.tunnel_macs {
+        if !gone.contains(link) && !desired.tunnel_macs.contains_key(key) {
+            changes.push(Change::DeleteTunnelMac(link.clone(), *mac, *node));
         }
     }
-    for at in &desired.port_macs {
-        if fresh.contains(&at.0) || !observed.port_macs.contains(at) {
-            changes.push(Change::AddPortMac(at.0.clone(), at.1));
+    for key @ (link, address) in observed.neighbors.keys() {
+        if !gone.contains(link) && !desired.neighbors.contains_key(key) {
+            changes.push(Change::DeleteNeighbor(link.clone(), *address));
         }
     }
-    for (at, node) in &desired.tunnel_macs {
-        if gone.contains(&at.0) || observed.tunnel_macs.get(at) != Some(node) {
-            changes.push(Change::AddTunnelMac(at.0.clone(), at.1, *node));
+
+    for key @ (link, address) in &desired.addresses {
+        if gone.contains(link) || !observed.addresses.contains(key) {
+            changes.push(Change::AddAddress(link.clone(), *address));
         }
     }
-    for (at, mac) in &desired.neighbors {
-        if fresh.contains(&at.0) || observed.neighbors.get(at) != Some(mac) {
-            changes.push(Change::AddNeighbor(at.0.clone(), at.1, *mac));
+    for key @ (link, mac) in &desired.port_macs {
+        if fresh.contains(link) || !observed.port_macs.contains(key) {
+            changes.push(Change::AddPortMac(link.clone(), *mac));
+        }
+    }
+    for (key @ (link, mac), node) in &desired.tunnel_macs {
+        if gone.contains(link) || observed.tunnel_macs.get(key) != Some(node) {
+            changes.push(Change::AddTunnelMac(link.clone(), *mac, *node));
+        }
+    }
+    for (key @ (link, address), mac) in &desired.neighbors {
+        if fresh.contains(link) || observed.neighbors.get(key) != Some(mac) {
+            changes.push(Change::AddNeighbor(link.clone(), *address, *mac));
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::sandbox::Sandbox;
 /// Running containers by their ID.
 pub type RunningSandboxes = BTreeMap<TaskId, Sandbox>;
 
-/// Senders of the thread.
+/// The senders, which the networking thread owns.
 pub(crate) struct Published {
     /// Desired tunnels; `None` before the first inputs.
     pub(crate) tunnels: watch::Sender<Option<Arc<tunnel::DesiredTunnels>>>,
@@ -23,7 +23,7 @@ pub(crate) struct Published {
     pub(crate) sandboxes: watch::Sender<Arc<RunningSandboxes>>,
 }
 
-/// Receivers of its handle.
+/// The receivers, which [`crate::NetworkHandle`] owns.
 #[derive(Debug)]
 pub(crate) struct Receivers {
     pub(crate) tunnels: watch::Receiver<Option<Arc<tunnel::DesiredTunnels>>>,
@@ -50,7 +50,7 @@ impl Published {
     }
 
     pub(crate) fn add_sandboxes(&self, added: &[&Sandbox]) {
-        let added = added.iter().map(|one| (one.task, (*one).clone()));
+        let added = added.iter().map(|sandbox| (sandbox.task, (*sandbox).clone()));
         self.sandboxes.send_modify(|known| Arc::make_mut(known).extend(added));
     }
 
@@ -58,16 +58,16 @@ impl Published {
     pub(crate) fn set_sandboxes(&self, running: &[&Sandbox]) {
         self.sandboxes.send_if_modified(|known| {
             let is_same = known.len() == running.len()
-                && running.iter().all(|one| known.get(&one.task) == Some(*one));
+                && running.iter().all(|sandbox| known.get(&sandbox.task) == Some(*sandbox));
             if !is_same {
                 let mut before = std::mem::take(Arc::make_mut(known));
-                let entry = |one: &&Sandbox| {
+                let entry = |sandbox: &&Sandbox| {
                     (
-                        one.task,
+                        sandbox.task,
                         before
-                            .remove(&one.task)
-                            .filter(|known| known == *one)
-                            .unwrap_or_else(|| (*one).clone()),
+                            .remove(&sandbox.task)
+                            .filter(|known| known == *sandbox)
+                            .unwrap_or_else(|| (*sandbox).clone()),
                     )
                 };
                 *known = Arc::new(running.iter().map(entry).collect());

@@ -3,6 +3,21 @@
 //! It wakes up for requests, new inputs, kernel notifications and periodically. Requests and new
 //! inputs are applied as the difference to the last applied state; a pass reads the kernel state
 //! and repairs differences.
+//!
+//! Both kinds of work take the same steps, in which a rule precedes the links that it protects:
+//!
+//! 1. `block_plaintext` and `protect` update the packet filter, and derive the desired state.
+//! 2. `plan` compares it with the `assumed` state in `advance`, or with the observed one in `pass`.
+//! 3. `apply` changes links, addresses and their entries.
+//! 4. `publish` updates tunnels and published ports. The rules in containers follow later.
+//!
+//! ```text
+//! a task starts on another node   new inputs: `advance` adds its FDB and neighbor entries
+//! a user deletes a bridge         a notification schedules a pass, which creates it again
+//! the kernel rejects a change     the assumed state is wrong, so a pass follows soon
+//! ```
+//!
+//! `more_ports` and `idle_bridge` are shortcuts for frequent cases of `advance`.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -12,7 +27,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::{mpsc, watch};
 use types::TaskId;
 
-use crate::command::{Command, Reply, response};
+use crate::command::{Command, Reply, respond};
 use crate::counters::Counters;
 use crate::desired::{DesiredInputs, desired};
 use crate::encrypted::{encrypted_networks, tunnel_desired};
@@ -55,16 +70,18 @@ use schedule::Schedule;
 
 /// Owns the networking state of this node.
 ///
-/// Each part owns its state and changes it in the kernel. The reconciler decides what they do, and in
-/// which order: a rule precedes the links that it protects.
+/// Each part owns its state and changes it in the kernel. The reconciler decides what the parts do,
+/// and in which order.
 pub(crate) struct Reconciler {
     commands: mpsc::Receiver<Command>,
     views: watch::Receiver<Option<Arc<NetworkInputs>>>,
     wake: Arc<OwnedFd>,
     removals: nft::Removals,
     admission: Admission,
+    /// The latest inputs as the daemon has sent them.
     received: Option<Arc<NetworkInputs>>,
-    /// The latest inputs that do not conflict with the machine's addresses, and its own networks.
+    /// The received inputs without what conflicts with the machine's addresses, and with the node's
+    /// own networks.
     view: Option<Arc<NetworkInputs>>,
     published: Published,
     /// Last applied kernel state; `None` before the first pass.
@@ -94,7 +111,7 @@ impl Reconciler {
         published.networks.send_replace(networks.clone().into());
         let balancing = Filters::new(&reservations.records, options.uses_egress_hook);
         let tunnels = published.tunnels.clone();
-        // First, so that no change of the firewall is missed.
+        // Subscribes before the admission starts, so that no change of the firewall is missed.
         let removals = nft::Removals::open_here().map_err(Error::filter)?;
         let admission =
             Admission::start(options.firewall, observed.state.named_bridges().collect());
@@ -128,16 +145,16 @@ impl Reconciler {
             loop {
                 match self.commands.try_recv() {
                     Ok(Command::Reserve { task, request, reply }) => {
-                        response(reply, self.reserve(task, request))
+                        respond(reply, self.reserve(task, request))
                     }
                     Ok(Command::Adjust { task, request, reply }) => {
-                        response(reply, self.adjust(task, &request))
+                        respond(reply, self.adjust(task, &request))
                     }
                     Ok(Command::CreateNetwork { network, reply }) => {
-                        response(reply, self.create_network(network));
+                        respond(reply, self.create_network(network));
                     }
                     Ok(Command::RemoveNetwork { id, reply }) => {
-                        response(reply, self.remove_network(id));
+                        respond(reply, self.remove_network(id));
                     }
                     Ok(Command::Attach { task, pid, reply }) => attached.push((task, pid, reply)),
                     Ok(Command::Release { task, reply }) => {
@@ -150,9 +167,9 @@ impl Reconciler {
                     }
                     Ok(Command::Verify { reply }) => verifying.push(reply),
                     Ok(Command::Flush { reply }) => flushing.push(reply),
-                    Ok(Command::Look { reply }) => {
+                    Ok(Command::ReconcileNow { reply }) => {
                         self.schedule.pass_now();
-                        response(reply, Ok(()));
+                        respond(reply, Ok(()));
                     }
                     Err(mpsc::error::TryRecvError::Empty) => break,
                     Err(mpsc::error::TryRecvError::Disconnected) => return self.end(),
@@ -164,10 +181,10 @@ impl Reconciler {
                 self.advance();
             }
             for (reply, result) in retaining {
-                response(reply, result.map(|()| self.reservations.processes()));
+                respond(reply, result.map(|()| self.reservations.processes()));
             }
             for (reply, result) in released {
-                response(reply, result);
+                respond(reply, result);
             }
             self.flush(flushing);
             let is_pass_due = self.view.is_some() && self.schedule.is_pass_due();
@@ -185,8 +202,7 @@ impl Reconciler {
     fn reserve(&mut self, task: TaskId, request: NetworkRequest) -> Result<Sandbox, Error> {
         self.take_view();
         self.check_bridge_names(&request)?;
-        let known = (self.view.as_deref(), &self.filter.balancing.held);
-        self.reservations.reserve(task, request, known)
+        self.reservations.reserve(task, request, self.view.as_deref(), &self.filter.balancing.held)
     }
 
     /// Waits for an event.
@@ -210,6 +226,7 @@ impl Reconciler {
         ready.extend(answers.map(|socket| PollFd::new(socket, PollFlags::IN)));
         // An interrupted wait counts as an event.
         let _ = poll(&mut ready, timeout.as_ref());
+        // The sockets for ICMP answers follow the first three descriptors.
         let has_answers = ready[3..].iter().any(|fd| !fd.revents().is_empty());
         if has_answers && self.links.path_mtu.drain() {
             self.schedule.pass_soon();
@@ -233,6 +250,7 @@ impl Reconciler {
         }
     }
 
+    /// Applies new inputs, if there are any.
     fn take_view(&mut self) {
         if !self.views.has_changed().unwrap_or(false) {
             return;
@@ -245,8 +263,8 @@ impl Reconciler {
         }
     }
 
-    /// Uses the received inputs as far as they do not conflict with the machine's addresses, and adds
-    /// the node's own networks.
+    /// Uses the received inputs as far as they do not conflict with the machine's addresses, and
+    /// adds the node's own networks.
     fn combine_view(&mut self) {
         let Some(received) = &self.received else {
             return;
@@ -257,7 +275,7 @@ impl Reconciler {
                 .ingress()
                 .into_iter()
                 .flat_map(|ingress| &ingress.subnets)
-                .map(|one| one.subnet.to_string());
+                .map(|subnet| subnet.subnet.to_string());
             self.journal.log_once(
                 subnets.collect::<Vec<_>>().join(", "),
                 "the ingress network has addresses of this machine, so published ports are not \
@@ -355,13 +373,14 @@ impl Reconciler {
         balancing.update_containers(records, &mut self.journal);
     }
 
-    /// Updates the containers despite their pause, because a stop waits for it.
+    /// Updates the rules in containers without waiting for the end of their pause, because the stop
+    /// of a task waits for these replies.
     fn flush(&mut self, replies: Vec<Reply<()>>) {
         if !replies.is_empty() {
             self.update_containers();
         }
         for reply in replies {
-            response(reply, Ok(()));
+            respond(reply, Ok(()));
         }
     }
 
@@ -421,7 +440,7 @@ impl Reconciler {
             if self.filter.encryption.missing_devices().is_empty() {
                 self.schedule.confirm();
             } else {
-                // An ignored notification may have been relevant.
+                // An ignored notification may have announced a missing tunnel device.
                 self.schedule.pass_soon();
             }
         }

@@ -127,7 +127,7 @@ impl Records {
             .collect()
     }
 
-    /// Returns whether there was one.
+    /// Removes the record of a task. Returns whether it existed.
     pub(crate) fn remove(&mut self, task: TaskId) -> Result<bool, Error> {
         let path = self.path(task);
         files::remove(&path).map_err(failed_to("remove", &path))?;
@@ -148,7 +148,8 @@ fn open_process(record: &Record) -> Option<(TaskId, OwnedFd)> {
     Some((record.sandbox.task, record.process?.open()?))
 }
 
-/// A crash of the machine also ends its containers.
+/// Replaces a file without waiting for the disk, because a crash of the machine also ends the
+/// containers that the file describes.
 fn write<T: Serialize>(path: &Path, value: &T) -> Result<(), FileError> {
     let text = serde_json::to_vec(value).map_err(std::io::Error::other);
     text.and_then(|text| files::replace_volatile(path, &text)).map_err(failed_to("write", path))

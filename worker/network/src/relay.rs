@@ -12,8 +12,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinHandle, JoinSet};
 
-/// Maximum number of connections of all relays from other machines, so that clients cannot use up the daemon's
-/// descriptors. The same number is reserved for those from this machine.
+/// Maximum number of connections of all relays from other machines, so that clients cannot use up
+/// the daemon's descriptors. The same number is reserved for those from this machine.
 const CONNECTIONS_MAX: usize = 1024;
 /// The part of these that one relay can have, so that a busy port does not close the others.
 const RELAY_CONNECTIONS_MAX: usize = 512;
@@ -72,7 +72,8 @@ impl RelayThread {
         let socket = bound.try_clone_to_owned()?;
         let listener = std::net::TcpListener::from(bound.try_clone_to_owned()?);
         listener.set_nonblocking(true)?;
-        // Connections inherit both. Without the first, closed ones would block the port for a minute.
+        // Connections inherit both options. Without `SO_REUSEADDR`, closed connections would block
+        // the port for a minute.
         sockopt::set_socket_reuseaddr(&socket, true)?;
         sockopt::set_socket_keepalive(&socket, true)?;
         rustix::net::listen(&socket, BACKLOG)?;
@@ -86,8 +87,8 @@ impl RelayThread {
 impl Drop for Relay {
     fn drop(&mut self) {
         self.task.abort();
-        // Stops listening at once, although other descriptors keep the socket bound. It only fails if the
-        // socket does not listen.
+        // Stops listening at once, although other descriptors keep the socket bound. It only fails
+        // if the socket does not listen.
         let _ = rustix::net::shutdown(&self.socket, Shutdown::Both);
     }
 }
@@ -115,7 +116,7 @@ async fn accept(listener: TcpListener, server: SocketAddr, shared: Permits) {
 
 async fn forward(mut client: TcpStream, server: SocketAddr) -> io::Result<()> {
     let mut server = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(server)).await??;
-    // Both ends have already decided when to send.
+    // Client and server have already decided when to send, so the relay adds no delay.
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     tokio::io::copy_bidirectional(&mut client, &mut server).await?;

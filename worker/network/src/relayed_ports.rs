@@ -1,8 +1,9 @@
-//! Host-mode TCP ports for the IPv6 clients that NAT cannot serve: those of servers that only listen on IPv4,
-//! and those at `::1`.
+//! Host-mode TCP ports for the IPv6 clients that NAT cannot serve: those of servers that only
+//! listen on IPv4, and those at `::1`.
 //!
-//! A relay hides the client's address and ends with the daemon. Therefore it only replaces NAT while the
-//! container is known to listen on IPv4 alone. The kernel does not announce listeners, so they are polled.
+//! A relay hides the client's address and ends with the daemon. Therefore it only replaces NAT
+//! while the container is known to listen on IPv4 alone. The kernel does not announce listeners, so
+//! they are polled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -54,8 +55,8 @@ struct Target {
 }
 
 impl RelayedPorts {
-    /// Starts and stops relays on the reserved sockets. Returns the ports that NAT must leave to them, and
-    /// passes failures to `report`.
+    /// Starts and stops relays on the reserved sockets. Returns the ports that NAT must leave to
+    /// them, and passes failures to `report`.
     pub(crate) fn update(
         &mut self,
         running: &[Arc<Record>],
@@ -150,7 +151,8 @@ impl RelayedPorts {
     }
 }
 
-/// The IPv6 side of a port, if it can have a relay. Only the packet filter limits ports to an interface.
+/// The IPv6 side of a port, if it can have a relay. Only the packet filter limits ports to an
+/// interface.
 fn frontend(port: &PublishedPort) -> Option<Frontend> {
     let address = port.host_ip.unwrap_or(Ipv6Addr::UNSPECIFIED.into());
     let is_relayed =
@@ -159,7 +161,8 @@ fn frontend(port: &PublishedPort) -> Option<Frontend> {
     is_relayed.then_some(Frontend { address, port })
 }
 
-/// Selects among the `addresses` of a container one at which a socket listens on the port, preferably IPv4.
+/// Selects among the `addresses` of a container one at which a socket listens on the port,
+/// preferably IPv4.
 fn target(sockets: &[SocketAddr], addresses: &[IpAddr], port: u16) -> Option<Target> {
     let listens = |address: &IpAddr| {
         let all = types::network::unspecified(*address);

@@ -61,18 +61,19 @@ pub(crate) fn remote_endpoints(
                 continue;
             };
             let attachments = task.attachments.iter();
-            for attachment in attachments.filter(|one| one.network == network.id) {
+            for attachment in attachments.filter(|attachment| attachment.network == network.id) {
                 let Some(first) = attachment.addresses.first() else {
                     continue;
                 };
                 let mut subnets = network.subnets.iter();
-                let Some(subnet) = subnets.find(|one| one.subnet.contains(&first.addr())) else {
+                let Some(subnet) = subnets.find(|subnet| subnet.subnet.contains(&first.addr()))
+                else {
                     continue;
                 };
                 endpoints.push(RemoteEndpoint {
                     vni: subnet.vni,
                     mac: endpoint_mac(first.addr()),
-                    addresses: attachment.addresses.iter().map(|one| one.addr()).collect(),
+                    addresses: attachment.addresses.iter().map(|address| address.addr()).collect(),
                     local: *local,
                     node: *remote,
                     peer: *index,

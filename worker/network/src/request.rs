@@ -22,7 +22,7 @@ pub struct NetworkRequest {
     pub chosen: BTreeMap<NetworkId, ChosenAddresses>,
     /// Ports that the node publishes for this container only.
     pub host_ports: Vec<PublishedPort>,
-    /// More of them, each with the first free number of its range.
+    /// Further published ports, each with the first free number of its range.
     pub port_ranges: Vec<PortRange>,
     /// Whether it resolves names that no other container knows, such as links.
     pub has_own_names: bool,
@@ -42,8 +42,8 @@ impl NetworkRequest {
         Self { name, attachments, host_ports, keeps_default_bridge: true, ..Self::default() }
     }
 
-    /// Adds the limits in the labels of a container. Invalid ones are older than their meaning, and have no
-    /// effect.
+    /// Adds the limits in the labels of a container. Invalid values have no effect: they were
+    /// stored before these labels had a meaning.
     #[must_use]
     pub fn limited(mut self, labels: &types::Labels) -> Self {
         self.bandwidth = Bandwidth::of(labels).unwrap_or_default();
@@ -60,6 +60,6 @@ pub struct ChosenAddresses {
     /// Additional addresses with prefix length that are only valid on the network.
     pub link_local: Vec<IpNet>,
     pub interface: InterfaceOptions,
-    /// The interface with the highest one has the default gateway.
+    /// The interface with the highest priority has the default gateway.
     pub gateway_priority: i64,
 }

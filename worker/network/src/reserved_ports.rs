@@ -64,7 +64,7 @@ impl ReservedPorts {
     /// Whether a port is reserved on any address, which excludes a new conflict.
     pub(crate) fn has(&self, protocol: types::network::Protocol, number: u16) -> bool {
         let mut held = self.sockets.keys().filter_map(|port| port.port);
-        held.any(|port| port.number == number && noun(port.protocol) == protocol)
+        held.any(|port| port.number == number && domain_protocol(port.protocol) == protocol)
     }
 }
 
@@ -93,7 +93,8 @@ fn bind(port: &Frontend) -> Result<Option<OwnedFd>, PortInUse> {
         }
         let address = SocketAddr::new(port.address, number.number);
         match rustix::net::bind(&socket, &address) {
-            // Closed connections of a relay still have the port. A listening program remains a conflict.
+            // Closed connections of a relay still have the port. A listening program remains a
+            // conflict.
             Err(Errno::ADDRINUSE) if address.is_ipv6() && number.protocol == Protocol::Tcp => {
                 sockopt::set_socket_reuseaddr(&socket, true)?;
                 rustix::net::bind(&socket, &address)?;
@@ -112,13 +113,14 @@ fn bind(port: &Frontend) -> Result<Option<OwnedFd>, PortInUse> {
 /// The program that uses a port.
 fn program_at(port: &Frontend) -> String {
     let address = Some(port.address);
-    let socket =
-        port.port.and_then(|port| Listeners::read().at(noun(port.protocol), port.number, address));
+    let socket = port.port.and_then(|port| {
+        Listeners::read().at(domain_protocol(port.protocol), port.number, address)
+    });
     let program = socket.and_then(program_of);
     program.unwrap_or_else(|| "a program that this daemon cannot see".to_owned())
 }
 
-fn noun(protocol: Protocol) -> types::network::Protocol {
+fn domain_protocol(protocol: Protocol) -> types::network::Protocol {
     match protocol {
         Protocol::Tcp => types::network::Protocol::Tcp,
         Protocol::Udp => types::network::Protocol::Udp,
@@ -146,7 +148,8 @@ mod tests {
         assert!(held.hold([port].iter()).is_empty(), "it conflicts once");
         assert!(!has(&held));
         drop(listener);
-        // A process that another test starts has copies of all sockets until it executes its program.
+        // A process that another test starts has copies of all sockets until it executes its
+        // program.
         eventually("the reservation", || {
             assert!(held.hold([port].iter()).is_empty());
             Ok(has(&held))

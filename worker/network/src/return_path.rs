@@ -5,8 +5,8 @@
 //! its ingress hook. Masquerading would not do, because all nodes have the same address on the
 //! ingress network, and each would have to know the kernels of the others.
 //!
-//! Recent kernels forbid changing the address in a user namespace. There the detour ends at a neighbor entry
-//! for each node.
+//! Recent kernels forbid changing the address in a user namespace. There the detour ends at a
+//! neighbor entry for each node.
 
 use std::io::ErrorKind;
 use std::net::IpAddr;
@@ -28,7 +28,8 @@ pub(crate) enum ReplyRoute {
     ThroughNeighbors,
 }
 
-/// Installs the rules of a container on the ingress network, with the egress hook if the kernel has it.
+/// Installs the rules of a container on the ingress network, with the egress hook if the kernel has
+/// it.
 pub(crate) fn install(
     namespace: &OwnedFd,
     sandbox: &Sandbox,

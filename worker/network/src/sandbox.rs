@@ -32,8 +32,8 @@ pub struct Sandbox {
     /// Ports published in host mode, with all numbers assigned.
     #[serde(default)]
     pub host_ports: Vec<PublishedPort>,
-    /// Name of the task or container, for messages. Never stored, because a locked swarm has no plain names
-    /// on its disks.
+    /// Name of the task or container, for messages. Never stored, because a locked swarm has no
+    /// plain names on its disks.
     #[serde(skip)]
     pub name: String,
     /// DNS zone of the names that only this container resolves, if there are any.
@@ -71,8 +71,8 @@ pub struct Interface {
     pub proxy_address: Option<std::net::Ipv4Addr>,
     /// MTU requested by the user.
     pub requested_mtu: Option<u32>,
-    /// Kernel parameters requested by the user, by their path in `/proc/sys/net` with a placeholder for
-    /// the name.
+    /// Kernel parameters requested by the user, by their path in `/proc/sys/net` with a placeholder
+    /// for the name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sysctls: BTreeMap<String, String>,
 }
@@ -122,8 +122,9 @@ impl Interface {
         self.addresses.iter().chain(&self.link_local)
     }
 
-    /// The addresses to which names lead. Unless users have enabled IPv6 on its network, an IPv6 address
-    /// only serves clients of published ports: programs prefer it, but many servers only listen on IPv4.
+    /// The addresses to which names lead. Unless users have enabled IPv6 on its network, an IPv6
+    /// address only serves clients of published ports: programs prefer it, but many servers only
+    /// listen on IPv4.
     pub fn named_addresses(&self, network_has_ipv6: bool) -> Vec<IpAddr> {
         let has_ipv6 = network_has_ipv6 && !self.is_ingress;
         let addresses = self.addresses.iter().map(IpNet::addr);
@@ -134,6 +135,14 @@ impl Interface {
     pub fn address(&self, is_ipv4: bool) -> Option<IpAddr> {
         let mut addresses = self.addresses.iter().map(IpNet::addr);
         addresses.find(|address| address.is_ipv4() == is_ipv4)
+    }
+
+    pub fn ipv4(&self) -> Option<IpAddr> {
+        self.addresses.iter().map(IpNet::addr).find(IpAddr::is_ipv4)
+    }
+
+    pub fn ipv6(&self) -> Option<IpAddr> {
+        self.addresses.iter().map(IpNet::addr).find(IpAddr::is_ipv6)
     }
 }
 
@@ -154,7 +163,7 @@ impl Sandbox {
     /// Name for messages.
     pub fn display_name(&self) -> String {
         match self.name.as_str() {
-            // Reserved by an earlier daemon.
+            // An earlier daemon has reserved the sandbox, and names are not stored.
             "" => self.task.to_string(),
             name => name.to_owned(),
         }
@@ -163,37 +172,42 @@ impl Sandbox {
     /// The interface that represents the container for its own programs: that of its first network.
     pub fn own_interface(&self) -> Option<&Interface> {
         let mut interfaces = self.interfaces.iter();
-        let first = interfaces.find(|one| one.network.is_some() && !one.is_ingress);
+        let first =
+            interfaces.find(|interface| interface.network.is_some() && !interface.is_ingress);
         first.or(self.interfaces.first())
     }
 
     /// The addresses of [`Self::own_interface`].
     pub fn own_addresses(&self) -> Vec<IpAddr> {
-        let addresses = self.own_interface().into_iter().flat_map(|one| &one.addresses);
+        let addresses = self.own_interface().into_iter().flat_map(|interface| &interface.addresses);
         addresses.map(IpNet::addr).collect()
     }
 
     /// Addresses on the interface with the default route.
     pub fn outer_addresses(&self) -> Vec<IpAddr> {
-        let has_way_out = |one: &&Interface| !one.gateways.is_empty();
+        let has_way_out = |interface: &&Interface| !interface.gateways.is_empty();
         let outer = self.interfaces.iter().find(has_way_out);
-        outer.map_or_else(Vec::new, |one| one.addresses.iter().map(IpNet::addr).collect())
+        outer.map_or_else(Vec::new, |interface| {
+            interface.addresses.iter().map(IpNet::addr).collect()
+        })
     }
 
     /// The address at which the container reaches its node, preferably IPv4: that of a bridge that
     /// leads out. `None` for internal networks.
     pub fn node_address(&self) -> Option<IpAddr> {
-        let is_bridge = |one: &&Interface| matches!(one.base, InterfaceKind::Bridge { .. });
+        let is_bridge =
+            |interface: &&Interface| matches!(interface.base, InterfaceKind::Bridge { .. });
         let bridges = self.interfaces.iter().filter(is_bridge);
-        let gateways = bridges.flat_map(|one| one.gateways.iter().copied());
+        let gateways = bridges.flat_map(|interface| interface.gateways.iter().copied());
         gateways.min_by_key(IpAddr::is_ipv6)
     }
 
     /// DNS zones whose names the container resolves: its own names, and user-defined networks.
     pub fn named_networks(&self) -> Vec<NetworkId> {
-        let interfaces = self.interfaces.iter().filter(|one| !one.is_ingress);
-        let networks =
-            interfaces.filter_map(|one| one.network).filter(|network| *network != DEFAULT_BRIDGE);
+        let interfaces = self.interfaces.iter().filter(|interface| !interface.is_ingress);
+        let networks = interfaces
+            .filter_map(|interface| interface.network)
+            .filter(|network| *network != DEFAULT_BRIDGE);
         self.own_names.into_iter().chain(networks).collect()
     }
 
@@ -206,11 +220,11 @@ impl Sandbox {
     /// Whether the embedded DNS server serves the container. Without user-defined networks it only
     /// forwards queries, for nodes whose own servers are on loopback addresses.
     pub fn has_dns(&self) -> bool {
-        self.interfaces.iter().any(|one| !one.is_ingress)
+        self.interfaces.iter().any(|interface| !interface.is_ingress)
     }
 
     pub fn ingress(&self) -> Option<&Interface> {
-        self.interfaces.iter().find(|one| one.is_ingress)
+        self.interfaces.iter().find(|interface| interface.is_ingress)
     }
 }
 
@@ -262,15 +276,15 @@ pub(crate) fn extend(
 /// The first free name in the container.
 fn free_name(prefix: &str, others: &[Interface]) -> String {
     let mut names = (0..=others.len()).map(|number| format!("{prefix}{number}"));
-    let is_free = |name: &String| others.iter().all(|one| one.name != *name);
+    let is_free = |name: &String| others.iter().all(|other| other.name != *name);
     names.find(is_free).expect("there are more names than interfaces")
 }
 
 /// The first free name on the node.
 fn free_port(task: TaskId, others: &[Interface]) -> LinkName {
     let mut ports = (0..=others.len()).map(|number| LinkName::port(task, number));
-    let is_free = |port: &LinkName| others.iter().all(|one| one.port() != Some(port));
-    // The names of ports repeat.
+    let is_free = |port: &LinkName| others.iter().all(|other| other.port() != Some(port));
+    // The names of ports repeat after 36 interfaces, so none may be free.
     ports.find(is_free).unwrap_or_else(|| LinkName::port(task, others.len()))
 }
 
@@ -362,7 +376,8 @@ fn interface(
 /// node answers for them.
 fn mesh_gateways(network: &Network, addresses: &[IpNet]) -> Vec<IpAddr> {
     let subnets = network.subnets.iter().filter(|_| network.spec.ingress);
-    let own = subnets.filter(|subnet| addresses.iter().any(|one| subnet.subnet.contains(one)));
+    let own =
+        subnets.filter(|subnet| addresses.iter().any(|address| subnet.subnet.contains(address)));
     own.map(|subnet| subnet.gateway).collect()
 }
 
@@ -405,8 +420,8 @@ fn other_subnets(network: &Network, addresses: &[IpNet]) -> Vec<IpNet> {
     };
     let subnets = network.subnets.iter().map(|subnet| subnet.subnet.trunc());
     subnets
-        .filter(|subnet| addresses.iter().any(|one| is_of(subnet, one)))
-        .filter(|subnet| addresses.iter().all(|one| one.trunc() != *subnet))
+        .filter(|subnet| addresses.iter().any(|address| is_of(subnet, address)))
+        .filter(|subnet| addresses.iter().all(|address| address.trunc() != *subnet))
         .collect()
 }
 

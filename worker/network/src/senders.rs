@@ -95,7 +95,7 @@ mod tests {
         let far = [2, 0x42, 10, 0, 0, 6];
         let node = [2, 0x4e, 0, 0, 0, 2];
         let mut state = KernelState::default();
-        let port = BridgePort::container(bridge.clone(), false);
+        let port = BridgePort::container(bridge.clone());
         let tunnel = || BridgePort::tunnel(bridge.clone());
         let [first, second] = &tunnels;
         for (name, port) in [(&container, port), (first, tunnel()), (second, tunnel())] {

@@ -215,7 +215,7 @@ impl<M: NetlinkSerializable + NetlinkDeserializable + Clone> Socket<M> {
         while rest.len() >= size_of::<u32>() {
             let length = u32::from_ne_bytes([rest[0], rest[1], rest[2], rest[3]]) as usize;
             let broken = || io::Error::new(io::ErrorKind::InvalidData, "a broken netlink message");
-            let one = rest.get(..length).filter(|one| !one.is_empty()).ok_or_else(broken)?;
+            let one = rest.get(..length).filter(|bytes| !bytes.is_empty()).ok_or_else(broken)?;
             let message = NetlinkMessage::<M>::deserialize(one)
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
             was_interrupted |= message.header.flags & NLM_F_DUMP_INTR != 0;
@@ -261,8 +261,8 @@ impl Notifications {
         Ok(Self { fd })
     }
 
-    /// Discards pending notifications. Returns whether there were any, except those about neighbors on the links
-    /// whose index is `ignored`.
+    /// Discards pending notifications. Returns whether there were any, except those about neighbors
+    /// on the links whose index is `ignored`.
     pub(crate) fn drain(&self, ignored: impl Fn(u32) -> bool) -> bool {
         let mut bytes = [0; 16 << 10];
         let mut any = false;

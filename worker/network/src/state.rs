@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use types::network::Mac;
 use types::{NetworkId, TaskId};
 
-/// The name of the device for encrypted networks. It lacks the prefix of our other links, because the
-/// packet filter treats those as interfaces of containers.
+/// The name of the device for encrypted networks. It lacks the prefix of our other links, because
+/// the packet filter treats those as interfaces of containers.
 pub(crate) const WIREGUARD_DEVICE: &str = "swarm-wg";
 
 /// Prefix of all our links. Unknown links with this prefix are removed.
@@ -25,7 +25,8 @@ pub(crate) const OVERLAY_PREFIX: &str = "sw-o";
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct LinkName {
-    /// The first bytes of the text. Each start of a container copies and compares the names of all others.
+    /// The first 16 bytes of the text as a number, which is fast to compare. Each start of a
+    /// container copies and compares the names of all other links.
     order: u128,
     text: Arc<str>,
 }
@@ -162,7 +163,8 @@ impl KernelState {
             self.addresses.retain(|(_, address)| address.addr().is_ipv4());
             self.neighbors.retain(|(_, address), _| address.is_ipv4());
         }
-        // The packet filter isolates containers then, because published ports must still be reachable.
+        // The packet filter isolates containers then, because published ports must still be
+        // reachable.
         if kernel.filters_bridged {
             for port in self.links.values_mut().filter_map(|link| link.port.as_mut()) {
                 port.is_isolated = false;
@@ -194,7 +196,8 @@ impl KernelState {
 pub(crate) struct KernelSettings {
     /// Whether interfaces can have IPv6: the kernel may lack it, or it may be disabled.
     pub(crate) has_ipv6: bool,
-    /// Whether the packet filter handles bridged packets (`br_netfilter`, which Docker and Kubernetes require).
+    /// Whether the packet filter handles bridged packets (`br_netfilter`, which Docker and
+    /// Kubernetes require).
     pub(crate) filters_bridged: bool,
 }
 
@@ -240,12 +243,12 @@ pub(crate) struct BridgePort {
 
 impl BridgePort {
     /// A port for a container.
-    pub(crate) fn container(bridge: LinkName, is_isolated: bool) -> Self {
+    pub(crate) fn container(bridge: LinkName) -> Self {
         Self {
             bridge,
             floods: true,
             is_answered_for: false,
-            is_isolated,
+            is_isolated: false,
             reflects: false,
             learns: false,
         }

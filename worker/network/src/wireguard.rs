@@ -39,8 +39,8 @@ const TUNNEL_ADDRESSES: (Ipv4Addr, u8) = (Ipv4Addr::new(240, 0, 0, 0), 4);
 /// Maximum number of peers in a message. A list of peers is limited to 64 KiB.
 const PEERS_MAX: usize = 256;
 
-/// Interval of keepalive packets in seconds, the longest possible one. Their purpose is the first
-/// one: it starts a handshake with a new peer, which may still use an old session.
+/// Interval of keepalive packets in seconds, the longest possible one. Only the first of these
+/// packets matters: it starts a handshake with a new peer, which may still use an old session.
 const KEEPALIVE_SECS: u16 = u16::MAX;
 
 /// The implementation of WireGuard that encrypts the traffic between nodes.
@@ -52,7 +52,8 @@ pub enum Wireguard {
 }
 
 impl Wireguard {
-    /// Returns the kernel's implementation if there is one. The kernel loads the module if necessary.
+    /// Returns the kernel's implementation if there is one. The kernel loads the module if
+    /// necessary.
     #[must_use]
     pub fn detect() -> Self {
         match family() {
@@ -74,9 +75,9 @@ impl fmt::Display for Wireguard {
     }
 }
 
-/// Configures the kernel's WireGuard device in the calling thread's network namespace. Creates it if
-/// necessary, and removes it if there are no encrypted networks. Existing sessions continue. Returns
-/// whether the device was created. Blocks for some milliseconds.
+/// Configures the kernel's WireGuard device in the calling thread's network namespace. Creates it
+/// if necessary, and removes it if there are no encrypted networks. Existing sessions continue.
+/// Returns whether the device was created. Blocks for some milliseconds.
 pub fn apply(desired: &DesiredTunnels) -> Result<bool, Error> {
     let result =
         if desired.networks.is_empty() { remove().map(|()| false) } else { configure(desired) };
@@ -237,7 +238,7 @@ impl Device {
                         WireguardAllowedIpAttr::IpAddr(address) => Some(*address),
                         _ => None,
                     };
-                    let mut addresses = allowed.iter().flat_map(|one| one.iter());
+                    let mut addresses = allowed.iter().flat_map(|entry| entry.iter());
                     peer.address = peer.address.or_else(|| addresses.find_map(address));
                 }
                 _ => {}

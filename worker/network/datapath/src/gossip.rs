@@ -12,6 +12,15 @@
 //!
 //! Packets are encrypted with XChaCha20-Poly1305. The first key encrypts and all keys decrypt, so
 //! nodes can be one rotation apart.
+//!
+//! Node A detects that node B has failed, and later B returns:
+//!
+//! ```text
+//! A probes B         no response within 70 ms: A requests probes from other nodes
+//! the probe ends     after 200 ms without any response, B is suspected and still counts as up
+//! 400 ms later       B has not objected: B is down, and A spreads this news
+//! every 500 ms       A contacts B, which in the end responds with a later generation and is up
+//! ```
 
 mod alarms;
 pub mod codec;

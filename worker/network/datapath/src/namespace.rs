@@ -1,8 +1,9 @@
 //! Sockets in other network namespaces.
 
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 /// Stack of the thread that enters a namespace; it only makes system calls.
 const STACK_BYTES: usize = 64 << 10;

@@ -4,23 +4,25 @@ mod connection;
 mod state;
 mod take_over;
 
-use crate::dns;
-use anyhow::{Context, Result, bail};
-use datapath_client::PROGRAM;
-use datapath_client::message::{Request, Response, ResponseKind};
-use fd_socket::{Channel, detach};
-use rustix::fs::{FlockOperation, flock};
-use state::ProcessState;
 use std::ffi::OsString;
 use std::fs::File;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use datapath_client::PROGRAM;
+use datapath_client::message::{Request, Response, ResponseKind};
+use fd_socket::{Channel, detach};
+use rustix::fs::{FlockOperation, flock};
 use tokio::net::UnixListener;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::TaskTracker;
+
+use crate::dns;
+use state::ProcessState;
 
 /// One of the last processes that the OOM killer selects: without it, DNS fails on the whole node.
 const OOM_SCORE_ADJ: i16 = -999;
@@ -46,12 +48,11 @@ struct Options {
 }
 
 impl Options {
-    fn parse(arguments: impl Iterator<Item = OsString>) -> Result<Self> {
+    fn parse(mut arguments: impl Iterator<Item = OsString>) -> Result<Self> {
         let mut socket = None;
         let mut release = String::new();
         let mut takes_over = false;
         let mut is_detached = false;
-        let mut arguments = arguments;
         while let Some(argument) = arguments.next() {
             let mut value = || arguments.next().context("an option without its value");
             match argument.to_str() {
@@ -73,7 +74,8 @@ impl Options {
 
 /// Runs the program. Standard input is a socket to the daemon that starts it.
 ///
-/// Returns immediately in the started process. Its child serves and is not waited for.
+/// The process that the daemon has started returns immediately, after it has started a detached
+/// child that serves.
 ///
 /// # Errors
 /// If it cannot serve. The error is also sent to the daemon.
@@ -177,7 +179,7 @@ impl Process {
             }
             tokio::select! {
                 accepted = self.listener.accept() => match accepted {
-                    Ok((stream, _)) if is_own(&stream) => {
+                    Ok((stream, _)) if is_trusted(&stream) => {
                         let channel = Channel::new(stream);
                         let serve = connection::serve(Rc::clone(&self.state), channel);
                         connections.spawn_local(serve);
@@ -186,7 +188,7 @@ impl Process {
                     Err(_) => sleep(PAUSE).await,
                 },
                 () = self.state.ended() => break,
-                // Also checks whether the last client has disconnected.
+                // Nothing signals that the last daemon has disconnected, so this timer checks it.
                 () = sleep_until(idle_since + IDLE_TIMEOUT) => {
                     if connections.is_empty() && !self.state.is_needed() {
                         self.state.end();
@@ -205,7 +207,8 @@ impl Process {
     }
 }
 
-fn is_own(stream: &tokio::net::UnixStream) -> bool {
+/// Whether the peer runs as this process's user or as root.
+fn is_trusted(stream: &tokio::net::UnixStream) -> bool {
     let own = rustix::process::geteuid();
     rustix::net::sockopt::socket_peercred(stream)
         .is_ok_and(|peer| peer.uid == own || peer.uid.is_root())

@@ -24,7 +24,7 @@ const TARGET_IP: u32 = 24;
 /// Drops ARP requests of other machines for the addresses of a node's bridges.
 #[derive(Debug)]
 pub struct ArpGuard {
-    forwarder: RulesetSync,
+    sync: RulesetSync,
 }
 
 impl ArpGuard {
@@ -39,8 +39,8 @@ impl ArpGuard {
     }
 
     fn open_at(namespace: Option<BorrowedFd<'_>>) -> Result<Self> {
-        let forwarder = RulesetSync::open(namespace, &[TABLE], TABLE, 0)?;
-        Ok(Self { forwarder })
+        let sync = RulesetSync::open(namespace, &[TABLE], TABLE, 0)?;
+        Ok(Self { sync })
     }
 
     /// Answers requests for these addresses only on interfaces whose names begin with `prefix`, and
@@ -53,12 +53,12 @@ impl ArpGuard {
     ) -> Result<Applied> {
         let rules =
             if addresses.is_empty() { Ruleset::default() } else { rules(prefix, named, addresses) };
-        self.forwarder.replace(rules, Services::new())
+        self.sync.replace(rules, Services::new())
     }
 
     /// Restores the last applied state. Returns the differences.
     pub fn repair(&mut self) -> Result<Difference> {
-        self.forwarder.repair()
+        self.sync.repair()
     }
 }
 
@@ -74,7 +74,7 @@ fn rules(prefix: &str, named: &BTreeSet<String>, addresses: &BTreeSet<Ipv4Addr>)
     let request = Expressions::default()
         .interface_prefix(Register(0), Meta::InputName, Compare::Different, prefix)
         .payload(Register(0), Header::Network, TARGET_IP, 4)
-        .contains(ADDRESSES, Register(0), false)
+        .contains(ADDRESSES, Register(0))
         .verdict(Verdict::Drop);
     let hook = Hook::new("filter", Hook::ARP_INPUT, 0);
     let on_named = named.iter().map(|bridge| {

@@ -62,6 +62,7 @@ impl<'a> Iterator for Reader<'a> {
         let kind = u16::from_ne_bytes(*self.0.get(2..)?.first_chunk::<2>()?);
         let value = self.0.get(4..length)?;
         self.0 = self.0.get(length.next_multiple_of(4)..).unwrap_or_default();
+        // The two highest bits of the type are flags.
         Some((kind & 0x3fff, value))
     }
 }

@@ -32,6 +32,7 @@ pub(crate) struct BackendChain {
 /// Part of a packet that identifies a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MatchKey {
+    /// The destination address.
     Address,
     /// The destination address and port.
     Port,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::BorrowedFd;
 
-use crate::compile::Layout;
+use crate::compile::{Layout, Site};
 use crate::error::{Error, Result};
 use crate::expression::Expressions;
 use crate::ruleset_sync::{Applied, Difference, RulesetSync, Size};
@@ -31,7 +31,7 @@ pub(crate) const PRIORITY_REFUSE: i32 = PRIORITY_TRANSLATE - 1;
 /// new backends.
 #[derive(Debug)]
 pub struct Balancer {
-    forwarder: RulesetSync,
+    sync: RulesetSync,
 }
 
 impl Balancer {
@@ -50,14 +50,14 @@ impl Balancer {
     }
 
     fn open_at(namespace: Option<BorrowedFd<'_>>, seed: u64) -> Result<Self> {
-        let forwarder = RulesetSync::open(namespace, &[TABLE], TABLE, seed)?;
-        Ok(Self { forwarder })
+        let sync = RulesetSync::open(namespace, &[TABLE], TABLE, seed)?;
+        Ok(Self { sync })
     }
 
     /// Replaces all services. Only differences are sent to the kernel.
     pub fn replace(&mut self, services: Services) -> Result<Applied> {
         check_all(services.iter().map(|(frontend, service)| (frontend, Some(service))))?;
-        self.forwarder.replace(base(), services)
+        self.sync.replace(base(), services)
     }
 
     /// Like [`Self::replace`]. Then resets all TCP connections with the addresses `ended`, in both
@@ -70,38 +70,38 @@ impl Balancer {
         services: Services,
         ended: BTreeSet<IpAddr>,
     ) -> Result<Applied> {
-        self.forwarder.end(ended);
+        self.sync.end(ended);
         self.replace(services)
     }
 
     /// Changes these services; `None` removes one. Other services are not affected.
     pub fn change(&mut self, changed: BTreeMap<Frontend, Option<Service>>) -> Result<Applied> {
         check_all(changed.iter().map(|(frontend, service)| (frontend, service.as_ref())))?;
-        self.forwarder.change_over(base, changed)
+        self.sync.change_over(base, changed)
     }
 
     /// The services as last applied.
     pub fn services(&self) -> &Services {
-        self.forwarder.services()
+        self.sync.services()
     }
 
     /// Compares the kernel with the last applied state.
     pub fn verify(&mut self) -> Result<Difference> {
-        self.forwarder.verify()
+        self.sync.verify()
     }
 
     /// Restores the last applied state. Returns the differences.
     pub fn repair(&mut self) -> Result<Difference> {
-        self.forwarder.repair()
+        self.sync.repair()
     }
 
     /// Counts the objects in the kernel.
     pub fn size(&mut self) -> Result<Size> {
-        self.forwarder.size()
+        self.sync.size()
     }
 
     pub fn clear(&mut self) -> Result<Applied> {
-        self.forwarder.clear()
+        self.sync.clear()
     }
 }
 
@@ -132,19 +132,20 @@ fn base() -> Ruleset {
     let mut base = Ruleset::default();
     for layout in [Layout::V4, Layout::V6] {
         let table = base.table(layout.family, TABLE);
-        layout.skeleton(table, false);
+        layout.skeleton(table, Site::Task);
         let hook = Hook::new("filter", Hook::OUTPUT, PRIORITY_REFUSE);
-        table.chain("refuse-output", Some(hook), layout.to_refusal(false));
-        add_translation(table, "output", Hook::OUTPUT, layout.to_pickers(false));
+        table.chain("refuse-output", Some(hook), layout.to_refusal(Site::Task));
+        add_translation(table, "output", Hook::OUTPUT, layout.to_pickers(Site::Task));
     }
     base
 }
 
 /// Adds the rules that translate destinations to a hook, in two equal chains.
 ///
-/// A packet keeps the version of the rules with which it entered a hook's chain, but always sees the
-/// current elements of maps. If a transaction takes effect in between, it finds no backend. The kernel
-/// evaluates the second chain only for packets that the first did not translate, with the new rules.
+/// A packet keeps the version of the rules with which it entered a hook's chain, but always sees
+/// the current elements of maps. If a transaction takes effect in between, it finds no backend. The
+/// kernel evaluates the second chain only for packets that the first did not translate, with the
+/// new rules.
 pub(crate) fn add_translation(table: &mut Table, name: &str, hook: u32, rules: Vec<Expressions>) {
     let at = |priority| Some(Hook::new("nat", hook, priority));
     table.chain(name, at(PRIORITY_TRANSLATE), rules.clone());

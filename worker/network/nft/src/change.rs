@@ -1,4 +1,7 @@
 //! Differences between rulesets, and their encoding as netlink messages.
+//!
+//! The numbers in `a.string(1, table)` and similar calls are attribute types from
+//! `linux/netfilter/nf_tables.h`, such as `NFTA_CHAIN_TABLE` in a message about a chain.
 
 use std::fmt;
 
@@ -224,8 +227,7 @@ pub(crate) fn encode(changes: &[TableChange]) -> Transaction {
 }
 
 fn encode_one(transaction: &mut Transaction, change: &TableChange) {
-    let family = change.table.0;
-    let table = change.table.1.as_str();
+    let (family, ref table) = change.table;
     match &change.what {
         Operation::DropTable => transaction.push(Message::RemoveTable, family, |a| {
             a.string(1, table);

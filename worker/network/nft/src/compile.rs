@@ -27,7 +27,8 @@ const UNSERVED_ADDRESSES: &str = "unserved-addresses";
 const UNSERVED_PORTS: &str = "unserved-ports";
 const UNSERVED_PUBLISHED: &str = "unserved-published";
 
-/// All maps with their keys, from the most to the least specific.
+/// All maps with their keys. A task has the first [`TASK_MAPS`] of them, and a node the last
+/// [`NODE_MAPS`].
 pub(crate) const MAPS: [(&str, MatchKey); 8] = [
     (ADDRESSES, MatchKey::Address),
     (UNSERVED_ADDRESSES, MatchKey::Address),
@@ -43,6 +44,15 @@ const NODE_MAPS: usize = 6;
 
 /// Chain that rejects packets.
 pub(crate) const REFUSE: &str = "refuse";
+
+/// The kind of namespace that a table is for.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Site {
+    /// Translates virtual IPs.
+    Task,
+    /// Translates published ports.
+    Node,
+}
 
 /// The table family of an address.
 pub(crate) fn family_of(address: IpAddr) -> Family {
@@ -163,9 +173,9 @@ impl Layout {
 
     /// Rules that jump to the backend chains: by port, by address and, on a node, by published
     /// port.
-    pub(crate) fn to_pickers(self, is_node: bool) -> Vec<Expressions> {
+    pub(crate) fn to_pickers(self, site: Site) -> Vec<Expressions> {
         let port = self.look_up(PORTS, MatchKey::Port);
-        if is_node {
+        if site == Site::Node {
             return vec![
                 self.look_up(LIMITED_PORTS, MatchKey::Port),
                 self.look_up(LIMITED_PUBLISHED, MatchKey::Published),
@@ -177,8 +187,8 @@ impl Layout {
     }
 
     /// Rules that reject new connections to services without backends.
-    pub(crate) fn to_refusal(self, is_node: bool) -> Vec<Expressions> {
-        let other = if is_node {
+    pub(crate) fn to_refusal(self, site: Site) -> Vec<Expressions> {
+        let other = if site == Site::Node {
             self.look_up(UNSERVED_PUBLISHED, MatchKey::Published)
         } else {
             self.look_up(UNSERVED_ADDRESSES, MatchKey::Address)
@@ -188,15 +198,16 @@ impl Layout {
     }
 
     /// Adds the empty maps and the rejecting chain.
-    pub(crate) fn skeleton(self, table: &mut Table, is_node: bool) {
-        let maps = if is_node { &MAPS[MAPS.len() - NODE_MAPS..] } else { &MAPS[..TASK_MAPS] };
+    pub(crate) fn skeleton(self, table: &mut Table, site: Site) {
+        let maps =
+            if site == Site::Node { &MAPS[MAPS.len() - NODE_MAPS..] } else { &MAPS[..TASK_MAPS] };
         for (map, called) in maps {
             let shape = Shape { key: self.key(*called, &[]), value: ValueShape::Verdict };
             table.map(map, shape, Elements::new());
         }
         let unreachable = RejectWith::Unreachable(self.port_unreachable);
         let rules = vec![
-            Expressions::default().protocol_is(Register(0), 6).refuse(RejectWith::Reset),
+            Expressions::default().protocol_is(Register(0), probe::TCP).refuse(RejectWith::Reset),
             Expressions::default().refuse(unreachable),
         ];
         table.chain(REFUSE, None, rules);

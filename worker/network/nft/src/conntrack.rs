@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::attribute::Reader;
+use crate::compile::family_of;
 use crate::error::{Error, Result};
 use crate::probe::{Probe, Prober, TCP};
 use crate::service::{Backend, Frontend, Service};
@@ -20,12 +21,12 @@ const STATUS: u16 = 3;
 const STATUS_MASK: u16 = 26;
 const SEEN_REPLY: u32 = 2;
 
-/// The connections that the kernel must list. It needs 3 µs for each. Its filter for addresses is
-/// inverted for IPv6 in most versions.
+/// The connections that the kernel must list, which takes 3 µs for each. Its filter for addresses
+/// is not used, because it is inverted for IPv6 in most versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Search {
     All,
-    /// Kernels before 5.15 list all.
+    /// Connections without a reply. Kernels before 5.15 ignore this filter.
     Unanswered,
 }
 
@@ -38,7 +39,7 @@ pub(crate) struct Flow {
     pub(crate) called: IpAddr,
     pub(crate) called_port: u16,
     /// Source of the replies.
-    pub(crate) responses: IpAddr,
+    pub(crate) responder: IpAddr,
     /// Whether no reply was seen yet.
     pub(crate) is_unanswered: bool,
 }
@@ -71,7 +72,7 @@ impl Flow {
 
     /// Returns the remaining end if the other one had an address in `ended`.
     pub(crate) fn survivor_of(&self, ended: &BTreeSet<IpAddr>) -> Option<Survivor> {
-        match [self.responses, self.client.ip()].map(|address| ended.contains(&address)) {
+        match [self.responder, self.client.ip()].map(|address| ended.contains(&address)) {
             [true, _] => Some(Survivor::Client),
             [false, true] => Some(Survivor::Server),
             [false, false] => None,
@@ -87,7 +88,7 @@ impl Flow {
     ) -> Option<Survivor> {
         // A rejecting address has no connections.
         if after.is_some_and(|service| service.backends.is_empty()) {
-            if *frontend == Frontend::address(self.responses) {
+            if *frontend == Frontend::address(self.responder) {
                 return Some(Survivor::Client);
             }
             if *frontend == Frontend::address(self.client.ip()) {
@@ -110,12 +111,12 @@ impl Flow {
         after: Option<&Service>,
     ) -> bool {
         const UDP: u8 = 17;
-        let had = before.is_some_and(|service| service.has(self.responses));
+        let had = before.is_some_and(|service| service.has(self.responder));
         let may_move = self.protocol == UDP || (self.is_unanswered && had);
         if !may_move || !self.is_for(frontend) {
             return false;
         }
-        if after.is_some_and(|service| service.has(self.responses)) {
+        if after.is_some_and(|service| service.has(self.responder)) {
             return false;
         }
         // A virtual IP is only used by its service. The port number of a published port can also
@@ -193,11 +194,12 @@ pub(crate) fn forget(
         },
     )?;
     let probes: Vec<Probe> = found.iter().filter_map(|(_, probe, _)| *probe).collect();
-    // Opened first: nothing could find a deleted connection again to notify its remaining end.
+    // The sockets are opened before the deletions: after a failure, nothing could find a deleted
+    // connection again to notify its remaining end.
     let open = || Prober::open(&probes).map_err(|source| Error::Probe { source });
-    let prober = { !probes.is_empty() }.then(|| socket.inside(open)).transpose()?;
+    let prober = (!probes.is_empty()).then(|| socket.inside(open)).transpose()?;
     try_all(&found, |(flow, probe, entry)| {
-        let family = if flow.called.is_ipv4() { 2 } else { 10 };
+        let family = family_of(flow.called).number();
         let question = question("deleting a connection", DELETE, family);
         match request(socket, question, |a| entry.write(a), |_| {}) {
             // The entry has expired.
@@ -212,7 +214,7 @@ pub(crate) fn forget(
     Ok(found.len())
 }
 
-/// Calls `work` for all items, also after an error. Returns the first one.
+/// Calls `work` for all items, also after an error. Returns the first error.
 fn try_all<T>(items: &[T], work: impl FnMut(&T) -> Result<()>) -> Result<()> {
     let results: Vec<Result<()>> = items.iter().map(work).collect();
     results.into_iter().collect()
@@ -242,8 +244,9 @@ impl Entry {
     }
 }
 
-/// Whether both ends have closed a TCP connection. The kernel keeps its entry for two minutes, so these are
-/// most entries of a busy node. A new connection with the same ports replaces it, and is balanced again.
+/// Whether both ends have closed a TCP connection. The kernel keeps its entry for two minutes, so
+/// these are most entries of a busy node. A new connection with the same ports replaces it, and is
+/// balanced again.
 fn is_closed(reader: Reader<'_>) -> bool {
     /// `CTA_PROTOINFO`, `CTA_PROTOINFO_TCP`, `CTA_PROTOINFO_TCP_STATE`
     const PROTOCOL: u16 = 4;
@@ -261,6 +264,8 @@ fn flow_in(reader: Reader<'_>) -> Option<Flow> {
     const REPLY: u16 = 2;
     let original = reader.nested(ORIGINAL)?;
     let reply = reader.nested(REPLY)?;
+    // A tuple contains addresses (1) and the protocol (2). The addresses are source and destination
+    // for IPv4 (1, 2) or IPv6 (3, 4). The protocol has a number (1) and both ports (2, 3).
     let addresses = original.nested(1)?;
     let ports = original.nested(2)?;
     // Protocols without ports have no port attributes.
@@ -273,7 +278,7 @@ fn flow_in(reader: Reader<'_>) -> Option<Flow> {
         client: SocketAddr::new(address_in(addresses, 1, 3)?, port(2)),
         called: address_in(addresses, 2, 4)?,
         called_port: port(3),
-        responses: address_in(reply.nested(1)?, 1, 3)?,
+        responder: address_in(reply.nested(1)?, 1, 3)?,
         is_unanswered: reader.number(STATUS).is_some_and(|bits| bits & SEEN_REPLY == 0),
     })
 }
@@ -297,13 +302,13 @@ mod tests {
         IpAddr::from([10, 0, 0, last])
     }
 
-    fn flow(responses: IpAddr) -> Flow {
+    fn flow(responder: IpAddr) -> Flow {
         Flow {
             protocol: 17,
             client: SocketAddr::new(at(9), 40000),
             called: VIP,
             called_port: 53,
-            responses,
+            responder,
             is_unanswered: false,
         }
     }
@@ -314,8 +319,8 @@ mod tests {
         let two = Service::new([Backend::new(at(5)), Backend::new(at(6))]);
         let one = Service::new([Backend::new(at(6))]);
         let drained = Service::new([Backend::new(at(5)).with_weight(0), Backend::new(at(6))]);
-        let stale = |responses, before: Option<&Service>, after: Option<&Service>| {
-            flow(responses).is_stale(&frontend, before, after)
+        let stale = |responder, before: Option<&Service>, after: Option<&Service>| {
+            flow(responder).is_stale(&frontend, before, after)
         };
         assert!(stale(at(5), Some(&two), Some(&one)));
         assert!(!stale(at(6), Some(&two), Some(&one)));

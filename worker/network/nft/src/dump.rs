@@ -1,4 +1,8 @@
 //! Reads our tables from the kernel.
+//!
+//! Attributes are selected by their type numbers from `linux/netfilter/nf_tables.h`, the same ones
+//! that `change` writes. A callback receives `None` when a dump starts again, and then discards
+//! what it has collected.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,9 @@
 //! Expressions of nftables rules and their constants.
 //!
 //! Constants are those of linux/netfilter/nf_tables.h. There are sixteen registers of four bytes.
+//!
+//! Each method appends one expression. The numbers in `a.number(1, ...)` are the attribute types of
+//! that expression in the header, such as `NFTA_PAYLOAD_DREG` for `payload`.
 
 use std::net::IpAddr;
 
@@ -199,18 +202,29 @@ impl Expressions {
         )
     }
 
-    /// Converts four bytes between network and native byte order.
-    pub(crate) fn swap(self, register: Register, to_packet: bool) -> Self {
+    /// Converts four bytes from network to native byte order.
+    pub(crate) fn swap_to_native(self, register: Register) -> Self {
+        const NFT_BYTEORDER_NTOH: u32 = 0;
+        self.swap(register, NFT_BYTEORDER_NTOH)
+    }
+
+    /// Converts four bytes from native to network byte order.
+    pub(crate) fn swap_to_network(self, register: Register) -> Self {
+        const NFT_BYTEORDER_HTON: u32 = 1;
+        self.swap(register, NFT_BYTEORDER_HTON)
+    }
+
+    fn swap(self, register: Register, operation: u32) -> Self {
         self.push("byteorder", |a| {
             a.number(1, register.number())
                 .number(2, register.number())
-                .number(3, u32::from(to_packet))
+                .number(3, operation)
                 .number(4, 4)
                 .number(5, 4);
         })
     }
 
-    /// Like [`Self::swap`], for two bytes.
+    /// Like [`Self::swap_to_native`], for two bytes.
     pub(crate) fn swap_short(self, register: Register) -> Self {
         self.push("byteorder", |a| {
             a.number(1, register.number())
@@ -252,10 +266,20 @@ impl Expressions {
         })
     }
 
-    /// Ends the rule unless the key is in the set, or if it is for `inverted`.
-    pub(crate) fn contains(self, set: &str, key: Register, inverted: bool) -> Self {
+    /// Ends the rule unless the key is in the set.
+    pub(crate) fn contains(self, set: &str, key: Register) -> Self {
+        self.lookup(set, key, 0)
+    }
+
+    /// Ends the rule if the key is in the set.
+    pub(crate) fn lacks(self, set: &str, key: Register) -> Self {
+        const NFT_LOOKUP_F_INV: u32 = 1;
+        self.lookup(set, key, NFT_LOOKUP_F_INV)
+    }
+
+    fn lookup(self, set: &str, key: Register, flags: u32) -> Self {
         self.push("lookup", |a| {
-            a.string(1, set).number(2, key.number()).number(5, u32::from(inverted));
+            a.string(1, set).number(2, key.number()).number(5, flags);
         })
     }
 
@@ -347,8 +371,8 @@ impl Expressions {
         })
     }
 
-    /// Like [`Self::forward_to`], with a new Ethernet header for the neighbor whose address is in the second
-    /// register. Ends the rule if the packet has another family.
+    /// Like [`Self::forward_to`], with a new Ethernet header for the neighbor whose address is in
+    /// the second register. Ends the rule if the packet has another family.
     pub(crate) fn forward_to_neighbor(
         self,
         index: Register,
@@ -412,7 +436,7 @@ impl Expressions {
         self.meta(scratch, Meta::Protocol).equals(scratch, &[protocol])
     }
 
-    /// Ends the rule unless the interface has this name, or if it has for `inverted`. Uses four
+    /// Ends the rule unless the name of the interface compares with `name` as `how` says. Uses four
     /// registers.
     pub(crate) fn interface(
         self,
@@ -424,8 +448,8 @@ impl Expressions {
         self.meta(scratch, which).compare(scratch, how, &interface_name(name))
     }
 
-    /// Ends the rule unless the interface name begins (or does not begin) with the prefix. Uses four
-    /// registers.
+    /// Ends the rule unless the interface name begins (or does not begin) with the prefix. Uses
+    /// four registers.
     pub(crate) fn interface_prefix(
         self,
         scratch: Register,

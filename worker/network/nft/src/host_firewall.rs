@@ -77,7 +77,7 @@ pub enum Forwarding {
 /// Filters packets to and through one node.
 #[derive(Debug)]
 pub struct HostFirewall {
-    forwarder: RulesetSync,
+    sync: RulesetSync,
     policy: Option<HostPolicy>,
 }
 
@@ -94,7 +94,7 @@ impl HostFirewall {
     }
 
     fn open_at(namespace: Option<BorrowedFd<'_>>) -> Result<Self> {
-        Ok(Self { forwarder: RulesetSync::open(namespace, &[TABLE], TABLE, 0)?, policy: None })
+        Ok(Self { sync: RulesetSync::open(namespace, &[TABLE], TABLE, 0)?, policy: None })
     }
 
     /// Applies a policy. Changes all rules in one transaction, or nothing if the policy is already
@@ -104,24 +104,24 @@ impl HostFirewall {
             return Ok(Applied::default());
         }
         check(policy)?;
-        let applied = self.forwarder.replace(rules::of(policy), Services::new())?;
+        let applied = self.sync.replace(rules::of(policy), Services::new())?;
         self.policy = Some(policy.clone());
         Ok(applied)
     }
 
     /// The difference between the kernel and the policy.
     pub fn verify(&mut self) -> Result<Difference> {
-        self.forwarder.verify()
+        self.sync.verify()
     }
 
     /// Restores the rules in the kernel and returns the differences.
     pub fn repair(&mut self) -> Result<Difference> {
-        self.forwarder.repair()
+        self.sync.repair()
     }
 
     pub fn clear(&mut self) -> Result<Applied> {
         self.policy = None;
-        self.forwarder.clear()
+        self.sync.clear()
     }
 }
 

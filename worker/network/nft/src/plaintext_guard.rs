@@ -1,7 +1,7 @@
 //! Blocks plaintext of encrypted networks: their VXLAN packets only pass through the tunnel.
 //!
-//! If the kernel encrypts, the rules also limit the tunnel to these packets, and each node to the MAC
-//! addresses of its endpoints.
+//! If the kernel encrypts, the rules also limit the tunnel to these packets, and each node to the
+//! MAC addresses of its endpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -53,21 +53,21 @@ pub type TunnelSender = (Ipv4Addr, [u8; 6]);
 /// packet can escape.
 #[derive(Debug)]
 pub struct PlaintextGuard {
-    forwarder: RulesetSync,
+    sync: RulesetSync,
 }
 
 impl PlaintextGuard {
     /// Creates a guard for a network namespace. Nothing changes yet, and the rules of an earlier
     /// process stay in force.
     pub fn open(namespace: BorrowedFd<'_>) -> Result<Self> {
-        let forwarder = RulesetSync::open(Some(namespace), &[TABLE], TABLE, 0)?;
-        Ok(Self { forwarder })
+        let sync = RulesetSync::open(Some(namespace), &[TABLE], TABLE, 0)?;
+        Ok(Self { sync })
     }
 
     /// Creates a guard for the calling thread's namespace.
     pub fn open_here() -> Result<Self> {
-        let forwarder = RulesetSync::open(None, &[TABLE], TABLE, 0)?;
-        Ok(Self { forwarder })
+        let sync = RulesetSync::open(None, &[TABLE], TABLE, 0)?;
+        Ok(Self { sync })
     }
 
     /// Replaces the encrypted networks in one transaction.
@@ -84,21 +84,21 @@ impl PlaintextGuard {
                 allowed: "below 16777216",
             });
         }
-        self.forwarder.replace(rules(sealed), Services::new())
+        self.sync.replace(rules(sealed), Services::new())
     }
 
     /// Compares the kernel with the last applied state.
     pub fn verify(&mut self) -> Result<Difference> {
-        self.forwarder.verify()
+        self.sync.verify()
     }
 
     /// Restores the last applied state. Returns the differences.
     pub fn repair(&mut self) -> Result<Difference> {
-        self.forwarder.repair()
+        self.sync.repair()
     }
 
     pub fn clear(&mut self) -> Result<Applied> {
-        self.forwarder.clear()
+        self.sync.clear()
     }
 }
 
@@ -157,7 +157,7 @@ fn check_senders(senders: &BTreeMap<u32, BTreeSet<TunnelSender>>, table: &mut Ta
         let known = Expressions::default()
             .payload(Register(0), Header::Network, NODE, 4)
             .payload(Register(1), Header::Transport, MAC, 6)
-            .contains(&name, Register(0), false)
+            .contains(&name, Register(0))
             .verdict(Verdict::Accept);
         let other = Expressions::default().counter().verdict(Verdict::Drop);
         table.chain(&name, None, vec![known, other]);
@@ -192,5 +192,5 @@ fn vxlan(port: u16) -> Expressions {
 
 /// Ends the rule unless the packet is a VXLAN packet of an encrypted network.
 fn is_encrypted(port: u16) -> Expressions {
-    vxlan(port).contains(NETWORKS, Register(0), false)
+    vxlan(port).contains(NETWORKS, Register(0))
 }

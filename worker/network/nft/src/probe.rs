@@ -1,8 +1,8 @@
 //! Probes that make the remaining end of a deleted connection notice.
 //!
 //! Once its conntrack entry is deleted, a connection is reset as soon as the remaining end sends a
-//! packet. A program that only waits for data sends none. A probe is an acknowledgment in the name of
-//! the other end with an impossible sequence number, to which the kernel must answer (RFC 9293,
+//! packet. A program that only waits for data sends none. A probe is an acknowledgment in the name
+//! of the other end with an impossible sequence number, to which the kernel must answer (RFC 9293,
 //! 3.10.7.4), as to a keepalive probe. That answer is then reset. A client whose handshake is not
 //! answered yet repeats its SYN at once.
 
@@ -23,8 +23,8 @@ const TCP_HEADER_BYTES: u8 = 20;
 
 const SEND_BUFFER_BYTES: usize = 4 << 20;
 
-/// Acknowledgment number, header length, ACK flag and an empty window of a probe, from byte 8 of the
-/// TCP header. No other packet has them all, so that the packet filter knows a probe by them.
+/// Acknowledgment number, header length, ACK flag and an empty window of a probe, from byte 8 of
+/// the TCP header. No other packet has them all, so that the packet filter knows a probe by them.
 const MARKS: [u8; 8] = [0x73, 0x77, 0x72, 0x6d, 0x50, 0x10, 0, 0];
 
 /// Sender and receiver of a probe.

@@ -1,4 +1,5 @@
-//! Reports that another program removed rules of ours, as `nft flush ruleset` does, or changed a firewall.
+//! Reports that another program removed rules of ours, as `nft flush ruleset` does, or changed a
+//! firewall.
 
 use std::os::fd::{AsFd, BorrowedFd};
 

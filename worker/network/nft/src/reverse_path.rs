@@ -1,9 +1,9 @@
 //! Lets bridged IPv6 packets of overlay networks pass the reverse path filter of firewalld.
 //!
-//! firewalld drops an IPv6 packet unless the route to its source leads back through the interface on
-//! which it arrived. With `br_netfilter`, it also checks frames that a bridge only forwards, and the
-//! node has no routes to overlay networks. Such packets therefore have [`MARK`] while firewalld looks
-//! at them, and the caller provides routes for this mark. No packet is routed with it.
+//! firewalld drops an IPv6 packet unless the route to its source leads back through the interface
+//! on which it arrived. With `br_netfilter`, it also checks frames that a bridge only forwards, and
+//! the node has no routes to overlay networks. Such packets therefore have [`MARK`] while firewalld
+//! looks at them, and the caller provides routes for this mark. No packet is routed with it.
 
 use crate::error::Result;
 use crate::expression::{Compare, Expressions, Meta, Register, Verdict};
@@ -30,14 +30,14 @@ pub struct Bridges<'a> {
 /// The rules that set and remove the mark.
 #[derive(Debug)]
 pub struct ReversePath {
-    forwarder: RulesetSync,
+    sync: RulesetSync,
 }
 
 impl ReversePath {
     /// For the network namespace of the calling thread. Nothing changes there yet.
     pub fn open_here() -> Result<Self> {
-        let forwarder = RulesetSync::open(None, &[TABLE], TABLE, 0)?;
-        Ok(Self { forwarder })
+        let sync = RulesetSync::open(None, &[TABLE], TABLE, 0)?;
+        Ok(Self { sync })
     }
 
     pub fn install(&mut self, bridges: Bridges<'_>) -> Result<Applied> {
@@ -57,16 +57,16 @@ impl ReversePath {
         table.chain("before", hook(PRIORITY_FIREWALLD - 1), mark);
         let unmark = vec![change_mark(rule(), MARK, 0)];
         table.chain("after", hook(PRIORITY_FIREWALLD + 1), unmark);
-        self.forwarder.replace(rules, Services::new())
+        self.sync.replace(rules, Services::new())
     }
 
     /// Restores the last applied state. Returns the differences.
     pub fn repair(&mut self) -> Result<Difference> {
-        self.forwarder.repair()
+        self.sync.repair()
     }
 
     pub fn clear(&mut self) -> Result<Applied> {
-        self.forwarder.clear()
+        self.sync.clear()
     }
 }
 

@@ -1,4 +1,14 @@
 //! Synchronizes the tables of one component in one namespace with the kernel.
+//!
+//! The desired state is a base of fixed rules, and services. It is remembered, so that a change
+//! needs no reading and sends only the difference, in one transaction. Afterwards the connections
+//! that have lost their backend are deleted.
+//!
+//! ```text
+//! first replace                  reads the tables, perhaps of an earlier process, and adapts them
+//! a service gains a backend      sends only the changes of that service
+//! a user has flushed the rules   the kernel rejects the next change: reads and repairs all tables
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -191,6 +201,8 @@ impl RulesetSync {
     ) -> Result<Applied> {
         let transaction = encode(&changes);
         let bytes = transaction.len();
+        // With an unknown kernel state nothing is sent, and the error leads to the comparison
+        // below.
         let result = if self.is_installed {
             transaction.commit(&mut self.socket)
         } else {
@@ -325,8 +337,8 @@ impl RulesetSync {
         for table in found.tables.values() {
             size.tables += 1;
             size.chains += table.chains.len();
-            size.rules += table.chains.values().map(|c| c.rules.len()).sum::<usize>();
-            size.elements += table.maps.values().map(|m| m.elements.len()).sum::<usize>();
+            size.rules += table.chains.values().map(|chain| chain.rules.len()).sum::<usize>();
+            size.elements += table.maps.values().map(|map| map.elements.len()).sum::<usize>();
         }
         Ok(size)
     }
@@ -337,7 +349,7 @@ impl RulesetSync {
     }
 }
 
-/// A recreated table loses its services.
+/// Whether the changes create or remove a table, which then has none of its services.
 fn is_rebuilding(changes: &[TableChange]) -> bool {
     changes.iter().any(|change| matches!(change.what, Operation::DropTable | Operation::AddTable))
 }
@@ -452,7 +464,7 @@ fn plan_one(
                 .map_or_else(Elements::new, |other| other.backends.clone())
         };
         change_elements(&name, &picker.to_string(), &here(before), &here(after), changes);
-        if before.map(|b| b.picker) == after.map(|a| a.picker) {
+        if before.map(|old| old.picker) == after.map(|new| new.picker) {
             break;
         }
     }
@@ -466,11 +478,12 @@ fn plan_one(
         };
         change_elements(&name, map, &entry(before), &entry(after), changes);
     }
-    let guard = |compiled: Option<&Compiled>| compiled.and_then(|c| c.guard.clone());
+    let guard = |compiled: Option<&Compiled>| compiled.and_then(|compiled| compiled.guard.clone());
     let before = guard(before);
     let after = guard(after);
     if let Some((chain, _)) = after.as_ref().or(before.as_ref()) {
-        let rules = |guard: &Option<(String, Chain)>| guard.as_ref().map(|(_, c)| c.clone());
+        let rules =
+            |guard: &Option<(String, Chain)>| guard.as_ref().map(|(_, chain)| chain.clone());
         let before = rules(&before);
         let after = rules(&after);
         plan_chain(&name, chain, before.as_ref(), after.as_ref(), changes);

@@ -141,8 +141,7 @@ impl Backend {
 
     #[must_use]
     pub fn with_port(self, port: u16) -> Self {
-        let port = Some(port);
-        Self { port, ..self }
+        Self { port: Some(port), ..self }
     }
 
     #[must_use]
@@ -153,8 +152,7 @@ impl Backend {
     /// Marks it as local.
     #[must_use]
     pub fn local(self) -> Self {
-        let is_local = true;
-        Self { is_local, ..self }
+        Self { is_local: true, ..self }
     }
 }
 
@@ -177,8 +175,7 @@ impl Service {
     /// Enables affinity by source address.
     #[must_use]
     pub fn sticky(self) -> Self {
-        let affinity = Affinity::SourceAddress;
-        Self { affinity, ..self }
+        Self { affinity: Affinity::SourceAddress, ..self }
     }
 
     /// Whether this address is a backend, regardless of its weight.

@@ -4,8 +4,9 @@
 //! forge their addresses. The cluster allocates all addresses, so the permitted ones are known
 //! before a port sends its first frame. Frames from tunnels are checked in the same way.
 //!
-//! The ingress network connects tasks of unrelated services, so its bridge only forwards frames from
-//! and to nodes. Isolated bridge ports cannot express this: a tunnel leads to both nodes and tasks.
+//! The ingress network connects tasks of unrelated services, so its bridge only forwards frames
+//! from and to nodes. Isolated bridge ports cannot express this: a tunnel leads to both nodes and
+//! tasks.
 //!
 //! The addresses are in one set per family, which grows with the networks of the node. Adding a
 //! container takes 0.1 ms. Locked bridge ports (Linux 5.18) would check only MAC addresses,
@@ -80,7 +81,7 @@ pub struct PortPolicy {
 /// Drops frames with a source address that their port may not use, on the bridges of one node.
 #[derive(Debug)]
 pub struct SourceGuard {
-    forwarder: RulesetSync,
+    sync: RulesetSync,
 }
 
 impl SourceGuard {
@@ -96,30 +97,31 @@ impl SourceGuard {
     }
 
     fn open_at(namespace: Option<BorrowedFd<'_>>) -> Result<Self> {
-        let forwarder = RulesetSync::open(namespace, &[TABLE], TABLE, 0)?;
-        Ok(Self { forwarder })
+        let sync = RulesetSync::open(namespace, &[TABLE], TABLE, 0)?;
+        Ok(Self { sync })
     }
 
     /// Applies the policy to ports whose names begin with `prefix`, at most four bytes. Other ports
     /// are not affected.
     pub fn replace(&mut self, prefix: &str, policy: &PortPolicy) -> Result<Applied> {
         check(policy)?;
-        self.forwarder.replace(rules(prefix, policy), Services::new())
+        self.sync.replace(rules(prefix, policy), Services::new())
     }
 
-    /// Adds ports to the policy of [`Self::replace`]. The time does not depend on the number of the others.
+    /// Adds ports to the policy of [`Self::replace`]. The time does not depend on the number of the
+    /// others.
     pub fn add(&mut self, more: &PortPolicy) -> Result<Applied> {
         check(more)?;
-        self.forwarder.add_elements(sets(more))
+        self.sync.add_elements(sets(more))
     }
 
     /// Restores the last applied state. Returns the differences.
     pub fn repair(&mut self) -> Result<Difference> {
-        self.forwarder.repair()
+        self.sync.repair()
     }
 
     pub fn clear(&mut self) -> Result<Applied> {
-        self.forwarder.clear()
+        self.sync.clear()
     }
 }
 
@@ -176,7 +178,8 @@ fn shape(fields: &[u32], length: u32) -> Shape {
     Shape { key, value }
 }
 
-/// The most frequent types come first. Only IP and ARP pass; VLAN tags, for example, are dropped.
+/// Rules for frames that arrive at a port. The most frequent types come first. Only IP and ARP
+/// pass; VLAN tags, for example, are dropped.
 fn arriving(prefix: &str) -> Vec<Expressions> {
     let other_port = Expressions::default().meta(Register(0), Meta::InputName).compare(
         Register(0),
@@ -208,20 +211,18 @@ fn arriving(prefix: &str) -> Vec<Expressions> {
     ]
 }
 
-/// Frames between a port and the node itself do not pass this hook. Address resolution is not needed on
-/// the ingress network, because nodes and tasks have permanent neighbor entries.
+/// Rules that limit the ingress bridge to frames from and to routers. Frames between a port and the
+/// node itself do not pass this hook. Address resolution is not needed on the ingress network,
+/// because nodes and tasks have permanent neighbor entries.
 fn between_ports() -> Vec<Expressions> {
-    let other_port = Expressions::default().meta(Register(0), Meta::InputName).contains(
-        INGRESS,
-        Register(0),
-        true,
-    );
+    let other_port =
+        Expressions::default().meta(Register(0), Meta::InputName).lacks(INGRESS, Register(0));
     // The port matters too, because the bridge floods frames for unknown MAC addresses.
     let (header, offset) = ETHERNET_DESTINATION;
     let to_router = Expressions::default()
         .meta(Register(0), Meta::OutputName)
         .payload(Register(4), header, offset, 6)
-        .contains(ROUTERS, Register(0), false);
+        .contains(ROUTERS, Register(0));
     vec![
         other_port.verdict(Verdict::Accept),
         is_router(Expressions::default()).verdict(Verdict::Accept),
@@ -230,7 +231,8 @@ fn between_ports() -> Vec<Expressions> {
     ]
 }
 
-/// Containers are no routers: they neither advertise themselves nor redirect others.
+/// Rules for ICMPv6. Containers are not routers: they neither advertise themselves nor redirect
+/// others.
 fn icmpv6() -> Vec<Expressions> {
     const ROUTER_ADVERTISEMENT: u8 = 134;
     const REDIRECT: u8 = 137;
@@ -303,25 +305,23 @@ fn is_ipv6() -> Expressions {
 /// Ends the rule unless the port may send from the MAC address and the IP address at these places.
 fn is_sender(
     rule: Expressions,
-    mac: AddressOffset,
-    address: AddressOffset,
+    (mac_header, mac_offset): AddressOffset,
+    (ip_header, ip_offset): AddressOffset,
     set: &str,
 ) -> Expressions {
     let length = if set == IPV4 { 4 } else { 16 };
     rule.meta(Register(0), Meta::InputName)
-        .payload(Register(4), mac.0, mac.1, 6)
-        .payload(Register(6), address.0, address.1, length)
-        .contains(set, Register(0), false)
+        .payload(Register(4), mac_header, mac_offset, 6)
+        .payload(Register(6), ip_header, ip_offset, length)
+        .contains(set, Register(0))
 }
 
 /// Ends the rule unless the port may pass on packets of others.
 fn is_router(rule: Expressions) -> Expressions {
     let (header, offset) = ETHERNET_SOURCE;
-    rule.meta(Register(0), Meta::InputName).payload(Register(4), header, offset, 6).contains(
-        ROUTERS,
-        Register(0),
-        false,
-    )
+    rule.meta(Register(0), Meta::InputName)
+        .payload(Register(4), header, offset, 6)
+        .contains(ROUTERS, Register(0))
 }
 
 fn is_icmpv6(rule: Expressions, kind: u8) -> Expressions {

@@ -159,6 +159,7 @@ impl Transaction {
             let count = attributes.nested(3).map_or(0, Iterator::count);
             format!("{what} {count} elements of map {table}/{}", name(2))
         };
+        // The numbers are the values of `Message`.
         match message.kind & 0xff {
             0 => format!("adding table {table}"),
             2 => format!("removing table {table}"),
@@ -288,8 +289,7 @@ pub(crate) fn dump(
         }
         each(None)?;
     }
-    let tries = DUMP_TRIES;
-    Err(Error::Unstable { what, tries })
+    Err(Error::Unstable { what, tries: DUMP_TRIES })
 }
 
 /// Reads a dump to its end. Returns false if it is inconsistent.

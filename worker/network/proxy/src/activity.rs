@@ -1,11 +1,24 @@
 //! The activity of a client's connection, and its time limits.
+//!
+//! A connection is in a step that the client must finish, busy with requests, or idle. Once a
+//! second, [`Activity::verdict`] checks the limit of that state:
+//!
+//! ```text
+//! accepted               step: 10 s for the handshake, and again for the first headers
+//! headers complete       busy: no limit here
+//! response sent          idle: 120 s. Then HTTP/1 closes, and HTTP/2 gets GOAWAY and 10 s more
+//! next byte of HTTP/1    step: 10 s for the headers
+//! ```
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use http::Version;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
+
+use crate::state::Phase;
 
 /// Limit for the handshake, for the headers of a request, and for closing.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -64,15 +77,15 @@ impl Client {
         Self { activity: Mutex::new(activity), go_away: Notify::new(), abort: OnceLock::new() }
     }
 
-    pub(crate) fn open_request(self: &Arc<Self>, is_http2: bool) -> OpenRequest {
+    pub(crate) fn open_request(self: &Arc<Self>, version: Version) -> OpenRequest {
         let mut activity = self.activity.lock();
         activity.requests += 1;
         activity.is_in_step = false;
-        activity.is_http2 = is_http2;
+        activity.is_http2 = version == Version::HTTP_2;
         OpenRequest(Arc::clone(self))
     }
 
-    /// `None` while it has requests.
+    /// The start of the current pause; `None` while the connection has open requests.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
         let activity = self.activity.lock();
         (activity.requests == 0).then_some(activity.since)
@@ -97,8 +110,8 @@ impl Activity {
         }
     }
 
-    /// Whether the client still gets its response after the end of its bytes. Programs such as `nc` close their
-    /// sending side after their only request. Others have left when they do that.
+    /// Whether the client still gets its response after the end of its bytes. Programs such as `nc`
+    /// close their sending side after their only request. Any other client that does so has left.
     pub(crate) fn hides_end(&mut self, now: Instant) -> bool {
         let is_waiting = self.is_last_request && self.requests > 0;
         if is_waiting && !std::mem::replace(&mut self.is_half_closed, true) {
@@ -113,12 +126,12 @@ impl Activity {
         }
     }
 
-    pub(crate) fn verdict(&self, now: Instant, is_retired: bool, is_stale: bool) -> Verdict {
+    pub(crate) fn verdict(&self, now: Instant, phase: Phase) -> Verdict {
         let is_busy = self.requests > 0 || (self.is_blocked && !self.is_in_step);
         let has_waited = |limit| !is_busy && now - self.since >= limit;
         let limit = match (self.is_in_step, self.is_http2) {
             (false, true) => IDLE_TIMEOUT + STEP_TIMEOUT,
-            (false, false) if is_stale => Duration::ZERO,
+            (false, false) if phase == Phase::Stale => Duration::ZERO,
             (false, false) => IDLE_TIMEOUT,
             (true, _) => STEP_TIMEOUT,
         };
@@ -126,7 +139,7 @@ impl Activity {
         let is_gone = self.is_half_closed && !self.is_blocked && now - self.since >= STEP_TIMEOUT;
         if has_waited(limit) || is_gone {
             Verdict::Close
-        } else if self.is_http2 && (is_retired || has_waited(IDLE_TIMEOUT)) {
+        } else if self.is_http2 && (phase != Phase::Serving || has_waited(IDLE_TIMEOUT)) {
             Verdict::GoAway
         } else {
             Verdict::Keep
@@ -151,19 +164,19 @@ mod tests {
         let client = Arc::new(Client::new(Instant::now()));
         let after = |seconds| {
             let activity = client.activity.lock();
-            activity.verdict(activity.since + Duration::from_secs(seconds), false, false)
+            activity.verdict(activity.since + Duration::from_secs(seconds), Phase::Serving)
         };
         assert_eq!([9, 10].map(after), [Verdict::Keep, Verdict::Close]);
-        let request = client.open_request(false);
+        let request = client.open_request(Version::HTTP_11);
         assert_eq!(after(9999), Verdict::Keep);
         drop(request);
         assert_eq!([119, 120].map(after), [Verdict::Keep, Verdict::Close]);
         client.activity.lock().note_read(Instant::now());
         assert_eq!(after(10), Verdict::Close);
-        drop(client.open_request(true));
+        drop(client.open_request(Version::HTTP_2));
         assert_eq!([120, 130].map(after), [Verdict::GoAway, Verdict::Close]);
 
-        let _request = client.open_request(false);
+        let _request = client.open_request(Version::HTTP_11);
         assert!(!client.activity.lock().hides_end(Instant::now()));
         client.activity.lock().is_last_request = true;
         assert!(client.activity.lock().hides_end(Instant::now()));

@@ -1,5 +1,20 @@
 //! Answers a request: with a refusal, a redirect, a challenge's solution or the response of a task.
 
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use http::header::{
+    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, LOCATION, TRANSFER_ENCODING, UPGRADE,
+};
+use http::request::Parts;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
+use hyper::body::{Body, Incoming};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+
 use crate::activity::OpenRequest;
 use crate::body::Download;
 use crate::exchange::Outgoing;
@@ -13,19 +28,6 @@ use crate::state::State;
 use crate::target;
 use crate::trial::{self, Decision};
 use crate::upload::Upload;
-use http::header::{
-    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, LOCATION, TRANSFER_ENCODING, UPGRADE,
-};
-use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
-use hyper::body::{Body, Incoming};
-use hyper::upgrade::OnUpgrade;
-use hyper_util::rt::TokioIo;
-use std::convert::Infallible;
-use std::net::IpAddr;
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
 
 /// Time in which a service must answer an ACME challenge, before the proxy does.
 const CHALLENGE_WAIT: Duration = Duration::from_secs(3);
@@ -155,7 +157,8 @@ fn plan(state: &'static State, peer: &Peer, request: Request<Incoming>) -> Resul
     Ok(Plan::Forward { forward, is_https, solution })
 }
 
-/// Whether a connection with TLS may serve a host. Browsers use one connection for all hosts of its certificate.
+/// Whether a connection with TLS may serve a host. Browsers use one connection for all hosts of its
+/// certificate.
 fn is_covered(state: &State, routes: &Routes, peer: &Peer, host: &Host) -> bool {
     let Some(name) = &peer.server_name else {
         return host.has_tls;
@@ -166,7 +169,8 @@ fn is_covered(state: &State, routes: &Routes, peer: &Peer, host: &Host) -> bool 
     })
 }
 
-/// The answer if the path is that of an ACME challenge, and the swarm orders the certificate of the host.
+/// The answer if the path is that of an ACME challenge, and the swarm orders the certificate of the
+/// host.
 fn solution(state: &State, host: &Host, path: &str) -> Result<Option<String>, Refusal> {
     let token = if host.has_acme { target::challenge(path)? } else { None };
     let solve = |token| match &*state.keys.load().thumbprint {

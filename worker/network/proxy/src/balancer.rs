@@ -1,16 +1,22 @@
 //! Selects a task of a service for each request.
+//!
+//! A request goes to the less busy of two random tasks, or with affinity to the task that the hash
+//! of its source selects. Only the tasks with the best rank take part. The rank avoids, in this
+//! order: tasks on lost nodes, the other side of a trial, silent tasks, and nodes on which the
+//! request has failed.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use proxy_client::{Route, RoutedService};
 
 use crate::hash::mix;
 use crate::task::Task;
 use crate::trial::Decision;
-use proxy_client::{Route, RoutedService};
-use std::collections::HashMap;
-
-use std::sync::Arc;
 
 /// The serving tasks of a service.
 pub(crate) struct Balancer {
-    /// Without its routes.
+    /// The service, without its routes.
     pub(crate) spec: RoutedService,
     /// Stable tasks and candidates.
     sides: [Vec<Arc<Task>>; 2],
@@ -59,7 +65,8 @@ impl Balancer {
         count(decision.is_candidate) + others.unwrap_or(0)
     }
 
-    /// The task at which a client has logged in, and whether it is a candidate, if it may serve this request.
+    /// The task at which a client has logged in, and whether it is a candidate, if it may serve
+    /// this request.
     pub(crate) fn select_again(
         &self,
         decision: Decision,
@@ -70,8 +77,8 @@ impl Balancer {
         (may_serve && !known.is_lost()).then(|| (Arc::clone(known), is_candidate))
     }
 
-    /// Selects a task that has not `failed`, and says whether it is a candidate. `number` is the hash of
-    /// the source if the service asks for that, and otherwise random.
+    /// Selects a task that has not `failed`, and says whether it is a candidate. `number` is the
+    /// hash of the source if the service asks for that, and otherwise random.
     pub(crate) fn select(
         &self,
         decision: Decision,
@@ -98,6 +105,7 @@ impl Balancer {
             .map(|(task, side)| ((rank(task, side), side), task))
             .collect();
         let best = ranked.iter().map(|&(rank, _)| rank).min()?;
+        let (_, is_candidate) = best;
         let tasks = ranked.into_iter().filter_map(|(rank, task)| (rank == best).then_some(task));
         let task = if self.spec.hashes_source {
             // Rendezvous hashing: a task that comes or goes moves only its own clients.
@@ -105,7 +113,7 @@ impl Balancer {
         } else {
             less_busy(two_of(&tasks.collect::<Vec<_>>(), number)?.map(|task| *task))
         };
-        Some((Arc::clone(task), best.1))
+        Some((Arc::clone(task), is_candidate))
     }
 }
 

@@ -1,19 +1,21 @@
 //! The body of a response, which passes frame by frame.
 
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, Response};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use tokio::sync::SemaphorePermit;
+
 use crate::activity::OpenRequest;
 use crate::counters::Counters;
 use crate::link::Link;
 use crate::login::Login;
 use crate::task::{Load, Task};
 use crate::upload::{Progress, Stage};
-use bytes::Bytes;
-use http::header::CONTENT_TYPE;
-use http::{HeaderMap, Response};
-use hyper::body::{Body, Frame, Incoming, SizeHint};
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-use tokio::sync::SemaphorePermit;
 
 /// The body of a response, with everything that the request occupies.
 #[derive(Default)]
@@ -65,7 +67,7 @@ impl Body for Download {
         let frame = Pin::new(&mut source.body).poll_frame(cx);
         let is_upload_broken = || {
             let upload = source.upload.as_ref();
-            upload.is_some_and(|upload| upload.lock().0 == Stage::Broken)
+            upload.is_some_and(|upload| upload.lock().stage == Stage::Broken)
         };
         let has_failed = match &frame {
             Poll::Ready(Some(Ok(frame))) => frame.trailers_ref().is_some_and(is_grpc_error),
@@ -103,7 +105,7 @@ impl Drop for Download {
         }
         if let Some(source) = self.source.take()
             && (self.has_ended || source.body.is_end_stream())
-            && source.upload.is_none_or(|upload| upload.lock().0 == Stage::Complete)
+            && source.upload.is_none_or(|upload| upload.lock().stage == Stage::Complete)
             && !source.link.is_closed()
         {
             match source.login {

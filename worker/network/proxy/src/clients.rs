@@ -1,13 +1,16 @@
 //! All connections of clients, and the limit on their number.
 
-use crate::activity::{Client, Verdict};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Least time between two searches for idle connections, so that a flood does not pay one each.
+use crate::activity::{Client, Verdict};
+use crate::state::Phase;
+
+/// Least time between two searches for idle connections, so that a flood of connections does not
+/// cause a search for each.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Clients {
@@ -53,11 +56,12 @@ impl Clients {
         Some(Admission { client, clients: self, id })
     }
 
-    /// Enforces the time limits. One pass over all costs less than a timer for each request.
-    pub(crate) fn sweep(&self, now: Instant, is_retired: bool, is_stale: bool) {
+    /// Enforces the time limits. One pass over all connections costs less than a timer for each
+    /// request.
+    pub(crate) fn sweep(&self, now: Instant, phase: Phase) {
         let clients: Vec<_> = self.list.lock().open.values().cloned().collect();
         for client in clients {
-            let verdict = client.activity.lock().verdict(now, is_retired, is_stale);
+            let verdict = client.activity.lock().verdict(now, phase);
             match verdict {
                 Verdict::Keep => {}
                 Verdict::GoAway => client.go_away.notify_one(),
@@ -104,11 +108,11 @@ mod tests {
         let [busy, old, young] = [0, 1, 2].map(|second| admit(second).unwrap());
         let mut tasks = tokio::task::JoinSet::<()>::new();
         old.client.abort.set(tasks.spawn(std::future::pending())).unwrap();
-        let _request = busy.client.open_request(false);
+        let _request = busy.client.open_request(http::Version::HTTP_11);
         let new = admit(3).unwrap();
         assert!(!clients.list.lock().open.contains_key(&old.id));
         assert!(tasks.join_next().await.unwrap().is_err());
-        let _requests = [&young, &new].map(|open| open.client.open_request(false));
+        let _requests = [&young, &new].map(|open| open.client.open_request(http::Version::HTTP_11));
         assert!(admit(4).is_none());
     }
 }

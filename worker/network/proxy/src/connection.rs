@@ -1,23 +1,25 @@
 //! Accepts the connections of clients, and speaks TLS and HTTP on them.
 
-use crate::answer::{Peer, answer};
-use crate::clients::Admission;
-use crate::link::{BUFFER_BYTES_MAX, WINDOW_BYTES, set_options};
-use crate::state::State;
-use crate::{headers, preamble};
-use http::{Request, Version};
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto::Builder;
 use std::io::{self, Cursor, IoSlice};
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
+
+use http::{Request, Version};
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
+
+use crate::answer::{Peer, answer};
+use crate::clients::Admission;
+use crate::link::{BUFFER_BYTES_MAX, WINDOW_BYTES, set_options};
+use crate::state::State;
+use crate::{headers, preamble};
 
 const STREAMS_MAX: u32 = 128;
 
@@ -76,7 +78,7 @@ pub(crate) async fn accept(state: &'static State, listener: TcpListener, tls: Op
     }
 }
 
-/// Errors are not logged: anyone on the internet can cause them.
+/// Serves one connection. Errors are not logged: anyone on the internet can cause them.
 async fn serve(
     state: &'static State,
     stream: TcpStream,
@@ -96,11 +98,11 @@ async fn serve(
     let client = Arc::clone(&admission.client);
     client.activity.lock().begin_step(Instant::now());
     let service = service_fn(|request: Request<_>| {
-        let open = client.open_request(request.version() == Version::HTTP_2);
+        let open = client.open_request(request.version());
         if request.version() == Version::HTTP_10 || headers::closes_connection(request.headers()) {
             client.activity.lock().is_last_request = true;
         }
-        // hyper and tokio would move the large future several times.
+        // Boxed, because hyper and tokio would move the large future several times.
         Box::pin(answer(state, &peer, request, open))
     });
     let stream =
@@ -194,8 +196,8 @@ impl AsyncWrite for Watched {
         result
     }
 
-    /// Discards what the client still sends. Closing with unread bytes resets the connection, which can
-    /// destroy the response that refuses an upload.
+    /// Discards what the client still sends. Closing with unread bytes resets the connection, which
+    /// can destroy the response that refuses an upload.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.is_lingering {
             ready!(self.stream.as_mut().poll_shutdown(cx))?;

@@ -1,9 +1,10 @@
 //! Counts the responses of one side of a route.
 
-use http::StatusCode;
-use proxy_client::{DURATION_BOUNDS, RouteCounts, STATUS_CLASSES};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+
+use http::StatusCode;
+use proxy_client::{DURATION_BOUNDS, RouteCounts, STATUS_CLASSES};
 
 #[derive(Default)]
 pub(crate) struct Counters {
@@ -22,7 +23,8 @@ impl Counters {
         self.duration_us.fetch_add(duration.as_micros() as u64, Relaxed);
     }
 
-    /// Counts a request whose client has given up before the response, with the status that nginx logs for it.
+    /// Counts a request whose client has given up before the response, with the status that nginx
+    /// logs for it.
     pub(crate) fn count_abandoned(&self, duration: Duration) {
         self.count(StatusCode::from_u16(499).expect("it has three digits"), duration);
         self.count_other_error();

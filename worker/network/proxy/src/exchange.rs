@@ -1,5 +1,18 @@
 //! Sends a request to one task, and waits for the headers of its response.
 
+use std::error::Error as _;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http::header::{CONNECTION, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
+use http::request::Parts;
+use http::uri::Scheme;
+use http::{Request, Response, Version};
+use hyper::body::Incoming;
+use proxy_client::Route;
+use tokio::time::sleep_until;
+
 use crate::body::{Download, Source};
 use crate::headers;
 use crate::link::{Link, SILENCE_MAX};
@@ -7,33 +20,22 @@ use crate::login::Login;
 use crate::refusal::Refusal;
 use crate::state::State;
 use crate::task::{IDLE_TIMEOUT, Load, Task};
-use crate::upload::{Progress, Stage, Upload};
-use http::header::{CONNECTION, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
-use http::request::Parts;
-use http::uri::Scheme;
-use http::{Request, Response, Version};
-use hyper::body::Incoming;
-use proxy_client::Route;
-use std::error::Error as _;
-use std::io::{self, ErrorKind};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::time::sleep_until;
+use crate::upload::{Progress, Stage, Step, Upload};
 
 /// Longest pause in an upload before the response. Later ones are normal for streams in both
 /// directions.
 const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Time in which the last task that can serve a request must accept a connection. A lost packet or a full
-/// listen queue costs a second or more, until the kernel tries again.
+/// Time in which the last task that can serve a request must accept a connection. A lost packet or
+/// a full listen queue costs a second or more, until the kernel tries again.
 const CONNECT_MAX: Duration = Duration::from_secs(30);
 
 /// Servers close idle connections after as little as two seconds. A request that cannot be repeated
 /// avoids this race by taking no older connection.
 const FRESH_MAX: Duration = Duration::from_secs(1);
 
-/// After these times without a response, the connection becomes impatient, and patient again. Most
-/// responses come earlier, and cost no system call.
+/// After these times without a response, the connection becomes impatient, and patient again: see
+/// [`Link::set_impatient`]. Most responses come earlier, and cost no system call.
 const IMPATIENCE: [(Duration, bool); 2] =
     [(Duration::from_millis(300), true), (Duration::from_secs(3), false)];
 
@@ -159,7 +161,7 @@ impl Outgoing {
             self.body = Some(unsent.into_body());
         }
         Err(match error.into_error() {
-            _ if upload.is_some_and(|upload| upload.lock().0 == Stage::Broken) => {
+            _ if upload.is_some_and(|upload| upload.lock().stage == Stage::Broken) => {
                 Failure::Refused(Refusal::Body)
             }
             error if error.is_parse() => Failure::Invalid(Some(error)),
@@ -188,8 +190,8 @@ impl Failure {
     }
 }
 
-/// Moves the host into the URI, and removes the headers that HTTP/2 does not have. hyper does not report its
-/// interim responses, so `Expect` would only delay the body.
+/// Moves the host into the URI, and removes the headers that HTTP/2 does not have. hyper does not
+/// report its interim responses, so `Expect` would only delay the body.
 fn to_http2(head: &mut Parts) -> Option<()> {
     let mut uri = std::mem::take(&mut head.uri).into_parts();
     uri.scheme = Some(Scheme::HTTP);
@@ -222,7 +224,8 @@ async fn patience(task: &Task, route: &Route, has_alternative: bool) {
 async fn expire(sent: Instant, upload: Option<&Progress>, timeout: Option<Duration>) -> Refusal {
     let timeout = timeout.unwrap_or(Duration::MAX);
     loop {
-        let (stage, since) = upload.map_or((Stage::Complete, sent), |upload| *upload.lock());
+        let complete = Step { stage: Stage::Complete, since: sent };
+        let Step { stage, since } = upload.map_or(complete, |upload| *upload.lock());
         let (limit, refusal) = match stage {
             Stage::AwaitsClient => (UPLOAD_PAUSE_MAX, Refusal::SlowUpload),
             Stage::AwaitsTask => (UPLOAD_PAUSE_MAX, Refusal::Timeout),

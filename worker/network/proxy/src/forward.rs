@@ -1,4 +1,24 @@
 //! Gets a response from the tasks of a route, and counts it.
+//!
+//! A request is tried on up to three tasks, as long as it can be sent again: nothing of it has
+//! left, or it is idempotent and has no body. A side is the stable tasks or the candidates of a
+//! trial.
+//!
+//! ```text
+//! task 1 does not accept within 1 s   it is marked as silent, and remembered as slow
+//! task 2 refuses the connection       no other task is left
+//! task 1 again                        now with the full time limit; its response is counted
+//! ```
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http::header::UPGRADE;
+use http::{HeaderValue, Method, Response, StatusCode};
+use hyper::body::Body;
+use tokio::time::timeout;
 
 use crate::body::{Download, Tally};
 use crate::counters::Counters;
@@ -10,20 +30,12 @@ use crate::state::State;
 use crate::task::Task;
 use crate::trial::Decision;
 use crate::upload::{Progress, Stage, Upload};
-use http::header::UPGRADE;
-use http::{HeaderValue, Method, Response, StatusCode};
-use hyper::body::Body;
-use std::future::poll_fn;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::time::timeout;
 
 /// Most tasks that are tried for a request.
 const ATTEMPTS_MAX: usize = 3;
 
-/// Limit for the headers, and again for the body, of the response to a shadow copy. It has no client
-/// that would give up.
+/// Limit for the headers, and again for the body, of the response to a shadow copy. It has no
+/// client that would give up.
 const COPY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request on its way to a task.
@@ -32,20 +44,21 @@ pub(crate) struct Forward {
     pub(crate) route: Arc<Route>,
     pub(crate) request: Outgoing,
     pub(crate) decision: Decision,
-    /// Selects the task.
+    /// Selects the task: the hash of the client's address, or a random number.
     pub(crate) number: u64,
     pub(crate) start: Instant,
-    /// The first one that was tried.
+    /// The first candidate that was tried.
     pub(crate) candidate: Option<Arc<Task>>,
     pub(crate) upload: Option<Progress>,
-    /// The side whose response is awaited.
+    /// While a response is awaited: whether it is that of a candidate.
     pub(crate) awaited: Option<bool>,
 }
 
 impl Drop for Forward {
-    /// If the client leaves, hyper drops the request. That is an error of the task, unless it was the client's turn.
+    /// If the client leaves, hyper drops the request. That is an error of the task, unless it was
+    /// the client's turn.
     fn drop(&mut self) {
-        let stage = self.upload.as_ref().map(|upload| upload.lock().0);
+        let stage = self.upload.as_ref().map(|upload| upload.lock().stage);
         if let Some(is_candidate) = self.awaited
             && !matches!(stage, Some(Stage::AwaitsClient | Stage::Broken))
             && let Some(counters) = self.counters(is_candidate)
@@ -115,7 +128,8 @@ impl Forward {
         if failed.len() >= ATTEMPTS_MAX || self.request.body.is_none() {
             return None;
         }
-        // Time has passed, and other services may have the addresses of the earlier table.
+        // A further attempt uses the current table, because other services may meanwhile have the
+        // addresses of the earlier one.
         let routes = self.state.routes.load();
         routes.services.get(&self.route.service.spec.id)?.select(self.decision, self.number, failed)
     }
@@ -127,7 +141,8 @@ impl Forward {
         slow.filter(|_| self.request.body.is_some())
     }
 
-    /// Draws the consequences of a failure. Returns the answer for the case that no other task helps.
+    /// Reports a failure, marks a silent task, and prevents further attempts if the failure is
+    /// final. Returns the answer for the case that no other task responds.
     fn note(&mut self, task: &Task, failure: &Failure) -> Refusal {
         let (refusal, is_final) = match failure {
             Failure::Connect(_) | Failure::Closed(_) if !failure.is_silence() => {
@@ -204,6 +219,7 @@ impl Forward {
         }
     }
 
+    /// Sends a shadow copy, and reads its response only to count it.
     async fn discard(mut self) {
         let limit = COPY_TIMEOUT.max(Duration::from_millis(self.route.spec.timeout_ms));
         match timeout(limit, self.run()).await {
@@ -217,7 +233,7 @@ impl Forward {
                 let _ = timeout(COPY_TIMEOUT, read).await;
             }
             Ok(Err(_)) => {}
-            Err(_) => self.count(true, Refusal::Timeout.status()),
+            Err(_) => self.count(self.decision.is_candidate, Refusal::Timeout.status()),
         }
     }
 }

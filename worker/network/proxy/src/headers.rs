@@ -1,12 +1,14 @@
 //! Rewrites the headers of requests and responses for the next hop.
 
-use crate::refusal::Refusal;
-use crate::target::is_word;
+use std::net::{IpAddr, SocketAddr};
+
 use http::header::{
     CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
-use std::net::{IpAddr, SocketAddr};
+
+use crate::refusal::Refusal;
+use crate::target::is_word;
 
 pub(crate) const SHADOW: HeaderName = HeaderName::from_static("swarm-shadow");
 pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -46,7 +48,7 @@ pub fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) -> Result<(
     }
     let takes_trailers = has_element(headers, &TE, b"trailers");
     remove_connection_options(headers);
-    remove_where(headers, |name| is_withheld(name, origin.is_trusted));
+    remove_where(headers, |name| is_withheld(name) || (is_forwarding(name) && !origin.is_trusted));
     if takes_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
@@ -63,7 +65,8 @@ pub fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) -> Result<(
         let port = port(host).unwrap_or_else(default);
         headers.insert(FORWARDED_PORT, port);
     }
-    // Most load balancers only append to `X-Forwarded-For`, and pass on what a visitor has written here.
+    // Most load balancers only append to `X-Forwarded-For`, and pass on what a visitor has written
+    // here.
     if origin.visitor != origin.address || !headers.contains_key(REAL_IP) {
         headers.insert(REAL_IP, origin.visitor.clone());
     }
@@ -102,9 +105,10 @@ pub(crate) fn closes_connection(headers: &HeaderMap) -> bool {
     has_element(headers, &CONNECTION, b"close")
 }
 
-/// Some servers merge trailers into the headers.
+/// Filters the trailers of a request like untrusted headers, because some servers merge them into
+/// the headers.
 pub(crate) fn rewrite_trailers(trailers: &mut HeaderMap) {
-    remove_where(trailers, |name| name == "host" || is_withheld(name, false));
+    remove_where(trailers, |name| name == "host" || is_withheld(name) || is_forwarding(name));
 }
 
 /// Prepares a response for the client.
@@ -185,19 +189,21 @@ fn is_hop_by_hop(name: &str) -> bool {
     )
 }
 
-/// Whether a header of a client must not reach the task.
-fn is_withheld(name: &str, is_trusted: bool) -> bool {
-    // CGI and its heirs give `X_Real.IP` the variable of `X-Real-IP`, and read `Proxy` as `HTTP_PROXY`.
+/// Whether a header must not reach the task, even if a trusted proxy has sent it.
+fn is_withheld(name: &str) -> bool {
+    // CGI and its heirs give `X_Real.IP` the variable of `X-Real-IP`, and read `Proxy` as
+    // `HTTP_PROXY`.
     let is_odd = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
     if name.contains(is_odd) {
         let usual = name.replace(is_odd, "-");
-        return usual == "content-length" || is_withheld(&usual, false);
+        return usual == "content-length" || is_withheld(&usual) || is_forwarding(&usual);
     }
-    let is_forwarding =
-        name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip");
-    is_hop_by_hop(name)
-        || matches!(name, "expect" | "proxy" | "swarm-shadow")
-        || (is_forwarding && !is_trusted)
+    is_hop_by_hop(name) || matches!(name, "expect" | "proxy" | "swarm-shadow")
+}
+
+/// Whether a header describes earlier hops, so that only a trusted proxy may send it.
+fn is_forwarding(name: &str) -> bool {
+    name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip")
 }
 
 /// Removes `Connection` and the headers that it names.

@@ -2,8 +2,8 @@
 //!
 //! A request passes `connection`, `answer`, `forward` and `exchange`. The main thread talks to the
 //! daemon and closes idle connections. The other threads run one async task for each listener,
-//! connection, HTTP/2 stream, upgraded connection and shadow copy. They share a `State`, whose routes
-//! and keys are replaced as a whole.
+//! connection, HTTP/2 stream, upgraded connection and shadow copy. They share a `State`, whose
+//! routes and keys are replaced as a whole.
 
 mod activity;
 mod answer;

@@ -3,14 +3,6 @@
 //! It carries one request at a time, also with HTTP/2. So a client that reads slowly or resets its
 //! streams cannot disturb others, and a task's limit on streams does not matter.
 
-use crate::headers;
-use crate::upload::Upload;
-use http::{Request, Response};
-use hyper::body::Incoming;
-use hyper::client::conn::{TrySendError, http1, http2};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use proxy_client::Route;
-use socket2::{SockRef, TcpKeepalive};
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::{Ipv4Addr, Shutdown};
 use std::pin::Pin;
@@ -18,14 +10,23 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::client::conn::{TrySendError, http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
+use proxy_client::Route;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-/// Time in which a node must accept a connection, or acknowledge a request, if another task can serve
-/// the request instead.
+use crate::headers;
+use crate::upload::Upload;
+
+/// Time in which a node must accept a connection, or acknowledge a request, if another task can
+/// serve the request instead.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// Limit for each buffer of a connection or stream.
@@ -113,7 +114,8 @@ impl Link {
             }
     }
 
-    /// Waits until hyper has finished the previous request. `None` if the connection cannot serve the route.
+    /// Waits until hyper has finished the previous request. `None` if the connection cannot serve
+    /// the route.
     pub(crate) async fn ready_for(mut self, route: &Route) -> Option<Self> {
         match &mut self.sender {
             Sender::Http1(sender) => sender.ready().await.ok()?,
@@ -142,14 +144,15 @@ impl Link {
     /// setting, this would end uploads to slow tasks, and quiet streams after one lost probe.
     pub(crate) fn set_impatient(&self, is_impatient: bool) {
         let limit = is_impatient.then_some(SILENCE_MAX);
-        // Gossip and the route's timeout remain.
+        // If the option cannot be set, gossip and the route's timeout still end the request.
         let _ = SockRef::from(&*self.socket.stream.lock()).set_tcp_user_timeout(limit);
     }
 }
 
 impl Drop for Link {
     fn drop(&mut self) {
-        // With HTTP/2, hyper has async tasks of its own, which end with the socket. It may be closed.
+        // With HTTP/2, hyper has async tasks of its own, which end with the socket. An error means
+        // that the socket is already closed.
         let _ = SockRef::from(&*self.socket.stream.lock()).shutdown(Shutdown::Both);
     }
 }
@@ -186,8 +189,8 @@ impl AsyncWrite for Socket {
         self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
 
-    /// A task that refuses an upload responds and closes the connection. The failure of a write therefore waits
-    /// until everything was read, because hyper would drop that response.
+    /// A task that refuses an upload responds and closes the connection. The failure of a write
+    /// therefore waits until everything was read, because hyper would drop that response.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -1,15 +1,17 @@
 //! Logins that belong to a connection: NTLM and Negotiate.
 //!
-//! After such a login, a server takes every request on the connection for one of that user. The connection to the
-//! task therefore never enters the pool. It stays with the connection of the client, and ends with it.
+//! After such a login, a server takes every request on the connection for one of that user. The
+//! connection to the task therefore never enters the pool. It stays with the connection of the
+//! client, and ends with it.
+
+use std::sync::Arc;
+
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderValue};
+use parking_lot::Mutex;
 
 use crate::link::Link;
 use crate::task::Task;
-use http::header::AUTHORIZATION;
-use http::{HeaderMap, HeaderValue};
-use std::sync::Arc;
-
-use parking_lot::Mutex;
 
 /// Most connections that one connection of a client keeps. It needs one for each service.
 const KEPT_MAX: usize = 8;
@@ -27,7 +29,8 @@ pub(crate) struct Kept {
 /// A request whose connection to the task belongs to its client.
 pub(crate) struct Login {
     logins: Arc<Logins>,
-    /// The value of `X-Forwarded-For`, because a load balancer uses one connection for several visitors.
+    /// The value of `X-Forwarded-For`, because a load balancer uses one connection for several
+    /// visitors.
     visitor: Option<HeaderValue>,
     /// The connection of the previous request.
     pub(crate) kept: Option<Kept>,

@@ -3,8 +3,9 @@
 //! The header is optional, and only read from trusted proxies. Version 1 is a line such as
 //! `PROXY TCP4 192.0.2.7 203.0.113.1 5100 443`, and version 2 is binary.
 
-use ppp::{PartialResult as _, v1, v2};
 use std::net::IpAddr;
+
+use ppp::{PartialResult as _, v1, v2};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 /// Limit for a header. Those of cloud providers have about 100 bytes.
@@ -21,8 +22,8 @@ enum Start {
     },
 }
 
-/// Returns the client if a header names it, and the bytes that were read after the header. `None` closes the
-/// connection.
+/// Returns the client if a header names it, and the bytes that were read after the header. `None`
+/// closes the connection.
 pub(crate) async fn read(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> Option<(Option<IpAddr>, Vec<u8>)> {

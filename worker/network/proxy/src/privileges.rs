@@ -7,10 +7,12 @@ use rustix::thread::{
     set_thread_res_gid, set_thread_res_uid,
 };
 
-/// User and group. Debian reserves this range, and images use only its end (65532 to 65534).
+/// The user and group ID of the process. Debian reserves this range, and images use only its end
+/// (65532 to 65534).
 const ID: u32 = 65_087;
 
-/// Must be called before any other thread exists: each has its own credentials.
+/// Drops the user and all capabilities. Must be called before any other thread exists, because each
+/// thread has its own credentials.
 pub(crate) fn give_up() -> Result<()> {
     if geteuid().is_root() {
         // A user namespace can forbid changing the groups, and may have no user but root.

@@ -1,15 +1,16 @@
 //! Lifecycle of the process: start, requests of the daemon, retirement.
+//!
+//! A process serves one daemon after the other, and keeps its table and listeners in between. In an
+//! upgrade it passes through three phases:
+//!
+//! ```text
+//! Serving   accepts connections, until the daemon sends `retires`
+//! Retired   has no listeners, and closes each HTTP/1 connection after its next response
+//! Stale     2 s after losing the daemon: its table may be outdated, so it refuses requests
+//! ```
+//!
+//! A retired process exits after its last connection, or after an hour.
 
-use crate::clients::Clients;
-use crate::connection::{ACCEPT_PAUSE, accept};
-use crate::state::State;
-use crate::task::Task;
-use crate::{privileges, tls};
-use anyhow::{Context, Result, bail};
-use fd_socket::{Channel, detach};
-use proxy_client::message::{self, LARGE_BYTES_MAX, Request, Response};
-use proxy_client::{PROGRAM, Status, Table};
-use rustix::process::{Resource, getrlimit};
 use std::collections::HashSet;
 use std::ffi::OsString;
 use std::io;
@@ -18,12 +19,25 @@ use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use fd_socket::{Channel, detach};
+use proxy_client::message::{self, LARGE_BYTES_MAX, Request, Response};
+use proxy_client::{PROGRAM, Status, Table};
+use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
-/// The OOM killer selects it after containers, but before the daemon: its memory depends on clients.
+use crate::clients::Clients;
+use crate::connection::{ACCEPT_PAUSE, accept};
+use crate::state::{Phase, State};
+use crate::task::Task;
+use crate::{privileges, tls};
+
+/// The OOM killer selects it after containers, but before the daemon: its memory depends on
+/// clients.
 const OOM_SCORE_ADJ: i16 = -400;
 
 const THREADS_MAX: usize = 16;
@@ -36,7 +50,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long connections continue after a successor has taken the sockets.
 const RETIREMENT_MAX: Duration = Duration::from_secs(3600);
 
-/// How long a retired process uses its table after losing the daemon. Active clients move meanwhile.
+/// How long a retired process uses its table after losing the daemon. Active clients move
+/// meanwhile.
 const STALE_AFTER: Duration = Duration::from_secs(2);
 
 struct Process {
@@ -50,9 +65,11 @@ struct Process {
     removed: Vec<Weak<Task>>,
 }
 
-/// Runs the program. Standard input is a socket to the daemon, which learns there whether it started.
+/// Runs the program. Standard input is a socket to the daemon, which learns there whether it
+/// started.
 ///
-/// Returns immediately in the started process. Its child serves and is not waited for.
+/// The process that the daemon has started returns immediately, after it has started a detached
+/// child that serves.
 pub fn main(arguments: &[OsString]) -> Result<()> {
     let words: Vec<_> = arguments.iter().map(|word| word.to_str().unwrap_or_default()).collect();
     let (socket, release) = match words[..] {
@@ -91,10 +108,10 @@ async fn sweep(state: &State) {
     loop {
         sleep(SWEEP_INTERVAL).await;
         let now = Instant::now();
-        let is_retired = state.is_retired.load(Relaxed);
-        state.clients.sweep(now, is_retired, state.is_stale.load(Relaxed));
+        let phase = state.phase();
+        state.clients.sweep(now, phase);
         state.routes.load().tasks().for_each(|task| task.sweep(now));
-        if is_retired
+        if phase != Phase::Serving
             && (state.clients.count() == 0
                 || now - *retired_at.get_or_insert(now) >= RETIREMENT_MAX)
         {
@@ -121,7 +138,7 @@ impl Process {
         })
     }
 
-    /// Obeys one daemon after the other.
+    /// Handles the requests of one daemon after the other.
     async fn serve(mut self, control: UnixListener) -> Result<()> {
         let mut daemon = timeout(START_TIMEOUT, next_daemon(&control)).await?;
         loop {
@@ -131,7 +148,7 @@ impl Process {
                 drop(control);
                 sleep(STALE_AFTER).await;
                 self.state.is_stale.store(true, Relaxed);
-                self.state.clients.sweep(Instant::now(), true, true);
+                self.state.clients.sweep(Instant::now(), Phase::Stale);
                 return std::future::pending().await;
             }
             if self.listeners.is_empty() {

@@ -1,15 +1,17 @@
 //! The table of routes, indexed by host and path.
 
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use proxy_client::{RouteCounts, Table};
+
 use crate::balancer::Balancer;
 use crate::counters::Counters;
 use crate::refusal::Refusal;
 use crate::target;
 use crate::task::Task;
-use ipnet::IpNet;
-use proxy_client::{RouteCounts, Table};
-use std::collections::HashMap;
-use std::net::IpAddr;
-use std::sync::Arc;
 
 /// One version of the table.
 #[derive(Default)]
@@ -112,8 +114,8 @@ impl Routes {
 }
 
 impl Host {
-    /// The route for a path. Tasks receive paths as they are, and read them in different ways, so all
-    /// readings must lead to the same route.
+    /// The route for a path. Tasks receive paths as they are, and read them in different ways, so
+    /// all readings must lead to the same route.
     pub fn route(&self, path: &str) -> Result<&Arc<Route>, Refusal> {
         let route = self.longest(path.as_bytes());
         if let Some(lenient) = target::lenient_path(path)?

@@ -1,19 +1,20 @@
 //! The state that all threads of the process share.
 
-use crate::clients::Clients;
-use crate::routes::Routes;
-use crate::tls::Keyring;
-use arc_swap::ArcSwap;
-use proxy_client::message::{WARNING_CHARS_MAX, WARNINGS_MAX};
 use std::fmt;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use proxy_client::message::{WARNING_CHARS_MAX, WARNINGS_MAX};
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
-/// Most open requests to tasks. Without it, each connection could have 128.
+use crate::clients::Clients;
+use crate::routes::Routes;
+use crate::tls::Keyring;
+
+/// Most open requests to tasks. Without this limit, each HTTP/2 connection could have 128.
 const REQUESTS_MAX: usize = 40_000;
 
 /// Most open shadow copies.
@@ -21,6 +22,14 @@ const COPIES_MAX: usize = 100;
 
 /// Time in which at most [`WARNINGS_MAX`] errors are reported.
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
+
+/// How far the replacement of this process by a successor has advanced.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Phase {
+    Serving,
+    Retired,
+    Stale,
+}
 
 pub(crate) struct State {
     pub(crate) routes: ArcSwap<Routes>,
@@ -32,7 +41,7 @@ pub(crate) struct State {
     pub(crate) is_retired: AtomicBool,
     /// Whether the successor may have newer routes.
     pub(crate) is_stale: AtomicBool,
-    /// Its async tasks end with their connections.
+    /// Owns the async tasks, which end with their connections.
     pub(crate) tracker: TaskTracker,
     warnings: Mutex<Warnings>,
 }
@@ -56,6 +65,16 @@ impl State {
             is_stale: AtomicBool::new(false),
             tracker: TaskTracker::new(),
             warnings: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn phase(&self) -> Phase {
+        if self.is_stale.load(Relaxed) {
+            Phase::Stale
+        } else if self.is_retired.load(Relaxed) {
+            Phase::Retired
+        } else {
+            Phase::Serving
         }
     }
 

@@ -1,10 +1,12 @@
 //! Reads the host and path that a request names.
 
-use crate::refusal::Refusal;
+use std::borrow::Cow;
+
 use http::header::HOST;
 use http::{HeaderMap, HeaderValue, Uri};
 use percent_encoding::percent_decode_str;
-use std::borrow::Cow;
+
+use crate::refusal::Refusal;
 
 const HOST_BYTES_MAX: usize = 253;
 const TOKEN_BYTES_MAX: usize = 256;
@@ -52,7 +54,8 @@ pub fn host(authority: &HeaderValue) -> Result<Cow<'_, str>, Refusal> {
 }
 
 /// The path as the most lenient server reads it: decoded, with backslashes as slashes, without
-/// parameters, and without segments that are empty or a dot. `None` if there is only one reading. `..` is refused.
+/// parameters, and without segments that are empty or a dot. `None` if there is only one reading.
+/// `..` is refused.
 pub(crate) fn lenient_path(path: &str) -> Result<Option<Vec<u8>>, Refusal> {
     if !path.starts_with('/') {
         return Err(Refusal::Path);

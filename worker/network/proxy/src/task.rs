@@ -1,15 +1,16 @@
 //! A task of a service: its load, its health and its idle connections.
 
-use crate::hash::hash;
-use crate::link::Link;
-use proxy_client::{Backend, Route};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use proxy_client::{Backend, Route};
 use tokio::sync::Notify;
+
+use crate::hash::hash;
+use crate::link::Link;
 
 /// Most idle connections to a task.
 const IDLE_MAX: usize = 1024;
@@ -29,7 +30,8 @@ pub(crate) struct Task {
     is_lost: AtomicBool,
     silent_sweeps: AtomicU8,
     requests: AtomicUsize,
-    /// With the time of their last use, the latest one last. `None` once the task has left the table.
+    /// Idle connections with the time of their last use, the latest one last. `None` once the task
+    /// has left the table.
     idle: Mutex<Option<Vec<(Link, Instant)>>>,
 }
 
@@ -89,7 +91,8 @@ impl Task {
         let mut idle = self.idle.lock();
         let idle = idle.as_mut()?;
         let index = idle.iter().rposition(|(link, _)| link.is_ready_for(route))?;
-        (now - idle[index].1 < age_max).then(|| idle.remove(index).0)
+        let (_, last_use) = idle[index];
+        (now - last_use < age_max).then(|| idle.remove(index).0)
     }
 
     pub(crate) fn sweep(&self, now: Instant) {

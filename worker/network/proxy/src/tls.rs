@@ -1,16 +1,18 @@
 //! The certificates of hosts, and their selection in handshakes.
 
-use crate::state::State;
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
 use proxy_client::{Certificate, Keys};
 use rustls::ServerConfig;
 use rustls::crypto::ring::{Ticketer, default_provider};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use std::collections::HashMap;
-use std::fmt;
-use std::sync::{Arc, OnceLock};
 use tls_client::PemFile;
 use tokio_rustls::TlsAcceptor;
+
+use crate::state::State;
 
 /// One version of the keys.
 #[derive(Default)]
@@ -65,7 +67,7 @@ impl Keyring {
     }
 }
 
-/// Managers check certificates with the same reader.
+/// Reads a chain and its key, with the same reader that managers use to check certificates.
 fn parse(pem: &[u8]) -> Result<Arc<CertifiedKey>, String> {
     let file = PemFile::new("the same file", pem);
     let key = tls_client::certified_key(&file, &file);

@@ -1,9 +1,10 @@
 //! Decides which side of a trial receives a request.
 
-use crate::headers::elements;
 use http::header::{CACHE_CONTROL, COOKIE, SET_COOKIE};
 use http::{HeaderMap, HeaderValue};
 use proxy_client::{Match, Trial};
+
+use crate::headers::elements;
 
 const COOKIE_NAME: &str = "swarm-trial";
 
@@ -59,9 +60,9 @@ pub fn set_cookie(headers: &mut HeaderMap, number: u32, is_tls: bool) {
 fn meets(headers: &HeaderMap, wanted: &Match) -> bool {
     let value = wanted.value.as_bytes();
     if wanted.is_cookie {
-        cookies(headers, &wanted.name).any(|found| found == value)
+        cookies(headers, &wanted.name).any(|sent| sent == value)
     } else {
-        headers.get_all(&wanted.name).iter().any(|found| found == value)
+        headers.get_all(&wanted.name).iter().any(|sent| sent == value)
     }
 }
 

@@ -1,19 +1,21 @@
 //! The body of a request, which passes frame by frame.
 
-use crate::headers;
-use crate::refusal::Refusal;
-use bytes::Bytes;
-use http::{Request, StatusCode, Version};
-use hyper::body::{Body, Frame, Incoming, SizeHint};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use http::{Request, StatusCode, Version};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Time after which the body follows although the task has not answered `Expect`. curl and Go wait as long.
+use crate::headers;
+use crate::refusal::Refusal;
+
+/// Time after which the body follows although the task has not answered `Expect`. curl and Go wait
+/// as long.
 const CONTINUE_WAIT: Duration = Duration::from_secs(1);
 
 /// The body of a request. The default is empty.
@@ -21,12 +23,20 @@ const CONTINUE_WAIT: Duration = Duration::from_secs(1);
 pub(crate) struct Upload {
     body: Option<(Incoming, Progress)>,
     is_http2: bool,
-    /// Completes when the task wants the body. hyper tells the client to continue when that is first read.
+    /// Completes when the task wants the body. hyper tells the client to continue when that is
+    /// first read.
     consent: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
-/// The stage of an upload, and when it last advanced.
-pub(crate) type Progress = Arc<Mutex<(Stage, Instant)>>;
+/// The state of an upload, shared with the code that waits for the response.
+pub(crate) type Progress = Arc<Mutex<Step>>;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Step {
+    pub(crate) stage: Stage,
+    /// When the upload last advanced.
+    pub(crate) since: Instant,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
@@ -39,7 +49,8 @@ pub(crate) enum Stage {
 
 impl Upload {
     pub(crate) fn new(body: Incoming, version: Version) -> Self {
-        let progress = || Arc::new(Mutex::new((Stage::AwaitsTask, Instant::now())));
+        let progress =
+            || Arc::new(Mutex::new(Step { stage: Stage::AwaitsTask, since: Instant::now() }));
         Self {
             body: (!body.is_end_stream()).then(|| (body, progress())),
             is_http2: version == Version::HTTP_2,
@@ -85,7 +96,7 @@ impl Body for Upload {
             return Poll::Ready(None);
         };
         let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) else {
-            progress.lock().0 = Stage::AwaitsClient;
+            progress.lock().stage = Stage::AwaitsClient;
             return Poll::Pending;
         };
         let (stage, frame) = match frame {
@@ -103,7 +114,7 @@ impl Body for Upload {
             None if !is_http2 || body.is_end_stream() => (Stage::Complete, None),
             None | Some(Err(_)) => (Stage::Broken, Some(Err(Refusal::Body))),
         };
-        *progress.lock() = (stage, Instant::now());
+        *progress.lock() = Step { stage, since: Instant::now() };
         Poll::Ready(frame)
     }
 

@@ -3,6 +3,12 @@
 //! All nodes do this at the same time: each sends probes to all others, and reports those that it
 //! does not receive. A raw socket receives the probes behind the node's firewall, also on ports of
 //! the kernel. No receiver of these ports accepts the probes as its own packets.
+//!
+//! ```text
+//! every 200 ms for 5 s   a short probe to each UDP port, and one of the full MTU to VXLAN's port
+//! no probe from B        this node reports the path from B to that port as blocked
+//! only short probes      this node reports that path with the size of the missing packets
+//! ```
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -28,7 +34,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Start of a probe. VXLAN and WireGuard ignore packets that begin with zeros.
 const MAGIC: &[u8] = b"\0\0\0\0\0\0\0\0swarm port check ";
 /// Size of the headers of IPv4 and IPv6 with that of UDP.
-const HEADERS_BYTES: (usize, usize) = (28, 48);
+const HEADERS_V4_BYTES: usize = 28;
+const HEADERS_V6_BYTES: usize = 48;
 const UDP_HEADER_BYTES: usize = 8;
 /// Size of the largest packets if the MTU is unknown: that of Ethernet.
 const PACKET_BYTES_DEFAULT: u32 = 1500;
@@ -144,7 +151,7 @@ impl Connections {
     async fn blocked(self) -> std::io::Result<Vec<BlockedPath>> {
         let is_v4 = self.peers.iter().any(|peer| peer.own.is_ipv4());
         let is_v6 = self.peers.iter().any(|peer| peer.own.is_ipv6());
-        // Opened first, so that no probe is missed.
+        // The sockets are opened before anything is sent, so that no probe is missed.
         let sockets = [(AddressFamily::INET, is_v4), (AddressFamily::INET6, is_v6)]
             .into_iter()
             .filter(|(_, is_used)| *is_used)
@@ -152,7 +159,8 @@ impl Connections {
             .collect::<std::io::Result<Vec<_>>>()?;
         let until = Instant::now() + DURATION;
         let sender = self.clone();
-        // Continues for the other nodes after this one has received everything.
+        // The sender is not awaited: other nodes still need its probes after this node has received
+        // all of theirs.
         drop(tokio::task::spawn_blocking(move || sender.send(until)));
         let receivers = sockets.into_iter().map(|(socket, family)| {
             let receiver = self.clone();
@@ -244,7 +252,7 @@ impl Connections {
                 continue;
             };
             if let Some((node, port, bytes)) = parse(&packet[..length], is_v4) {
-                missing.retain(|probe| (probe.0, probe.1) != (node, port) || probe.2 > bytes);
+                missing.retain(|&(from, to, size)| (from, to) != (node, port) || size > bytes);
             }
         }
         missing
@@ -252,7 +260,7 @@ impl Connections {
 }
 
 fn headers_bytes(is_v4: bool) -> usize {
-    if is_v4 { HEADERS_BYTES.0 } else { HEADERS_BYTES.1 }
+    if is_v4 { HEADERS_V4_BYTES } else { HEADERS_V6_BYTES }
 }
 
 /// A socket that receives a copy of all UDP packets that the firewall accepts.

@@ -46,10 +46,10 @@ pub struct ContainerNetworks {
     /// Its names on own networks: that of the container, the start of its ID, and its hostname.
     pub(crate) names: Vec<String>,
     pub(crate) namespace: Namespace,
-    /// Without any, it only has a loopback interface.
+    /// Its networks. Without any, the container only has a loopback interface.
     pub(crate) endpoints: Vec<CheckedEndpoint>,
     pub(crate) links: Vec<Link>,
-    /// A port of 0 is a free one.
+    /// Published ports. For the number 0, the node selects a free port.
     pub(crate) ports: Vec<PublishedPort>,
     pub(crate) port_ranges: Vec<PortRange>,
     /// Whether it has its ports even if a service was published there since its last run.
@@ -64,9 +64,9 @@ pub(crate) type ContainerMap = BTreeMap<TaskId, Arc<ContainerNetworks>>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Namespace {
     Own,
-    /// That of the node.
+    /// The namespace of the node.
     Host,
-    /// That of another container.
+    /// The namespace of the container with this name or ID.
     Container(String),
 }
 
@@ -105,8 +105,8 @@ pub struct InvalidNetworks(String);
 type Result<T> = std::result::Result<T, InvalidNetworks>;
 
 impl ContainerNetworks {
-    /// Converts the networks of a spec. `names` are those of the container in DNS, its own name first,
-    /// and `image_ports` those that its image exposes.
+    /// Converts the networks of a spec. `names` are those of the container in DNS, its own name
+    /// first, and `image_ports` those that its image exposes.
     pub fn new(names: Vec<String>, spec: &LocalSpec, image_ports: &[String]) -> Result<Self> {
         let mode = &spec.network_mode;
         let mut endpoints = Vec::new();
@@ -133,7 +133,7 @@ impl ContainerNetworks {
             } else {
                 DEFAULT_BRIDGE_NAMES[0]
             };
-            let is_listed = endpoints.iter().any(|one| one.network == network);
+            let is_listed = endpoints.iter().any(|endpoint| endpoint.network == network);
             if endpoints.is_empty() || (*mode != NetworkMode::Listed && !is_listed) {
                 let first =
                     CheckedEndpoint { network: network.to_owned(), ..CheckedEndpoint::default() };
@@ -251,7 +251,7 @@ fn endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
     aliases.iter().try_for_each(|alias| check_name(alias))?;
     for (index, ip) in ips.iter().enumerate() {
         let mut before = ips[..index].iter();
-        if before.any(|one| one.is_ipv4() == ip.is_ipv4()) {
+        if before.any(|earlier| earlier.is_ipv4() == ip.is_ipv4()) {
             return invalid(format!(
                 "{ip} on network {network}: use at most one address per address family"
             ));
@@ -306,7 +306,8 @@ fn mac(text: &str) -> Result<Mac> {
     }
 }
 
-/// The container and the alias in `CONTAINER[:ALIAS]`, or in `/CONTAINER:/OWNER/ALIAS` as `inspect` shows it.
+/// The container and the alias in `CONTAINER[:ALIAS]`, or in `/CONTAINER:/OWNER/ALIAS` as `inspect`
+/// shows it.
 pub fn split_link(text: &str) -> (&str, &str) {
     let (container, alias) = text.split_once(':').unwrap_or((text, text));
     let alias = alias.rsplit_once('/').map_or(alias, |(_, last)| last);

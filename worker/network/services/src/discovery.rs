@@ -10,7 +10,7 @@ use background::TaskGroup;
 use datapath_client::resolv_conf::ResolvConf;
 use datapath_client::{Datapath, NetworkRecords, RecordSet, SandboxView, TaskRecord};
 use network::{NAMES_PORT, Sandbox};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use types::container_spec::DnsConfig;
 use types::endpoint_table::{EndpointTable, ServiceEndpoint, TaskEndpoint};
@@ -83,7 +83,7 @@ impl Discovery {
         if !sandbox.has_dns() {
             return;
         }
-        let is_outward = sandbox.interfaces.iter().any(|one| !one.gateways.is_empty());
+        let is_outward = sandbox.interfaces.iter().any(|interface| !interface.gateways.is_empty());
         let view = SandboxView {
             networks: sandbox.named_networks(),
             forwarding: ResolvConf::forwarding(
@@ -97,7 +97,7 @@ impl Discovery {
         let (Ok(id), Ok(namespace)) = (sandbox.task.as_str().parse(), namespace) else {
             return;
         };
-        self.configured().insert(sandbox.task);
+        self.configured.lock().insert(sandbox.task);
         let added = self.datapath.set_sandbox(id, Arc::new(namespace), view);
         match tokio::time::timeout(TIMEOUT, added).await {
             Ok(Ok(_)) => {}
@@ -115,16 +115,16 @@ impl Discovery {
         let Ok(id) = task.as_str().parse() else {
             return;
         };
-        self.configured().remove(&task);
+        self.configured.lock().remove(&task);
         let removed = tokio::time::timeout(TIMEOUT, self.datapath.remove_sandbox(id)).await;
         if let Ok(Err(error)) = removed {
             tracing::warn!(%task, %error, "failed to stop DNS in container");
         }
     }
 
-    /// Disables DNS in all other containers.
+    /// Disables DNS in all containers except `known`.
     pub(crate) async fn retain(&self, known: &BTreeSet<TaskId>) {
-        let gone: Vec<TaskId> = self.configured().difference(known).copied().collect();
+        let gone: Vec<TaskId> = self.configured.lock().difference(known).copied().collect();
         for task in gone {
             self.remove(task).await;
         }
@@ -132,7 +132,7 @@ impl Discovery {
 
     /// Compares the process with the desired configuration, and repairs differences.
     pub(crate) async fn check(&self) -> Checked {
-        let sandboxes = self.configured().clone();
+        let sandboxes = self.configured.lock().clone();
         let (reply, response) = oneshot::channel();
         let over = || Checked {
             unrepaired: vec!["DNS configuration has stopped".to_owned()],
@@ -151,7 +151,7 @@ impl Discovery {
     pub(crate) async fn flush(&self) {
         let (reply, response) = oneshot::channel();
         if self.requests.send(Request::Flush { reply }).await.is_ok() {
-            // Without the process, they are sent later.
+            // Without a process, the records are sent later.
             let _ = tokio::time::timeout(TIMEOUT, response).await;
         }
     }
@@ -159,11 +159,6 @@ impl Discovery {
     /// Number of differences found since the daemon started.
     pub(crate) fn repairs(&self) -> u64 {
         self.repairs.load(Ordering::Relaxed)
-    }
-
-    fn configured(&self) -> MutexGuard<'_, BTreeSet<TaskId>> {
-        // No code panics while it holds the lock, and each change is atomic.
-        self.configured.lock()
     }
 
     /// Removes containers that only a previous daemon had configured.
@@ -251,9 +246,8 @@ fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
         let service = endpoints.services.get(&task.service);
         if service.is_none_or(|service| !is_on(network.id, service)) {
             // A user attached the task directly, with its own aliases.
-            let places = task.attachments.iter();
-            let here = places.filter(|place| place.network == network.id);
-            for alias in here.flat_map(|place| &place.aliases) {
+            let here = task.attachments.iter().filter(|attached| attached.network == network.id);
+            for alias in here.flat_map(|attached| &attached.aliases) {
                 if !record.names.contains(alias) {
                     record.names.push(alias.clone());
                 }
@@ -265,7 +259,7 @@ fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
         if task.is_candidate != switched.contains(&task.service) {
             trials::hide(&mut record, task);
         }
-        if let Some(service) = service.filter(|one| one.mode == EndpointMode::Dnsrr) {
+        if let Some(service) = service.filter(|service| service.mode == EndpointMode::Dnsrr) {
             let set = service_set(network.id, service);
             sets.entry(owner.clone()).or_insert(set);
         }
@@ -286,11 +280,11 @@ fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
 fn is_on(network: NetworkId, service: &ServiceEndpoint) -> bool {
     let mut addresses = service.virtual_ips.iter();
     let mut aliases = service.aliases.iter();
-    addresses.any(|one| one.network == network) || aliases.any(|(of, _)| *of == network)
+    addresses.any(|vip| vip.network == network) || aliases.any(|(of, _)| *of == network)
 }
 
 fn service_set(network: NetworkId, service: &ServiceEndpoint) -> RecordSet {
-    let addresses = service.virtual_ips.iter().filter(|one| one.network == network);
+    let addresses = service.virtual_ips.iter().filter(|vip| vip.network == network);
     let aliases = service.aliases.iter().filter(|(of, _)| *of == network);
     let names = std::iter::once(&service.name).chain(aliases.map(|(_, name)| name));
     RecordSet {
@@ -298,7 +292,7 @@ fn service_set(network: NetworkId, service: &ServiceEndpoint) -> RecordSet {
         version: 0,
         names: names.cloned().collect(),
         virtual_ips: match service.mode {
-            EndpointMode::Vip => addresses.map(|one| one.address.addr()).collect(),
+            EndpointMode::Vip => addresses.map(|vip| vip.address.addr()).collect(),
             EndpointMode::Dnsrr => Vec::new(),
         },
         tasks: Vec::new(),
@@ -306,7 +300,7 @@ fn service_set(network: NetworkId, service: &ServiceEndpoint) -> RecordSet {
 }
 
 fn task_record(network: NetworkId, task: &TaskEndpoint) -> Option<TaskRecord> {
-    let attachment = task.attachments.iter().find(|one| one.network == network)?;
+    let attachment = task.attachments.iter().find(|attachment| attachment.network == network)?;
     let full = format!("{}.{}", task.name, task.task);
     let mut names = vec![full, task.name.clone(), short_id(task.task.as_str()).to_owned()];
     names.push(match task.hostname.as_str() {
@@ -315,7 +309,7 @@ fn task_record(network: NetworkId, task: &TaskEndpoint) -> Option<TaskRecord> {
     });
     Some(TaskRecord {
         names,
-        addresses: attachment.addresses.iter().map(|one| one.addr()).collect(),
+        addresses: attachment.addresses.iter().map(|address| address.addr()).collect(),
         node: Some(task.node),
         is_serving: task.serving,
     })

@@ -35,8 +35,8 @@ type PublicKeys = Vec<[u8; 32]>;
 struct TunnelState {
     /// Identifiers of the networks with a tunnel device.
     vnis: BTreeSet<u32>,
-    /// Error of the last change, or empty.
-    problem: String,
+    /// Error of the last change.
+    problem: Option<String>,
 }
 
 /// Encrypted networks of this node.
@@ -57,7 +57,8 @@ impl Encryption {
         network: NetworkHandle,
         datapath: Datapath,
         wireguard: Wireguard,
-        (run_dir, timing): (&Path, KeyTiming),
+        run_dir: &Path,
+        timing: KeyTiming,
         tasks: &TaskGroup,
     ) -> Self {
         let file = WireguardKeyFile::in_dir(run_dir);
@@ -94,14 +95,14 @@ impl Encryption {
     /// Public keys for other nodes, the preferred one first.
     pub(crate) fn describe(&self) -> PublicKeys {
         let keys = self.keys.borrow().clone();
-        self.lock_described().clone_from(&keys);
+        self.described.lock().clone_from(&keys);
         keys
     }
 
     /// Waits for changed keys.
     pub(crate) async fn description_changed(&self) {
         let mut keys = self.keys.clone();
-        let is_new = |keys: &PublicKeys| *keys != *self.lock_described();
+        let is_new = |keys: &PublicKeys| *keys != *self.described.lock();
         let is_over = keys.wait_for(is_new).await.is_err();
         if is_over {
             std::future::pending::<()>().await;
@@ -124,21 +125,16 @@ impl Encryption {
         let is_ready = |state: &TunnelState| vnis.is_subset(&state.vnis);
         match tokio::time::timeout(READY_TIMEOUT, state.wait_for(is_ready)).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(match self.state.borrow().problem.as_str() {
-                "" => "the tunnel device is missing".to_owned(),
-                problem => problem.to_owned(),
-            }),
+            Ok(Err(_)) | Err(_) => {
+                let problem = self.state.borrow().problem.clone();
+                Err(problem.unwrap_or_else(|| "the tunnel device is missing".to_owned()))
+            }
         }
     }
 
     /// Replaces all keys, because the node leaves its swarm.
     pub(crate) fn leave(&self) {
         self.left.send_modify(|count| *count += 1);
-    }
-
-    fn lock_described(&self) -> parking_lot::MutexGuard<'_, PublicKeys> {
-        // No code panics while it holds the lock, and each change is atomic.
-        self.described.lock()
     }
 }
 
@@ -178,7 +174,8 @@ struct DatapathSync {
 impl DatapathSync {
     async fn run(mut self) {
         if self.wireguard == Wireguard::UserSpace {
-            // An earlier daemon may have used the kernel.
+            // An earlier daemon may have used the kernel's WireGuard, whose device has the same
+            // port.
             let removed = apply_in_kernel(DesiredTunnels::default()).await;
             if let Err(error) = removed {
                 tracing::warn!(error, "failed to remove the kernel's WireGuard device");
@@ -198,7 +195,7 @@ impl DatapathSync {
             }
             let connection = *self.connections.borrow_and_update();
             if std::mem::replace(&mut self.connection, connection) != connection {
-                // Possibly a new process with other devices.
+                // The connection may lead to a new process with other devices.
                 self.sent = None;
                 if self.wireguard == Wireguard::Kernel {
                     // A process that an earlier daemon has configured uses the same port.
@@ -236,7 +233,7 @@ impl DatapathSync {
         }
     }
 
-    /// Saved before the keys are published.
+    /// Saves the keys and then publishes them, so that the next daemon has every published key.
     fn keep(&self) {
         keep(&self.file, &self.ring);
         self.published.send_replace(public(&self.ring));
@@ -258,7 +255,7 @@ impl DatapathSync {
         self.has_failed = applied.is_err();
         let is_recreated = match applied {
             Ok(is_recreated) => is_recreated,
-            Err(problem) => return self.state.send_modify(|state| state.problem = problem),
+            Err(problem) => return self.state.send_modify(|state| state.problem = Some(problem)),
         };
         let devices = |of: &DesiredTunnels| -> Vec<u32> {
             of.networks.iter().map(|network| network.vni).collect()
@@ -272,7 +269,7 @@ impl DatapathSync {
         }
         self.state.send_replace(TunnelState {
             vnis: devices(&desired).into_iter().collect(),
-            problem: String::new(),
+            problem: None,
         });
     }
 

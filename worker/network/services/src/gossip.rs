@@ -32,6 +32,7 @@ pub(crate) enum DesiredGossip {
 /// Configures gossip. The process keeps its configuration.
 pub(crate) struct Gossip {
     wanted: watch::Sender<DesiredGossip>,
+    /// The dead peers; `None` while gossip is off.
     lost: watch::Receiver<DeadPeers>,
     peers: watch::Receiver<PeerStates>,
 }
@@ -97,7 +98,7 @@ pub(crate) fn wanted(
         return DesiredGossip::Unchanged;
     };
     let of_family = |of: &[IpAddr]| {
-        let mut like = of.iter().filter(|one| one.is_ipv4() == own.is_ipv4());
+        let mut like = of.iter().filter(|address| address.is_ipv4() == own.is_ipv4());
         like.next().copied()
     };
     let peers: Vec<Peer> = endpoints
@@ -140,7 +141,7 @@ async fn send_configuration(
                     lost.send_replace(None);
                     datapath.clear_gossip().await
                 }
-                // Without peers no process is started.
+                // A node without peers needs no gossip, so no process is started for it.
                 DesiredGossip::On(view) if view.peers.is_empty() && !is_running => Ok(()),
                 DesiredGossip::On(view) => {
                     let set = datapath.set_gossip(view).await;
@@ -176,7 +177,7 @@ async fn publish_dead_peers(
     loop {
         let states = peers.borrow_and_update().clone();
         let now = dead(&states);
-        let up = states.values().filter(|one| **one == Liveness::Up).count();
+        let up = states.values().filter(|state| **state == Liveness::Up).count();
         if counted != (up, now.len()) {
             counted = (up, now.len());
             tracing::info!(up, lost = now.len(), "gossip membership changed");
@@ -218,7 +219,7 @@ mod tests {
             let record = PeerRecord {
                 node,
                 index: 7,
-                data_path: addresses.split(' ').map(|one| one.parse().unwrap()).collect(),
+                data_path: addresses.split(' ').map(|text| text.parse().unwrap()).collect(),
                 wireguard_keys: vec![],
                 alive: true,
             };

@@ -84,9 +84,10 @@ fn names(
     network: NetworkId,
 ) -> Vec<String> {
     let requested = container.endpoints.iter();
-    let here =
-        requested.filter(|one| find(networks, &one.network).is_ok_and(|found| found.id == network));
-    let aliases = here.flat_map(|one| &one.aliases);
+    let here = requested.filter(|endpoint| {
+        find(networks, &endpoint.network).is_ok_and(|found| found.id == network)
+    });
+    let aliases = here.flat_map(|endpoint| &endpoint.aliases);
     container.names.iter().chain(aliases).cloned().collect()
 }
 
@@ -123,13 +124,13 @@ fn linked(
         }
         None => sandboxes.get(id)?,
     };
-    let is_common = |one: &&Interface| {
+    let is_common = |interface: &&Interface| {
         let mut own = from.interfaces.iter();
-        own.any(|own| own.network.is_some() && own.network == one.network)
+        own.any(|own| own.network.is_some() && own.network == interface.network)
     };
     let interface = to.interfaces.iter().find(is_common)?;
     let mut names = vec![link.alias.clone()];
-    // On the default bridge, its name has no other record.
+    // On the default bridge, no other record has the linked container's own name.
     names.extend((interface.network == Some(DEFAULT_BRIDGE)).then(|| link.container.clone()));
     names.dedup();
     let mut set = set(*id, names, addresses(interface, networks));

@@ -17,7 +17,7 @@ use network::{
     AttachmentChange, DEFAULT_BRIDGE, FirewallIntegration, Interface, NetworkHandle, NetworkInputs,
     NetworkRequest, Sandbox,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use types::certificate::RouteKeys;
 use types::container_spec::DnsConfig;
@@ -49,7 +49,7 @@ pub struct Networks {
     known: Arc<Mutex<ReceivedState>>,
     /// Containers without a service.
     containers: watch::Sender<Arc<ContainerMap>>,
-    /// Those on networks of the swarm.
+    /// The attachments of those containers to networks of the swarm.
     swarm: SwarmAttachments,
     process: Option<DatapathServices>,
     bridge_defaults: local::BridgeDefaults,
@@ -64,7 +64,8 @@ pub struct Options {
     pub state_dir: PathBuf,
     /// Existing directory on a tmpfs, for keys.
     pub run_dir: PathBuf,
-    /// Program of the datapath process. With it, the node can also run the proxy next to the daemon's program.
+    /// Program of the datapath process. With it, the node can also run the proxy next to the
+    /// daemon's program.
     pub datapath: Option<ProgramSource>,
     /// Rotation of the keys for encrypted networks.
     pub key_timing: KeyTiming,
@@ -96,6 +97,7 @@ struct ReceivedState {
     lost: Arc<BTreeSet<NodeId>>,
     /// Subnets of the machine in the latest description of the node.
     described_subnets: Vec<IpNet>,
+    /// Problem of the proxy in that description; empty if it had none.
     described_proxy_problem: String,
 }
 
@@ -133,14 +135,7 @@ impl Networks {
         let known = Arc::new(Mutex::new(ReceivedState::default()));
         let containers = watch::Sender::default();
         let process = datapath.map(|program| {
-            let options = datapath_client::Options { program, socket };
-            let (datapath, service) = Datapath::new(options);
-            // Ends the connection to the process, not the process itself.
-            let connecting = service.run(tasks.stopping());
-            tasks.spawn("connection to the datapath process", async move {
-                connecting.await;
-                Ok(())
-            });
+            let datapath = connect_datapath(datapath_client::Options { program, socket }, tasks);
             let handle = network.clone();
             let known = Arc::clone(&known);
             let on_change = move |lost| {
@@ -148,7 +143,6 @@ impl Networks {
                 known.lost = lost;
                 known.apply(&handle);
             };
-            let keys = (run_dir.as_path(), key_timing);
             let local = LocalRecords {
                 networks: network.watch_networks(),
                 sandboxes: network.watch_sandboxes(),
@@ -159,7 +153,14 @@ impl Networks {
                 discovery: Discovery::start(datapath.clone(), local, tasks),
                 routes: Routes::start(proxy, gossip.lost(), tasks),
                 gossip,
-                encryption: Encryption::start(network.clone(), datapath, wireguard, keys, tasks),
+                encryption: Encryption::start(
+                    network.clone(),
+                    datapath,
+                    wireguard,
+                    &run_dir,
+                    key_timing,
+                    tasks,
+                ),
             }
         });
         Ok(Self {
@@ -190,15 +191,15 @@ impl Networks {
         }
     }
 
-    /// Reserves the interfaces of a task; `None` if it has none. A task without networks is attached
-    /// to the default bridge, as in Docker.
+    /// Reserves the interfaces of a task; `None` if it has none. A task without networks is
+    /// attached to the default bridge, as in Docker.
     pub async fn reserve(&self, task: &Task) -> Result<Option<Sandbox>, Error> {
         if let Some(container) = self.container(task.id) {
             return self.reserve_container(task.id, &container).await;
         }
         // With the host network, the program itself binds its ports.
         let mut requested = task.spec.networks.iter();
-        if requested.any(|one| one.target.is_exclusive()) {
+        if requested.any(|spec| spec.target.is_exclusive()) {
             return Ok(None);
         }
         let mut attachments = attachments(task);
@@ -217,7 +218,7 @@ impl Networks {
         let number = u32::try_from(pid).unwrap_or_default();
         let attached = self.network.attach(sandbox.task, number).await;
         attached.map_err(refused)?;
-        let encrypted = self.known().encrypted_vnis(sandbox);
+        let encrypted = self.known.lock().encrypted_vnis(sandbox);
         if let (Some(process), false) = (&self.process, encrypted.is_empty()) {
             let ready = process.encryption.ready(&encrypted).await;
             ready.map_err(|problem| Error::Fatal(format!("encrypted network: {problem}")))?;
@@ -271,8 +272,8 @@ impl Networks {
         released.map_err(|error| Error::temporary(&error))
     }
 
-    /// Releases all other tasks, and configures DNS in running containers again. Containers without a
-    /// service are always known.
+    /// Releases all tasks except `known`, and configures DNS in running containers again.
+    /// Containers without a service are always known.
     pub async fn retain(
         &self,
         known: &BTreeSet<TaskId>,
@@ -307,16 +308,17 @@ impl Networks {
         }
     }
 
-    /// The addresses to which the hostname leads in the container itself: those of all its networks, or for
-    /// a task those of the first one.
+    /// The addresses to which the hostname leads in the container itself: those of all its
+    /// networks, or for a task those of the first one.
     pub fn hostname_addresses(&self, sandbox: &Sandbox) -> Vec<IpAddr> {
         let interfaces: Vec<&Interface> = if self.container(sandbox.task).is_some() {
             let all = sandbox.interfaces.iter();
-            all.filter(|one| one.network.is_some()).collect()
+            all.filter(|interface| interface.network.is_some()).collect()
         } else {
             sandbox.own_interface().into_iter().collect()
         };
-        let addresses = interfaces.into_iter().flat_map(|one| self.named_addresses(one));
+        let addresses =
+            interfaces.into_iter().flat_map(|interface| self.named_addresses(interface));
         addresses.collect()
     }
 
@@ -335,11 +337,7 @@ impl Networks {
 
     /// Services and tasks on the networks of this node.
     pub fn endpoints(&self) -> Arc<EndpointTable> {
-        self.known().endpoints.clone().unwrap_or_default()
-    }
-
-    fn known(&self) -> MutexGuard<'_, ReceivedState> {
-        self.known.lock()
+        self.known.lock().endpoints.clone().unwrap_or_default()
     }
 }
 
@@ -348,7 +346,7 @@ impl NodeNetworks for Networks {
     fn describe(&self) -> NodeNetwork {
         let encryption = self.process.as_ref().map(|process| &process.encryption);
         let machine_subnets = self.network.machine_subnets();
-        let mut known = self.known();
+        let mut known = self.known.lock();
         known.described_subnets.clone_from(&machine_subnets);
         known.described_proxy_problem =
             self.routes().map(|routes| routes.problem.borrow().clone()).unwrap_or_default();
@@ -362,14 +360,14 @@ impl NodeNetworks for Networks {
     }
 
     async fn description_changed(&self) {
-        let described = self.known().described_subnets.clone();
+        let described = self.known.lock().described_subnets.clone();
         let keys = async {
             match &self.process {
                 Some(process) => process.encryption.description_changed().await,
                 None => std::future::pending().await,
             }
         };
-        let problem = self.known().described_proxy_problem.clone();
+        let problem = self.known.lock().described_proxy_problem.clone();
         let proxy = async {
             self.routes()?
                 .problem
@@ -387,7 +385,7 @@ impl NodeNetworks for Networks {
     }
 
     fn set_node_addresses(&self, node: NodeId, data_path: Vec<IpAddr>, manager_port: u16) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         known.manager_port = manager_port;
         known.node = Some(node);
         known.data_path = data_path;
@@ -401,7 +399,7 @@ impl NodeNetworks for Networks {
     }
 
     fn set_endpoints(&self, endpoints: Arc<EndpointTable>) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if let Some(process) = &self.process {
             process.discovery.set_endpoints(Arc::clone(&endpoints));
             process.routes.set_endpoints(Arc::clone(&endpoints));
@@ -458,7 +456,7 @@ impl NodeNetworks for Networks {
     fn statistics(&self) -> NetworkStatistics {
         let counts = self.network.counts();
         let repairs = counts.repairs.into_iter();
-        let endpoints = self.known().endpoints.clone();
+        let endpoints = self.known.lock().endpoints.clone();
         NetworkStatistics {
             networks: endpoints.map_or(0, |endpoints| endpoints.networks.len()),
             passes: counts.passes,
@@ -470,10 +468,10 @@ impl NodeNetworks for Networks {
     async fn check(&self) -> Result<NetworkCheck, Error> {
         let endpoints = self.endpoints();
         let verified = self.network.verify().await.map_err(|error| Error::temporary(&error))?;
-        let found = verified.differences.into_iter().map(|one| NetworkDifference {
-            kind: one.kind.to_string(),
-            network: one.network,
-            description: one.description,
+        let found = verified.differences.into_iter().map(|difference| NetworkDifference {
+            kind: difference.kind.to_string(),
+            network: difference.network,
+            description: difference.description,
         });
         let counts = self.network.counts();
         let repairs = counts.repairs.into_iter();
@@ -498,7 +496,7 @@ impl NodeNetworks for Networks {
 
     async fn check_connections(&self, order: HostCheckOrder) -> HostCheck {
         let connections = {
-            let known = self.known();
+            let known = self.known.lock();
             let endpoints = known.endpoints.as_deref();
             let new = |node| Connections::new(node, &known.data_path, &order, endpoints);
             known.node.map(new)
@@ -527,7 +525,7 @@ impl ReceivedState {
         let Some(endpoints) = &self.endpoints else {
             return BTreeSet::new();
         };
-        let attached = sandbox.interfaces.iter().filter_map(|one| one.network);
+        let attached = sandbox.interfaces.iter().filter_map(|interface| interface.network);
         attached
             .filter_map(|id| endpoints.networks.get(&id))
             .filter(|network| network.spec.encrypted)
@@ -537,12 +535,23 @@ impl ReceivedState {
     }
 }
 
+fn connect_datapath(options: datapath_client::Options, tasks: &TaskGroup) -> Datapath {
+    let (datapath, service) = Datapath::new(options);
+    // Ends the connection to the process, not the process itself.
+    let connecting = service.run(tasks.stopping());
+    tasks.spawn("connection to the datapath process", async move {
+        connecting.await;
+        Ok(())
+    });
+    datapath
+}
+
 /// Attachments of a task, including the default bridge if requested by name.
 pub fn attachments(task: &Task) -> Vec<NetworkAttachment> {
     let mut attachments = task.attachments.clone();
     let bridge = [NetworkTarget::Bridge, NetworkTarget::Id(DEFAULT_BRIDGE)];
-    let requested = task.spec.networks.iter().find(|one| bridge.contains(&one.target));
-    let is_attached = attachments.iter().any(|one| one.network == DEFAULT_BRIDGE);
+    let requested = task.spec.networks.iter().find(|spec| bridge.contains(&spec.target));
+    let is_attached = attachments.iter().any(|attachment| attachment.network == DEFAULT_BRIDGE);
     if let (Some(requested), false) = (requested, is_attached) {
         attachments.push(default_bridge(requested.aliases.clone()));
     }
@@ -553,8 +562,8 @@ fn default_bridge(aliases: Vec<String>) -> NetworkAttachment {
     NetworkAttachment { network: DEFAULT_BRIDGE, addresses: Vec::new(), aliases }
 }
 
-/// Docker's kernel parameters for a new network namespace: unprivileged programs can use ports below 1024
-/// and send pings. The runtime sets them once, so that those of the user stay.
+/// Docker's kernel parameters for a new network namespace: unprivileged programs can use ports
+/// below 1024 and send pings. The runtime sets them once, so that those of the user stay.
 #[must_use]
 pub fn default_sysctls() -> BTreeMap<String, String> {
     let defaults = [

@@ -23,10 +23,12 @@ const CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// The proxy of an earlier daemon continues with its table and its keys until new ones are set.
 pub(crate) struct Routes {
     proxy: Proxy,
-    /// Each table has the next number.
+    /// The latest endpoint table with its serial number.
     table: watch::Sender<(u64, Arc<EndpointTable>)>,
+    /// Number of the last table that was passed to the proxy.
     applied: watch::Receiver<u64>,
     keys: watch::Sender<RouteKeys>,
+    /// Why the proxy does not serve all its ports; empty if it does.
     pub(crate) problem: watch::Receiver<String>,
 }
 
@@ -103,7 +105,7 @@ impl Routes {
     }
 }
 
-/// Sends the latest inputs.
+/// Sends the latest table, keys and lost nodes to the proxy, and watches its status.
 struct Sender {
     proxy: Proxy,
     table: watch::Receiver<(u64, Arc<EndpointTable>)>,
@@ -154,7 +156,7 @@ impl Sender {
     }
 }
 
-/// Blocks.
+/// Describes the problem of the proxy. Blocks, because it searches for the programs on taken ports.
 fn describe(taken_ports: &[u32], error: String) -> String {
     let taken = taken_ports.iter().map(|port| {
         let program = u16::try_from(*port).ok().and_then(network::program_on_tcp_port);

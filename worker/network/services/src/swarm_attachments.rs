@@ -1,4 +1,14 @@
 //! Containers without a service on networks of the swarm: the managers allocate their addresses.
+//!
+//! The node publishes the set of all such containers, and the managers respond to that set. A
+//! response only counts for a container whose request has not changed since.
+//!
+//! ```text
+//! resume([])     the daemon has started: from now on the set is published
+//! attach(web)    publishes {web}, and waits up to 20 s
+//! respond(...)   the managers have allocated 10.0.1.5: `attach` returns it
+//! detach(web)    publishes the empty set, which releases the address
+//! ```
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +41,8 @@ impl SwarmAttachments {
         self.sent.subscribe()
     }
 
-    /// Adds the running containers of an earlier daemon. From now on, the managers receive all containers.
+    /// Adds the running containers of an earlier daemon. From now on, the managers receive all
+    /// containers.
     pub(crate) fn resume(&self, running: impl Iterator<Item = ConnectedContainer>) {
         self.requested.send_modify(|requested| {
             for container in running {
@@ -56,7 +67,8 @@ impl SwarmAttachments {
     /// Requests the attachments of a container, in the order of its networks.
     ///
     /// # Errors
-    /// The managers do not respond, or the reason for their refusal. The container is forgotten then.
+    /// The managers do not respond, or the reason for their refusal. The container is forgotten
+    /// then.
     pub(crate) async fn attach(
         &self,
         container: ConnectedContainer,
@@ -71,7 +83,7 @@ impl SwarmAttachments {
         let waiting = responses.wait_for(is_response);
         let response = match tokio::time::timeout(RESPONSE_MAX, waiting).await {
             Ok(Ok(responses)) => responses.get(&id).map(|(_, response)| response.clone()),
-            // The sender is in this object.
+            // Only the timeout occurs, because this object owns the sender.
             Ok(Err(_)) | Err(_) => None,
         };
         let problem = match response {

@@ -1,4 +1,18 @@
 //! WireGuard keys of this node: generated here, kept on a tmpfs, and rotated without packet loss.
+//!
+//! The public keys reach other nodes through the managers. A node only prefers a new key after the
+//! others have had time to receive it. [`WireguardKeys::advance`] takes one step at a time:
+//!
+//! ```text
+//! event                                    current   next   previous
+//! start                                    A
+//! `period` has passed: B is generated      A         B
+//! the managers confirm that they know B    A         B
+//! `settle` has passed since then           B                A
+//! `period` has passed: C replaces A        B         C
+//! ```
+//!
+//! Without the confirmation, the rotation waits, and the current key stays in use.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -78,7 +92,8 @@ impl WireguardKeys {
         self.secrets().iter().map(PrivateKey::public).collect()
     }
 
-    /// Performs the steps that are due. Returns whether the keys have changed.
+    /// Performs the step that is due. `known` are the public keys that the managers have, and
+    /// `make` generates a key. Returns whether the keys have changed.
     pub(crate) fn advance(
         &mut self,
         now: Timestamp,
@@ -108,7 +123,7 @@ impl WireguardKeys {
         true
     }
 
-    /// Time of the next step.
+    /// Time of the next step; `None` while the rotation waits for the managers.
     pub(crate) fn due_at(&self, timing: KeyTiming) -> Option<Timestamp> {
         match &self.next {
             None => Some(self.current.since.plus(timing.period)),

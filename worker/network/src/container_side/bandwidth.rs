@@ -1,8 +1,8 @@
 //! Limits the bandwidth of a container.
 //!
-//! Each direction has one `ifb` device with a token bucket, through which all interfaces redirect their
-//! packets. So the limit applies to their sum, and packets wait instead of being dropped. The devices are in
-//! the container's namespace and end with it.
+//! Each direction has one `ifb` device with a token bucket, through which all interfaces redirect
+//! their packets. So the limit applies to their sum, and packets wait instead of being dropped. The
+//! devices are in the container's namespace and end with it.
 
 use std::io;
 
@@ -88,7 +88,8 @@ fn token_bucket(rate: u64, mtu: u32) -> Vec<TcOption> {
     let word = |number: u64| u32::try_from(number).unwrap_or(u32::MAX).to_ne_bytes();
     let burst = (rate / BURSTS_PER_SECOND).max(BURST_PACKETS_MIN * u64::from(mtu)).min(BYTES_MAX);
     let limit = (burst + rate / QUEUES_PER_SECOND).min(BYTES_MAX);
-    // `struct tc_tbf_qopt`: the rate, no peak rate, the limit, and two sizes that the burst replaces.
+    // `struct tc_tbf_qopt`: the rate, no peak rate, the limit, and two sizes that the burst
+    // replaces.
     let mut parameters = vec![0; 36];
     parameters[1] = TC_LINKLAYER_ETHERNET;
     parameters[8..12].copy_from_slice(&word(rate));

@@ -34,8 +34,7 @@ pub(crate) fn missing(
         let mut missing = Vec::new();
         for (interface, mtu) in sandbox.interfaces.iter().zip(mtus) {
             let name = LinkName::existing(&interface.name);
-            let Some((index, _, message)) = links.iter().find(|(_, found, _)| *found == name)
-            else {
+            let Some((index, _, message)) = links.iter().find(|(_, link, _)| *link == name) else {
                 missing.push(format!("add interface {name}"));
                 continue;
             };
@@ -43,8 +42,8 @@ pub(crate) fn missing(
             if !link.is_up || link.mtu != *mtu {
                 missing.push(format!("set up interface {name}"));
             }
-            let has = |address: &&IpNet| !addresses.contains(&(*index, **address));
-            let gone = interface.all_addresses().filter(has);
+            let is_missing = |address: &&IpNet| !addresses.contains(&(*index, **address));
+            let gone = interface.all_addresses().filter(is_missing);
             missing.extend(gone.map(|address| format!("add {address} to {name}")));
             let wanted = wanted_routes(interface, *index);
             let gone = wanted.into_iter().filter(|route| !routes.contains(route));

@@ -23,7 +23,7 @@ fn view(spec: NetworkSpec) -> NetworkInputs {
         let peer = Peer {
             node,
             index: number,
-            data_path: data_path.split(' ').map(|one| one.parse().unwrap()).collect(),
+            data_path: data_path.split(' ').map(|text| text.parse().unwrap()).collect(),
             wireguard_keys: vec![],
             alive: true,
         };
@@ -48,7 +48,7 @@ fn view(spec: NetworkSpec) -> NetworkInputs {
     NetworkInputs::new(NodeId::from_number(1), data_path, Arc::new(endpoints))
 }
 
-fn task(number: u128, node: u128, address: &str, serving: bool) -> TaskEndpoint {
+fn task(number: u128, node: u128, address: &str) -> TaskEndpoint {
     TaskEndpoint {
         task: TaskId::from_number(number),
         service: ServiceId::from_number(1),
@@ -61,7 +61,7 @@ fn task(number: u128, node: u128, address: &str, serving: bool) -> TaskEndpoint 
             addresses: vec![address.parse().unwrap()],
             aliases: vec![],
         }],
-        serving,
+        serving: true,
         weight: 1,
         other_routes: vec![],
         is_candidate: false,
@@ -98,7 +98,7 @@ fn ingress() -> NetworkSpec {
 #[test]
 fn network_without_local_containers_has_no_links() {
     let mut view = view(NetworkSpec::default());
-    let far = task(1, 2, "10.0.1.5/24", true);
+    let far = task(1, 2, "10.0.1.5/24");
     Arc::make_mut(&mut view.endpoints).tasks.insert(far.task, Arc::new(far));
     assert_eq!(state(&view), KernelState::default());
 }
@@ -106,7 +106,7 @@ fn network_without_local_containers_has_no_links() {
 #[test]
 fn each_subnet_and_address_family_has_a_tunnel() {
     let mut view = view(ingress());
-    for one in [task(1, 2, "10.0.1.5/24", true), task(2, 3, "10.0.2.6/24", true)] {
+    for one in [task(1, 2, "10.0.1.5/24"), task(2, 3, "10.0.2.6/24")] {
         Arc::make_mut(&mut view.endpoints).tasks.insert(one.task, Arc::new(one));
     }
     let state = state(&view);
@@ -134,7 +134,8 @@ fn each_subnet_and_address_family_has_a_tunnel() {
 #[test]
 fn shared_address_belongs_to_the_serving_task() {
     let mut view = view(ingress());
-    for one in [task(1, 2, "10.0.1.5/24", true), task(2, 3, "10.0.1.5/24", false)] {
+    let draining = TaskEndpoint { serving: false, ..task(2, 3, "10.0.1.5/24") };
+    for one in [task(1, 2, "10.0.1.5/24"), draining] {
         Arc::make_mut(&mut view.endpoints).tasks.insert(one.task, Arc::new(one));
     }
     let state = state(&view);
@@ -146,7 +147,7 @@ fn shared_address_belongs_to_the_serving_task() {
 #[test]
 fn encrypted_network_has_no_plaintext_tunnel() {
     let mut view = view(NetworkSpec { encrypted: true, ..ingress() });
-    let far = task(1, 2, "10.0.1.5/24", true);
+    let far = task(1, 2, "10.0.1.5/24");
     Arc::make_mut(&mut view.endpoints).tasks.insert(far.task, Arc::new(far));
     let state = state(&view);
     assert_eq!(state.links.keys().collect::<Vec<_>>(), [&LinkName::ingress()]);
@@ -157,7 +158,7 @@ fn encrypted_network_has_no_plaintext_tunnel() {
 /// An encrypted network with endpoints on two other nodes.
 fn encrypted_view() -> NetworkInputs {
     let mut view = view(NetworkSpec { encrypted: true, ..ingress() });
-    for one in [task(1, 2, "10.0.1.5/24", true), task(2, 3, "10.0.2.6/24", true)] {
+    for one in [task(1, 2, "10.0.1.5/24"), task(2, 3, "10.0.2.6/24")] {
         Arc::make_mut(&mut view.endpoints).tasks.insert(one.task, Arc::new(one));
     }
     view
@@ -175,7 +176,7 @@ fn encrypted_network_is_connected_after_guard_and_tunnel_exist() {
     assert_eq!(vnis, BTreeSet::from([4096, 4097]));
     let mut encryption = EncryptionState { vnis, ..EncryptionState::default() };
     let desired = desired_tunnels(&encryption);
-    let devices: Vec<_> = desired.networks.iter().map(|one| one.device.as_str()).collect();
+    let devices: Vec<_> = desired.networks.iter().map(|network| network.device.as_str()).collect();
     assert_eq!(devices, ["sw-t4096", "sw-t4097"]);
     for network in &desired.networks {
         let holders: Vec<_> = network
@@ -284,7 +285,7 @@ fn container(number: u128, address: &str) -> Sandbox {
 fn additions_complete_the_state_or_are_refused() {
     let mut view = view(ingress());
     let encryption = EncryptionState::default();
-    let far = task(9, 2, "10.0.1.9/24", true);
+    let far = task(9, 2, "10.0.1.9/24");
     Arc::make_mut(&mut view.endpoints).tasks.insert(far.task, Arc::new(far));
     let first = container(1, "10.0.1.5/24");
     let base = inputs(&view, &encryption);

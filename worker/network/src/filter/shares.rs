@@ -27,8 +27,10 @@ impl Shares {
                 sides[usize::from(task.is_candidate)] += 1;
             }
         }
-        let counts = counts.into_iter();
-        Self(counts.map(|(key, sides)| (key, weights(sides, share(endpoints, key.0)))).collect())
+        let weigh = |((service, network), sides)| {
+            ((service, network), weights(sides, share(endpoints, service)))
+        };
+        Self(counts.into_iter().map(weigh).collect())
     }
 
     pub(super) fn weight(&self, task: &TaskEndpoint, network: NetworkId) -> u32 {
@@ -46,7 +48,8 @@ fn share(endpoints: &EndpointTable, service: ServiceId) -> u64 {
     endpoints.services.get(&service).map_or(0, |service| service.candidate_share.into())
 }
 
-/// The smallest weights that give the share, or else the closest ones that fit into the table of a service.
+/// The smallest weights that give the share, or else the closest ones that fit into the table of a
+/// service.
 fn weights([stable, candidates]: [u64; 2], share: u64) -> [u32; 2] {
     if stable == 0 || candidates == 0 {
         return [1, 1];
@@ -57,6 +60,8 @@ fn weights([stable, candidates]: [u64; 2], share: u64) -> [u32; 2] {
     let slots = |[old, new]: [u64; 2]| old * stable + new * candidates;
     let error =
         |pair: [u64; 2]| (pair[1] * candidates * 1_000_000 / slots(pair)).abs_diff(share * 10_000);
+    // For each weight `old` of a stable task, the rounded weight of a candidate that gives the
+    // share.
     let divisor = (100 - share) * candidates;
     let pair = |old: u64| [old, ((old * stable * share + divisor / 2) / divisor).max(1)];
     let fitting = (1..).map(pair).take_while(|pair| slots(*pair) <= SLOTS_MAX as u64);

@@ -62,9 +62,9 @@ fn backends_of(view: NetworkInputs, lost: &[u128]) -> Vec<u8> {
     let balance = BalancerInputs::of(&view);
     let services = &balance.by_network[&NetworkId::from_number(1)];
     let frontend = Frontend::address("10.0.1.2".parse().unwrap());
-    let serving = services[&frontend].backends.iter().filter(|one| one.weight > 0);
+    let serving = services[&frontend].backends.iter().filter(|backend| backend.weight > 0);
     let mut nodes: Vec<u8> = serving
-        .filter_map(|one| match one.address {
+        .filter_map(|backend| match backend.address {
             IpAddr::V4(address) => Some(address.octets()[3] - 10),
             IpAddr::V6(_) => None,
         })

@@ -1,5 +1,5 @@
-//! firewalld. The interfaces of containers are in its zone `trusted`, but not permanently, so no file
-//! changes. It accepts connections to published ports by itself, because they are translated.
+//! firewalld. The interfaces of containers are in its zone `trusted`, but not permanently, so no
+//! file changes. It accepts connections to published ports by itself, because they are translated.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -22,8 +22,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(10);
 /// Number of nested chains that are followed.
 const DEPTH_MAX: usize = 4;
 
-/// The programs whose filter table exists in this network namespace. A host can use both variants of
-/// iptables at once, and the plain name stands for only one of them.
+/// The programs whose filter table exists in this network namespace. A host can use both variants
+/// of iptables at once, and the plain name stands for only one of them.
 pub(super) fn programs(firewalls: Firewalls) -> Vec<String> {
     let tables = [
         ("iptables", "nft", firewalls.has_iptables),
@@ -128,7 +128,8 @@ pub(super) fn firewall(rules: &str) -> Option<Firewall> {
     is_closed(rules, "INPUT").then_some(firewall)
 }
 
-/// Whether a rule opens a port: by its number, or for nodes with all ports of a source or interface.
+/// Whether a rule opens a port: by its number, or for nodes with all ports of a source or
+/// interface.
 pub(super) fn is_open(rules: &str, protocol: &str, port: u16, callers: Callers) -> bool {
     rules.lines().any(|line| {
         let words: Vec<&str> = line.split(' ').collect();

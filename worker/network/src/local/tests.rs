@@ -120,7 +120,7 @@ fn chosen_addresses_must_be_free() {
         ("10.6.0.2", "10.6.0.2 is not a host address"),
     ] {
         let chosen = ChosenAddresses {
-            ips: chosen.split(' ').map(|one| one.parse().unwrap()).collect(),
+            ips: chosen.split(' ').map(|text| text.parse().unwrap()).collect(),
             ..ChosenAddresses::default()
         };
         let given = subnets.allocate(&pool, false, &chosen, &taken);

@@ -12,7 +12,7 @@ fn bridge(mtu: u32) -> Link {
 }
 
 fn veth(of: &str) -> Link {
-    let port = Some(BridgePort::container(name(of), false));
+    let port = Some(BridgePort::container(name(of)));
     Link { kind: LinkKind::Veth, mac: None, mtu: 1450, is_up: true, port }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use types::TaskId;
 
-use super::{Reconciler, Reply, response};
+use super::{Reconciler, Reply, respond};
 use crate::machine::FailedChange;
 use crate::mtu::MTU_DEFAULT;
 use crate::network::AttachmentChange;
@@ -26,10 +26,10 @@ impl Reconciler {
         for (task, pid, reply) in attached {
             match self.reservations.note_process(task, pid) {
                 Ok(record) => waiting.push((Arc::new(record), reply)),
-                Err(error) => response(reply, Err(error)),
+                Err(error) => respond(reply, Err(error)),
             }
         }
-        let records: Vec<_> = waiting.iter().map(|(waiter, _)| Arc::clone(waiter)).collect();
+        let records: Vec<_> = waiting.iter().map(|(record, _)| Arc::clone(record)).collect();
         let refusals = self.add_ports(&records).unwrap_or_else(|| self.advance());
         for (record, reply) in waiting {
             let result = match refused_port(&record.sandbox, &refusals) {
@@ -38,7 +38,7 @@ impl Reconciler {
             };
             self.links.await_carriers(&record.sandbox);
             self.ignore_notifications();
-            response(reply, result);
+            respond(reply, result);
         }
     }
 
@@ -88,8 +88,14 @@ impl Reconciler {
         for interface in &record.sandbox.interfaces {
             if let InterfaceKind::Device { parent, kind, mode } = &interface.base {
                 let network = interface.network.map(|id| self.network_name(id)).unwrap_or_default();
-                let inside = (&namespace, self.mtu(interface), network.as_str());
-                self.links.add_on_device(interface, inside, (parent, *kind, mode))?;
+                let mtu = self.mtu(interface);
+                self.links.add_on_device(
+                    interface,
+                    &namespace,
+                    mtu,
+                    &network,
+                    (parent, *kind, mode),
+                )?;
             }
         }
         let route = match &self.view {
@@ -97,8 +103,8 @@ impl Reconciler {
             None => ReplyRoute::default(),
         };
         let mtus = self.mtus(&record.sandbox);
-        let set_up = container_side::set_up(&namespace, &record.sandbox, &mtus, route);
-        set_up.map_err(Error::kernel("set up a container's interfaces"))
+        container_side::set_up(&namespace, &record.sandbox, &mtus, route)
+            .map_err(Error::kernel("set up a container's interfaces"))
     }
 
     fn mtu(&self, interface: &Interface) -> u32 {
@@ -110,8 +116,7 @@ impl Reconciler {
 
     /// The MTU of each interface.
     pub(super) fn mtus(&self, sandbox: &Sandbox) -> Vec<u32> {
-        let interfaces = sandbox.interfaces.iter();
-        interfaces.map(|one| self.mtu(one)).collect()
+        sandbox.interfaces.iter().map(|interface| self.mtu(interface)).collect()
     }
 
     fn network_name(&self, id: types::NetworkId) -> String {
@@ -124,10 +129,10 @@ impl Reconciler {
 /// Removes the interfaces on devices of the node that a container no longer has.
 fn remove_devices(before: &Record, now: &Record) -> Result<(), Error> {
     let remains =
-        |one: &Interface| now.sandbox.interfaces.iter().any(|interface| interface.name == one.name);
+        |old: &Interface| now.sandbox.interfaces.iter().any(|interface| interface.name == old.name);
     let before = before.sandbox.interfaces.iter();
     let removed: Vec<&Interface> =
-        before.filter(|one| one.port().is_none() && !remains(one)).collect();
+        before.filter(|interface| interface.port().is_none() && !remains(interface)).collect();
     let (false, Some(process)) = (removed.is_empty(), now.process) else {
         return Ok(());
     };

@@ -1,4 +1,13 @@
 //! Load balancing and published ports, on the node and in each container.
+//!
+//! When a task ends, its connections are deleted after the rules that lead to it. A packet that is
+//! still on its way can create an entry again, so the search repeats until it finds nothing:
+//!
+//! ```text
+//! new inputs lack 10.0.1.5   the address enters `unreset`, on the node and in the containers
+//! update                     replaces the rules, and deletes two connections
+//! one second later           finds no connection: the address leaves `unreset`
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -45,8 +54,8 @@ pub(super) struct Filters {
     publishers: BTreeMap<TaskId, Vec<IpAddr>>,
     /// Addresses of ended tasks to which the node may still forward connections.
     unreset: BTreeSet<IpAddr>,
-    /// `None` before the first update. It stays, because closing its socket waits until the kernel has freed the
-    /// rules.
+    /// `None` before the first update. Kept even without rules, because closing its socket waits
+    /// until the kernel has freed them.
     node: Option<NodeNat>,
     /// Whether the node is known to have no rules.
     is_bare: bool,
@@ -55,7 +64,7 @@ pub(super) struct Filters {
     paused_until: Option<Instant>,
     /// Time at which an unfinished update of the node is repeated.
     repeat_node_at: Option<Instant>,
-    /// The same for containers.
+    /// Time at which an unfinished update of the containers is repeated.
     repeat_containers_at: Option<Instant>,
     /// See [`crate::Options::uses_egress_hook`].
     uses_egress_hook: bool,
@@ -71,7 +80,7 @@ struct ContainerRules {
     applied: Arc<BalancerInputs>,
     /// Whether `applied` is in force, and no connection remains to be reset.
     is_finished: bool,
-    way_back: Option<ReturnPath>,
+    return_path: Option<ReturnPath>,
     networks: BTreeSet<NetworkId>,
     /// Ended tasks on these networks with which the container may still have connections.
     unreset: BTreeSet<Endpoint>,
@@ -85,6 +94,7 @@ impl Filters {
         Self { publishers: publishers(sandboxes).collect(), uses_egress_hook, ..Self::default() }
     }
 
+    /// Returns the load balancing inputs for `view`. New inputs also reveal the ended tasks.
     fn balance(&mut self, view: &Arc<NetworkInputs>) -> Arc<BalancerInputs> {
         match &self.balance {
             Some((of, balance)) if Arc::ptr_eq(of, view) => Arc::clone(balance),
@@ -105,8 +115,8 @@ impl Filters {
     fn note_ended(&mut self, ended: &BTreeSet<Endpoint>) {
         let endpoints = &self.endpoints;
         for inside in self.sandboxes.values_mut() {
-            let of_container = |one: &&Endpoint| inside.networks.contains(&one.0);
-            inside.unreset.retain(|one| !endpoints.exists(one));
+            let of_container = |(network, _): &&Endpoint| inside.networks.contains(network);
+            inside.unreset.retain(|endpoint| !endpoints.exists(endpoint));
             inside.unreset.extend(ended.iter().filter(of_container));
         }
         self.unreset.retain(|address| !endpoints.has_address(*address));
@@ -152,10 +162,10 @@ impl Filters {
         }
         let bridges = node_bridges(view, &sandboxes, subnets);
         let published =
-            self.publish_ports((view, bridges), balance.node(&sandboxes), running, journal);
+            self.publish_ports(view, bridges, balance.node(&sandboxes), running, journal);
         let is_finished = match published {
             Ok(()) => self.reset_connections(journal),
-            // With the old rules, the next packet would continue a deleted connection.
+            // No connection is deleted: with the old rules, its next packet would restore it.
             Err(error) => {
                 journal.filter_failed(format!("published ports: {}", failure::chain(&error)));
                 false
@@ -196,7 +206,7 @@ impl Filters {
                 Ok(applied) => {
                     let has_found = applied.flows_forgotten > 0;
                     // The next task at such an address has connections of its own.
-                    let may_remain = |one: &Endpoint| has_found && !endpoints.exists(one);
+                    let may_remain = |endpoint: &Endpoint| has_found && !endpoints.exists(endpoint);
                     inside.unreset.retain(may_remain);
                     inside.unreset.is_empty()
                 }
@@ -235,18 +245,19 @@ impl Filters {
             let mut publishers = publishers.values();
             endpoints.has_address(*address) || publishers.any(|of| of.contains(address))
         };
-        self.unreset.retain(|one| has_found && !is_used(one));
+        self.unreset.retain(|address| has_found && !is_used(address));
         self.unreset.is_empty()
     }
 
     fn publish_ports(
         &mut self,
-        (view, bridges): (&NetworkInputs, NodeBridges),
+        view: &NetworkInputs,
+        bridges: NodeBridges,
         mut ports: Services,
         running: &[Arc<Record>],
         journal: &mut Journal,
     ) -> Result<(), nft::Error> {
-        // A recreated bridge has lost the parameter.
+        // Repeated in each update, because a recreated bridge has lost `route_localnet`.
         for bridge in bridges.translated_bridges() {
             if let Err(error) = host::admit_loopback(bridge) {
                 let what = format!("published ports at 127.0.0.1: {bridge}: {error}");
@@ -296,7 +307,8 @@ impl Filters {
         Ok(())
     }
 
-    /// Creates the rules of a container that is being attached. Returns the route that they require.
+    /// Creates the rules of a container that is being attached. Returns the route that they
+    /// require.
     pub(super) fn attach(
         &mut self,
         view: &Arc<NetworkInputs>,
@@ -309,19 +321,19 @@ impl Filters {
             .map_err(Error::filter)?;
         let replaced = balancer.replace(balance.inside(sandbox));
         replaced.map_err(Error::filter)?;
-        let (way_back, route) = return_path::install(namespace, sandbox, self.uses_egress_hook)?;
+        let (return_path, route) = return_path::install(namespace, sandbox, self.uses_egress_hook)?;
         let known = self.sandboxes.remove(&sandbox.task);
         let unreset = known.map_or_else(BTreeSet::new, |known| known.unreset);
         let is_finished = unreset.is_empty();
         if !is_finished {
             self.repeat_containers_at.get_or_insert_with(Instant::now);
         }
-        let networks = sandbox.interfaces.iter().filter_map(|one| one.network);
+        let networks = sandbox.interfaces.iter().filter_map(|interface| interface.network);
         let rules = ContainerRules {
             balancer,
             applied: balance,
             is_finished,
-            way_back,
+            return_path,
             networks: networks.collect(),
             unreset,
         };
@@ -337,8 +349,8 @@ impl Filters {
         for (task, inside) in &mut self.sandboxes {
             let subject = format!("packet filter of task {task}");
             note(subject.clone(), inside.balancer.repair());
-            if let Some(way_back) = &mut inside.way_back {
-                note(subject, way_back.repair());
+            if let Some(return_path) = &mut inside.return_path {
+                note(subject, return_path.repair());
             }
         }
     }
@@ -359,15 +371,16 @@ fn forward(
     facts: &MachineFacts,
 ) -> std::io::Result<()> {
     let interfaces = || sandboxes.iter().flat_map(|sandbox| &sandbox.interfaces);
-    let has_external_access = |one: &Interface| {
-        !one.gateways.is_empty() && matches!(one.base, InterfaceKind::Bridge { .. })
+    let has_external_access = |interface: &Interface| {
+        !interface.gateways.is_empty() && matches!(interface.base, InterfaceKind::Bridge { .. })
     };
     let ingress = view.ingress();
     if ingress.is_none() && !interfaces().any(has_external_access) {
         return Ok(());
     }
     let has_ipv6 = ingress.is_some_and(|network| network.spec.ipv6)
-        || interfaces().any(|one| has_external_access(one) && one.address(false).is_some());
+        || interfaces()
+            .any(|interface| has_external_access(interface) && interface.ipv6().is_some());
     host::enable_forwarding(has_ipv6, [&facts.forwarding_v4, &facts.forwarding_v6])
 }
 

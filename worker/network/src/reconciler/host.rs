@@ -15,8 +15,8 @@ use crate::state::{KernelState, LinkKind};
 /// The host firewall of this node.
 #[derive(Debug, Default)]
 pub(super) struct Host {
-    /// `None` before the first update. It stays, because closing its socket waits until the kernel has freed the
-    /// rules.
+    /// `None` before the first update. Kept even without rules, because closing its socket waits
+    /// until the kernel has freed them.
     firewall: Option<HostFirewall>,
     /// Whether the kernel is known to hold no rules of the firewall.
     is_bare: bool,
@@ -34,7 +34,7 @@ impl Host {
         observed: &Observed,
         journal: &mut Journal,
     ) {
-        // An interface that loses its address for a moment gets it back.
+        // While no interface has the address, the last ones stay: the loss is usually short.
         if let Some(interfaces) = interfaces_of(&view.data_path, observed) {
             self.facts.vxlan_interfaces = interfaces;
         }
@@ -78,7 +78,7 @@ impl Host {
         if self.is_bare {
             return Ok(());
         }
-        // First, or the node would be an open router for a moment.
+        // Forwarding stops before the rules go, or the node would be an open router for a moment.
         if let Err(error) = host::disable_forwarding() {
             journal.filter_failed(format!("disabling IP forwarding: {error}"));
             return Ok(());

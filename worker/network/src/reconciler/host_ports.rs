@@ -35,10 +35,11 @@ impl HeldPort {
     }
 }
 
-/// Assigns numbers to dynamic ports and to those with a range, and rejects ports in use by another container
-/// or program. `reserved` are the ports that the daemon itself has bound.
+/// Assigns numbers to dynamic ports and to those with a range, and rejects ports in use by another
+/// container or program. `reserved` are the ports that the daemon itself has bound.
 pub(super) fn assign<'a>(
-    (requested, ranges): (Vec<PublishedPort>, Vec<PortRange>),
+    requested: Vec<PublishedPort>,
+    ranges: Vec<PortRange>,
     name: &str,
     others: impl Iterator<Item = &'a Sandbox>,
     reserved: &ReservedPorts,
@@ -142,7 +143,7 @@ mod tests {
         ] {
             let shown = format!("{requested:?}");
             let assigned =
-                assign((requested, vec![]), "new", [&web].into_iter(), &ReservedPorts::default());
+                assign(requested, vec![], "new", [&web].into_iter(), &ReservedPorts::default());
             let result = assigned.map_or_else(
                 |error| error.to_string(),
                 |ports| ports[0].published_port.to_string(),
@@ -157,7 +158,7 @@ mod tests {
         let used = listener.local_addr().unwrap().port();
         let requested = vec![port("0.0.0.0", 81), port("::", 81), port("::", used)];
         let none = ReservedPorts::default();
-        let assigned = assign((requested.clone(), vec![]), "new", [].into_iter(), &none);
+        let assigned = assign(requested.clone(), vec![], "new", [].into_iter(), &none);
         assert_eq!(assigned.unwrap(), requested);
     }
 
@@ -165,7 +166,7 @@ mod tests {
     fn dynamic_ports_are_distinct() {
         let requested = vec![port("", 0), port("", 0)];
         let none = ReservedPorts::default();
-        let ports = assign((requested, vec![]), "new", [].into_iter(), &none).unwrap();
+        let ports = assign(requested, vec![], "new", [].into_iter(), &none).unwrap();
         assert!(ports[0].published_port > *PORTS_DYNAMIC.end());
         assert!(ports[1].published_port > ports[0].published_port);
     }
@@ -174,7 +175,7 @@ mod tests {
     fn dynamic_port_avoids_a_later_fixed_one() {
         let none = ReservedPorts::default();
         let number_of = |requested| {
-            let ports = assign((requested, vec![]), "new", [].into_iter(), &none).unwrap();
+            let ports = assign(requested, vec![], "new", [].into_iter(), &none).unwrap();
             ports[0].published_port
         };
         let first_free = number_of(vec![port("127.0.0.9", 0)]);
@@ -187,7 +188,7 @@ mod tests {
         let range = || PortRange { port: port("127.0.0.9", 81), last: 82 };
         let none = ReservedPorts::default();
         let numbers = |requested, ranges| -> Result<Vec<u16>, String> {
-            let ports = assign((requested, ranges), "new", [].into_iter(), &none)
+            let ports = assign(requested, ranges, "new", [].into_iter(), &none)
                 .map_err(|error| error.to_string())?;
             Ok(ports.iter().map(|port| port.published_port).collect())
         };

@@ -1,6 +1,8 @@
-//! Keeps the default bridge and its rules from the end of the node's last container until the next pass.
+//! Keeps the default bridge and its rules from the end of the node's last container until the next
+//! pass.
 //!
-//! Scripts run one container after the other. Each would wait for the creation and the removal of the rules.
+//! Scripts run one container after the other. Each would wait for the creation and the removal of
+//! the rules.
 
 use super::Reconciler;
 use super::journal::log_error;
@@ -9,7 +11,8 @@ use crate::plan::plan;
 use crate::state::{KernelState, LinkKind, LinkName};
 
 impl Reconciler {
-    /// Removes only the interfaces of ended containers. Returns false if there is more to do.
+    /// Removes only the interfaces of ended containers. Returns false if the caller must use
+    /// `advance` instead.
     pub(super) fn keep_default_bridge(&mut self) -> bool {
         let Some((assumed, kept)) = self.assumed.as_ref().zip(self.idle_default_bridge()) else {
             return false;
@@ -26,14 +29,15 @@ impl Reconciler {
         true
     }
 
-    /// Removes what only waits for the next pass, because the thread ends.
+    /// Removes an idle default bridge when the thread ends, because no pass follows.
     pub(super) fn end(&mut self) {
         if self.idle_default_bridge().is_some() {
             self.advance();
         }
     }
 
-    /// The default bridge without its ports, if no container runs, and it is all that remains of them.
+    /// The default bridge without its ports, if no container runs and the node has no other bridge,
+    /// tunnel or host-mode port.
     fn idle_default_bridge(&self) -> Option<KernelState> {
         let name = LinkName::bridge(DEFAULT_BRIDGE);
         let assumed = self.assumed.as_ref()?;

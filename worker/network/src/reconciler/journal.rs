@@ -43,8 +43,8 @@ impl Journal {
         self.log_once(what, "repairing packet filter");
     }
 
-    /// A pass has found and repaired these differences. One cause, such as `nft flush ruleset`, leads
-    /// to hundreds of them, so they share one warning.
+    /// A pass has found and repaired these differences. One cause, such as `nft flush ruleset`,
+    /// leads to hundreds of them, so they share one warning.
     pub(super) fn passed(&mut self, found: &[Difference], took: Duration) {
         for one in found {
             self.counters.count_repair(one.kind);

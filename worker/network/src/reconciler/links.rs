@@ -36,7 +36,7 @@ pub(super) struct Links {
     device_mtu: u32,
     /// The local and remote address for each other node.
     paths: Vec<(IpAddr, IpAddr)>,
-    /// As read for the assumed state.
+    /// The kernel's settings from which the assumed state was derived.
     pub(super) settings: KernelSettings,
 }
 
@@ -53,8 +53,8 @@ impl Links {
         })
     }
 
-    /// Discards pending notifications. Returns whether one of them can be relevant: those about the neighbors of
-    /// the machine's own interfaces are not, and on a busy machine they never stop.
+    /// Discards pending notifications. Returns whether one of them can be relevant: those about the
+    /// neighbors of the machine's own interfaces are not, and on a busy machine they never stop.
     pub(super) fn drain_notifications(&self, ours: Option<&KernelState>) -> bool {
         let is_of_machine = |index| {
             let name = self.kernel.name(index).zip(ours);
@@ -63,8 +63,8 @@ impl Links {
         self.notifications.drain(is_of_machine)
     }
 
-    /// Lets the kernel send its notifications about the carriers of a container's interfaces now. They would follow
-    /// within a second, and look like changes of another program.
+    /// Lets the kernel send its notifications about the carriers of a container's interfaces now.
+    /// They would follow within a second, and look like changes of another program.
     pub(super) fn await_carriers(&mut self, sandbox: &Sandbox) {
         for port in sandbox.interfaces.iter().filter_map(Interface::port) {
             self.kernel.await_carrier(port);
@@ -140,16 +140,18 @@ impl Links {
         underlay != std::mem::replace(&mut self.underlay, underlay)
     }
 
-    /// On a path with a small MTU, the ingress bridge accepts larger packets than VXLAN can carry. The
-    /// VXLAN device then asks the sender for smaller IPv4 packets, but that message does not get through
-    /// the translation of a published port. With the real limit in its route, the node asks by itself.
+    /// On a path with a small MTU, the ingress bridge accepts larger packets than VXLAN can carry.
+    /// The VXLAN device then asks the sender for smaller IPv4 packets, but that message does not
+    /// get through the translation of a published port. With the real limit in its route, the node
+    /// asks by itself.
     pub(super) fn limit_ingress_route(&mut self, view: &NetworkInputs) -> io::Result<()> {
         let Some(ingress) = view.ingress() else {
             return Ok(());
         };
-        let payload = self.underlay.payload(false);
-        let is_limited = payload < self.underlay.overlay_mtu(false, requested_mtu(ingress));
-        let mtu = (is_limited && !ingress.spec.encrypted).then_some(payload);
+        let is_encrypted = ingress.spec.encrypted;
+        let payload = self.underlay.payload(is_encrypted);
+        let is_limited = payload < self.underlay.overlay_mtu(is_encrypted, requested_mtu(ingress));
+        let mtu = (is_limited && !is_encrypted).then_some(payload);
         let index = self.kernel.index(&LinkName::ingress())?;
         for subnet in ingress.subnets.iter().filter(|subnet| subnet.gateway.is_ipv4()) {
             let address = IpNet::new(subnet.gateway, subnet.subnet.prefix_len());
@@ -169,7 +171,9 @@ impl Links {
     pub(super) fn add_on_device(
         &mut self,
         interface: &Interface,
-        (namespace, mtu, network): (&OwnedFd, u32, &str),
+        namespace: &OwnedFd,
+        mtu: u32,
+        network: &str,
         (parent, kind, mode): (&LinkName, DeviceKind, &str),
     ) -> Result<(), Error> {
         let unknown_mode = |option, allowed| Error::Mode {
@@ -204,7 +208,7 @@ impl Links {
             namespace: namespace.as_fd(),
         };
         match self.kernel.execute_one(message::add_on_device(device, info, data, &inner)) {
-            // Created earlier.
+            // An earlier call has created the interface.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             Err(error) if error.raw_os_error() == Some(Errno::OPNOTSUPP.raw_os_error()) => {
                 Err(Error::Unsupported(driver))

@@ -1,6 +1,20 @@
-//! Attaches containers to bridges that others already use, without deriving the state of these again.
+//! A shortcut beside `advance`: attaches containers to bridges that other containers already use.
 //!
-//! Rules of the node depend on the bridges, but not on the number of their ports.
+//! `advance` derives the desired state of all containers, so it becomes slower with each of them.
+//! But the rules of the node depend on the bridges, and not on the number of their ports. If each
+//! new interface is like an existing one, `add_ports` only extends the source guard and creates the
+//! new links. Otherwise it returns `None`, and `attach` calls `advance`.
+//!
+//! ```text
+//! first container on a network       no interface is alike: `advance`
+//! second container on that network   `add_ports`
+//! container with a host-mode port    needs a rule of its own: `advance`
+//! ```
+//!
+//! Both paths must lead to the same state. [`is_alike`] therefore lists by hand the properties of
+//! an interface that `host_policy`, `node_bridges`, `filter::forward` and the bridges depend on.
+//! When one of these starts to read another property, add it there. Otherwise the rule is missing
+//! until the next `advance` or pass.
 
 use std::sync::Arc;
 
@@ -15,7 +29,8 @@ use crate::sandbox::{Interface, InterfaceKind, Sandbox};
 use crate::state::KernelState;
 
 impl Reconciler {
-    /// Creates the interfaces of new containers, and returns the rejected changes. `None` if they need more.
+    /// Creates the interfaces of new containers, and returns the rejected changes. `None` if the
+    /// containers need other changes too.
     pub(super) fn add_ports(&mut self, new: &[Arc<Record>]) -> Option<Vec<FailedChange>> {
         let view = self.view.as_ref()?;
         let assumed = self.assumed.as_ref()?;
@@ -23,7 +38,7 @@ impl Reconciler {
         let has_rules = |sandbox: &&Sandbox| {
             let mut interfaces = sandbox.interfaces.iter();
             sandbox.host_ports.is_empty()
-                && interfaces.all(|one| self.has_rules(one, view, assumed))
+                && interfaces.all(|interface| self.has_rules(interface, view, assumed))
         };
         if !sandboxes.iter().all(has_rules) {
             return None;
@@ -42,14 +57,16 @@ impl Reconciler {
         Some(applied.inspect_err(log_error).unwrap_or_default())
     }
 
-    /// Whether the node has everything that an interface needs, because it has one of the same kind.
+    /// Whether the node has everything that an interface needs, because it already has an interface
+    /// that is alike.
     fn has_rules(&self, new: &Interface, view: &NetworkInputs, assumed: &KernelState) -> bool {
-        // The tunnels of an encrypted network know each endpoint.
+        // Encrypted networks are excluded, because their tunnels list each endpoint.
         let network = new.network.and_then(|id| view.network(id));
         let records = self.reservations.records.all().values();
         let mut others = records.flat_map(|record| &record.sandbox.interfaces);
-        let exists =
-            |one: &Interface| one.port().is_some_and(|port| assumed.links.contains_key(port));
+        let exists = |interface: &Interface| {
+            interface.port().is_some_and(|port| assumed.links.contains_key(port))
+        };
         !network.is_some_and(|network| network.spec.encrypted)
             && others.any(|other| is_alike(new, other) && exists(other))
     }
@@ -60,7 +77,7 @@ fn is_alike(one: &Interface, other: &Interface) -> bool {
     let effect = |interface: &Interface| match &interface.base {
         InterfaceKind::Bridge { bridge, is_isolated, .. } => Some((
             (bridge.clone(), *is_isolated, interface.requested_mtu),
-            (interface.gateways.is_empty(), interface.address(false).is_some()),
+            (interface.gateways.is_empty(), interface.ipv6().is_some()),
         )),
         InterfaceKind::Device { .. } => None,
     };

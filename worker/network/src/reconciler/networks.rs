@@ -27,7 +27,8 @@ impl Reconciler {
         Ok(())
     }
 
-    /// Rejects networks whose bridge would replace a link of the machine, which can appear at any time.
+    /// Rejects networks whose bridge would replace a link of the machine, which can appear at any
+    /// time.
     pub(super) fn check_bridge_names(&mut self, request: &NetworkRequest) -> Result<(), Error> {
         let Some(view) = self.view.clone() else {
             return Ok(());
@@ -77,7 +78,7 @@ impl Reservations {
     fn create_network(&mut self, mut network: Network, view: &NetworkInputs) -> Result<(), Error> {
         let all = self.networks.all();
         let name = &network.spec.name;
-        if all.values().any(|one| one.spec.name == *name) {
+        if all.values().any(|other| other.spec.name == *name) {
             return Err(Error::NameTaken(name.clone()));
         }
         if all.len() >= NETWORKS_MAX {
@@ -86,7 +87,7 @@ impl Reservations {
         if network.spec.config_only {
             return self.networks.put(network).map(drop);
         }
-        // An unused default bridge gives way.
+        // An unused default bridge releases its subnet, so that the new network can have it.
         self.release_subnets();
         let taken = self.taken_subnets(view);
         if network.spec.driver == NetworkDriver::Bridge {
@@ -141,7 +142,7 @@ impl Reservations {
             .subnets
             .of(DEFAULT_BRIDGE)
             .iter()
-            .map(|one| (one.subnet, "network bridge".to_owned()));
+            .map(|local| (local.subnet, "network bridge".to_owned()));
         let others = self
             .records
             .subnets

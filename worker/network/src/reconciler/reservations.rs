@@ -65,12 +65,14 @@ impl Reservations {
         running.filter_map(|record| Some((record.sandbox.clone(), record.process?.pid))).collect()
     }
 
-    /// Returns the reservation of a task. It never changes.
+    /// Reserves interfaces, addresses and ports for a task. Returns an existing reservation
+    /// unchanged.
     pub(super) fn reserve(
         &mut self,
         task: TaskId,
         request: NetworkRequest,
-        (view, held): (Option<&NetworkInputs>, &ReservedPorts),
+        view: Option<&NetworkInputs>,
+        held: &ReservedPorts,
     ) -> Result<Sandbox, Error> {
         if let Some(record) = self.records.all().get(&task) {
             return Ok(record.sandbox.clone());
@@ -79,9 +81,11 @@ impl Reservations {
         let networks = request
             .attachments
             .iter()
-            .map(|one| {
-                let network = view.network(one.network);
-                network.map(|network| (network, one)).ok_or(Error::UnknownNetwork(one.network))
+            .map(|attachment| {
+                let network = view.network(attachment.network);
+                network
+                    .map(|network| (network, attachment))
+                    .ok_or(Error::UnknownNetwork(attachment.network))
             })
             .collect::<Result<Vec<_>, _>>()?;
         let publishes = !(request.host_ports.is_empty() && request.port_ranges.is_empty());
@@ -91,8 +95,13 @@ impl Reservations {
             given.push(self.allocate_on(network, view, chosen, publishes)?);
         }
         let others = self.records.all().values().map(|record| &record.sandbox);
-        let requested = (request.host_ports, request.port_ranges);
-        let host_ports = host_ports::assign(requested, &request.name, others, held)?;
+        let host_ports = host_ports::assign(
+            request.host_ports,
+            request.port_ranges,
+            &request.name,
+            others,
+            held,
+        )?;
         let needs_way_out = networks.iter().any(|(network, _)| has_external_access(network));
         let outbound = if needs_way_out || (networks.is_empty() && publishes) {
             // Clients of a published port use either address family.
@@ -123,17 +132,17 @@ impl Reservations {
         Ok(sandbox)
     }
 
-    /// Plans the interfaces of a task whose networks have changed. Existing ones stay the same, unless
-    /// the managers have changed their addresses.
+    /// Plans the interfaces of a task whose networks have changed. Existing ones stay the same,
+    /// unless the managers have changed their addresses.
     pub(super) fn adjusted(
         &mut self,
         before: &Sandbox,
         request: &NetworkRequest,
         view: Option<&NetworkInputs>,
     ) -> Result<Sandbox, Error> {
-        let is_requested = |one: &Interface| {
+        let is_requested = |interface: &Interface| {
             let mut requested = request.attachments.iter();
-            one.network.is_none_or(|network| {
+            interface.network.is_none_or(|network| {
                 (network == DEFAULT_BRIDGE && request.keeps_default_bridge)
                     || requested.any(|planned| planned.network == network)
             })
@@ -150,7 +159,8 @@ impl Reservations {
         for attachment in &request.attachments {
             let mut chosen = request.chosen.get(&attachment.network).cloned();
             let mut known = sandbox.interfaces.iter();
-            if let Some(known) = known.find(|one| one.network == Some(attachment.network)) {
+            if let Some(known) = known.find(|existing| existing.network == Some(attachment.network))
+            {
                 if attachment.addresses.is_empty() || attachment.addresses == known.addresses {
                     continue;
                 }
@@ -170,7 +180,7 @@ impl Reservations {
             let has_way_out = sandbox
                 .interfaces
                 .iter()
-                .any(|one| one.network.is_none() || !one.gateways.is_empty());
+                .any(|interface| interface.network.is_none() || !interface.gateways.is_empty());
             let outbound = if has_external_access(network) && !has_way_out {
                 self.give_outbound(network.spec.ipv6, view)?
             } else {
@@ -179,7 +189,7 @@ impl Reservations {
             let planned = PlannedAttachment { network, attachment, local: &local, chosen };
             sandbox::extend(&mut sandbox, &planned, &outbound)?;
         }
-        sandbox.interfaces.retain(|one| !replaced.contains(&one.name));
+        sandbox.interfaces.retain(|interface| !replaced.contains(&interface.name));
         if let Some(view) = view {
             self.assign_gateways(&mut sandbox, &request.chosen, view);
         }
@@ -244,10 +254,10 @@ impl Reservations {
         let has_bridge = network.spec.driver == NetworkDriver::Bridge && !network.spec.internal;
         let with_ipv6 = network.spec.ipv6 || (publishes && has_bridge);
         let chosen = chosen.cloned().unwrap_or_default();
-        let subnets_in_use = &mut self.records.subnets;
-        subnets_in_use.allocate(&subnets, with_ipv6, &chosen, &taken)
+        self.records.subnets.allocate(&subnets, with_ipv6, &chosen, &taken)
     }
 
+    /// Allocates addresses on the outbound bridge.
     fn give_outbound(
         &mut self,
         has_ipv6: bool,
@@ -256,10 +266,10 @@ impl Reservations {
         self.choose(SubnetPurpose::Outbound, view)?;
         let subnets = self.records.subnets.outbound().to_vec();
         let taken = self.used_addresses(None);
-        let subnets_in_use = &mut self.records.subnets;
-        subnets_in_use.allocate(&subnets, has_ipv6, &ChosenAddresses::default(), &taken)
+        self.records.subnets.allocate(&subnets, has_ipv6, &ChosenAddresses::default(), &taken)
     }
 
+    /// Chooses and saves the subnets for a purpose, unless it already has some.
     fn choose(&mut self, purpose: SubnetPurpose<'_>, view: &NetworkInputs) -> Result<(), Error> {
         let mut taken = self.machine_subnets.clone();
         let overlays = view.endpoints.networks.values().flat_map(|network| &network.subnets);
@@ -284,7 +294,7 @@ impl Reservations {
         on_it.flat_map(|interface| interface.addresses.iter().map(IpNet::addr)).collect()
     }
 
-    /// Releases all other tasks, and the subnets of unused networks.
+    /// Releases all tasks except `known`, and the subnets of unused networks.
     pub(super) fn retain(&mut self, known: &BTreeSet<TaskId>) -> Result<(), Error> {
         let unknown = self.records.all().keys().filter(|task| !known.contains(task));
         for task in unknown.copied().collect::<Vec<_>>() {
@@ -298,7 +308,8 @@ impl Reservations {
     pub(super) fn release_subnets(&mut self) {
         let records = self.records.all().values();
         let interfaces = records.flat_map(|record| &record.sandbox.interfaces);
-        let used: BTreeSet<Option<NetworkId>> = interfaces.map(|one| one.network).collect();
+        let used: BTreeSet<Option<NetworkId>> =
+            interfaces.map(|interface| interface.network).collect();
         if self.records.subnets.retain(|network| used.contains(&network))
             && let Err(error) = self.records.save_subnets()
         {

@@ -1,4 +1,5 @@
-//! Routes with which the IPv6 packets of overlay networks pass firewalld: see [`nft::reverse_path`].
+//! Routes with which the IPv6 packets of overlay networks pass firewalld: see
+//! [`nft::reverse_path`].
 
 use std::collections::BTreeSet;
 
@@ -25,8 +26,8 @@ pub(super) struct Firewalld {
 }
 
 impl Firewalld {
-    /// Looks whether firewalld runs, and writes all routes again at the next update. Returns whether
-    /// it has started or stopped.
+    /// Looks whether firewalld runs, and writes all routes again at the next update. Returns
+    /// whether it has started or stopped.
     pub(super) fn refresh(&mut self) -> bool {
         let is_running = nft::foreign::firewalls().is_ok_and(|found| found.has_firewalld);
         if is_running {

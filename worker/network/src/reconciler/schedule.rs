@@ -19,7 +19,7 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Both are due immediately.
+    /// Creates a schedule in which a pass and a comparison are due immediately.
     pub(super) fn new(options: &Options) -> Self {
         Self {
             pass_period: options.pass_period,

@@ -42,7 +42,8 @@ impl Sources {
         }
     }
 
-    /// Puts the senders into the kernel. After a failure the kernel is compared first.
+    /// Installs the policy. A failure drops the guard, so that the next one reads the kernel's
+    /// rules first.
     fn install(&mut self) -> Result<(), nft::Error> {
         let mut guard = match self.guard.take() {
             Some(guard) => guard,

@@ -9,7 +9,7 @@ use types::network::NetworkDriver;
 use types::{NetworkId, TaskId};
 
 use super::journal::log_error;
-use super::{Reconciler, Reply, response};
+use super::{Reconciler, Reply, respond};
 use crate::desired::bridge_of;
 use crate::inputs::NetworkInputs;
 use crate::machine::FailedChange;
@@ -74,7 +74,8 @@ impl Reconciler {
         Ok(passed)
     }
 
-    /// Networks avoid what the machine uses, which can change at any time.
+    /// Records the subnets and addresses of the machine, which networks must avoid and which can
+    /// change at any time.
     fn note_machine(&mut self, machine: &MachineSubnets) {
         let subnets = &mut self.reservations.machine_subnets;
         subnets.clone_from(&machine.subnets);
@@ -90,6 +91,8 @@ impl Reconciler {
         }
     }
 
+    /// Repairs links and their entries, in rounds until nothing differs. Configures the containers
+    /// again whose interfaces or MTU may have changed.
     fn pass_links(
         &mut self,
         view: &Arc<NetworkInputs>,
@@ -98,7 +101,7 @@ impl Reconciler {
     ) -> Result<Passed, Error> {
         let expected = self.assumed.take();
         let mut passed = Passed::default();
-        let mut again = BTreeSet::new();
+        let mut to_reconnect = BTreeSet::new();
         self.block_plaintext(view, running);
         for round in 0..=ROUNDS_MAX {
             if round > 0 {
@@ -116,11 +119,11 @@ impl Reconciler {
                 let networks = networks_of_links(view, running);
                 let found = planned.map_or_else(Vec::new, |planned| {
                     let unplanned = changes.iter().filter(|change| !planned.contains(change));
-                    unplanned.map(|change| found(change, &networks)).collect()
+                    unplanned.map(|change| difference(change, &networks)).collect()
                 });
                 passed.differences = found;
                 if expected.is_none() || mtu_changed {
-                    again.extend(running.iter().map(|record| record.sandbox.task));
+                    to_reconnect.extend(running.iter().map(|record| record.sandbox.task));
                 }
             }
             let is_done = changes.is_empty();
@@ -130,14 +133,14 @@ impl Reconciler {
                 self.assumed = Some(if is_done { desired } else { observed.state });
                 break;
             }
-            again.extend(recreated(&changes, running));
+            to_reconnect.extend(recreated(&changes, running));
             passed.refused = self.apply(&changes, running)?;
             self.assumed = Some(desired);
             if !passed.refused.is_empty() {
                 break;
             }
         }
-        for record in running.iter().filter(|record| again.contains(&record.sandbox.task)) {
+        for record in running.iter().filter(|record| to_reconnect.contains(&record.sandbox.task)) {
             if let Err(error) = self.connect(record) {
                 log_error(&error);
             }
@@ -182,6 +185,8 @@ impl Reconciler {
         if process.is_alive() { Ok(missing) } else { Err(Error::Gone(task)) }
     }
 
+    /// Runs a pass, and sends its result to the callers. With callers, it includes the packet
+    /// filter.
     pub(super) fn verify(&mut self, replies: Vec<Reply<VerifyResult>>) {
         if !replies.is_empty() {
             self.schedule.compare_filters();
@@ -194,7 +199,7 @@ impl Reconciler {
         match result {
             Ok(verified) => {
                 for reply in replies {
-                    response(reply, Ok(verified.clone()));
+                    respond(reply, Ok(verified.clone()));
                 }
             }
             Err(error) => {
@@ -203,7 +208,7 @@ impl Reconciler {
                 let text = error.to_string();
                 for reply in replies {
                     let error = io::Error::other(text.clone());
-                    response(reply, Err(Error::kernel("verify the node's network")(error)));
+                    respond(reply, Err(Error::kernel("verify the node's network")(error)));
                 }
             }
         }
@@ -221,7 +226,7 @@ impl Passed {
     }
 }
 
-fn found(change: &Change, networks: &BTreeMap<LinkName, NetworkId>) -> Difference {
+fn difference(change: &Change, networks: &BTreeMap<LinkName, NetworkId>) -> Difference {
     Difference {
         kind: change.kind(),
         network: networks.get(change.link()).copied(),

@@ -165,7 +165,8 @@ async fn crashed_daemon_leaves_no_resources() {
     }
 }
 
-/// A daemon that starts on a full disk must learn of its containers, but give out no subnet that it could forget.
+/// A daemon that starts on a full disk must learn of its containers, but give out no subnet that it
+/// could forget.
 #[tokio::test]
 async fn subnets_that_cannot_be_saved_are_released_but_not_used() {
     if !has_namespaces() {

@@ -71,7 +71,8 @@ fn text(mac: Mac) -> String {
     mac.map(|byte| format!("{byte:02x}")).join(":")
 }
 
-/// Sends a datagram to the private port on every path. Returns the paths on which it arrived, and the others.
+/// Sends a datagram to the private port on every path. Returns the paths on which it arrived, and
+/// the others.
 fn try_paths(lab: &Lab, sandboxes: &[Sandbox]) -> (BTreeSet<String>, BTreeSet<String>) {
     let server = listen(lab.container(0), PRIVATE_PORT);
     server.set_read_timeout(Some(SILENCE)).unwrap();
@@ -115,7 +116,8 @@ fn any_port(like: SocketAddr) -> UdpSocket {
     UdpSocket::bind((types::network::unspecified(like.ip()), 0)).unwrap()
 }
 
-/// Calls the published port at each address of each node. Returns the client addresses that the task sees.
+/// Calls the published port at each address of each node. Returns the client addresses that the
+/// task sees.
 pub(crate) fn call_nodes(lab: &Lab, client: &Namespace) -> BTreeSet<IpAddr> {
     let addresses = lab.nodes.iter().flat_map(|node| &node.data_path);
     let call = |address: &IpAddr| {

@@ -305,12 +305,16 @@ impl Lab {
                 proxy: None,
                 gossip_keys: vec![],
             }),
-            networks: self.networks.iter().map(|one| (one.id, Arc::clone(one))).collect(),
-            tasks: self.tasks.iter().map(|one| (one.task, Arc::new(one.clone()))).collect(),
+            networks: self
+                .networks
+                .iter()
+                .map(|network| (network.id, Arc::clone(network)))
+                .collect(),
+            tasks: self.tasks.iter().map(|task| (task.task, Arc::new(task.clone()))).collect(),
             services: self
                 .services
                 .iter()
-                .map(|one| (one.service, Arc::new(one.clone())))
+                .map(|service| (service.service, Arc::new(service.clone())))
                 .collect(),
             peers: self.nodes.iter().map(|node| (node.id, Arc::new(peer(node)))).collect(),
         };

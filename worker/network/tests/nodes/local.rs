@@ -75,7 +75,7 @@ async fn outbound_bridge_isolates_containers() {
     let other_net = lab.add_overlay(&["10.0.2.0/24"], |_| {});
     let (one, sandbox) = lab.run(0, &[(one_net, "10.0.1.5/24")]).await;
     let (two, other) = lab.run(0, &[(other_net, "10.0.2.5/24")]).await;
-    let out = |sandbox: &swarm_network::Sandbox| sandbox.interfaces[1].address(true).unwrap();
+    let out = |sandbox: &swarm_network::Sandbox| sandbox.interfaces[1].ipv4().unwrap();
     let node = &lab.nodes[0].namespace;
     node.reaches(lab.container(one), out(&sandbox)).unwrap();
     let seen = lab.container(one).reaches(lab.container(two), out(&other));

@@ -9,7 +9,8 @@ use crate::encrypted::TunnelProcesses;
 use crate::ingress::{call_nodes, settle, swarm};
 use crate::lab::{Lab, Namespace, eventually, shows};
 
-/// The MTU of Tailscale. Containers need as much for IPv6, so the packets between nodes are fragmented.
+/// The MTU of Tailscale. Containers need as much for IPv6, so the packets between nodes are
+/// fragmented.
 #[tokio::test]
 async fn networks_work_over_the_smallest_mtu_of_ipv6() {
     if !has_namespaces() {

@@ -33,7 +33,7 @@ fn kernel_entries(node: &Namespace) -> BTreeSet<String> {
             let words: Vec<&str> = line.split_ascii_whitespace().collect();
             let name = words[1].trim_end_matches(':').split('@').next().unwrap();
             let after = |word: &str| {
-                let at = words.iter().position(|one| *one == word);
+                let at = words.iter().position(|candidate| *candidate == word);
                 at.map_or("-", |at| words[at + 1]).to_owned()
             };
             let is_up = words[2].contains("UP");

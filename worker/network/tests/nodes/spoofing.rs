@@ -262,7 +262,7 @@ async fn forged_packets_do_not_leave_the_node() {
     let network = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.ipv6 = true);
     let (_, sandbox) = lab.run(0, &[(network, "")]).await;
     lab.settle(0).await;
-    let Some(IpAddr::V6(own)) = sandbox.interfaces[0].address(false) else { panic!("{sandbox:?}") };
+    let Some(IpAddr::V6(own)) = sandbox.interfaces[0].ipv6() else { panic!("{sandbox:?}") };
     let Some(IpAddr::V6(machine)) = lab.nodes[0].data_path.last().copied() else {
         panic!("an IPv6 wire")
     };

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use boringtun::noise::TunnResult;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 
 use crate::peers::{Link, Peer};
@@ -129,14 +129,14 @@ impl Tunnel {
     /// namespace of the calling thread. An error does not affect other networks.
     pub fn update(&self, desired: &DesiredTunnels) -> Vec<Error> {
         let shared = &self.shared;
-        let mut devices = shared.lock_devices();
+        let mut devices = shared.changing.lock();
         let previous = shared.table.load_full();
         let (next, errors) = previous.next(desired, &mut devices);
         devices.clear();
         let fresh: Vec<_> = next
             .links
             .values()
-            .filter(|l| !previous.links.contains_key(&l.slot))
+            .filter(|link| !previous.links.contains_key(&link.slot))
             .cloned()
             .collect();
         shared.table.store(Arc::new(next));
@@ -151,7 +151,7 @@ impl Tunnel {
 
     /// Adopts a device of a previous process; the next update uses it instead of creating one.
     pub fn adopt(&self, name: String, device: OwnedFd) {
-        self.shared.lock_devices().insert(name, device);
+        self.shared.changing.lock().insert(name, device);
     }
 
     /// Stops the threads and returns the devices with their queued frames.
@@ -202,10 +202,6 @@ impl Drop for Tunnel {
 }
 
 impl Shared {
-    fn lock_devices(&self) -> MutexGuard<'_, Devices> {
-        self.changing.lock()
-    }
-
     fn wake(&self) {
         for wake in &self.wakes {
             // Fails only if the event is already set.
@@ -275,6 +271,7 @@ fn run_timers(shared: &Shared) {
     }
 }
 
+/// Runs the timers of a link. With `keep_ready`, an expired session starts a new handshake.
 fn tick(shared: &Shared, link: &Link, keep_ready: bool) {
     let mut out = [0; HANDSHAKE_BYTES];
     let mut tunn = link.lock();

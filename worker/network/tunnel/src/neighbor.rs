@@ -43,7 +43,8 @@ pub(crate) fn requested_address(frame: &[u8]) -> Option<IpAddr> {
     }
 }
 
-/// Creates the response that `mac` owns `address`, for a frame that [`requested_address`] recognized.
+/// Creates the response that `mac` owns `address`, for a frame that [`requested_address`]
+/// recognized.
 pub(crate) fn answer(frame: &[u8], address: IpAddr, mac: Mac) -> Vec<u8> {
     let mut reply = Vec::with_capacity(ND_LEN);
     reply.extend_from_slice(&frame[6..12]);

@@ -3,6 +3,14 @@
 //! Each pair of keys has a session, and packets use the first one that is ready. Handshakes start
 //! on both sides, because a restarted node could otherwise wait 15 s until its peer gives up the
 //! old session.
+//!
+//! While this node changes from key A to key B, it has two links to a peer with key P:
+//!
+//! ```text
+//! own keys   links, the preferred first   packets use
+//! A, B       A-P, B-P                     A-P
+//! B, A       B-P, A-P                     B-P if its handshake is complete, otherwise A-P
+//! ```
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -177,8 +177,8 @@ fn refuses_segments(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EIO | libc::ENOPROTOOPT))
 }
 
-/// Whether the packets are larger than the MTU of their path. The kernel only fragments packets that are
-/// sent one by one. Older versions report this as `EINVAL`.
+/// Whether the packets are larger than the MTU of their path. The kernel only fragments packets
+/// that are sent one by one. Older versions report this as `EINVAL`.
 fn exceeds_mtu(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMSGSIZE | libc::EINVAL))
 }

@@ -136,14 +136,14 @@ impl Table {
             }),
         };
         let neighbors = network.neighbors.iter();
-        let remote = network.neighbors.iter().filter(|s| s.peer.is_some());
+        let remote = network.neighbors.iter().filter(|entry| entry.peer.is_some());
         Ok(Segment {
             vni: network.vni,
             name: network.device.clone(),
             device,
-            neighbors: neighbors.map(|s| (s.mac, s.peer)).collect(),
+            neighbors: neighbors.map(|entry| (entry.mac, entry.peer)).collect(),
             remote: remote
-                .flat_map(|s| s.addresses.iter().map(|address| (*address, s.mac)))
+                .flat_map(|entry| entry.addresses.iter().map(|address| (*address, entry.mac)))
                 .collect(),
         })
     }

@@ -9,10 +9,11 @@ use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use machines::{Machine, Machines, inner, is_outer, is_resolution};
 use test_machine::capture::Capture;
 use test_machine::{eventually, short_or_long, uninterrupted};
 use tunnel::PrivateKey;
+
+use machines::{Family, Machine, Machines, inner, is_outer, is_resolution};
 
 const MIB: usize = 1 << 20;
 
@@ -39,17 +40,17 @@ fn transfer(from: &Machine, to: &Machine, address: SocketAddr, len: usize) {
 #[test]
 fn streams_are_intact_for_all_address_families() {
     let bytes = short_or_long(2, 16) * MIB;
-    for underlay_v6 in [false, true] {
+    for underlay in [Family::V4, Family::V6] {
         let Some(mut machines) = Machines::new() else {
             return;
         };
-        machines.connect(underlay_v6);
-        for (n, v6) in [false, true].into_iter().enumerate() {
+        machines.connect(underlay);
+        for (n, family) in [Family::V4, Family::V6].into_iter().enumerate() {
             let port = 7000 + u16::try_from(n).unwrap();
             let a = &machines.a;
             let b = &machines.b;
-            transfer(a, b, SocketAddr::new(inner(2, v6), port), bytes);
-            transfer(b, a, SocketAddr::new(inner(1, v6), port), bytes);
+            transfer(a, b, SocketAddr::new(inner(2, family), port), bytes);
+            transfer(b, a, SocketAddr::new(inner(1, family), port), bytes);
         }
         let counters = machines.a.tunnel().counters();
         assert!(counters.sealed.load(Ordering::Relaxed) > 1000);
@@ -68,14 +69,14 @@ fn no_plaintext_is_sent() {
         machines.a.run(|| {
             let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
             // Without a tunnel there may be no route or no neighbor entry.
-            let _ = socket.send_to(MARK, (inner(2, false), 9));
+            let _ = socket.send_to(MARK, (inner(2, Family::V4), 9));
         });
     };
     send(&machines);
-    machines.connect(false);
+    machines.connect(Family::V4);
     send(&machines);
     let received = machines.b.run(|| {
-        let socket = UdpSocket::bind((inner(2, false), 9)).unwrap();
+        let socket = UdpSocket::bind((inner(2, Family::V4), 9)).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         socket
     });
@@ -106,8 +107,8 @@ fn key_rotation_does_not_interrupt_streams() {
     let Some(mut machines) = Machines::new() else {
         return;
     };
-    machines.connect(false);
-    let address = SocketAddr::new(inner(2, false), 7000);
+    machines.connect(Family::V4);
+    let address = SocketAddr::new(inner(2, Family::V4), 7000);
     let listener = machines.b.run(move || TcpListener::bind(address).unwrap());
     let sender = machines.a.namespace.spawn(move || {
         let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(20)).unwrap();
@@ -150,13 +151,13 @@ fn node_cannot_use_addresses_of_other_nodes() {
     let Some(mut machines) = Machines::new() else {
         return;
     };
-    machines.connect(false);
+    machines.connect(Family::V4);
     // For node b, the address of node a belongs to a third node.
     machines.b.owner_of_a = Some(3);
     machines.update();
     machines.a.run(|| {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-        socket.connect((inner(2, false), 9)).unwrap();
+        socket.connect((inner(2, Family::V4), 9)).unwrap();
         socket.send(b"x").unwrap();
     });
     let counters = machines.b.tunnel().counters();

@@ -1,15 +1,17 @@
 //! Handle to the datapath process for the other parts of the daemon.
 
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, oneshot, watch};
+use types::NetworkId;
+
 use crate::service::{Command, Service};
 use crate::{
     BoundPorts, Error, GossipView, NetworkRecords, PeerStates, ProgramSource, RecordSet, SandboxId,
     SandboxView, Status,
 };
-use std::os::fd::OwnedFd;
-use std::path::PathBuf;
-use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot, watch};
-use types::NetworkId;
 
 /// Maximum number of queued commands.
 const COMMANDS_MAX: usize = 256;

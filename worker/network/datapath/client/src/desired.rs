@@ -1,12 +1,14 @@
 //! Desired configuration of the datapath process, and the requests that apply it.
 
-use crate::message::{Gossip, Network, Owners, RequestKind, Retain, Sandbox, Set, Tunnel};
-use crate::{GossipView, NetworkRecords, RecordSet, SandboxId, SandboxView};
-use prost::Message;
 use std::collections::{BTreeMap, HashMap};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+
+use prost::Message;
 use types::NetworkId;
+
+use crate::message::{Gossip, Network, Owners, RequestKind, Retain, Sandbox, Set, Tunnel};
+use crate::{GossipView, NetworkRecords, RecordSet, SandboxId, SandboxView};
 
 /// Maximum size of the record sets in one message, unless a single set is larger.
 const SETS_BYTES_MAX: usize = 1 << 20;
@@ -21,6 +23,7 @@ pub(crate) struct Desired {
     is_gossip_over: bool,
     /// `None` until set: the tunnels of a previous daemon continue until then.
     tunnel: Option<Arc<tunnel::DesiredTunnels>>,
+    /// Whether the daemon has declared everything, so that the process may remove the rest.
     is_complete: bool,
 }
 
@@ -55,7 +58,7 @@ fn pending_request(subject: Subject, kind: RequestKind) -> PendingRequest {
 
 impl Desired {
     /// Whether a process is needed.
-    pub(crate) fn is_something(&self) -> bool {
+    pub(crate) fn needs_process(&self) -> bool {
         let carries = |tunnel: &Arc<tunnel::DesiredTunnels>| !tunnel.networks.is_empty();
         !self.sandboxes.is_empty()
             || self.gossip.is_some()

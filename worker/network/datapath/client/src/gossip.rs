@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
+
 use types::NodeId;
 use zeroize::Zeroizing;
 

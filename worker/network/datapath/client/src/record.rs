@@ -1,6 +1,7 @@
 //! DNS records of a network.
 
 use std::net::IpAddr;
+
 use types::{NetworkId, NodeId};
 
 /// All DNS records of a network.
@@ -27,7 +28,7 @@ pub struct RecordSet {
     pub names: Vec<String>,
     /// The service's virtual IPs. Without any, its names resolve to the addresses of its tasks.
     pub virtual_ips: Vec<IpAddr>,
-    /// Its tasks on all nodes.
+    /// The service's tasks on all nodes.
     pub tasks: Vec<TaskRecord>,
 }
 

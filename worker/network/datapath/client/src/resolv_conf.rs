@@ -1,7 +1,8 @@
 //! Parsing and generating `/etc/resolv.conf`.
 
-use crate::{DNS_ADDRESS, Forwarding, QueryNamespace, SERVERS_MAX};
 use std::net::{IpAddr, SocketAddr};
+
+use crate::{DNS_ADDRESS, Forwarding, QueryNamespace, SERVERS_MAX};
 
 const PORT: u16 = 53;
 
@@ -80,8 +81,8 @@ impl ResolvConf {
     ///
     /// The user's servers are queried from the sandbox, because they can be on one of its networks,
     /// or a program in the container. The node's servers are queried from the node, and only for
-    /// sandboxes that can reach external networks (`is_outward`): otherwise they would leak external
-    /// names.
+    /// sandboxes that can reach external networks (`is_outward`): otherwise they would leak
+    /// external names.
     #[must_use]
     pub fn forwarding(host: &Self, user: &Self, is_outward: bool) -> Forwarding {
         let (servers, origin) = match (user.servers.is_empty(), is_outward) {

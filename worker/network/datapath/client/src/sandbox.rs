@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
+
 use types::NetworkId;
 
 /// Maximum number of servers tried for a name, as in Docker.

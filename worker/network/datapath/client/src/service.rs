@@ -1,5 +1,29 @@
 //! Connection to the datapath process: connects, starts and replaces it, and resends the
 //! configuration.
+//!
+//! Each command first changes the [`Desired`] configuration. While connected, the service sends
+//! only the difference. Each new connection receives the whole configuration, so a lost request
+//! needs no repetition of its own.
+//!
+//! ```text
+//! set_sandbox    no process listens: start one, exchange Hello, send everything, respond
+//! set_network    send the changed record sets, and respond when the process has confirmed them
+//! process dies   connect again: start a process and send everything
+//! new daemon     Hello shows another release: start a successor with --take-over
+//! ```
+
+use std::collections::HashMap;
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
+use std::time::Duration;
+
+use failure::Backoff;
+use fd_socket::{Channel, DetachedProgram, is_not_listening};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+use types::NetworkId;
 
 use crate::desired::{Desired, PendingRequest, Subject};
 use crate::message::{Empty, Hello, Request, RequestKind, Response, ResponseKind};
@@ -7,17 +31,6 @@ use crate::{
     BoundPorts, Error, GossipView, NetworkRecords, Options, PROGRAM, PROTOCOL, PeerStates,
     RecordSet, SandboxId, SandboxView, Status,
 };
-use failure::Backoff;
-use fd_socket::{Channel, DetachedProgram, is_not_listening};
-use std::collections::HashMap;
-use std::io::{self, ErrorKind};
-use std::os::fd::{AsFd, OwnedFd};
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep_until, timeout};
-use tokio_util::sync::CancellationToken;
-use types::NetworkId;
 
 /// Time limit for the response to `Hello`. The process may first have to take over from its
 /// predecessor.
@@ -130,7 +143,7 @@ impl Service {
         // A process started by a previous daemon may exist.
         self.establish().await;
         loop {
-            let is_wanting = self.channel.is_none() && self.desired.is_something();
+            let must_connect = self.channel.is_none() && self.desired.needs_process();
             tokio::select! {
                 command = self.commands.recv() => match command {
                     Some(command) => self.handle_command(command).await,
@@ -143,7 +156,7 @@ impl Service {
                         self.disconnect();
                     }
                 },
-                () = sleep_until(self.retry_at), if is_wanting => self.establish().await,
+                () = sleep_until(self.retry_at), if must_connect => self.establish().await,
             }
         }
     }
@@ -195,11 +208,12 @@ impl Service {
         if self.channel.is_some() {
             return self.send_requests(requests, waiter).await;
         }
-        if !self.desired.is_something() {
+        if !self.desired.needs_process() {
             // No process is running and none is needed.
             return waiter.respond(&ResponseKind::Done(Empty {}));
         }
-        // The complete configuration includes the change.
+        // The next connection receives the complete configuration, which includes this change. The
+        // caller waits for the response about the same subject.
         let last = requests.into_iter().next_back();
         self.last_id += 1;
         let subject = last.map_or(Subject::Whole, |request| request.subject);
@@ -312,7 +326,7 @@ impl Service {
     /// Reports a temporary failure to all waiting callers.
     fn fail_pending(&mut self, reason: &str) {
         self.channel = None;
-        // Old states would be taken for current ones.
+        // Without a process, the last states of the peers would be mistaken for current ones.
         self.peers.send_if_modified(|known| !std::mem::take(known).is_empty());
         self.retry_at = Instant::now() + self.retry.next_delay(failure::random());
         for (_, (_, waiters)) in self.pending.drain() {
@@ -334,8 +348,8 @@ impl Service {
         }
         let mut requests = self.desired.all_requests();
         requests.reverse();
-        // Keep the order. Of several requests with the same subject, the last one takes over the
-        // waiting callers.
+        // Of several requests with the same subject, the last one takes over the waiting callers.
+        // So they are assigned in reverse order, and sent in the original one.
         let mut last = Vec::new();
         for request in requests {
             let waiters = waiting.remove(&request.subject).unwrap_or_default();
@@ -360,23 +374,23 @@ impl Service {
     /// Opens a connection and exchanges `Hello`. `None` if no process exists and none is needed.
     async fn connect(&mut self) -> Result<Option<Channel>, String> {
         let program = self.load().await.map_err(|error| failure::chain(&error))?;
-        let found = match fd_socket::connect(&self.options.socket) {
+        let stream = match fd_socket::connect(&self.options.socket) {
             Ok(stream) => stream,
             Err(error) if is_not_listening(&error) => {
-                if !self.desired.is_something() {
+                if !self.desired.needs_process() {
                     return Ok(None);
                 }
-                self.start(&program, false).await?
+                self.start(&program, &[]).await?
             }
             Err(error) => return Err(error.to_string()),
         };
-        let (channel, release) = handshake(found, &program).await?;
+        let (channel, release) = handshake(stream, &program).await?;
         if release == program.release() {
             return Ok(Some(channel));
         }
         tracing::info!(from = release, to = program.release(), "replacing datapath process");
         drop(channel);
-        let successor = self.start(&program, true).await?;
+        let successor = self.start(&program, &["--take-over"]).await?;
         let (channel, _) = handshake(successor, &program).await?;
         Ok(Some(channel))
     }
@@ -397,12 +411,11 @@ impl Service {
     async fn start(
         &self,
         program: &Arc<DetachedProgram>,
-        takes_over: bool,
+        flags: &'static [&'static str],
     ) -> Result<std::os::unix::net::UnixStream, String> {
         let program = Arc::clone(program);
         let socket = self.options.socket.clone();
-        let flag = takes_over.then_some("--take-over");
-        tokio::task::spawn_blocking(move || program.start(&socket, flag.as_slice()))
+        tokio::task::spawn_blocking(move || program.start(&socket, flags))
             .await
             .map_err(|error| error.to_string())?
             .map_err(|error| format!("failed to start it: {error}"))
@@ -410,7 +423,7 @@ impl Service {
 }
 
 impl Waiter {
-    /// The caller may have dropped the receiver.
+    /// Passes a response to the caller, which may have stopped waiting.
     fn respond(self, kind: &ResponseKind) {
         let refused = |reason: &str| Error::Refused(reason.to_owned());
         match (self, kind) {
@@ -447,6 +460,7 @@ impl Waiter {
     }
 }
 
+/// A request that concerns the whole process.
 fn whole(kind: RequestKind) -> PendingRequest {
     PendingRequest { subject: Subject::Whole, kind, descriptor: None }
 }
@@ -483,7 +497,7 @@ async fn handshake(
             match frame.decode::<Response>()?.kind {
                 Some(ResponseKind::Welcome(welcome)) => return Ok((channel, welcome.release)),
                 Some(ResponseKind::Refused(reason)) => return Err(io::Error::other(reason)),
-                // An event.
+                // An event, which is not the response.
                 Some(_) | None => {}
             }
         }

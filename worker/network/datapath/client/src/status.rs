@@ -1,8 +1,10 @@
 //! State of the datapath process, for comparison with the desired state.
 
-use crate::{PeerStates, SandboxId, TunnelStatus};
 use std::collections::BTreeMap;
+
 use types::NetworkId;
+
+use crate::{PeerStates, SandboxId, TunnelStatus};
 
 /// State of the datapath process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,15 +1,17 @@
 //! Responses to DNS queries.
 
-use super::name;
-use super::zone::{Found, Zone};
+use std::net::IpAddr;
+
 use datapath_client::SandboxView;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, PTR};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use rand::RngExt;
 use rand::seq::SliceRandom;
-use std::net::IpAddr;
 use types::network::TASK_DNS_TTL_SECS;
+
+use super::name;
+use super::zone::{Found, Zone};
 
 /// TTL of virtual IPs in seconds. A virtual IP lives as long as its service, so this limits how
 /// long clients miss a service that was recreated under the same name. Docker's 600 seconds leave
@@ -164,7 +166,7 @@ fn response(query: &Message, code: ResponseCode) -> Message {
 }
 
 fn refuse(query: &Message, code: ResponseCode) -> Outcome {
-    // Omits the question, so that a flood of rejected queries costs little.
+    // Repeats at most one question, so that a flood of rejected queries costs little.
     let mut reply = response(query, code);
     reply.queries.truncate(1);
     encode(reply, UDP_BYTES_DEFAULT)

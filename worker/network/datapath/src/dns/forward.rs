@@ -1,19 +1,21 @@
 //! Forwards queries to upstream servers.
 
-use super::answer::{Transport, UDP_BYTES_MAX};
-use crate::namespace;
-use datapath_client::{Forwarding, QueryNamespace, SERVERS_MAX};
-use rand::RngExt;
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::Duration;
+
+use datapath_client::{Forwarding, QueryNamespace, SERVERS_MAX};
+use rand::RngExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
+
+use super::answer::{Transport, UDP_BYTES_MAX};
+use crate::namespace;
 
 /// Time limit for each server, as in Docker.
 pub const SERVER_TIMEOUT: Duration = Duration::from_secs(4);
@@ -25,7 +27,8 @@ const SANDBOX_QUESTIONS_MAX: usize = 256;
 /// How long a server that did not respond is asked last. Only one query in this time waits for it.
 const SILENCE_PAUSE: Duration = Duration::from_secs(5);
 
-/// Position of the response code in the header, and the codes after which the next server is tried.
+/// Response codes after which the next server is tried. They are the low half of byte 3 of the
+/// header.
 const SERVER_FAILURE: u8 = 2;
 const REFUSED: u8 = 5;
 
@@ -55,7 +58,7 @@ pub struct Forwarder {
 #[derive(Debug)]
 struct Server {
     address: SocketAddr,
-    /// Set while the server does not respond.
+    /// While the server does not respond: the time until which other servers are tried first.
     last_until: Cell<Option<Instant>>,
 }
 
@@ -229,6 +232,7 @@ impl Server {
 }
 
 const HEADER_BYTES: usize = 12;
+/// The truncation flag, in byte 2 of the header.
 const TRUNCATED: u8 = 0x02;
 
 fn any(server: SocketAddr) -> IpAddr {

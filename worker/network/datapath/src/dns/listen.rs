@@ -1,11 +1,13 @@
 //! DNS sockets of a sandbox.
 
-use crate::namespace;
-use datapath_client::{BoundPorts, DNS_ADDRESS};
-use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
+
+use datapath_client::{BoundPorts, DNS_ADDRESS};
+use socket2::{Domain, Protocol, SockAddr, Socket, Type};
+
+use crate::namespace;
 
 /// Maximum number of connections that wait for `accept`.
 const BACKLOG: i32 = 64;

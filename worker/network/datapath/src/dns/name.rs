@@ -1,8 +1,9 @@
 //! Normalized names: lower case, with dots between the labels.
 
-use hickory_proto::rr::Name;
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use hickory_proto::rr::Name;
 
 /// Longest name in bytes, as text without the final dot (RFC 1035).
 pub const BYTES_MAX: usize = 253;

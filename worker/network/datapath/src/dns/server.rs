@@ -1,20 +1,22 @@
 //! DNS server for all sandboxes of the node.
 
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::rc::Rc;
+
+use datapath_client::{BoundPorts, SandboxId, SandboxView};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use tokio::net::{TcpListener, UdpSocket};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
 use super::answer::{self, Outcome, Transport};
 use super::forward::{Forwarder, Limits};
 use super::{Sockets, Zone, tcp};
 use crate::namespace::Identity;
-use datapath_client::{BoundPorts, SandboxId, SandboxView};
-use rand::SeedableRng;
-use rand::rngs::StdRng;
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
-use std::os::fd::OwnedFd;
-use std::rc::Rc;
-use tokio::net::{TcpListener, UdpSocket};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 /// Maximum number of packets handled for one sandbox before others get their turn.
 const BATCH_MAX: usize = 32;
@@ -183,8 +185,7 @@ impl Server {
         let sandboxes = self.shared.sandboxes.borrow();
         let hand_over = |(id, sandbox): (&SandboxId, &Rc<Sandbox>)| {
             sandbox.end.cancel();
-            let copy = |fd: std::os::fd::BorrowedFd<'_>| fd.try_clone_to_owned();
-            use std::os::fd::AsFd;
+            let copy = |fd: BorrowedFd<'_>| fd.try_clone_to_owned();
             let view = sandbox.view.borrow().clone();
             Ok(SandboxHandover {
                 id: id.clone(),

@@ -1,13 +1,15 @@
 //! DNS over TCP.
 
-use super::answer::{Outcome, Transport};
-use super::server::{Sandbox, Shared};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+
+use super::answer::{Outcome, Transport};
+use super::server::{Sandbox, Shared};
 
 /// Maximum number of connections per sandbox; further ones are closed.
 const CONNECTIONS_MAX: usize = 64;

@@ -1,9 +1,10 @@
 //! DNS records of all networks.
 
-use datapath_client::{NetworkRecords, RecordSet, TaskRecord};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::rc::Rc;
+
+use datapath_client::{NetworkRecords, RecordSet, TaskRecord};
 use types::{NetworkId, NodeId};
 
 /// Prefix that resolves to the tasks of a service instead of its virtual IP.
@@ -20,7 +21,7 @@ pub struct Zone {
 /// DNS records of one network, with an index that is updated set by set.
 #[derive(Debug, Default)]
 struct NetworkZone {
-    /// Lower case.
+    /// Name of the network, in lower case.
     name: String,
     sets: HashMap<Rc<str>, Rc<RecordSet>>,
     by_name: HashMap<Box<str>, Vec<RecordRef>>,
@@ -33,6 +34,14 @@ struct RecordRef {
     owner: Rc<str>,
     /// Index of the task; `None` for the service.
     task: Option<usize>,
+}
+
+/// The addresses to which the name of a service resolves.
+#[derive(Clone, Copy, PartialEq)]
+enum ServiceAnswer {
+    /// Its virtual IPs, or the addresses of its tasks if it has none.
+    VirtualIps,
+    Tasks,
 }
 
 /// Result of a lookup.
@@ -171,20 +180,20 @@ impl NetworkZone {
 
     fn find(&self, name: &str, down: &HashSet<NodeId>) -> Option<Found> {
         if let Some(refs) = self.by_name.get(name) {
-            return Some(self.collect_addresses(refs, false, down));
+            return Some(self.collect_addresses(refs, ServiceAnswer::VirtualIps, down));
         }
         let service = name.strip_prefix(TASKS_PREFIX)?;
         let is_service = |record_ref: &&RecordRef| record_ref.task.is_none();
         let refs = self.by_name.get(service)?;
         let refs: Vec<_> = refs.iter().filter(is_service).cloned().collect();
-        (!refs.is_empty()).then(|| self.collect_addresses(&refs, true, down))
+        (!refs.is_empty()).then(|| self.collect_addresses(&refs, ServiceAnswer::Tasks, down))
     }
 
     /// Collects the addresses of several positions: owners can share an alias.
     fn collect_addresses(
         &self,
         refs: &[RecordRef],
-        wants_tasks: bool,
+        answer: ServiceAnswer,
         down: &HashSet<NodeId>,
     ) -> Found {
         let mut found = Found { is_virtual: !refs.is_empty(), ..Found::default() };
@@ -197,7 +206,7 @@ impl NetworkZone {
                     found.is_virtual = false;
                     found.addresses.extend(&set.tasks[index].addresses);
                 }
-                None if wants_tasks || set.virtual_ips.is_empty() => {
+                None if answer == ServiceAnswer::Tasks || set.virtual_ips.is_empty() => {
                     found.is_virtual = false;
                     found.addresses.extend(serving(set, down));
                 }

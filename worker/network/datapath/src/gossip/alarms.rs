@@ -1,5 +1,7 @@
-//! The timers of gossip, which wake the process as rarely as possible: that is most of the cost of an idle
-//! node. A timer of tokio wakes it up to three times.
+//! The timers of gossip, which wake the process as rarely as possible.
+//!
+//! Waking up is most of the cost of an idle node, and a timer of tokio wakes the process up to
+//! three times for one alarm. So all alarms share one timerfd.
 #![allow(unsafe_code, reason = "tokio has no safe way to wait for a timerfd")]
 
 use std::collections::BTreeMap;
@@ -16,7 +18,7 @@ use tokio::io::unix::AsyncFd;
 use super::swim::TimerEvent;
 
 pub(super) struct Alarms {
-    /// The number keeps equal times in order.
+    /// By due time, and by a serial number that keeps alarms with equal times in order.
     pending: BTreeMap<(Instant, u64), TimerEvent>,
     count: u64,
     timer: AsyncFd<OwnedFd>,
@@ -44,7 +46,8 @@ impl Alarms {
         Some(first.filter(|entry| entry.key().0 <= now)?.remove())
     }
 
-    /// Waits for the first alarm that cannot wait for another event. May return earlier. Cancel safe.
+    /// Waits for the first alarm that cannot wait for another event. May return earlier. Cancel
+    /// safe.
     pub(super) async fn wait(&mut self, can_wait: impl Fn(&TimerEvent) -> bool) -> io::Result<()> {
         let next = self.pending.iter().find(|(_, alarm)| !can_wait(alarm));
         if let Some(((at, _), _)) = next

@@ -4,11 +4,13 @@
 //! bytes) and its address (family 4 or 6, address, port). A message consists of its number and its
 //! fields.
 
-use super::identity::Identity;
+use std::net::{IpAddr, SocketAddr};
+
 use bytes::{Buf, BufMut};
 use foca::{Header, Member, Message, State};
-use std::net::{IpAddr, SocketAddr};
 use types::id::ID_LEN;
+
+use super::identity::Identity;
 
 /// Longest identity in bytes.
 pub const IDENTITY_BYTES_MAX: usize = ID_LEN + 8 + 1 + 16 + 2;

@@ -28,6 +28,7 @@ pub struct Keyring {
 }
 
 struct Key {
+    /// Lets a receiver select the key without trying all of them.
     hint: [u8; HINT_BYTES],
     cipher: XChaCha20Poly1305,
 }
@@ -44,7 +45,8 @@ impl Keyring {
             if key.0.len() < KEY_BYTES_MIN {
                 return Err(ShortKeyError(key.0.len()));
             }
-            // Derived, because the key can have any length and other users.
+            // The cipher's key is derived, because the managers' key can have any length and other
+            // uses.
             let derived = |purpose: &[u8]| -> Zeroizing<[u8; 32]> {
                 let digest = Sha256::new().chain_update(purpose).chain_update(&*key.0);
                 Zeroizing::new(digest.finalize().into())

@@ -1,21 +1,23 @@
 //! Runs gossip with a socket and timers.
 
-use super::alarms::Alarms;
-use super::identity::Identity;
-use super::seal::{Keyring, ShortKeyError};
-use super::swim::{Effect, Swim};
-use datapath_client::{GossipView, Peer, PeerStates};
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Instant;
+
+use datapath_client::{GossipView, Peer, PeerStates};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use types::{NodeId, Timestamp};
+
+use super::alarms::Alarms;
+use super::identity::Identity;
+use super::seal::{Keyring, ShortKeyError};
+use super::swim::{Effect, Swim};
 
 /// Maximum number of packets handled in a row.
 const BATCH_MAX: usize = 32;
@@ -51,6 +53,7 @@ pub struct Gossip {
     advertise: SocketAddr,
     changes: mpsc::Sender<(Vec<Peer>, Keyring)>,
     view: GossipView,
+    /// A duplicate of the service's socket, for a successor.
     socket: OwnedFd,
     _end: DropGuard,
 }

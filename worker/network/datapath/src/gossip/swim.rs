@@ -1,17 +1,29 @@
 //! SWIM failure detection as a state machine: packets and timer events in, packets and timers out.
+//!
+//! The crate foca implements the protocol. [`Swim`] adds the peers that the managers have named,
+//! and contacts those that are dead or have not answered yet. The caller owns the socket and the
+//! timers:
+//!
+//! ```text
+//! set_peers([B])        B is silent
+//! on_timer(Call)        take_effects: Send(B, announcement), CallBack(500 ms, Call)
+//! receive(B's reply)    take_changes: B is up
+//! ```
 
-use super::codec::Codec;
-use super::identity::Identity;
-use super::seal::OVERHEAD_BYTES;
-use datapath_client::{Liveness, Peer, PeerStates};
-use foca::{AccumulatingRuntime, Codec as _, Config, Foca, Message, NoCustomBroadcast, Timer};
-use rand::SeedableRng;
-use rand::rngs::StdRng;
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
+
+use datapath_client::{Liveness, Peer, PeerStates};
+use foca::{AccumulatingRuntime, Codec as _, Config, Foca, Message, NoCustomBroadcast, Timer};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 use types::NodeId;
+
+use super::codec::Codec;
+use super::identity::Identity;
+use super::seal::OVERHEAD_BYTES;
 
 /// Interval between two probes of a node.
 pub const PROBE_PERIOD: Duration = Duration::from_millis(200);
@@ -43,6 +55,7 @@ pub enum TimerEvent {
     Protocol(Timer<Identity>),
     /// Spread remaining news.
     PeerChanges,
+    /// Contact silent peers.
     Call,
 }
 
@@ -62,14 +75,15 @@ pub struct Swim {
     node: NodeId,
     peers: BTreeMap<NodeId, SocketAddr>,
     effects: Vec<Effect>,
+    /// Whether a [`TimerEvent::PeerChanges`] is scheduled.
     spreads_changes: bool,
     /// Whether a node came or went since the last [`Self::take_changes`].
     has_changed: bool,
-    /// Position in the list of dead nodes.
+    /// Position in `silent` of the peer that is contacted next.
     next_call: usize,
     /// Peers that are dead or have not answered yet.
     silent: Vec<Identity>,
-    /// The node and the number of the last probe, until it has answered.
+    /// The target and the number of the last probe, until the target has answered.
     unanswered: Option<(NodeId, u8)>,
 }
 
@@ -120,14 +134,16 @@ impl Swim {
         }
         let is_valid = self.foca.handle_data(content, &mut self.runtime).is_ok();
         // With a new generation, foca ignores packets for the old one, and sends no probes until it
-        // applies updates. Nodes that renew together would never hear each other, or notice a failure.
+        // applies updates. Nodes that renew together would never hear each other, or notice a
+        // failure.
         let sender = foca::Member::new(header.src, header.src_incarnation, foca::State::Alive);
         let updates = (is_valid && header.dst.node == self.node).then_some(sender);
         let _ = self.foca.apply_many(updates.into_iter(), true, &mut self.runtime);
         self.collect();
     }
 
-    /// Whether a timer event would send nothing now, so that it can be delivered with the next event.
+    /// Whether a timer event would send nothing now, so that it can be delivered with the next
+    /// event.
     pub fn can_wait(&self, alarm: &TimerEvent) -> bool {
         match alarm {
             TimerEvent::Protocol(Timer::SendIndirectProbe { .. }) => self.unanswered.is_none(),
@@ -186,6 +202,7 @@ impl Swim {
         self.foca.iter_membership_state().map(member).collect()
     }
 
+    /// Marks the states as changed, and determines the silent peers again.
     fn note_change(&mut self) {
         self.has_changed = true;
         let known = self.liveness();
@@ -208,6 +225,7 @@ impl Swim {
         self.next_call = self.next_call.wrapping_add(count);
     }
 
+    /// Converts foca's pending notifications, packets and timers to effects.
     fn collect(&mut self) {
         if std::iter::from_fn(|| self.runtime.to_notify()).count() > 0 {
             self.note_change();

@@ -1,12 +1,14 @@
 //! A connection to a daemon that sends requests, or to a successor that takes over.
 
-use super::state::ProcessState;
-use super::take_over;
+use std::io;
+use std::rc::Rc;
+
 use datapath_client::PROTOCOL;
 use datapath_client::message::{Hello, Peers, Request, RequestKind, Response, ResponseKind};
 use fd_socket::{Channel, Frame};
-use std::io;
-use std::rc::Rc;
+
+use super::state::ProcessState;
+use super::take_over;
 
 /// Serves a connection until it closes.
 pub(super) async fn serve(state: Rc<ProcessState>, mut channel: Channel) {
@@ -29,14 +31,14 @@ async fn serve_requests(state: &Rc<ProcessState>, channel: &mut Channel) -> io::
     }
     let welcome = Hello { protocol: PROTOCOL, release: state.release().to_owned() };
     send_response(channel, request.id, ResponseKind::Welcome(welcome)).await?;
-    let rank = state.register_daemon();
+    let connection = state.register_daemon();
     let mut peers = state.peers();
     peers.mark_changed();
     loop {
         tokio::select! {
             frame = channel.receive() => {
                 let Some(frame) = frame? else { return Ok(()) };
-                let answer = handle_request(state, rank, frame).await?;
+                let answer = handle_request(state, connection, frame).await?;
                 channel.send(&answer, &[]).await?;
             }
             changed = peers.changed() => {
@@ -51,12 +53,16 @@ async fn serve_requests(state: &Rc<ProcessState>, channel: &mut Channel) -> io::
     }
 }
 
-async fn handle_request(state: &ProcessState, rank: u64, frame: Frame) -> io::Result<Response> {
+async fn handle_request(
+    state: &ProcessState,
+    connection: u64,
+    frame: Frame,
+) -> io::Result<Response> {
     let Request { id, kind } = frame.decode()?;
     let response = match kind {
         None => ResponseKind::Refused(String::from("this release does not support the request")),
-        // A later daemon has connected, and this one must not undo its changes.
-        Some(_) if !state.is_first(rank) => {
+        // A later daemon has connected, and the earlier daemon must not undo its changes.
+        Some(_) if !state.is_latest_daemon(connection) => {
             ResponseKind::Refused(String::from("another daemon controls this process"))
         }
         Some(kind) => state

@@ -1,21 +1,23 @@
 //! State of the process, and the requests that change it.
 
-use crate::dns::{Server, Sockets};
-use crate::encryption::Encryption;
-use crate::gossip::Gossip;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, HashSet};
+use std::os::fd::OwnedFd;
+
 use anyhow::{Context, Result, bail};
 use datapath_client::message::{
     Bound, Empty, Network, Owners, Peers, Request, RequestKind, ResponseKind, Retain, Sandbox, Set,
     Status, Tunnel,
 };
 use datapath_client::{GossipView, Liveness, NetworkRecords, PeerStates, SandboxId};
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, HashSet};
-use std::os::fd::OwnedFd;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use types::NetworkId;
+
+use crate::dns::{Server, Sockets};
+use crate::encryption::Encryption;
+use crate::gossip::Gossip;
 
 /// State of the process, and the connection that may change it.
 pub(super) struct ProcessState {
@@ -25,8 +27,8 @@ pub(super) struct ProcessState {
     tasks: TaskTracker,
     release: String,
     peers: watch::Sender<PeerStates>,
-    /// Rank of the latest connection, the only one that may change the state.
-    first: Cell<u64>,
+    /// Number of the latest connection of a daemon, the only one that may change the state.
+    latest_daemon: Cell<u64>,
     is_replaced: Cell<bool>,
     end: CancellationToken,
 }
@@ -40,7 +42,7 @@ impl ProcessState {
             tasks: TaskTracker::new(),
             release,
             peers: watch::Sender::new(PeerStates::new()),
-            first: Cell::new(0),
+            latest_daemon: Cell::new(0),
             is_replaced: Cell::new(false),
             end: CancellationToken::new(),
         }
@@ -50,14 +52,14 @@ impl ProcessState {
         &self.release
     }
 
-    /// Makes the caller the only connection that may change the state.
+    /// Makes the caller the only connection that may change the state, and returns its number.
     pub(super) fn register_daemon(&self) -> u64 {
-        self.first.set(self.first.get() + 1);
-        self.first.get()
+        self.latest_daemon.set(self.latest_daemon.get() + 1);
+        self.latest_daemon.get()
     }
 
-    pub(super) fn is_first(&self, rank: u64) -> bool {
-        self.first.get() == rank
+    pub(super) fn is_latest_daemon(&self, number: u64) -> bool {
+        self.latest_daemon.get() == number
     }
 
     pub(super) fn peers(&self) -> watch::Receiver<PeerStates> {
@@ -74,7 +76,7 @@ impl ProcessState {
         self.end.cancel();
     }
 
-    pub(super) fn be_replaced(&self) {
+    pub(super) fn end_as_replaced(&self) {
         self.is_replaced.set(true);
         self.end();
     }
@@ -238,7 +240,7 @@ impl ProcessState {
         let request = |kind| Request { id: 0, kind: Some(kind) };
         let mut items = Vec::new();
         for records in self.dns.zone().borrow().records() {
-            // Messages have a size limit; a single set is below it.
+            // Each set gets its own message, because a whole network could exceed the size limit.
             let NetworkRecords { network, name, sets } = records;
             let message = |sets| Network {
                 id: network.to_string(),

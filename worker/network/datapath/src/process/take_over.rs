@@ -1,21 +1,39 @@
 //! Handover between two processes: sockets and state move, queries wait in the sockets.
+//!
+//! The daemon starts a new release with `--take-over`. This successor connects to the Unix socket
+//! of the running process, its predecessor. The state travels as the same requests that a daemon
+//! sends:
+//!
+//! ```text
+//! successor                         predecessor
+//! HandOver                     ->   stops reading from its sockets and devices
+//! applies each item            <-   Item(SetNetwork), Item(SetSandbox) with descriptors, ...
+//! binds the Unix socket        <-   HandedOver
+//! TakenOver                    ->   releases the lock, answers received queries, and exits
+//! ```
+//!
+//! If `TakenOver` does not arrive within [`TIMEOUT`], the predecessor applies the items itself and
+//! continues.
 
-use super::state::ProcessState;
-use anyhow::{Context, Result, bail};
-use datapath_client::message::{Empty, Request, RequestKind, Response, ResponseKind};
-use fd_socket::Channel;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use datapath_client::message::{Empty, Request, RequestKind, Response, ResponseKind};
+use fd_socket::Channel;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
+
+use super::state::ProcessState;
 
 /// Time limit for the handover; after it the predecessor continues.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The running process. It continues if this is dropped.
+/// The process that is being replaced. It continues if this value is dropped without
+/// [`Self::dismiss`].
 pub(super) struct Predecessor {
     channel: Channel,
 }
@@ -51,7 +69,7 @@ impl Predecessor {
     /// Lets the predecessor exit. It may already have exited.
     pub(super) async fn dismiss(mut self) {
         let _ = send(&mut self.channel, RequestKind::TakenOver(Empty {})).await;
-        // Wait until it has received the message.
+        // The predecessor closes the connection after it has received the message.
         let _ = timeout(TIMEOUT, self.channel.receive()).await;
     }
 }
@@ -67,12 +85,13 @@ pub(super) async fn hand_over(state: &Rc<ProcessState>, channel: &mut Channel) -
     let items = state.hand_over().map_err(io::Error::other)?;
     let result = timeout(TIMEOUT, offer(&items, channel)).await;
     if matches!(result, Ok(Ok(()))) {
-        state.be_replaced();
+        state.end_as_replaced();
         return Ok(());
     }
     for (request, descriptors) in items {
         if let Some(kind) = request.kind {
-            // It was served a moment ago, so it can be served again.
+            // This process served the item a moment ago, so applying it again is not expected to
+            // fail.
             let _ = state.handle_request(kind, descriptors);
         }
     }

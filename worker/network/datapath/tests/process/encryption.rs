@@ -2,14 +2,16 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use crate::machine::{Daemon, Machine, PROGRAM};
-use datapath_client::TunnelStatus;
-use rustix::process::{Signal, kill_process, test_kill_process};
 use std::io::Write;
 use std::sync::Arc;
+
+use datapath_client::TunnelStatus;
+use rustix::process::{Signal, kill_process, test_kill_process};
 use test_machine::network::Subnet;
 use test_machine::{Namespace, Network, has_namespaces, until};
 use tunnel::{DesiredTunnels, EncryptedNetwork, NeighborEntry, PeerNode, PrivateKey, Tunnel};
+
+use crate::machine::{Daemon, Machine, PROGRAM};
 
 const DEVICE: &str = "sw-t4097";
 

@@ -2,15 +2,17 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use crate::machine::Machine;
-use datapath_client::{Datapath, GossipKey, GossipView, Liveness, Peer, PeerStates};
-use rustix::process::{Signal, kill_process};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+
+use datapath_client::{Datapath, GossipKey, GossipView, Liveness, Peer, PeerStates};
+use rustix::process::{Signal, kill_process};
 use test_machine::network::Subnet;
 use test_machine::{Namespace, Network, TIMEOUT, has_namespaces};
 use tokio::sync::{oneshot, watch};
 use types::NodeId;
+
+use crate::machine::Machine;
 
 /// A node's daemon, running on its own thread in the node's namespace.
 struct Node {
@@ -165,7 +167,8 @@ async fn key_rotation_keeps_all_nodes_alive() {
     let mut watching = tokio::task::JoinSet::new();
     for mut watch in watches {
         watching.spawn(async move {
-            let is_down = |states: &PeerStates| states.values().any(|one| *one == Liveness::Down);
+            let is_down =
+                |states: &PeerStates| states.values().any(|state| *state == Liveness::Down);
             let _ = watch.wait_for(is_down).await;
         });
     }

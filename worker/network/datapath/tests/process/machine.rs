@@ -2,6 +2,12 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::io::{Read, Write};
+use std::net::{IpAddr, TcpStream, UdpSocket};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
 use datapath::namespace::within;
 use datapath_client::{
     Datapath, NetworkRecords, Options, ProgramSource, RecordSet, SandboxId, SandboxView, TaskRecord,
@@ -9,11 +15,6 @@ use datapath_client::{
 use hickory_proto::op::{Edns, Message, Query};
 use hickory_proto::rr::{Name, RecordType};
 use rustix::process::{Pid, Signal, kill_process};
-use std::io::{Read, Write};
-use std::net::{IpAddr, TcpStream, UdpSocket};
-use std::os::fd::{AsRawFd, OwnedFd};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use tempfile::TempDir;
 use test_machine::{Namespace, TIMEOUT, uninterrupted, with_timeout};
 use tokio::task::JoinSet;

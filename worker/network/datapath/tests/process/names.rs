@@ -2,16 +2,18 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use crate::machine::{
-    Machine, addresses, data, descriptor_path, new_namespace, query, resolve, resolve_tcp, view,
-};
-use datapath_client::{Forwarding, QueryNamespace};
-use hickory_proto::op::{Message, ResponseCode};
-use hickory_proto::rr::{RData, Record, RecordType, rdata::A};
 use std::net::UdpSocket;
 use std::process::Command;
 use std::sync::Arc;
+
+use datapath_client::{Forwarding, QueryNamespace};
+use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::rr::{RData, Record, RecordType, rdata::A};
 use test_machine::{TIMEOUT, has_namespaces, has_program, missing, uninterrupted, until};
+
+use crate::machine::{
+    Machine, addresses, data, descriptor_path, new_namespace, query, resolve, resolve_tcp, view,
+};
 
 #[tokio::test]
 async fn names_are_resolved_in_the_sandbox() {

@@ -1,15 +1,17 @@
 //! Restarts of the daemon and of the process.
 
-use crate::machine::{
-    Machine, PROGRAM, addresses, data, descriptor_path, new_namespace, query, records, resolve,
-};
-use hickory_proto::rr::RecordType;
-use rustix::process::{Signal, getsid, kill_process, test_kill_process};
 use std::io::Write;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use hickory_proto::rr::RecordType;
+use rustix::process::{Signal, getsid, kill_process, test_kill_process};
 use test_machine::{has_namespaces, until};
+
+use crate::machine::{
+    Machine, PROGRAM, addresses, data, descriptor_path, new_namespace, query, records, resolve,
+};
 
 /// Environment variable of a test process that acts as the daemon: its socket directory.
 const DAEMON_VAR: &str = "DATAPATH_TEST_NAMESPACE";

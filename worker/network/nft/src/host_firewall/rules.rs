@@ -45,7 +45,8 @@ pub(super) fn of(policy: &HostPolicy) -> Ruleset {
     rules
 }
 
-/// Packets to the node itself.
+/// Packets to the node itself. VXLAN packets are checked by their network identifier, which is in
+/// the three bytes at offset 12 of the UDP packet.
 fn input(layout: Layout, policy: &HostPolicy, table: &mut Table) {
     let vxlan = Expressions::default()
         .destination_port_is(Register(0), UDP, policy.vxlan_port)
@@ -64,11 +65,11 @@ fn input(layout: Layout, policy: &HostPolicy, table: &mut Table) {
         add_addresses(layout, table, &name, peers);
         let from_peer = |rule| {
             let rule = layout.load_source(rule, Register(0));
-            let rule = rule.contains(&name, Register(0), false);
+            let rule = rule.contains(&name, Register(0));
             rule.verdict(Verdict::Accept)
         };
         let interfaces = policy.vxlan_interfaces.iter();
-        let mut rules: Vec<_> = interfaces.map(|one| from_peer(coming_from(one))).collect();
+        let mut rules: Vec<_> = interfaces.map(|name| from_peer(coming_from(name))).collect();
         if rules.is_empty() {
             rules.push(from_peer(Expressions::default()));
         }
@@ -183,7 +184,7 @@ fn containers_out(layout: Layout, policy: &HostPolicy) -> Vec<Expressions> {
     rules.extend(cluster_ports(policy).map(|(protocol, port)| {
         layout
             .load_destination(Expressions::default(), Register(0))
-            .contains(NODES, Register(0), false)
+            .contains(NODES, Register(0))
             .destination_port_is(Register(0), protocol, port)
             .counter()
             .verdict(Verdict::Drop)

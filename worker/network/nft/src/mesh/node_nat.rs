@@ -6,7 +6,7 @@ use std::os::fd::BorrowedFd;
 
 use super::{ETHERNET_DESTINATION, ETHERNET_SOURCE, NODE_MAC_PREFIX, clamp_handshake};
 use crate::balancer::{PRIORITY_REFUSE, add_translation};
-use crate::compile::{Layout, address_and_mask, family_of, is_translated};
+use crate::compile::{Layout, Site, address_and_mask, family_of, is_translated};
 use crate::conntrack::Flow;
 use crate::error::{Error, Result};
 use crate::expression::{
@@ -39,7 +39,7 @@ pub struct NodeBridges {
 impl NodeBridges {
     /// Bridges with published ports.
     pub fn translated_bridges(&self) -> impl Iterator<Item = &str> {
-        let outbound = self.outbound.iter().map(|one| &one.bridge);
+        let outbound = self.outbound.iter().map(|outbound| &outbound.bridge);
         outbound.chain(&self.ingress).map(String::as_str)
     }
 
@@ -59,7 +59,7 @@ pub struct Outbound {
     pub isolated: bool,
     /// Whether packets leave the node with its address instead of that of their container.
     pub masquerades: bool,
-    /// That address, instead of the one that the route has.
+    /// The address of the node for masquerading, instead of the one that the route has.
     pub source: Option<IpAddr>,
 }
 
@@ -82,7 +82,7 @@ pub struct Subnet {
 /// that drops forwarded packets by default must accept packets from and to these bridges.
 #[derive(Debug)]
 pub struct NodeNat {
-    forwarder: RulesetSync,
+    sync: RulesetSync,
     bridges: NodeBridges,
 }
 
@@ -100,7 +100,7 @@ impl NodeNat {
 
     fn open_at(namespace: Option<BorrowedFd<'_>>, seed: u64) -> Result<Self> {
         Ok(Self {
-            forwarder: RulesetSync::open(namespace, &[TABLE], TABLE, seed)?,
+            sync: RulesetSync::open(namespace, &[TABLE], TABLE, seed)?,
             bridges: NodeBridges::default(),
         })
     }
@@ -109,7 +109,7 @@ impl NodeNat {
     pub fn replace(&mut self, bridges: NodeBridges, ports: Services) -> Result<Applied> {
         check_bridges(&bridges)?;
         check_ports(ports.keys())?;
-        let applied = self.forwarder.replace(base(&bridges), ports)?;
+        let applied = self.sync.replace(base(&bridges), ports)?;
         self.bridges = bridges;
         Ok(applied)
     }
@@ -118,7 +118,7 @@ impl NodeNat {
     pub fn change(&mut self, changed: BTreeMap<Frontend, Option<Service>>) -> Result<Applied> {
         check_ports(changed.keys())?;
         let bridges = &self.bridges;
-        self.forwarder.change_over(|| base(bridges), changed)
+        self.sync.change_over(|| base(bridges), changed)
     }
 
     /// The bridges as last applied.
@@ -128,13 +128,13 @@ impl NodeNat {
 
     /// The published ports as last applied.
     pub fn ports(&self) -> &Services {
-        self.forwarder.services()
+        self.sync.services()
     }
 
     /// Whether connections of an earlier change must still be deleted, because this has failed. The
     /// next [`Self::replace`] does it.
     pub fn is_unfinished(&self) -> bool {
-        self.forwarder.is_unfinished()
+        self.sync.is_unfinished()
     }
 
     /// Returns a conflicting published port: the same protocol and number, on the same address or
@@ -156,28 +156,28 @@ impl NodeNat {
     /// Deletes all connections to backends that no longer exist and returns their number. TCP
     /// clients receive a reset, even if they only wait for data.
     pub fn forget_backends(&mut self, gone: &BTreeSet<IpAddr>) -> Result<usize> {
-        let is_over = |flow: &Flow| gone.contains(&flow.responses) && flow.called != flow.responses;
-        self.forwarder.forget(is_over)
+        let is_over = |flow: &Flow| gone.contains(&flow.responder) && flow.called != flow.responder;
+        self.sync.forget(is_over)
     }
 
     /// Compares the kernel with the last applied state.
     pub fn verify(&mut self) -> Result<Difference> {
-        self.forwarder.verify()
+        self.sync.verify()
     }
 
     /// Restores the last applied state. Returns the differences.
     pub fn repair(&mut self) -> Result<Difference> {
-        self.forwarder.repair()
+        self.sync.repair()
     }
 
     /// Counts the objects in the kernel.
     pub fn size(&mut self) -> Result<Size> {
-        self.forwarder.size()
+        self.sync.size()
     }
 
     pub fn clear(&mut self) -> Result<Applied> {
         self.bridges = NodeBridges::default();
-        self.forwarder.clear()
+        self.sync.clear()
     }
 }
 
@@ -187,7 +187,7 @@ fn check_bridges(bridges: &NodeBridges) -> Result<()> {
     for name in names {
         check_interface(name)?;
     }
-    for subnet in bridges.outbound.iter().flat_map(|b| &b.subnets) {
+    for subnet in bridges.outbound.iter().flat_map(|bridge| &bridge.subnets) {
         let bits = if subnet.address.is_ipv4() { 32 } else { 128 };
         if subnet.prefix_bits > bits {
             return Err(Error::Invalid {
@@ -216,13 +216,13 @@ fn base(bridges: &NodeBridges) -> Ruleset {
     let mut base = Ruleset::default();
     for layout in [Layout::V4, Layout::V6] {
         let table = base.table(layout.family, TABLE);
-        layout.skeleton(table, true);
+        layout.skeleton(table, Site::Node);
         for (name, number) in [("prerouting", Hook::PREROUTING), ("output", Hook::OUTPUT)] {
             let exempt = || exempt(layout, number);
             let refuse = Hook::new("filter", number, PRIORITY_REFUSE);
-            let refusal = [exempt(), layout.to_refusal(true)].concat();
+            let refusal = [exempt(), layout.to_refusal(Site::Node)].concat();
             table.chain(&format!("refuse-{name}"), Some(refuse), refusal);
-            let translation = [exempt(), layout.to_pickers(true)].concat();
+            let translation = [exempt(), layout.to_pickers(Site::Node)].concat();
             add_translation(table, name, number, translation);
         }
         let hook = Hook::new("filter", Hook::PREROUTING, PRIORITY_RAW);
@@ -328,9 +328,9 @@ fn forward(bridges: &NodeBridges) -> Vec<Expressions> {
     rules
 }
 
-/// Drops packets that a task asks the node to route to another task, where they would arrive with the
-/// node's MAC address. With `br_netfilter`, bridged packets from and to other nodes have the same
-/// interfaces, and must pass.
+/// Drops packets that a task asks the node to route to another task, where they would arrive with
+/// the node's MAC address. With `br_netfilter`, bridged packets from and to other nodes have the
+/// same interfaces, and must pass.
 fn routed_between_tasks(ingress: &str, own_mac: &[u8]) -> [Expressions; 2] {
     let from_task = || {
         match_output(match_input(ingress), Compare::Equal, ingress)

@@ -1,4 +1,11 @@
-//! In a task's namespace: answers go to the node that was asked, known by its MAC address.
+//! The return path in a task's namespace: replies go to the node that has forwarded the request,
+//! which is known by its MAC address.
+//!
+//! ```text
+//! request from 02:4e:00:00:00:07   chain `remember`: the connection gets the mark 0x8000_0007
+//! reply of the task                chain `lead`: the packet gets that mark, which selects a route
+//! the reply leaves                 chain `address`: its destination becomes 02:4e:00:00:00:07
+//! ```
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::BorrowedFd;
@@ -39,15 +46,15 @@ pub struct ProxyAddress {
 pub enum ReplyHook {
     /// Where they leave the ingress interface. Requires Linux 5.16.
     Egress,
-    /// Where they arrive at the loopback interface, through which the namespace must route them. This
-    /// is the only other hook at which they have both their mark and an Ethernet header.
+    /// Where they arrive at the loopback interface, through which the namespace must route them.
+    /// This is the only other hook at which they have both their mark and an Ethernet header.
     Loopback {
         /// Index and MAC address of the ingress interface, through which they continue.
         index: u32,
         mac: [u8; 6],
     },
-    /// Like [`Self::Loopback`], but the kernel takes the address from the entries of [`Self::neighbors`].
-    /// Recent kernels forbid rules that change a packet in a user namespace.
+    /// Like [`Self::Loopback`], but the kernel takes the address from the entries of
+    /// [`Self::neighbors`]. Recent kernels forbid rules that change a packet in a user namespace.
     Neighbors {
         /// Index of the ingress interface.
         index: u32,
@@ -58,8 +65,9 @@ pub enum ReplyHook {
 const NEIGHBOR_PREFIX: u32 = 0xf000_0000;
 
 impl ReplyHook {
-    /// The permanent neighbor entries that [`Self::Neighbors`] requires, as address and index of the node.
-    /// Nodes get the lowest free index, so these serve a cluster of 255 nodes. No packet has these addresses.
+    /// The permanent neighbor entries that [`Self::Neighbors`] requires, as address and index of
+    /// the node. Nodes get the lowest free index, so these serve a cluster of 255 nodes. No packet
+    /// has these addresses.
     pub fn neighbors(like: IpAddr) -> impl Iterator<Item = (IpAddr, u32)> {
         (1..=255).map(move |node| {
             let start = NEIGHBOR_PREFIX | node;
@@ -75,14 +83,14 @@ impl ReplyHook {
 /// Rules for the return path of mesh connections in a task's namespace.
 #[derive(Debug)]
 pub struct ReturnPath {
-    forwarder: RulesetSync,
+    sync: RulesetSync,
 }
 
 impl ReturnPath {
     /// Creates the return path of a network namespace. Nothing changes yet.
     pub fn open(namespace: BorrowedFd<'_>) -> Result<Self> {
-        let forwarder = RulesetSync::open(Some(namespace), &[TABLE], TABLE, 0)?;
-        Ok(Self { forwarder })
+        let sync = RulesetSync::open(Some(namespace), &[TABLE], TABLE, 0)?;
+        Ok(Self { sync })
     }
 
     /// Installs the rules for the interface on the ingress network.
@@ -105,21 +113,21 @@ impl ReturnPath {
             let inet = rules.table(Family::Inet, TABLE);
             inet.chain("proxy", Some(hook), vec![show_proxy(interface, proxy)]);
         }
-        self.forwarder.replace(rules, Services::new())
+        self.sync.replace(rules, Services::new())
     }
 
     /// Compares the kernel with the last applied state.
     pub fn verify(&mut self) -> Result<Difference> {
-        self.forwarder.verify()
+        self.sync.verify()
     }
 
     /// Restores the last applied state. Returns the differences.
     pub fn repair(&mut self) -> Result<Difference> {
-        self.forwarder.repair()
+        self.sync.repair()
     }
 
     pub fn clear(&mut self) -> Result<Applied> {
-        self.forwarder.clear()
+        self.sync.clear()
     }
 }
 
@@ -137,12 +145,13 @@ fn rules(interface: &str, sends_from: &[IpAddr], reply_hook: ReplyHook) -> Rules
     let raw = hook("filter", Hook::PREROUTING, PRIORITY_RAW);
     inet.chain("apart", raw, vec![zone]);
 
-    // For each packet, because a UDP client can continue through another node.
+    // Stores the node in the mark of the connection. This happens for each packet, because a UDP
+    // client can continue through another node.
     let remember = from_node(interface)
         .connection(Register(0), Connection::Direction)
         .equals(Register(0), &[0])
         .payload(Register(0), Header::Link, ETHERNET_SOURCE + 2, 4)
-        .swap(Register(0), false)
+        .swap_to_native(Register(0))
         .bits(Register(0), &(!MARK).to_ne_bytes(), &MARK.to_ne_bytes())
         .set_connection(Connection::Mark, Register(0));
     let mangle = hook("filter", Hook::PREROUTING, PRIORITY_MANGLE);
@@ -204,7 +213,7 @@ fn forward_to_node(interface: u32, like: IpAddr) -> Expressions {
         .constant(Register(0), &[0; 16])
         .meta(Register(0), Meta::Mark)
         .bits(Register(0), &(!MARK).to_ne_bytes(), &NEIGHBOR_PREFIX.to_ne_bytes())
-        .swap(Register(0), true)
+        .swap_to_network(Register(0))
         .constant(Register(4), &interface.to_ne_bytes())
         .forward_to_neighbor(Register(4), Register(0), family_of(like).number())
 }
@@ -216,7 +225,7 @@ fn address_node() -> Expressions {
         .any_bit(Register(0), MARK)
         .meta(Register(0), Meta::Mark)
         .bits(Register(0), &(!MARK).to_ne_bytes(), &[0; 4])
-        .swap(Register(0), true)
+        .swap_to_network(Register(0))
         .set_link_payload(Register(0), ETHERNET_DESTINATION + 2, 4)
         .constant(Register(0), &NODE_MAC_PREFIX)
         .set_link_payload(Register(0), ETHERNET_DESTINATION, 2)
@@ -255,8 +264,8 @@ fn call_tcp_by_node(interface: &str, subnet: Subnet) -> Expressions {
         .translate_destination(u32::from(family), Register(0), None)
 }
 
-/// Translates the source of TCP connections from the nodes themselves. Their replies have the mark of the mesh, so
-/// the address needs no route, and can also exist on another network.
+/// Translates the source of TCP connections from the nodes themselves. Their replies have the mark
+/// of the mesh, so the address needs no route, and can also exist on another network.
 fn show_proxy(interface: &str, proxy: ProxyAddress) -> Expressions {
     const IPV4_SOURCE: u32 = 12;
     let family = family_of(proxy.real.into()).number();

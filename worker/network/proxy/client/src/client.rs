@@ -1,10 +1,12 @@
 //! The handle through which the daemon declares what the proxy does.
 
-use crate::{Keys, ProgramSource, Service, Status, Table};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+
 use tokio::sync::watch;
+
+use crate::{Keys, ProgramSource, Service, Status, Table};
 
 /// Longest time for which a process can delay a caller.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -41,13 +43,14 @@ pub(crate) struct Desired {
     pub(crate) call: u64,
     /// Number of the latest call that asked for the status.
     pub(crate) status_call: u64,
-    /// Whether the daemon has said if it wants a proxy.
+    /// Whether the daemon has set a table, or declared that it needs no proxy.
     pub(crate) is_known: bool,
     pub(crate) table: Option<Arc<Table>>,
     pub(crate) keys: Option<Arc<Keys>>,
     pub(crate) lost: Arc<Vec<String>>,
 }
 
+/// The state after the service has handled all calls up to the number `call`.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) call: u64,
@@ -62,7 +65,8 @@ impl Proxy {
         (Self { desired, outcome }, Service::new(options, changes, outcomes))
     }
 
-    /// Starts or changes the proxy; `None` ends it. A taken port is not an error, but part of the status.
+    /// Starts or changes the proxy; `None` ends it. A taken port is not an error, but part of the
+    /// status.
     pub async fn set_table(&self, table: Option<Table>) -> Result<(), Error> {
         self.call(|desired| {
             desired.is_known = true;

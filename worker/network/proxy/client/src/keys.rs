@@ -1,8 +1,9 @@
 //! Certificates with their private keys.
 
-use prost::Message;
 use std::collections::HashMap;
 use std::fmt;
+
+use prost::Message;
 
 /// The keys that a proxy needs for HTTPS.
 #[derive(Clone, PartialEq, Message)]

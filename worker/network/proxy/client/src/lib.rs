@@ -1,8 +1,8 @@
 //! Client of the proxy process: binds its ports, starts, configures and replaces it.
 //!
-//! The daemon declares the desired state through [`Proxy`]. One task, the [`Service`], applies it and
-//! publishes the outcome; both travel in `watch` channels. The process faces the internet, so its
-//! responses are untrusted.
+//! The daemon declares the desired state through [`Proxy`]. One task, the [`Service`], applies it
+//! and publishes the outcome; both travel in `watch` channels. The process faces the internet, so
+//! its responses are untrusted.
 
 mod client;
 mod keys;

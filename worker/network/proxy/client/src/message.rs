@@ -2,11 +2,13 @@
 //!
 //! Different releases speak it during an upgrade, so fields can only be added.
 
-use crate::{Keys, Status, Table};
-use fd_socket::{Channel, MESSAGE_BYTES_MAX};
-use prost::Message;
 use std::io::{self, ErrorKind};
 use std::os::fd::{BorrowedFd, OwnedFd};
+
+use fd_socket::{Channel, MESSAGE_BYTES_MAX};
+use prost::Message;
+
+use crate::{Keys, Status, Table};
 
 /// Most warnings in a response.
 pub const WARNINGS_MAX: usize = 10;

@@ -1,18 +1,21 @@
 //! The listening sockets. The daemon holds them too, so that clients wait while no process runs.
 
-use crate::Table;
-use socket2::{Domain, Socket, Type};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 
-/// The kernel lowers it to `net.core.somaxconn`.
+use socket2::{Domain, Socket, Type};
+
+use crate::Table;
+
+/// Length of the listen queue. The kernel lowers it to `net.core.somaxconn`.
 const BACKLOG: i32 = 8192;
 
 #[derive(Debug, Default)]
 pub(crate) struct Ports {
     pub(crate) sockets: BTreeMap<u32, Socket>,
+    /// Ports of the table that another program has bound.
     pub(crate) taken: Vec<u32>,
 }
 

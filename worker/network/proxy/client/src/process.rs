@@ -1,21 +1,23 @@
 //! The connection to one proxy process, and what it has received.
 
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fd_socket::{Channel, DetachedProgram};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use tokio::net::UnixStream;
+use tokio::time::timeout;
+
 use crate::client::{Desired, WAIT_MAX};
 use crate::message::{
     self, LARGE_BYTES_MAX, Listeners, Lost, Request, Response, WARNING_CHARS_MAX, WARNINGS_MAX,
 };
 use crate::ports::Ports;
 use crate::{Keys, Status, Table};
-use fd_socket::{Channel, DetachedProgram};
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::net::UnixStream;
-use tokio::time::timeout;
 
 /// A process that takes longer is replaced.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,7 +44,8 @@ impl Process {
             Err(error) if fd_socket::is_not_listening(&error) => return Ok(None),
             result => UnixStream::from_std(result?)?,
         };
-        // The kernel names the process, so that it cannot have another one killed.
+        // The PID comes from the kernel and not from the untrusted process, which could otherwise
+        // have the daemon kill any other process.
         let pid = stream.peer_cred()?.pid().and_then(Pid::from_raw);
         Ok(Some(Self {
             channel: Channel::new(stream),
@@ -124,7 +127,7 @@ impl Process {
         }
     }
 
-    /// Waits until the process ends, or speaks without being asked. Cancel safe.
+    /// Waits until the process ends, or sends a message without a request. Cancel safe.
     pub(crate) async fn failed(&mut self) {
         let _ = self.channel.receive().await;
     }
@@ -153,10 +156,12 @@ impl Process {
     }
 }
 
+/// Returns `new` unless it is the same allocation as `old`.
 fn changed<'a, T>(new: &'a Option<Arc<T>>, old: &Option<Arc<T>>) -> Option<&'a T> {
     new.as_deref().filter(|&new| !old.as_deref().is_some_and(|old| std::ptr::eq(new, old)))
 }
 
+/// Escapes and shortens a text from the untrusted process.
 fn printable(text: &str) -> String {
     text.escape_debug().take(WARNING_CHARS_MAX).collect()
 }

@@ -1,17 +1,33 @@
 //! Keeps a process of the current release running with the desired state.
+//!
+//! The daemon binds the ports and keeps the sockets, so clients wait in the backlog while no
+//! process accepts. After a restart, the daemon fetches the sockets and keys back from the running
+//! process. If that process is of another release, it is replaced without closing a port:
+//!
+//! ```text
+//! daemon -> old   wants_handover: the response has the listening sockets and the keys
+//! daemon -> new   starts it at proxy.next, and sends the table and the keys
+//!                 renames proxy.next to proxy.sock, where the next daemon looks
+//! daemon -> old   retires: it stops accepting, and finishes its connections
+//! daemon -> new   listeners: it starts accepting
+//! ```
+//!
+//! If the new process fails before the rename, the old one continues, and the start is repeated.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use failure::Backoff;
+use fd_socket::DetachedProgram;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
 
 use crate::client::{Desired, Outcome, WAIT_MAX};
 use crate::ports::Ports;
 use crate::process::Process;
 use crate::{Keys, Options, PROGRAM, Status, Table};
-use failure::Backoff;
-use fd_socket::DetachedProgram;
-use std::io;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_util::sync::CancellationToken;
 
 /// Interval for checking the process, logging its warnings and trying taken ports.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -152,11 +168,13 @@ impl Service {
                 return Err(format!("lost the proxy process: {error}"));
             }
         }
+        // The predecessor only receives changes: its counters are not requested.
         desired.status_call = 0;
         if let Some(predecessor) = &mut self.predecessor
             && !matches!(timeout(WAIT_MAX, predecessor.configure(&desired)).await, Ok(Ok(_)))
         {
-            // Without this connection, it accepts no further request.
+            // After losing this connection, the predecessor becomes stale and refuses further
+            // requests.
             self.predecessor = None;
         }
         bound
@@ -182,7 +200,7 @@ impl Service {
             tracing::warn!(error, "failed to upgrade proxy process");
         }
         if error.is_some() {
-            // The file may be repaired.
+            // The next attempt reads the program again, because its file may have been repaired.
             self.program = None;
         }
         self.start_error = error;
@@ -194,7 +212,8 @@ impl Service {
         both.is_some_and(|(process, program)| process.release == program.release())
     }
 
-    /// Starts a process. One of another release continues until the new one has shown that it works.
+    /// Starts a process. A process of another release continues until the new one has accepted its
+    /// configuration.
     async fn start(&mut self, desired: &Desired) -> io::Result<()> {
         let program = self.load().await?;
         if self.is_current() {
@@ -234,7 +253,7 @@ impl Service {
         self.ports = Ports::default();
         end(&mut self.process).await;
         end(&mut self.predecessor).await;
-        // It is missing if no process ever ran.
+        // The socket is missing if no process ever ran.
         let _ = std::fs::remove_file(&self.options.socket);
         self.program = None;
         self.inherited_keys = None;

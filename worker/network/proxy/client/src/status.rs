@@ -1,8 +1,10 @@
 //! State and counters of a proxy.
 
-use crate::Table;
-use prost::Message;
 use std::collections::HashSet;
+
+use prost::Message;
+
+use crate::Table;
 
 /// Upper bounds of the buckets for the time until the response headers, in seconds.
 pub const DURATION_BOUNDS: &[f64] =
@@ -11,7 +13,7 @@ pub const DURATION_BOUNDS: &[f64] =
 /// 1xx to 5xx.
 pub const STATUS_CLASSES: usize = 5;
 
-/// Leaves room for sums of counters.
+/// Limit for a counter from the untrusted process, so that sums cannot overflow.
 const COUNT_MAX: u64 = 1 << 48;
 
 /// State of the proxy of a node.
@@ -52,7 +54,8 @@ pub struct RouteCounts {
     /// In seconds.
     #[prost(double, tag = "6")]
     pub duration_sum: f64,
-    /// Those of the requests below 5xx that were left unanswered, were interrupted or ended with a gRPC error.
+    /// Those of the requests below 5xx that were left unanswered, were interrupted or ended with a
+    /// gRPC error.
     #[prost(uint64, tag = "7")]
     pub other_errors: u64,
 }

@@ -25,7 +25,7 @@ pub struct RoutedService {
     pub name: String,
     #[prost(message, repeated, tag = "3")]
     pub routes: Vec<Route>,
-    /// Only those that serve.
+    /// The tasks that are ready for requests.
     #[prost(message, repeated, tag = "4")]
     pub tasks: Vec<Backend>,
     /// Whether the client's address selects the task.

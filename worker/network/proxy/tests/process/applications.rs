@@ -1,9 +1,10 @@
 //! The needs of real applications and their clients.
 
-use crate::client::{get, has, header, read, send, write};
-use crate::node::{service, task};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
+
+use crate::client::{get, has, header, read, send, write};
+use crate::node::{service, task};
 
 #[tokio::test]
 async fn login_of_a_connection_stays_with_its_client() {

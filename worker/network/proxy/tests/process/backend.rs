@@ -1,16 +1,18 @@
 //! The tasks behind the proxy: one server, in which task N has the address 127.0.1.N.
 
-use crate::client::{Body, full};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use tokio::net::TcpListener;
 use tokio_util::task::TaskTracker;
+
+use crate::client::{Body, full};
 
 #[derive(Default)]
 pub(crate) struct Tasks {

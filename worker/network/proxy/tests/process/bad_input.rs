@@ -1,9 +1,10 @@
 //! Clients and tasks that break the rules.
 
-use crate::client::{get, has, raw, read, send, write};
 use test_machine::{short_or_long, until};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
+
+use crate::client::{get, has, raw, read, send, write};
 
 #[tokio::test]
 async fn bad_framing_closes_the_connection() {
@@ -26,7 +27,7 @@ async fn bad_framing_closes_the_connection() {
     drop(send("POST / HTTP/1.1\nhost: a.test\ncontent-length: 9\n\nabc").await);
     has(&get("/", &format!("x: {}\n", "x".repeat(66_000))).await, "1.1 431");
     has(&get("/", &format!("x: {}\n", "x".repeat(60_000))).await, "1.1 200");
-    assert_eq!(node.responses(false).await[4], 0);
+    assert_eq!(node.stable_counts().await.responses[4], 0);
 }
 
 #[tokio::test]
@@ -100,7 +101,7 @@ async fn floods_of_resets_and_handshakes_leave_nothing() {
         has(&get("/", "").await, "1.1 200");
     }
     until("no connection", async || node.proxy.status().await.unwrap().connections == 0).await;
-    assert_eq!(node.responses(false).await[4], 0);
+    assert_eq!(node.stable_counts().await.responses[4], 0);
 }
 
 #[tokio::test]
@@ -125,5 +126,5 @@ async fn broken_tasks_cause_gateway_errors() {
     assert!(!tokio::join!(get("/", ""), cut).0.ends_with("\n0\r\n\r\n"));
     node.change(|service| service.routes[0].timeout_ms = 50).await;
     has(&get("/", "").await, "1.1 504");
-    assert_eq!(node.responses(false).await[4], 5);
+    assert_eq!(node.stable_counts().await.responses[4], 5);
 }

@@ -1,12 +1,14 @@
 //! The proxy behind the load balancer of a cloud, or a CDN.
 
-use crate::client::{full, get, has, header, raw, read};
-use crate::node::{Node, service, task};
+use std::collections::BTreeSet;
+
 use http::Request;
 use proxy_client::Certificate;
 use rustls::version::TLS13;
-use std::collections::BTreeSet;
 use tokio::io::AsyncWriteExt as _;
+
+use crate::client::{full, get, has, header, raw, read};
+use crate::node::{Node, service, task};
 
 const PREAMBLE: &str = "PROXY TCP4 192.0.2.7 127.0.0.1 5100 80\n";
 

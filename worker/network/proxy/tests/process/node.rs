@@ -1,7 +1,8 @@
 //! A node with the daemon's part, a proxy and tasks.
 
-use crate::backend::Tasks;
-use crate::client::Body;
+use std::path::Path;
+use std::sync::Arc;
+
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use proxy_client::{
@@ -9,13 +10,14 @@ use proxy_client::{
 };
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
-use std::path::Path;
-use std::sync::Arc;
 use test_machine::{Namespace, until};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::sync::CancellationToken;
+
+use crate::backend::Tasks;
+use crate::client::Body;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_swarm-proxy");
 
@@ -117,7 +119,7 @@ impl Node {
     }
 
     /// The counts of one side of `a.test`.
-    pub(crate) async fn counts(&self, is_candidate: bool) -> proxy_client::RouteCounts {
+    async fn counts(&self, is_candidate: bool) -> proxy_client::RouteCounts {
         self.apply().await;
         let mut routes = self.proxy.status().await.unwrap().routes.into_iter();
         routes
@@ -125,8 +127,12 @@ impl Node {
             .unwrap_or_default()
     }
 
-    pub(crate) async fn responses(&self, is_candidate: bool) -> Vec<u64> {
-        self.counts(is_candidate).await.responses
+    pub(crate) async fn stable_counts(&self) -> proxy_client::RouteCounts {
+        self.counts(false).await
+    }
+
+    pub(crate) async fn candidate_counts(&self) -> proxy_client::RouteCounts {
+        self.counts(true).await
     }
 
     pub(crate) async fn tls(

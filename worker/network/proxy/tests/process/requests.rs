@@ -1,13 +1,15 @@
 //! Routing, balancing, TLS and trials.
 
-use crate::client::{full, get, has, header, raw, read, send};
-use crate::node::{service, task};
+use std::sync::atomic::Ordering::SeqCst;
+
 use http::Request;
 use http_body_util::BodyExt;
 use proxy_client::{Certificate, Keys, Match, Trial};
 use rustls::version::TLS12;
-use std::sync::atomic::Ordering::SeqCst;
 use test_machine::until;
+
+use crate::client::{full, get, has, header, raw, read, send};
+use crate::node::{service, task};
 
 #[tokio::test]
 async fn changes_keep_pools_and_counters() {
@@ -23,7 +25,7 @@ async fn changes_keep_pools_and_counters() {
     assert_ne!(header(&get("/", "").await, "peer"), header(&first, "peer"));
     node.change(|service| service.tasks.clear()).await;
     has(&get("/", "").await, "1.1 503");
-    assert_eq!(node.responses(false).await, [0, 3, 0, 0, 1]);
+    assert_eq!(node.stable_counts().await.responses, [0, 3, 0, 0, 1]);
     until("idle connections to close", async || node.tasks.connections.len() <= 1).await;
 }
 
@@ -172,7 +174,7 @@ async fn cookie_and_matches_select_the_side() {
         assert_eq!(header(&next, "set-cookie"), None);
     }
     has(&get("/close?2", "beta: 1\n").await, "task: 1");
-    assert_eq!(node.responses(true).await[4], 1);
+    assert_eq!(node.candidate_counts().await.responses[4], 1);
     node.change(|service| service.tasks = vec![task(2)]).await;
     has(&get("/", "cookie: swarm-trial=99\n").await, "task: 2");
     node.change(|service| service.trial = trial(0)).await;
@@ -190,7 +192,7 @@ async fn shadow_copies_are_counted_and_limited() {
     .await;
     has(&raw("DELETE / HTTP/1.0\nhost: a.test\n\n").await, "task: 1");
     has(&get("/close?2", "").await, "task: 1");
-    until("the copy", async || node.responses(true).await == [0, 0, 0, 0, 1]).await;
+    until("the copy", async || node.candidate_counts().await.responses == [0, 0, 0, 0, 1]).await;
     for _ in 0..150 {
         has(&get("/hang?2", "").await, "task: 1");
     }
@@ -201,13 +203,13 @@ async fn shadow_copies_are_counted_and_limited() {
 async fn requests_that_hang_break_off_or_end_with_a_grpc_error_are_errors() {
     let mut node = node!();
     let has_errors = async |node: &crate::node::Node, count| {
-        until("the error", async || node.counts(false).await.other_errors == count).await;
+        until("the error", async || node.stable_counts().await.other_errors == count).await;
     };
     let hanging = send("GET /hang?1 HTTP/1.1\nhost: a.test\n\n").await;
     until("the request", async || node.tasks.hung.load(SeqCst) == 1).await;
     drop(hanging);
     has_errors(&node, 1).await;
-    assert_eq!(node.responses(false).await, [0, 0, 0, 1, 0]);
+    assert_eq!(node.stable_counts().await.responses, [0, 0, 0, 1, 0]);
     let mut stalled = send("GET /stall HTTP/1.1\nhost: a.test\n\n").await;
     read(&mut stalled, Some("part")).await;
     drop(stalled);
@@ -219,7 +221,7 @@ async fn requests_that_hang_break_off_or_end_with_a_grpc_error_are_errors() {
     for path in ["/", "/grpc?0", "/grpc?13", "/refuse"] {
         has(&get(path, "te: trailers\n").await, "1.1 200");
     }
-    assert_eq!(node.counts(false).await.other_errors, 5);
+    assert_eq!(node.stable_counts().await.other_errors, 5);
 }
 
 #[tokio::test]

@@ -1,13 +1,15 @@
 //! Bodies and connections that last.
 
-use crate::client::{echoes, full, has, read, send, websocket, write};
-use crate::node::{service, task};
+use std::time::Duration;
+
 use futures::SinkExt;
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use std::time::Duration;
 use test_machine::{short_or_long, with_timeout};
+
+use crate::client::{echoes, full, has, read, send, websocket, write};
+use crate::node::{service, task};
 
 #[tokio::test]
 async fn events_pass_at_once_also_from_a_stopping_task() {

@@ -1,12 +1,14 @@
 //! Privileges, ports, crashes and upgrades.
 
-use crate::client::{echoes, full, get, has, read, send, websocket, write};
-use crate::node::{PROGRAM, task};
-use futures::future::join_all;
-use rustix::process::Signal;
 use std::cell::Cell;
 use std::net::TcpListener;
+
+use futures::future::join_all;
+use rustix::process::Signal;
 use test_machine::until;
+
+use crate::client::{echoes, full, get, has, read, send, websocket, write};
+use crate::node::{PROGRAM, task};
 
 const REQUEST: &str = "POST / HTTP/1.1\nhost: a.test\ncontent-length: 1\n\nx";
 

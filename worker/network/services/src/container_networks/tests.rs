@@ -21,9 +21,9 @@ fn show(spec: &LocalSpec) -> String {
         Ok(networks) => networks,
         Err(error) => return error.to_string(),
     };
-    let endpoints = networks.endpoints.iter().map(|one| one.network.clone());
+    let endpoints = networks.endpoints.iter().map(|endpoint| endpoint.network.clone());
     let targets = networks.targets();
-    let targets = targets.iter().map(|one| format!("target={}", one.target));
+    let targets = targets.iter().map(|spec| format!("target={}", spec.target));
     let shared = networks.shared_with().map(|key| format!("shares={key}"));
     let ports = networks.ports.iter().map(|port| {
         let address = port.host_ip.map_or_else(String::new, |ip| format!("{ip}:"));

@@ -37,7 +37,7 @@ pub(crate) async fn check(
         tracing::warn!(%error, "failed to resend DNS records");
     }
     let left = match differences(datapath, sent, sandboxes).await {
-        Ok(left) => left.into_iter().map(|one| one.description).collect(),
+        Ok(left) => left.into_iter().map(|difference| difference.description).collect(),
         Err(problem) => vec![problem],
     };
     Checked { differences: found, unrepaired: left }
@@ -135,7 +135,7 @@ mod tests {
         let sent = BTreeMap::from([(front.network, front.clone())]);
         let find = |status: &Status| -> Vec<String> {
             let found = compare(status, &sent, &[one].into());
-            found.into_iter().map(|one| one.description).collect()
+            found.into_iter().map(|difference| difference.description).collect()
         };
         assert_eq!(find(&status_of(&[front], &[one])), [] as [String; 0]);
         let other = records(&[("a", "www"), ("c", "old")]);

@@ -5,11 +5,11 @@ use types::{Meta, NodeId, ServiceId};
 
 use super::*;
 
-fn network(number: u128, name: &str, ingress: bool) -> Network {
+fn network(number: u128, name: &str) -> Network {
     Network {
         id: NetworkId::from_number(number),
         meta: Meta::default(),
-        spec: NetworkSpec { name: name.to_owned(), ingress, ..NetworkSpec::default() },
+        spec: NetworkSpec { name: name.to_owned(), ..NetworkSpec::default() },
         subnets: vec![],
     }
 }
@@ -36,9 +36,10 @@ fn till(network: NetworkId, service: ServiceId) -> TaskEndpoint {
 
 #[test]
 fn records_are_derived_per_network() {
-    let web = network(1, "web", false);
-    let other = network(2, "other", false);
-    let ingress = network(3, "ingress", true);
+    let web = network(1, "web");
+    let other = network(2, "other");
+    let mut ingress = network(3, "ingress");
+    ingress.spec.ingress = true;
     let service = ServiceEndpoint {
         service: ServiceId::from_number(7),
         name: "shop".to_owned(),
@@ -53,7 +54,7 @@ fn records_are_derived_per_network() {
     let task = till(web.id, service.service);
     let networks = [web.clone(), other.clone(), ingress];
     let endpoints = EndpointTable {
-        networks: networks.into_iter().map(|one| (one.id, Arc::new(one))).collect(),
+        networks: networks.into_iter().map(|network| (network.id, Arc::new(network))).collect(),
         tasks: [(task.task, Arc::new(task))].into(),
         services: [(service.service, Arc::new(service))].into(),
         ..EndpointTable::default()
@@ -65,7 +66,7 @@ fn records_are_derived_per_network() {
     assert_eq!(shop.virtual_ips, ["10.0.1.2".parse::<std::net::IpAddr>().unwrap()]);
     assert_eq!(
         shop.tasks[0].names[1..],
-        ["shop.1", "0000000000000", "till"].map(|one| one[..one.len().min(12)].to_owned())
+        ["shop.1", "0000000000000", "till"].map(|name| name[..name.len().min(12)].to_owned())
     );
     let [elsewhere] = &found[&other.id].sets[..] else { panic!("{found:?}") };
     assert!(elsewhere.virtual_ips.is_empty() && elsewhere.tasks.is_empty());
@@ -73,8 +74,8 @@ fn records_are_derived_per_network() {
 
 #[test]
 fn name_is_hidden_on_networks_without_its_service() {
-    let web = network(1, "web", false);
-    let side = network(2, "side", false);
+    let web = network(1, "web");
+    let side = network(2, "side");
     let service = ServiceEndpoint {
         service: ServiceId::from_number(7),
         name: "shop".to_owned(),
@@ -91,9 +92,12 @@ fn name_is_hidden_on_networks_without_its_service() {
     let sent = |task: TaskEndpoint, service: Option<ServiceEndpoint>| {
         let networks = [web.clone(), side.clone()].into_iter();
         let endpoints = EndpointTable {
-            networks: networks.map(|one| (one.id, Arc::new(one))).collect(),
+            networks: networks.map(|network| (network.id, Arc::new(network))).collect(),
             tasks: [(task.task, Arc::new(task))].into(),
-            services: service.map(|one| (one.service, Arc::new(one))).into_iter().collect(),
+            services: service
+                .map(|service| (service.service, Arc::new(service)))
+                .into_iter()
+                .collect(),
             ..EndpointTable::default()
         };
         records(&endpoints)

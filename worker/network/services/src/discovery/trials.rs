@@ -1,5 +1,5 @@
-//! Names during a trial. DNS has no shares, so the names of a service list one side, and `next.NAME` the
-//! candidates.
+//! Names during a trial. DNS has no shares, so the names of a service list one side, and
+//! `next.NAME` the candidates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,8 @@ use datapath_client::{RecordSet, TaskRecord};
 use types::endpoint_table::{EndpointTable, TaskEndpoint};
 use types::{NetworkId, ServiceId};
 
-/// The services whose names list their candidates: at 100 %, or with a share and without a stable task.
+/// The services whose names list their candidates: at 100 %, or with a share and without a stable
+/// task.
 pub(super) fn switched(network: NetworkId, endpoints: &EndpointTable) -> BTreeSet<ServiceId> {
     let serves = |service: ServiceId, is_candidate: bool| {
         endpoints.tasks.values().any(|task| {

@@ -40,16 +40,15 @@ impl Networks {
     /// The IPv4 address of a running container on the default bridge.
     pub fn default_bridge_address(&self, id: TaskId) -> Option<IpAddr> {
         let interfaces = self.sandbox(id)?.interfaces;
-        let on_it = interfaces.iter().find(|one| one.network == Some(DEFAULT_BRIDGE));
-        on_it?.address(true)
+        interfaces.iter().find(|interface| interface.network == Some(DEFAULT_BRIDGE))?.ipv4()
     }
 
-    /// The spec of a container that is also connected to this network. One that already has it and does
-    /// not run gets the additional settings.
+    /// The spec of a container that is also connected to this network. A stopped container that
+    /// already has the network gets the additional settings.
     ///
     /// # Errors
-    /// If the network does not exist, the container already runs on it, or it shares the network of the
-    /// node or of another container.
+    /// If the network does not exist, the container already runs on it, or it shares the network of
+    /// the node or of another container.
     pub fn connected(
         &self,
         spec: &LocalSpec,
@@ -64,8 +63,8 @@ impl Networks {
         } else {
             Some(self.find_network(&endpoint.network)?)
         };
-        let is_same = |one: &NetworkEndpoint| {
-            one.network == endpoint.network || id.is_some_and(|id| self.is(one, id))
+        let is_same = |other: &NetworkEndpoint| {
+            other.network == endpoint.network || id.is_some_and(|id| self.is_on_network(other, id))
         };
         let known = spec.networks.iter().position(is_same);
         match known {
@@ -82,7 +81,8 @@ impl Networks {
         check(spec)
     }
 
-    /// Rejects requested addresses outside of the subnets of their network, if this node has it already.
+    /// Rejects requested addresses outside of the subnets of their network, if this node has it
+    /// already.
     pub fn check_addresses(&self, spec: &LocalSpec) -> Result<(), LocalNetworkError> {
         for endpoint in &spec.networks {
             let Ok(network) = find(&self.network.networks(), &endpoint.network) else {
@@ -125,10 +125,11 @@ impl Networks {
         let mut spec = listed(spec)?;
         // A removed network has no ID.
         let id = self.find_network(network).ok();
-        let is_it =
-            |one: &NetworkEndpoint| one.network == network || id.is_some_and(|id| self.is(one, id));
+        let is_same = |endpoint: &NetworkEndpoint| {
+            endpoint.network == network || id.is_some_and(|id| self.is_on_network(endpoint, id))
+        };
         let before = spec.networks.len();
-        spec.networks.retain(|one| !is_it(one));
+        spec.networks.retain(|endpoint| !is_same(endpoint));
         if spec.networks.len() == before {
             return Err(LocalNetworkError::Invalid(format!(
                 "the container is not connected to network {network}"
@@ -140,7 +141,7 @@ impl Networks {
         check(spec)
     }
 
-    fn is(&self, endpoint: &NetworkEndpoint, network: NetworkId) -> bool {
+    fn is_on_network(&self, endpoint: &NetworkEndpoint, network: NetworkId) -> bool {
         self.find_network(&endpoint.network).ok() == Some(network)
     }
 
@@ -158,7 +159,8 @@ impl Networks {
         reserved.map_err(|error| self.with_names(error))
     }
 
-    /// Replaces IDs in an error by names, which sandboxes do not have after a restart of the daemon.
+    /// Replaces IDs in an error by names, which sandboxes do not have after a restart of the
+    /// daemon.
     pub(super) fn with_names(&self, mut error: network::Error) -> network::Error {
         let name = |id: &str| {
             let container = id.parse().ok().and_then(|id| self.container(id));
@@ -181,7 +183,8 @@ impl Networks {
         ids.into_iter()
     }
 
-    /// Reserves the interfaces of a container that [`Self::set_container`] has defined; `None` if it needs none.
+    /// Reserves the interfaces of a container that [`Self::set_container`] has defined; `None` if
+    /// it needs none.
     pub async fn reserve_defined(&self, id: TaskId) -> Result<Option<Sandbox>, Error> {
         match self.container(id) {
             Some(container) => self.reserve_container(id, &container).await,
@@ -206,8 +209,8 @@ impl Networks {
         reserved.map(Some).map_err(refused)
     }
 
-    /// Converts the networks of a container to IDs, and has the managers allocate addresses on those of the
-    /// swarm.
+    /// Converts the networks of a container to IDs, and has the managers allocate addresses on
+    /// those of the swarm.
     pub(crate) async fn request(
         &self,
         id: TaskId,
@@ -237,7 +240,7 @@ impl Networks {
                 },
             };
             let network = attachment.network;
-            if request.attachments.iter().any(|one| one.network == network) {
+            if request.attachments.iter().any(|known| known.network == network) {
                 let name = &endpoint.network;
                 return Err(Error::Fatal(format!("network {name} is requested twice")));
             }
@@ -262,9 +265,11 @@ impl Networks {
     fn add_host_address(&self, request: &mut NetworkRequest) {
         let networks = self.network.networks();
         let first = request.attachments.first();
-        let options = first.and_then(|one| Some(&networks.get(&one.network)?.spec.options));
+        let options =
+            first.and_then(|attachment| Some(&networks.get(&attachment.network)?.spec.options));
         let address = options.and_then(|options| options.get(HOST_ADDRESS_OPTION)?.parse().ok());
-        let is_default = first.is_none_or(|one| one.network == network::DEFAULT_BRIDGE);
+        let is_default =
+            first.is_none_or(|attachment| attachment.network == network::DEFAULT_BRIDGE);
         let address = address.or(self.bridge_defaults.address.filter(|_| is_default));
         let ranges = request.port_ranges.iter_mut().map(|range| &mut range.port);
         for port in request.host_ports.iter_mut().chain(ranges) {
@@ -286,15 +291,15 @@ impl Networks {
         Ok(())
     }
 
-    /// Ports at which clients of this node reach a container without a service, instead of the service that
-    /// was published there later.
+    /// Ports at which clients of this node reach a container without a service, instead of the
+    /// service that was published there later.
     pub fn port_conflicts(&self) -> Vec<PortConflict> {
         let running = self.network.watch_sandboxes().borrow().clone();
         let containers = self.containers.borrow().clone();
         let endpoints = self.endpoints();
         let mut conflicts = Vec::new();
         for (id, container) in containers.iter() {
-            let ports = running.get(id).into_iter().flat_map(|container| &container.host_ports);
+            let ports = running.get(id).into_iter().flat_map(|sandbox| &sandbox.host_ports);
             conflicts.extend(ports.filter_map(|port| {
                 Some(PortConflict {
                     port: port.published_port,
@@ -313,8 +318,9 @@ impl Networks {
 pub struct PortConflict {
     pub port: u16,
     pub protocol: Protocol,
-    /// Their names.
+    /// Name of the service.
     pub service: String,
+    /// Name of the container.
     pub container: String,
 }
 
@@ -360,7 +366,7 @@ pub(super) fn listed(spec: &LocalSpec) -> Result<LocalSpec, LocalNetworkError> {
     }
     let mut listed = LocalSpec { network_mode: NetworkMode::Listed, ..spec.clone() };
     if networks.endpoints.len() > listed.networks.len() {
-        // The mode has the first one.
+        // The network mode names the first network, which the list lacks.
         let first = NetworkEndpoint {
             network: networks.endpoints[0].network.clone(),
             ..NetworkEndpoint::default()

@@ -129,7 +129,8 @@ impl Networks {
         .collect()
     }
 
-    /// The subnet that the default bridge gets with its first container, unless another network takes it before.
+    /// The subnet that the default bridge gets with its first container, unless another network
+    /// takes it before.
     fn next_pool(&self, running: &RunningSandboxes) -> Option<AddressPool> {
         let own = self.network.networks();
         let cluster = self.endpoints();
@@ -174,7 +175,7 @@ impl Networks {
         }
         let endpoint = |sandbox: &Sandbox| {
             let mut interfaces = sandbox.interfaces.iter();
-            let interface = interfaces.find(|one| one.network == Some(network.id))?;
+            let interface = interfaces.find(|interface| interface.network == Some(network.id))?;
             // Sandboxes have no names after a restart of the daemon.
             let container = self.container(sandbox.task);
             let name = container.map(|container| container.name().to_owned());
@@ -212,7 +213,8 @@ impl Networks {
         Ok(network.spec.name.clone())
     }
 
-    /// Removes all networks that no running container uses and that match the filters. Returns their names.
+    /// Removes all networks that no running container uses and that match the filters. Returns
+    /// their names.
     pub async fn prune_networks(&self, filters: &[Filter]) -> Result<Vec<String>> {
         let selection = Filters::new(filters, prune::KEYS)
             .map_err(selection::Error::from)
@@ -275,7 +277,8 @@ fn predefined(name: &str) -> Option<NetworkDriver> {
     drivers.into_iter().find(|driver| driver.to_string() == name)
 }
 
-/// A predefined network. The default bridge has the subnet of its containers, or else the `next` one.
+/// A predefined network. The default bridge has the subnet of its containers, or else the `next`
+/// one.
 fn predefined_network(
     driver: NetworkDriver,
     running: &RunningSandboxes,
@@ -284,7 +287,7 @@ fn predefined_network(
 ) -> Arc<Network> {
     let mut pools: Vec<AddressPool> = Vec::new();
     let interfaces = running.values().flat_map(|sandbox| &sandbox.interfaces);
-    let on_bridge = interfaces.filter(|one| one.network == Some(DEFAULT_BRIDGE));
+    let on_bridge = interfaces.filter(|interface| interface.network == Some(DEFAULT_BRIDGE));
     for interface in on_bridge.filter(|_| driver == NetworkDriver::Bridge) {
         for address in &interface.addresses {
             let subnet = address.trunc();
@@ -319,8 +322,8 @@ fn predefined_network(
     })
 }
 
-/// Copies the settings of the network that `config_from` names. A configuration itself has no driver, so
-/// that no container can be connected to it.
+/// Copies the settings of the network that `config_from` names. A configuration itself has no
+/// driver, so that no container can be connected to it.
 fn configured(mut spec: NetworkSpec, networks: &NodeOnlyNetworks) -> Result<NetworkSpec> {
     if spec.config_only {
         spec.driver = NetworkDriver::None;

@@ -13,7 +13,8 @@ use crate::LocalNetworkError;
 use crate::container_networks::{CheckedEndpoint, ContainerNetworks, DEFAULT_BRIDGE_NAMES};
 
 impl Networks {
-    /// Whether only managers can know this network: the node is in a swarm, and has none with this name or ID.
+    /// Whether only managers can know this network: the node is in a swarm, and has none with this
+    /// name or ID.
     pub(crate) fn is_of_swarm(&self, network: &str) -> bool {
         let found = find(&self.network.networks(), network);
         matches!(found, Err(LocalNetworkError::NotFound(_)))
@@ -27,11 +28,11 @@ impl Networks {
     /// If the rest of the spec is invalid.
     pub fn without_swarm(&self, spec: &LocalSpec) -> Result<Option<LocalSpec>, LocalNetworkError> {
         let Ok(mut listed) = listed(spec) else {
-            // It has no networks of its own.
+            // The container has no networks of its own.
             return Ok(None);
         };
         let before = listed.networks.len();
-        listed.networks.retain(|one| !self.is_of_swarm(&one.network));
+        listed.networks.retain(|endpoint| !self.is_of_swarm(&endpoint.network));
         if listed.networks.len() == before {
             return Ok(None);
         }
@@ -41,8 +42,8 @@ impl Networks {
         check(listed).map(Some)
     }
 
-    /// Has the managers attach a container to its networks of the swarm. Returns the attachments in their
-    /// order.
+    /// Has the managers attach a container to its networks of the swarm. Returns the attachments in
+    /// their order.
     pub(super) async fn attach_to_swarm(
         &self,
         id: TaskId,
@@ -77,7 +78,7 @@ impl Networks {
         running: Option<&Sandbox>,
     ) -> ConnectedContainer {
         let endpoint = |endpoint: &&CheckedEndpoint| {
-            let interfaces = running.into_iter().flat_map(|container| &container.interfaces);
+            let interfaces = running.into_iter().flat_map(|sandbox| &sandbox.interfaces);
             let known = self.swarm_network(&endpoint.network);
             let mut interfaces = interfaces.filter(|interface| interface.network.is_some());
             let interface = interfaces.find(|interface| interface.network == known);
@@ -125,19 +126,20 @@ impl Networks {
         }
     }
 
-    /// Reserves what a container needs. What an earlier daemon has reserved can have other addresses than the
-    /// managers have allocated since.
+    /// Reserves what a container needs. What an earlier daemon has reserved can have other
+    /// addresses than the managers have allocated since.
     pub(super) async fn reserve_current(
         &self,
         id: TaskId,
         request: NetworkRequest,
     ) -> Result<Sandbox, network::Error> {
         let reserved = self.reserve_named(id, request.clone()).await?;
-        let is_current = |one: &NetworkAttachment| {
+        let is_current = |attachment: &NetworkAttachment| {
             let mut interfaces = reserved.interfaces.iter();
-            one.addresses.is_empty()
+            attachment.addresses.is_empty()
                 || interfaces.any(|interface| {
-                    interface.network == Some(one.network) && interface.addresses == one.addresses
+                    interface.network == Some(attachment.network)
+                        && interface.addresses == attachment.addresses
                 })
         };
         if request.attachments.iter().all(is_current) {

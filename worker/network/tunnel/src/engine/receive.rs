@@ -18,12 +18,12 @@ use crate::{tunnel_address, vxlan};
 
 /// Receives packets until the tunnel ends.
 pub(super) fn run(shared: &Shared) {
-    let mut inlet =
+    let mut worker =
         RxWorker { shared, opened: vec![0; READ_BYTES], joiner: Coalescer::new(), joining: None };
     let mut buffer = vec![0; READ_BYTES];
     while !shared.ends.load(Ordering::Acquire) {
         let sockets: Vec<&Socket> = std::iter::once(&shared.v4).chain(&shared.v6).collect();
-        let fds: Vec<&dyn AsFd> = sockets.iter().map(|s| *s as &dyn AsFd).collect();
+        let fds: Vec<&dyn AsFd> = sockets.iter().map(|socket| *socket as &dyn AsFd).collect();
         let ready = wait(&shared.wakes[1], &fds, None);
         let table = shared.table.load_full();
         for (socket, _) in sockets.iter().zip(ready).filter(|(_, ready)| *ready) {
@@ -31,14 +31,14 @@ pub(super) fn run(shared: &Shared) {
                 match socket.receive(&mut buffer) {
                     Ok((len, size, from)) => {
                         for datagram in buffer[..len].chunks(size.max(1)) {
-                            inlet.datagram(&table, datagram, from);
+                            worker.datagram(&table, datagram, from);
                         }
                     }
                     // Includes errors that the network reports for earlier packets.
                     Err(_) => break,
                 }
             }
-            inlet.flush();
+            worker.flush();
         }
     }
 }
@@ -82,6 +82,7 @@ impl RxWorker<'_> {
 
     /// Finds the link of a datagram. Packets without a valid first MAC cause no expensive work.
     fn link_of(&self, table: &Table, datagram: &[u8], from: SocketAddr) -> Option<Arc<Link>> {
+        // The receiver's index consists of the link's slot and eight bits for the session.
         let slot = match Tunn::parse_incoming_packet(datagram).ok()? {
             Packet::HandshakeInit(_) => return self.link_of_handshake(table, datagram, from),
             Packet::HandshakeResponse(packet) => packet.receiver_idx,
@@ -132,6 +133,7 @@ impl RxWorker<'_> {
         if segment.peer_of(source) != Some(link.peer) && source != node_mac(link.peer) {
             return count(&counters.spoofed);
         }
+        // Broadcast and multicast frames never cross the tunnel.
         if to[0] & 1 != 0 {
             return count(&counters.unknown);
         }

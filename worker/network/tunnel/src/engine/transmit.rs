@@ -19,17 +19,18 @@ const BATCH_BYTES: usize = 128 * 1024;
 
 /// Reads frames from the devices until the tunnel ends.
 pub(super) fn run(shared: &Shared) {
-    let mut outlet = TxWorker::new(shared);
+    let mut worker = TxWorker::new(shared);
     let mut buffer = vec![0; READ_BYTES];
     while !shared.ends.load(Ordering::Acquire) {
         let table = shared.table.load_full();
         let segments: Vec<_> = table.segments.values().cloned().collect();
-        let fds: Vec<&dyn AsFd> = segments.iter().map(|s| &*s.device as &dyn AsFd).collect();
+        let fds: Vec<&dyn AsFd> =
+            segments.iter().map(|segment| &*segment.device as &dyn AsFd).collect();
         let ready = wait(&shared.wakes[0], &fds, None);
         for (segment, _) in segments.iter().zip(ready).filter(|(_, ready)| *ready) {
             for _ in 0..TURN_FRAMES {
                 match segment.device.read(&mut buffer) {
-                    Ok(len) => outlet.frame(&table, segment, &mut buffer[..len]),
+                    Ok(len) => worker.frame(&table, segment, &mut buffer[..len]),
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                     Err(error) => {
                         tracing::debug!(%error, vni = segment.vni, "failed to read from a network device");
@@ -75,6 +76,7 @@ impl<'a> TxWorker<'a> {
         let Some((to, _)) = macs(frame) else {
             return count(&counters.failed);
         };
+        // The lowest bit marks broadcast and multicast addresses.
         if to[0] & 1 != 0 {
             return self.answer(segment, frame);
         }
@@ -117,8 +119,8 @@ impl<'a> TxWorker<'a> {
                 return count(&shared.counters.failed);
             }
             vxlan::write(plain, from, peer, vni, source_port);
-            batch.make_room(plain.len() + WIREGUARD_OVERHEAD_BYTES, |b, size| {
-                shared.send(b, size, to)
+            batch.make_room(plain.len() + WIREGUARD_OVERHEAD_BYTES, |bytes, size| {
+                shared.send(bytes, size, to)
             });
             match tunn.encapsulate(plain, batch.room()) {
                 TunnResult::WriteToNetwork(sealed) => {

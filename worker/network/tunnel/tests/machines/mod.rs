@@ -14,25 +14,35 @@ const VNI: u32 = 4096;
 /// VXLAN and Ethernet inside.
 const MTU: u32 = 1500 - 40 - 8 - 32 - 36 - 14;
 
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Family {
+    V4,
+    V6,
+}
+
 /// The address of a machine on the encrypted network.
-pub(crate) fn inner(index: u32, v6: bool) -> IpAddr {
+pub(crate) fn inner(index: u32, family: Family) -> IpAddr {
     let last = u8::try_from(index).unwrap();
-    if v6 {
+    if family == Family::V6 {
         Ipv6Addr::new(0xfd09, 0, 0, 0, 0, 0, 0, last.into()).into()
     } else {
         Ipv4Addr::new(10, 9, 0, last).into()
     }
 }
 
-fn outer(index: u32, v6: bool) -> IpAddr {
+fn outer(index: u32, family: Family) -> IpAddr {
     let number = u8::try_from(index).unwrap();
-    if v6 { Subnet::NODES.address_v6(number).into() } else { Subnet::NODES.address(number).into() }
+    if family == Family::V6 {
+        Subnet::NODES.address_v6(number).into()
+    } else {
+        Subnet::NODES.address(number).into()
+    }
 }
 
 pub(crate) struct Machines {
     pub(crate) a: Machine,
     pub(crate) b: Machine,
-    v6: bool,
+    family: Family,
     _network: Network,
 }
 
@@ -45,7 +55,8 @@ pub(crate) struct Machine {
 }
 
 impl Machines {
-    /// Creates two connected machines. Prints the reason and returns `None` where that is impossible.
+    /// Creates two connected machines. Prints the reason and returns `None` where that is
+    /// impossible.
     pub(crate) fn new() -> Option<Self> {
         if !has_namespaces() {
             return None;
@@ -58,12 +69,12 @@ impl Machines {
             owner_of_a: None,
             tunnel: None,
         };
-        Some(Self { a: machine(1), b: machine(2), v6: false, _network: network })
+        Some(Self { a: machine(1), b: machine(2), family: Family::V4, _network: network })
     }
 
     /// Starts both tunnels and assigns addresses.
-    pub(crate) fn connect(&mut self, v6: bool) {
-        self.v6 = v6;
+    pub(crate) fn connect(&mut self, family: Family) {
+        self.family = family;
         for machine in [&mut self.a, &mut self.b] {
             let tunnel = machine.run(|| Tunnel::start(tunnel::PORT).unwrap());
             machine.tunnel = Some(tunnel);
@@ -71,11 +82,12 @@ impl Machines {
         self.update();
         for machine in [&self.a, &self.b] {
             let index = machine.index;
-            let mac = endpoint_mac(inner(index, false)).map(|byte| format!("{byte:02x}")).join(":");
+            let mac =
+                endpoint_mac(inner(index, Family::V4)).map(|byte| format!("{byte:02x}")).join(":");
             for words in [
                 format!("link set {DEVICE} address {mac} mtu {MTU}"),
-                format!("addr add {}/24 dev {DEVICE}", inner(index, false)),
-                format!("addr add {}/64 dev {DEVICE} nodad", inner(index, true)),
+                format!("addr add {}/24 dev {DEVICE}", inner(index, Family::V4)),
+                format!("addr add {}/64 dev {DEVICE} nodad", inner(index, Family::V6)),
                 format!("link set {DEVICE} up"),
             ] {
                 machine.namespace.ip(&words).unwrap();
@@ -86,7 +98,7 @@ impl Machines {
     /// Applies the current state to both tunnels.
     pub(crate) fn update(&self) {
         for (machine, other) in [(&self.a, &self.b), (&self.b, &self.a)] {
-            let desired = machine.desired(other, self.v6);
+            let desired = machine.desired(other, self.family);
             let errors = machine.run(|| machine.tunnel().update(&desired));
             assert!(errors.is_empty(), "{errors:?}");
         }
@@ -94,10 +106,10 @@ impl Machines {
 }
 
 impl Machine {
-    fn desired(&self, other: &Self, v6: bool) -> DesiredTunnels {
+    fn desired(&self, other: &Self, family: Family) -> DesiredTunnels {
         let station = |index: u32, peer| NeighborEntry {
-            mac: endpoint_mac(inner(index, false)),
-            addresses: vec![inner(index, false), inner(index, true)],
+            mac: endpoint_mac(inner(index, Family::V4)),
+            addresses: vec![inner(index, Family::V4), inner(index, Family::V6)],
             peer,
         };
         let holder = self.owner_of_a.unwrap_or(other.index);
@@ -106,7 +118,7 @@ impl Machine {
             keys: self.keys.clone(),
             peers: vec![PeerNode {
                 index: other.index,
-                address: outer(other.index, v6),
+                address: outer(other.index, family),
                 port: tunnel::PORT,
                 keys: other.keys.iter().map(PrivateKey::public).collect(),
             }],

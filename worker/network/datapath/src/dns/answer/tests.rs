@@ -1,11 +1,12 @@
 //! Responses to valid and invalid packets.
 
-use super::*;
 use datapath_client::{Forwarding, NetworkRecords, RecordSet, TaskRecord};
 use proptest::prelude::*;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use types::NetworkId;
+
+use super::*;
 
 fn task(name: &str, addresses: Vec<IpAddr>) -> TaskRecord {
     TaskRecord { names: vec![name.to_owned()], addresses, node: None, is_serving: true }

@@ -1,10 +1,12 @@
 //! Clusters in virtual time: failures are detected soon, packet loss causes no false detection,
 //! healed partitions converge.
 
-use super::*;
-use rand::RngExt;
 use std::collections::BinaryHeap;
+
+use rand::RngExt;
 use test_machine::short_or_long;
+
+use super::*;
 
 const SECOND_US: u64 = 1_000_000;
 

@@ -73,7 +73,8 @@ pub(super) fn of_default_bridge() -> Labels {
     options.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }
 
-/// Rejects unknown options, because a mistyped restriction would have no effect, and invalid values.
+/// Rejects unknown options, because a mistyped restriction would have no effect, and invalid
+/// values.
 pub(super) fn check(spec: &NetworkSpec) -> Result<(), String> {
     let driver = spec.driver;
     let own = match driver {

@@ -7,7 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 ///
 /// An observer that sees the same step for too long knows that the loop hangs.
 #[derive(Clone, Debug, Default)]
-pub struct Activity(Arc<AtomicU64>);
+pub struct Activity {
+    /// Odd during a step, and even while the loop waits.
+    count: Arc<AtomicU64>,
+}
 
 /// A step of a loop. It ends when it is dropped, also by a panic or because the loop is canceled.
 #[derive(Debug)]
@@ -17,25 +20,25 @@ pub struct Step(Activity);
 impl Activity {
     /// Begins a step. The loop must end it before it waits for the next event.
     pub fn begin(&self) -> Step {
-        self.0.fetch_add(1, Ordering::Relaxed);
+        self.count.fetch_add(1, Ordering::Relaxed);
         Step(self.clone())
     }
 
     /// Counts the rest of a long step as a new one. Does nothing while the loop waits.
     pub fn progress(&self) {
-        self.0.fetch_add(2, Ordering::Relaxed);
+        self.count.fetch_add(2, Ordering::Relaxed);
     }
 
     /// Number of the current step; `None` while the loop waits.
     pub fn step(&self) -> Option<u64> {
-        let count = self.0.load(Ordering::Relaxed);
+        let count = self.count.load(Ordering::Relaxed);
         (count % 2 == 1).then_some(count)
     }
 }
 
 impl Drop for Step {
     fn drop(&mut self) {
-        self.0.0.fetch_add(1, Ordering::Relaxed);
+        self.0.count.fetch_add(1, Ordering::Relaxed);
     }
 }
 

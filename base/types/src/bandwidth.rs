@@ -9,7 +9,8 @@ use crate::{Labels, size};
 pub const RECEIVE_LABEL: &str = "swarm.network-receive-bps";
 pub const SEND_LABEL: &str = "swarm.network-send-bps";
 
-/// Interfaces in the container that hold the queues of the limits. They repeat the traffic of the others.
+/// Interfaces in the container that hold the queues of the limits. Their traffic is also counted on
+/// the other interfaces.
 pub const RECEIVE_QUEUE: &str = "sw-receive";
 pub const SEND_QUEUE: &str = "sw-send";
 

@@ -11,7 +11,8 @@ pub struct Certificate {
     pub id: CertificateId,
     pub meta: Meta,
     pub host: String,
-    /// The authority to which all of this refers. A certificate of another one is due for renewal.
+    /// The directory URL of the authority to which the order and the failures refer. A certificate
+    /// of another authority is due for renewal.
     pub directory: String,
     /// The addresses of the host at the last attempt.
     pub addresses: BTreeSet<IpAddr>,
@@ -20,6 +21,7 @@ pub struct Certificate {
     pub failures: Failures,
 }
 
+/// A certificate that an authority has issued.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Issued {
     /// Chain and key in PEM format, encrypted with the content key of the cluster.
@@ -33,6 +35,7 @@ pub struct Issued {
     pub directory: String,
 }
 
+/// An order that the authority has not completed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenOrder {
     pub url: String,
@@ -45,7 +48,7 @@ pub struct OpenOrder {
 pub struct Failures {
     pub count: u32,
     pub first_at: Timestamp,
-    /// The times of the last few, oldest first.
+    /// The times of the last few failures, oldest first.
     pub recent: Vec<Timestamp>,
     /// The last problem, also if it has prevented an order.
     pub error: String,

@@ -60,7 +60,8 @@ pub struct LostVolume {
     pub hostname: String,
 }
 
-/// An image without a registry that no running node had when this one was removed. Only errors use it.
+/// An image without a registry whose last available copy was on a removed node. It is only recorded
+/// for the errors of tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostImage {
     pub digest: String,

@@ -164,18 +164,20 @@ impl Condition {
             |field: fn(&NodeDescription) -> &str| node.description.as_ref().map_or("", field);
         match &self.key {
             Key::NodeId => self.holds(self.is(node.id.as_str())),
-            Key::Hostname => self.holds(self.is(reported(|d| &d.hostname))),
+            Key::Hostname => self.holds(self.is(reported(|description| &description.hostname))),
             Key::Ip => self.covers(node.status.addr).is_some_and(|covers| self.holds(covers)),
             Key::Role => self.holds(self.is(&node.role.to_string())),
-            Key::Os => self.holds(self.is(reported(|d| &d.platform.os))),
-            Key::Arch => {
-                self.holds(same_architecture(&self.value, reported(|d| &d.platform.architecture)))
-            }
+            Key::Os => self.holds(self.is(reported(|description| &description.platform.os))),
+            Key::Arch => self.holds(same_architecture(
+                &self.value,
+                reported(|description| &description.platform.architecture),
+            )),
             Key::NodeLabel(name) => {
                 self.holds(self.is(node.spec.labels.get(name).map_or("", String::as_str)))
             }
             Key::EngineLabel(name) => {
-                let labels = node.description.as_ref().map(|d| &d.engine_labels);
+                let labels =
+                    node.description.as_ref().map(|description| &description.engine_labels);
                 let value = labels.and_then(|labels| labels.get(name));
                 self.holds(self.is(value.map_or("", String::as_str)))
             }
@@ -203,7 +205,7 @@ impl Condition {
         }
         let (network, length) = self.value.split_once('/')?;
         let network: IpAddr = network.parse().ok()?;
-        // `u8` would also accept a sign.
+        // `parse` alone would also accept a sign.
         let length: u32 =
             length.bytes().all(|b| b.is_ascii_digit()).then(|| length.parse().ok())??;
         match (network, addr) {

@@ -5,12 +5,16 @@
 //! previous version can be installed again. The level never falls: a manager that does not support it
 //! must not apply any changes. Tasks only run on nodes that support all of their options.
 //!
-//! Hints need no level, because a manager that loses them only behaves as its version always does: the
-//! default of `replace_after`, `is_unreachable`, `name`, `missing_volumes`, `volume_drivers` and `public_addresses` of a node,
-//! `imported_at` of its volumes, `timeout_factor`, `lost_volumes` and `lost_images` of the cluster,
-//! the `spelling` of a service, `credentials` and `removed` of the previous objects of a stack, the
-//! `deployment` and the history of both, the `rollout` of a service, `first_stable_version` of its trial, and `routes`
-//! and `listen_timeout` of a task.
+//! Hints need no level, because a manager that loses them only behaves as its version always does.
+//! These fields are hints:
+//!
+//! * Cluster: the default of `replace_after`, `timeout_factor`, `lost_volumes` and `lost_images`.
+//! * Node: `is_unreachable`, `name`, `missing_volumes`, `volume_drivers`, `public_addresses`, and
+//!   `imported_at` of its volumes.
+//! * Service: `spelling`, `deployment`, its history, `rollout`, and `first_stable_version` of its
+//!   trial.
+//! * Stack: `deployment`, its history, and `credentials` and `removed` of its previous objects.
+//! * Task: `routes` and `listen_timeout`.
 
 use crate::bandwidth::Bandwidth;
 use crate::cluster::REPLACE_AFTER_DEFAULT;
@@ -40,7 +44,7 @@ pub const ROUTE_EXCHANGE_LEVEL: u32 = 9;
 /// The feature level of managers that accept a network whose configuration only the nodes have.
 pub const NODE_CONFIG_LEVEL: u32 = 9;
 
-/// The feature level that managers need to store the setting, and nodes to verify local images.
+/// The feature level that managers need to store `verify_local_images`, and nodes to apply it.
 pub const LOCAL_TRUST_LEVEL: u32 = 8;
 
 /// The feature level that managers and nodes need for routes.
@@ -194,11 +198,13 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
     ])
 }
 
+/// The highest level of the features that are in use; 1 without any.
 fn highest(used: impl IntoIterator<Item = (u32, bool)>) -> u32 {
     let levels = used.into_iter().filter_map(|(level, is_used)| is_used.then_some(level));
     levels.max().unwrap_or(1)
 }
 
+/// Whether a task uses only the options of feature level 1.
 fn has_only_first_options(spec: &TaskSpec) -> bool {
     let container = &spec.container;
     let resources = &spec.resources;

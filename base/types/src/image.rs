@@ -336,9 +336,9 @@ fn is_path_component(part: &str) -> bool {
 /// Checks the tag of a reference.
 pub fn check_tag(tag: &str) -> Result<(), ReferenceError> {
     let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
-    let starts_well = tag.bytes().next().is_some_and(is_word);
-    let goes_on_well = tag.bytes().all(|b| is_word(b) || b == b'.' || b == b'-');
-    if starts_well && goes_on_well && tag.len() <= TAG_BYTES_MAX {
+    let has_valid_start = tag.bytes().next().is_some_and(is_word);
+    let has_valid_characters = tag.bytes().all(|b| is_word(b) || b == b'.' || b == b'-');
+    if has_valid_start && has_valid_characters && tag.len() <= TAG_BYTES_MAX {
         Ok(())
     } else {
         Err(ReferenceError::BadTag)

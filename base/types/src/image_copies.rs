@@ -8,7 +8,7 @@ use crate::image::{ImageName, Reference};
 use crate::node::{NODE_IMAGES_MAX, NodeImage, NodeState};
 use crate::{Node, NodeId, TaskSpec};
 
-/// Number of nodes that keep such an image.
+/// Number of nodes that keep an image without a registry.
 pub const COPIES: usize = 3;
 
 /// Maximum number of copies on a node. Its description must list them all, and the images that users add.
@@ -17,8 +17,9 @@ pub const NODE_COPIES_MAX: usize = NODE_IMAGES_MAX - 64;
 /// An image that a node must keep.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ImageCopy {
-    /// `REPOSITORY@DIGEST`. A copy has no tag, because it can be older than the image with this tag. Only
-    /// one for the move of a volume can have a tag, which the node lacks.
+    /// `REPOSITORY@DIGEST`. A copy has no tag, because it can be older than the image with this
+    /// tag. Only a copy for the move of a volume can have a tag, if the node has no image with that
+    /// tag.
     pub name: Reference,
     /// Nodes with the image, if this node lacks it or some of its signatures.
     pub sources: Vec<(NodeId, IpAddr)>,
@@ -75,7 +76,7 @@ impl<'a> Holders<'a> {
             return all;
         }
         for node in nodes {
-            for image in node.description.iter().flat_map(|own| &own.images) {
+            for image in node.description.iter().flat_map(|description| &description.images) {
                 for digest in &image.digests {
                     if let Some(holders) = all.get_mut(digest.as_str()) {
                         holders.0.insert(node.id, (node, image));

@@ -75,8 +75,8 @@ pub struct LocalSpec {
     /// Size of its terminal until a client sets another one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub console_size: Option<ConsoleSize>,
-    /// Only for descriptions, which clients compare with their requests. It has no effect, and messages do
-    /// not contain it.
+    /// The fields as the client has sent them, because clients compare descriptions with their
+    /// requests. They have no effect, and are not part of protobuf messages.
     #[serde(skip_serializing_if = "Requested::is_empty")]
     pub requested: Requested,
 }
@@ -90,7 +90,7 @@ pub struct ConsoleSize {
 
 /// Converts a limit in billionths of a CPU to microseconds per period.
 pub fn cpu_quota_us(nano_cpus: u64, period_us: u64) -> u64 {
-    // The opposite conversion has rounded down.
+    // Rounds up, because the conversion from a quota to billionths has rounded down.
     let quota = (u128::from(nano_cpus) * u128::from(period_us)).div_ceil(1_000_000_000);
     u64::try_from(quota).unwrap_or(u64::MAX)
 }
@@ -161,7 +161,7 @@ pub struct NetworkEndpoint {
     /// Name and kernel parameters of the interface. As in Docker, unknown options have no effect.
     #[serde(skip_serializing_if = "Labels::is_empty")]
     pub driver_options: Labels,
-    /// The network with the highest one has the default gateway, and among equal ones the first.
+    /// The network with the highest priority has the default gateway; among equal ones, the first.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub gateway_priority: i64,
 }

@@ -46,14 +46,15 @@ pub const TASK_DNS_TTL_SECS: u32 = 1;
 /// Option of the ingress network: the address from which tasks see the requests of routes.
 pub const PROXY_ADDRESS_OPTION: &str = "swarm.proxy-address";
 
-/// Its value in a new swarm. By default, applications accept forwarding headers from private addresses only.
+/// The value of [`PROXY_ADDRESS_OPTION`] in a new swarm. By default, applications accept forwarding
+/// headers from private addresses only.
 pub const PROXY_ADDRESS_DEFAULT: &str = "192.168.255.254";
 
 impl NetworkSpec {
     /// The value of [`PROXY_ADDRESS_OPTION`]. Without one, tasks see the gateway of the ingress network.
     #[must_use]
-    pub fn proxy_address(&self) -> Option<std::net::Ipv4Addr> {
-        let address: std::net::Ipv4Addr = self.options.get(PROXY_ADDRESS_OPTION)?.parse().ok()?;
+    pub fn proxy_address(&self) -> Option<Ipv4Addr> {
+        let address: Ipv4Addr = self.options.get(PROXY_ADDRESS_OPTION)?.parse().ok()?;
         (self.ingress && address.is_private()).then_some(address)
     }
 }

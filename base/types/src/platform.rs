@@ -84,7 +84,7 @@ impl Platform {
     }
 }
 
-/// The name of an architecture in Go, and its variant without another one.
+/// The name of an architecture in Go, and the variant that applies if none is given.
 fn normalized(architecture: &str) -> (String, u32) {
     let name = architecture.to_ascii_lowercase();
     let (name, baseline) = match name.as_str() {
@@ -102,7 +102,8 @@ fn normalized(architecture: &str) -> (String, u32) {
 /// indexes use `amd64` and `arm64`. Ignores case.
 #[must_use]
 pub fn same_architecture(a: &str, b: &str) -> bool {
-    normalized(a).0 == normalized(b).0
+    let [(a, _), (b, _)] = [a, b].map(normalized);
+    a == b
 }
 
 /// Added to the level of images that need no compatibility mode.

@@ -58,10 +58,9 @@ impl Resources {
     /// Whether these resources are sufficient for `requested`.
     pub fn cover(&self, requested: &Self) -> bool {
         let has = |kind| self.generic.0.get(kind).copied().unwrap_or(0);
-        self.nano_cpus >= requested.nano_cpus && self.memory_bytes >= requested.memory_bytes && {
-            requested.generic.0.iter()
-        }
-        .all(|(kind, amount)| has(kind) >= *amount)
+        self.nano_cpus >= requested.nano_cpus
+            && self.memory_bytes >= requested.memory_bytes
+            && requested.generic.0.iter().all(|(kind, amount)| has(kind) >= *amount)
     }
 
     pub fn add(&mut self, more: &Self) {
@@ -117,7 +116,7 @@ impl From<GenericResources> for Vec<GenericResource> {
 impl From<Vec<GenericResource>> for GenericResources {
     fn from(entries: Vec<GenericResource>) -> Self {
         let entries = entries.into_iter().map(|entry| entry.discrete_resource_spec);
-        Self(entries.map(|one| (one.kind, one.value)).collect())
+        Self(entries.map(|entry| (entry.kind, entry.value)).collect())
     }
 }
 

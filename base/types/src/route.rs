@@ -105,6 +105,7 @@ impl Route {
         format!("{}{}", self.host, self.path)
     }
 
+    /// Whether both have the same host and path.
     #[must_use]
     pub fn has_name_of(&self, other: &Self) -> bool {
         self.host == other.host && self.path == other.path
@@ -116,6 +117,7 @@ impl Route {
         self.port == other.port && self.is_h2c == other.is_h2c
     }
 
+    /// The same route with the port and protocol of `other`.
     #[must_use]
     pub fn with_target_of(self, other: &Self) -> Self {
         Self { port: other.port, is_h2c: other.is_h2c, ..self }

@@ -148,7 +148,7 @@ impl<Id: Copy> Content<Id> {
 
     /// The version with this number, if it is still stored.
     pub fn version(&self, number: u64) -> Option<&ContentVersion> {
-        self.versions.iter().find(|v| v.number == number)
+        self.versions.iter().find(|version| version.number == number)
     }
 
     /// Adds a version.

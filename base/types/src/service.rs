@@ -140,8 +140,9 @@ impl Service {
         self.trial.filter(Trial::has_reached_step).and_then(step).map_or(0, |step| step.shadow)
     }
 
-    /// Present if proxies report its requests. The time is the start of the step whose error rate counts, if there
-    /// is one. Reports repeat it, so that no step is judged by the requests of another.
+    /// `Some` if proxies must report the requests of the service. The time is the start of the step
+    /// whose error rate counts, or zero if only the autoscaler needs the reports. Each report
+    /// repeats this time, so that no step is judged by the requests of another.
     #[must_use]
     pub fn counted_since(&self) -> Option<Timestamp> {
         match self.trial.filter(Trial::has_reached_step) {

@@ -113,7 +113,7 @@ impl TaskState {
     /// The state with this number, if it is valid.
     #[must_use]
     pub fn from_number(number: u16) -> Option<Self> {
-        Self::ALL.into_iter().find(|s| s.number() == number)
+        Self::ALL.into_iter().find(|state| state.number() == number)
     }
 
     /// Lowercase name, as in Docker's API.
@@ -149,20 +149,20 @@ impl FromStr for TaskState {
     fn from_str(text: &str) -> Result<Self, String> {
         Self::ALL
             .into_iter()
-            .find(|s| s.as_str().eq_ignore_ascii_case(text))
+            .find(|state| state.as_str().eq_ignore_ascii_case(text))
             .ok_or_else(|| format!("invalid task state {text:?}"))
     }
 }
 
 impl serde::Serialize for TaskState {
-    fn serialize<S: serde::Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-        s.serialize_str(self.as_str())
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
     }
 }
 
 impl<'de> serde::Deserialize<'de> for TaskState {
-    fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        let text = <std::borrow::Cow<'_, str>>::deserialize(d)?;
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = <std::borrow::Cow<'_, str>>::deserialize(deserializer)?;
         text.parse().map_err(serde::de::Error::custom)
     }
 }

@@ -1,4 +1,13 @@
 //! Trials: tasks with a new spec run beside all stable ones, and receive a share of the connections.
+//!
+//! The spec version of a task determines its [`Side`]. With `stable_version` 7 and
+//! `withdrawn_version` 9:
+//!
+//! ```text
+//! versions up to 7   stable      they have the previous spec
+//! versions 8 and 9   withdrawn   candidates of a spec that is no longer tried
+//! versions from 10   candidate   they have the spec that is tried now
+//! ```
 
 mod http;
 

@@ -86,10 +86,7 @@ impl FromStr for Scope {
             .map_err(|_| InvalidScope(text.to_owned()))?;
         let registry = below.domain().to_owned();
         Ok(match below.path().strip_suffix("/x/x") {
-            Some(path) => {
-                let path = path.to_owned();
-                Self::Repository { registry, path }
-            }
+            Some(path) => Self::Repository { registry, path: path.to_owned() },
             None => Self::Registry(registry),
         })
     }

@@ -15,6 +15,7 @@ pub const MONITOR_DEFAULT: Duration = Duration::from_secs(5);
 pub struct UpdateConfig {
     /// Maximum number of slots updated simultaneously; 0 means all.
     pub parallelism: u64,
+    /// Time between the start of a new task and the update of the next slot.
     #[serde(with = "crate::duration")]
     pub delay: Duration,
     /// Action on update failure.

@@ -46,7 +46,8 @@ pub fn plugin_name(driver: &str) -> Option<String> {
 pub fn old_copy_name(volume: &str, id: u64) -> String {
     let room = VOLUME_NAME_BYTES_MAX - OLD_COPY_INFIX.len() - ID_DIGITS;
     let start = &volume[..volume.floor_char_boundary(room)];
-    // Long names with the same start must stay different.
+    // The part that was cut off is hashed into the ID, so that long names with the same start stay
+    // different.
     let cut = volume[start.len()..].bytes();
     let id = cut.fold(id, |id, byte| id.wrapping_mul(257).wrapping_add(byte.into()));
     format!("{start}{OLD_COPY_INFIX}{id:016x}")

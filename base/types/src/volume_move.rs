@@ -14,7 +14,7 @@ pub struct VolumeMove {
     pub from: NodeId,
     pub to: NodeId,
     pub phase: MovePhase,
-    /// Those of both nodes that have not confirmed the last phase.
+    /// The nodes, of source and target, that have not confirmed the last phase.
     pub pending: BTreeSet<NodeId>,
     /// The tasks that had the volumes on the source. They stop, and their successors follow the volumes.
     pub tasks: BTreeSet<TaskId>,

@@ -43,8 +43,8 @@ impl Planner for Allocator {
                     _ => None,
                 };
                 let new = node.description.as_ref();
-                self.ingress |= old.map(|attachment| &attachment.network)
-                    != new.map(|attachment| &attachment.network);
+                self.ingress |= old.map(|description| &description.network)
+                    != new.map(|description| &description.network);
             }
             Some(
                 Object::Task(_)
@@ -69,14 +69,14 @@ impl Planner for Allocator {
     /// Keys stay marked until the state shows that their plan was applied. Therefore a failed
     /// allocation is retried after each commit, which may have released resources.
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        let mut round = AllocationPass::new(context.state, context.now);
+        let mut pass = AllocationPass::new(context.state, context.now);
         let mut plan = Plan::default();
-        round.networks(&mut self.networks, &mut plan);
-        let services = round.services(&mut self.services);
-        let tasks = without_delaying_raft(self.tasks.len(), || round.tasks(&mut self.tasks));
+        pass.networks(&mut self.networks, &mut plan);
+        let services = pass.services(&mut self.services);
+        let tasks = without_delaying_raft(self.tasks.len(), || pass.tasks(&mut self.tasks));
         plan.add_independent(services);
         plan.add_independent(tasks);
-        self.ingress = self.ingress && !round.move_ingress(&mut plan);
+        self.ingress = self.ingress && !pass.move_ingress(&mut plan);
         plan
     }
 }
@@ -101,10 +101,10 @@ pub(crate) struct AllocationPass<'a> {
 /// The reason why an allocation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AllocationError {
-    /// It depends on an allocation of this pass, which must be committed first.
+    /// The allocation depends on another one of this pass, which must be committed first.
     NotYet,
-    /// A resource is exhausted. Contains a message for users.
-    Nothing(String),
+    /// A resource is exhausted or does not exist. Contains a message for users.
+    Unavailable(String),
 }
 
 impl<'a> AllocationPass<'a> {
@@ -195,7 +195,7 @@ impl<'a> AllocationPass<'a> {
         };
         match error {
             AllocationError::NotYet => None,
-            AllocationError::Nothing(reason) => task::waiting(task, reason, self.now),
+            AllocationError::Unavailable(reason) => task::waiting(task, reason, self.now),
         }
     }
 
@@ -207,7 +207,7 @@ impl<'a> AllocationPass<'a> {
         match self.ingress {
             _ if !service.spec.needs_ingress() => Ok(None),
             Some(network) => Ok(Some(network)),
-            None => Err(AllocationError::Nothing("no ingress network exists".to_owned())),
+            None => Err(AllocationError::Unavailable("no ingress network exists".to_owned())),
         }
     }
 
@@ -219,7 +219,7 @@ impl<'a> AllocationPass<'a> {
         holder: store::AddressOwner,
     ) -> Result<Vec<ipnet::IpNet>, AllocationError> {
         if let Some(reason) = self.exhausted_networks.get(&network.id) {
-            return Err(AllocationError::Nothing(reason.clone()));
+            return Err(AllocationError::Unavailable(reason.clone()));
         }
         if network.subnets.is_empty() {
             return Err(AllocationError::NotYet);
@@ -228,7 +228,7 @@ impl<'a> AllocationPass<'a> {
         let vnis = network.subnets.iter().map(|subnet| subnet.vni);
         for vni in vnis.filter(|vni| tried.insert(*vni)) {
             let segment = network.subnets.iter().filter(|subnet| subnet.vni == vni);
-            if let Some(addresses) = self.add_task(network, segment, holder) {
+            if let Some(addresses) = self.take_in_segment(network, segment, holder) {
                 return Ok(addresses);
             }
         }
@@ -237,11 +237,11 @@ impl<'a> AllocationPass<'a> {
             .exhaustion(network)
             .unwrap_or_else(|| format!("network {} has no free address", network.spec.name));
         self.exhausted_networks.insert(network.id, reason.clone());
-        Err(AllocationError::Nothing(reason))
+        Err(AllocationError::Unavailable(reason))
     }
 
     /// Allocates one address in each subnet of the segment, or none at all.
-    pub(crate) fn add_task<'s>(
+    pub(crate) fn take_in_segment<'s>(
         &mut self,
         network: &Network,
         segment: impl Iterator<Item = &'s Subnet>,
@@ -274,7 +274,7 @@ impl<'a> AllocationPass<'a> {
         };
         match network {
             Some(network) => Ok(Some(network)),
-            None => Err(AllocationError::Nothing(format!("network {target} does not exist"))),
+            None => Err(AllocationError::Unavailable(format!("network {target} does not exist"))),
         }
     }
 }

@@ -3,6 +3,12 @@
 //! The network first gets a further subnet. Then services and running tasks get addresses there,
 //! which their nodes apply without a restart of the container. The old subnet is removed when nothing
 //! has an address in it.
+//!
+//! ```text
+//! subnets [old]        a machine uses addresses of old: add a free subnet in front
+//! subnets [new, old]   give each service and task in old an address in new
+//! subnets [new, old]   old has no addresses in use: remove it
+//! ```
 
 use std::collections::BTreeSet;
 
@@ -53,7 +59,8 @@ impl AllocationPass<'_> {
                 AddressOwner::Service(id) => self.move_service(ingress, id),
                 AddressOwner::Task(id) => self.move_task(ingress, id),
             };
-            // Separately, because a task whose status has changed in the meantime must wait.
+            // Each owner gets its own transaction, because the update of a task is rejected if its
+            // status has changed in the meantime.
             plan.transactions.extend(action.map(|action| vec![action]));
         }
         false
@@ -70,10 +77,10 @@ impl AllocationPass<'_> {
 
     /// Services and tasks with an address in one of these subnets.
     fn owners(&self, network: &Network, is_in: impl Fn(&Subnet) -> bool) -> BTreeSet<AddressOwner> {
-        let subnets: Vec<_> = network.subnets.iter().filter(|one| is_in(one)).collect();
+        let subnets: Vec<_> = network.subnets.iter().filter(|subnet| is_in(subnet)).collect();
         let addresses = self.allocations.addresses(network.id);
-        let inside =
-            addresses.filter(|(address, _)| subnets.iter().any(|one| one.subnet.contains(address)));
+        let inside = addresses
+            .filter(|(address, _)| subnets.iter().any(|subnet| subnet.subnet.contains(address)));
         inside.map(|(_, owner)| owner).collect()
     }
 
@@ -85,7 +92,7 @@ impl AllocationPass<'_> {
     ) -> Option<Vec<ipnet::IpNet>> {
         let vni = network.subnets.first()?.vni;
         let segment = network.subnets.iter().filter(|subnet| subnet.vni == vni);
-        self.add_task(network, segment, owner)
+        self.take_in_segment(network, segment, owner)
     }
 
     fn move_service(&mut self, ingress: &Network, id: ServiceId) -> Option<Action> {

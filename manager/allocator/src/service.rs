@@ -37,23 +37,23 @@ fn networks(service: &Service) -> impl Iterator<Item = NetworkId> {
 
 /// Allocates the endpoint of a service, and keeps existing allocations.
 pub(crate) fn endpoint(
-    round: &mut AllocationPass<'_>,
+    pass: &mut AllocationPass<'_>,
     service: &Service,
 ) -> Result<Endpoint, AllocationError> {
     let mut wanted = vec![];
     if service.spec.endpoint.mode == EndpointMode::Vip {
         for attachment in &service.spec.task.networks {
-            let network = round.network(&attachment.target)?;
+            let network = pass.network(&attachment.target)?;
             wanted.extend(network.filter(|network| network.spec.driver.is_global()));
         }
     }
-    wanted.extend(round.ingress_of(service)?);
+    wanted.extend(pass.ingress_of(service)?);
     let mut virtual_ips = vec![];
     for network in wanted {
         let held: Vec<_> =
             service.endpoint.virtual_ips.iter().filter(|vip| vip.network == network.id).collect();
         if held.is_empty() {
-            let addresses = round.take(network, AddressOwner::Service(service.id))?;
+            let addresses = pass.take(network, AddressOwner::Service(service.id))?;
             virtual_ips.extend(
                 addresses.into_iter().map(|address| VirtualIp { network: network.id, address }),
             );
@@ -63,15 +63,15 @@ pub(crate) fn endpoint(
     }
     for vip in &service.endpoint.virtual_ips {
         if !virtual_ips.contains(vip) {
-            round.allocations.release(vip.network, vip.address.addr());
+            pass.allocations.release(vip.network, vip.address.addr());
         }
     }
-    Ok(Endpoint { spec: service.spec.endpoint.clone(), ports: ports(round, service)?, virtual_ips })
+    Ok(Endpoint { spec: service.spec.endpoint.clone(), ports: ports(pass, service)?, virtual_ips })
 }
 
 /// The ports of the spec, with allocated port numbers where the spec has none.
 fn ports(
-    round: &mut AllocationPass<'_>,
+    pass: &mut AllocationPass<'_>,
     service: &Service,
 ) -> Result<Vec<PublishedPort>, AllocationError> {
     let mut ports = vec![];
@@ -80,7 +80,7 @@ fn ports(
         let number = match allocated_port(service, requested) {
             _ if chosen => requested.published_port,
             Some(given) => given,
-            None => free_port(round, service, requested)?,
+            None => free_port(pass, service, requested)?,
         };
         ports.push(PublishedPort { published_port: number, ..requested.clone() });
     }
@@ -88,21 +88,21 @@ fn ports(
 }
 
 fn free_port(
-    round: &mut AllocationPass<'_>,
+    pass: &mut AllocationPass<'_>,
     service: &Service,
     requested: &PublishedPort,
 ) -> Result<u16, AllocationError> {
     let mut numbers = PORTS_DYNAMIC;
     let is_free =
-        |number: &u16| round.allocations.port_holders(requested.protocol, *number).next().is_none();
+        |number: &u16| pass.allocations.port_holders(requested.protocol, *number).next().is_none();
     let number = numbers.find(is_free).ok_or_else(|| {
-        AllocationError::Nothing(format!(
+        AllocationError::Unavailable(format!(
             "all ports from {} to {} are in use for protocol {}",
             PORTS_DYNAMIC.start(),
             PORTS_DYNAMIC.end(),
             requested.protocol
         ))
     })?;
-    round.allocations.take_port(requested.protocol, number, service.id);
+    pass.allocations.take_port(requested.protocol, number, service.id);
     Ok(number)
 }

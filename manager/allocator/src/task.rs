@@ -9,17 +9,17 @@ use crate::allocator::{AllocationError, AllocationPass};
 /// Allocates the attachments of a task: to the networks of its spec, and to ingress if its service
 /// publishes ports.
 pub(crate) fn attachments(
-    round: &mut AllocationPass<'_>,
+    pass: &mut AllocationPass<'_>,
     task: &Task,
     service: &Service,
 ) -> Result<Vec<NetworkAttachment>, AllocationError> {
     let mut attachments = vec![];
-    let outcome = fill(round, task, service, &mut attachments);
+    let outcome = fill(pass, task, service, &mut attachments);
     if outcome.is_err() {
         // Releases the addresses so that another task can use them.
         for attachment in &attachments {
             for address in &attachment.addresses {
-                round.allocations.release(attachment.network, address.addr());
+                pass.allocations.release(attachment.network, address.addr());
             }
         }
     }
@@ -27,29 +27,29 @@ pub(crate) fn attachments(
 }
 
 fn fill(
-    round: &mut AllocationPass<'_>,
+    pass: &mut AllocationPass<'_>,
     task: &Task,
     service: &Service,
     attachments: &mut Vec<NetworkAttachment>,
 ) -> Result<(), AllocationError> {
     let holder = AddressOwner::Task(task.id);
     for requested in &task.spec.networks {
-        let Some(network) = round.network(&requested.target)? else {
+        let Some(network) = pass.network(&requested.target)? else {
             continue;
         };
         // Nodes allocate the addresses of node-local networks.
         let addresses =
-            if network.spec.driver.is_global() { round.take(network, holder)? } else { vec![] };
+            if network.spec.driver.is_global() { pass.take(network, holder)? } else { vec![] };
         attachments.push(NetworkAttachment {
             network: network.id,
             addresses,
             aliases: requested.aliases.clone(),
         });
     }
-    if let Some(ingress) = round.ingress_of(service)? {
+    if let Some(ingress) = pass.ingress_of(service)? {
         attachments.push(NetworkAttachment {
             network: ingress.id,
-            addresses: round.take(ingress, holder)?,
+            addresses: pass.take(ingress, holder)?,
             aliases: vec![],
         });
     }

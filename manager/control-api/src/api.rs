@@ -30,7 +30,7 @@ pub struct ControlApi {
     pub(crate) confirmations: Arc<Confirmations>,
     pub(crate) status: Arc<dyn MembershipStatus>,
     pub(crate) leader: Arc<dyn LeaderRequests>,
-    /// Without it, images are not resolved.
+    /// The client for registries; `None` if images are not resolved.
     pub(crate) registry: Option<registry::Client>,
     pub(crate) own_images: Option<crate::OwnImages>,
     pub(crate) internet: Arc<dyn acme::Internet>,

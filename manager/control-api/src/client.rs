@@ -170,10 +170,7 @@ fn find(cluster: &Cluster, key: &str) -> Result<ClientId, Error> {
             format!("{key} is ambiguous: use more characters of the ID"),
         )
         .into()),
-        (None, _) => {
-            let key = key.to_owned();
-            Err(Error::Unknown { what: WHAT, key })
-        }
+        (None, _) => Err(Error::Unknown { what: WHAT, key: key.to_owned() }),
     }
 }
 

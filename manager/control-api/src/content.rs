@@ -265,7 +265,7 @@ impl ControlApi {
 
 /// A secret or config for users, without its content.
 pub(crate) fn view<Id: ContentKind>(state: &State, key: &str) -> Result<Arc<Content<Id>>, Error> {
-    Id::find(state, key).map(|found| Arc::new(found.without_data()))
+    Id::find(state, key).map(|content| Arc::new(content.without_data()))
 }
 
 /// Selects secrets or configs, without their content.
@@ -342,7 +342,7 @@ impl Batch {
         selected: Option<&BTreeSet<ServiceId>>,
     ) -> Self {
         let mut actions = vec![];
-        // The encoded size does not include field names and lengths.
+        // An eighth is left for the field names and lengths that the encoded sizes omit.
         let mut free_bytes = TRANSACTION_BYTES_MAX / 8 * 7;
         if let Some(changed) = pending {
             free_bytes = free_bytes.saturating_sub(Id::encoded_bytes(changed));

@@ -20,9 +20,16 @@ pub struct Unconfirmed {
 /// Confirmations by a quorum, one at a time. Each serves all requests that arrived before it began.
 #[derive(Debug, Default)]
 pub(crate) struct Confirmations {
+    /// The number of confirmations that have begun.
     begun: AtomicU64,
-    /// Number of the last one that has ended, and whether it succeeded.
-    last: Mutex<(u64, bool)>,
+    last: Mutex<Confirmation>,
+}
+
+/// A confirmation that has ended.
+#[derive(Debug, Default)]
+struct Confirmation {
+    number: u64,
+    has_succeeded: bool,
 }
 
 impl ControlApi {
@@ -35,13 +42,18 @@ impl ControlApi {
         let Confirmations { begun, last } = &*self.confirmations;
         let earlier = begun.load(Ordering::SeqCst);
         let mut last = last.lock().await;
-        if last.0 <= earlier {
+        // A confirmation that began before this request arrived may have missed earlier changes.
+        if last.number <= earlier {
             let number = begun.fetch_add(1, Ordering::SeqCst) + 1;
             let is_worth_waiting = self.status.time_without_leader() < ELECTION_MAX;
             let is_confirmed = is_worth_waiting && self.proposer.read_barrier().await.is_ok();
-            *last = (number, is_confirmed);
+            *last = Confirmation { number, has_succeeded: is_confirmed };
         }
-        if last.1 { Ok(()) } else { Err(Unconfirmed { age: self.status.time_without_leader() }) }
+        if last.has_succeeded {
+            Ok(())
+        } else {
+            Err(Unconfirmed { age: self.status.time_without_leader() })
+        }
     }
 }
 

@@ -146,8 +146,7 @@ impl Error {
         if *reason == RefusalReason::Conflict {
             return Self::Precondition(object.clone());
         }
-        let (kind, name) = object.split_once(' ').unwrap_or(("", object));
-        let Some(kind) = Kind::named(kind) else {
+        let Some((kind, name)) = Kind::split_name(object) else {
             return Self::Propose(refusal.into());
         };
         match reason {

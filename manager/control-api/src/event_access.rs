@@ -33,7 +33,7 @@ fn for_readers(event: Arc<Recorded>) -> Option<Arc<Recorded>> {
     let is_visible = match event.kind {
         EventKind::Audit => false,
         EventKind::Container => !event.attribute(TASK_ID_LABEL).is_empty(),
-        // They do not say whether the container has a service.
+        // These events do not show whether their container has a service.
         EventKind::Network | EventKind::Volume => event.attribute("container").is_empty(),
         // The task of a container without a service has the name of the container twice.
         EventKind::Task => event.attribute("name") != event.attribute("service"),

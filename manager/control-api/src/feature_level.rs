@@ -63,7 +63,7 @@ impl ControlApi {
     fn unsupporting_manager(&self, level: u32) -> Option<String> {
         let state = self.state();
         let own = self.status.self_id();
-        // What this manager has reported can still be from before its upgrade.
+        // This manager is left out, because its stored level can still be from before its upgrade.
         let others = state.nodes().filter(|node| node.id != own);
         let manager = unsupporting_manager(others.map(|node| -> &Node { node }), level);
         manager.map(Node::hostname)

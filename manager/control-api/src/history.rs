@@ -46,7 +46,7 @@ pub(crate) fn of_service(state: &State, service: &Service) -> Vec<Entry> {
 }
 
 impl ControlApi {
-    /// Gives its user and time to each deployment of a service that these actions begin.
+    /// Records the user and the time in each deployment of a service that these actions begin.
     pub(crate) fn record_deployments(&self, state: &State, actions: &mut [Action], now: Timestamp) {
         for action in actions {
             let (Action::Create(Object::Service(service))
@@ -140,7 +140,8 @@ fn check_holders(state: &State, name: &Reference) -> Result<(), Vec<String>> {
     Err(holders.nodes().map(Node::hostname).collect())
 }
 
-/// The service with an earlier spec, and warnings. Fails if its tasks would stop for some that cannot run.
+/// The service after a rollback to an earlier spec, and warnings. Fails if the rollback would
+/// replace the present tasks with tasks that cannot run.
 pub(crate) fn rolled_back(
     state: &State,
     stored: &Service,
@@ -187,11 +188,8 @@ pub(crate) fn find(history: &[Earlier], present: u64, number: u64) -> Result<&Ea
         return Ok(earlier);
     }
     let problem = if number == present { "is the present one" } else { "is not in the history" };
-    let numbers: Vec<String> = history
-        .iter()
-        .map(|earlier| earlier.deployment.number)
-        .map(|number| number.to_string())
-        .collect();
+    let numbers: Vec<String> =
+        history.iter().map(|earlier| earlier.deployment.number.to_string()).collect();
     let valid = if numbers.is_empty() {
         "there is no earlier one".to_owned()
     } else {

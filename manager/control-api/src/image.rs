@@ -1,5 +1,9 @@
 //! Resolves the images of services. The tag is pinned to a digest, so that all tasks run the same
 //! image, whatever happens to the tag.
+//!
+//! The registry has priority. If it does not provide the image, the digest comes from a node that
+//! has the tag, such as the node on which the user has built it. When a node has the image, the
+//! registry only gets a short time to answer.
 
 use std::time::Duration;
 
@@ -78,7 +82,8 @@ impl ControlApi {
         let started = tokio::time::Instant::now();
         let answer = tokio::select! {
             biased;
-            // Nodes have the image, possibly since a moment ago: it is used if there is no newer one.
+            // A node has the image, or reports it during the wait. The registry then only gets one
+            // short attempt to provide a newer one.
             _ = self.appears(|state| self.on_nodes(state, &name)) => {
                 let client = client.clone().with_single_attempt().with_connect_timeout(CONNECT_TIMEOUT_SHORT);
                 let query = Box::pin(in_registry(&client, &name, credentials));
@@ -182,7 +187,7 @@ impl ControlApi {
         tokio::time::timeout(REPORT_TIMEOUT, reported).await.ok()
     }
 
-    /// Waits until the state contains something.
+    /// Waits until `find` returns a value for the state, and returns that value.
     pub(crate) async fn appears<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
         let mut watch = self.store.watch();
         loop {

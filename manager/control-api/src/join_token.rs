@@ -52,6 +52,7 @@ impl ControlApi {
     pub async fn create_join_token(&self, new: NewJoinToken) -> Result<JoinTokenView, Error> {
         let now = self.system.now();
         let name = match new.name.as_str() {
+            // From the third attempt on, a name ends with a number, which makes it unique.
             "" => names::random(&mut self.system.random(), 2),
             name => name.to_owned(),
         };
@@ -83,9 +84,7 @@ impl ControlApi {
             };
             let tokens = &mut cluster.access.join_tokens;
             if tokens.contains_key(&name) {
-                let what = "join token";
-                let name = name.clone();
-                return Err(Error::Exists { what, name });
+                return Err(Error::Exists { what: "join token", name: name.clone() });
             }
             if tokens.len() >= TOKENS_MAX {
                 // Removes tokens that are no longer valid.
@@ -97,9 +96,7 @@ impl ControlApi {
                 )));
             }
             tokens.insert(name.clone(), token.clone());
-            let name = name.clone();
-            let ended = None;
-            Ok(JoinTokenView { name, token, ended })
+            Ok(JoinTokenView { name: name.clone(), token, ended: None })
         })
         .await
     }

@@ -202,20 +202,20 @@ impl ControlApi {
         let down = |raft_id: u64| {
             state.nodes().any(|node| {
                 matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
-                    && node.manager_status.as_ref().is_some_and(|m| m.raft_id == raft_id)
+                    && node.manager_status.as_ref().is_some_and(|status| status.raft_id == raft_id)
             })
         };
         let mut others: Vec<u64> =
             self.status.managers().into_iter().map(|manager| manager.raft_id).collect();
         if !others.contains(&manager.raft_id) {
-            // It has no vote yet.
+            // The node has no vote yet, so its demotion cannot affect the quorum.
             return Ok(());
         }
         // Members that were demoted or belong to no node leave the group as well.
         let stays = |raft_id: u64| {
             let mut managers = state.nodes().filter(|node| node.spec.role == NodeRole::Manager);
             managers.any(|manager| {
-                manager.manager_status.as_ref().is_some_and(|m| m.raft_id == raft_id)
+                manager.manager_status.as_ref().is_some_and(|status| status.raft_id == raft_id)
             })
         };
         others.retain(|raft_id| *raft_id != manager.raft_id && stays(*raft_id));

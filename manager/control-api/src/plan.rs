@@ -1,4 +1,7 @@
 //! Plans changes: what the leader would do after a transaction that is not written.
+//!
+//! The transaction is applied to a copy of the state, on which the real planners then run until
+//! nothing changes (`simulation`). The plan is the difference between the state before and after.
 
 pub(crate) mod fields;
 mod node;
@@ -85,6 +88,7 @@ fn object_id(action: &Action) -> Option<ObjectId> {
         .then_some(id)
 }
 
+/// The effect of the actions on each object that they name, with the changed fields.
 fn objects(before: &State, after: &State, actions: &[Action]) -> Vec<ObjectPlan> {
     let mut seen = vec![];
     let mut plans = vec![];

@@ -1,4 +1,13 @@
 //! Rotates the root CA of the cluster.
+//!
+//! This module only stores the new root CA, cross-signed by the current one so that nodes can trust
+//! it. The same request also continues or cancels a rotation:
+//!
+//! ```text
+//! current A, no rotation       request B   starts the rotation to B
+//! current A, rotation to B     request B   continues it, and can add the key of B
+//! current A, rotation to B     request A   cancels it
+//! ```
 
 use std::time::Duration;
 

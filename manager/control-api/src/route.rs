@@ -16,6 +16,7 @@ use types::{Certificate, Timestamp};
 
 use crate::{ControlApi, Error, Invalid, ServiceView};
 
+/// Maximum number of hosts that are resolved at the same time.
 const LOOKUPS_MAX: usize = 16;
 /// Hosts that are not resolved in this time stay unchecked.
 const DNS_TIMEOUT: Duration = Duration::from_secs(15);
@@ -72,7 +73,7 @@ impl ControlApi {
         }
         let mut changed = Certificate::clone(failed);
         changed.failures.next_at = Timestamp::default();
-        // A client that waits for the new order must not take this for its result.
+        // A client that waits for the new order must not take the old error for its result.
         changed.failures.error.clear();
         self.propose(vec![Action::Update(changed.into())]).await.map(drop)
     }
@@ -140,7 +141,8 @@ fn status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus {
     }
 }
 
-/// Addresses of NAT and load balancers are unknown, unless the authority has reached a proxy through them.
+/// The problem if the addresses `found` in DNS do not lead to the proxies. Addresses of NAT and
+/// load balancers are unknown, unless the authority has reached a proxy through them.
 fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<String> {
     if found.is_empty() {
         return Some("the host has no address in DNS, or the manager's resolver fails".to_owned());
@@ -161,12 +163,13 @@ fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<St
 
 /// The address that a node uses in the swarm, and then its public ones.
 fn addresses_of(node: &Node) -> impl Iterator<Item = IpAddr> {
-    let networks = node.description.iter().map(|found| &found.network);
+    let networks = node.description.iter().map(|description| &description.network);
     let public = networks.flat_map(|network| &network.public_addresses);
     node.status.addr.into_iter().chain(public.copied())
 }
 
-/// Nodes often talk to each other in a private network, which visitors do not reach.
+/// The address that DNS should have for a node. A public one is preferred, because nodes often
+/// communicate in a private network that visitors do not reach.
 fn address_for_dns(node: &Node) -> Option<IpAddr> {
     let public = addresses_of(node).find(|address| address.is_ipv4() && is_public(*address));
     public.or(node.status.addr)

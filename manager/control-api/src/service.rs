@@ -99,7 +99,8 @@ impl ControlApi {
         spec: &mut ServiceSpec,
         image: &ImageOptions,
     ) -> Result<Vec<String>, Error> {
-        // Reports errors before it queries the registry.
+        // `new_service` repeats these checks on a newer state. Here they report errors before the
+        // slow query of the registry, and before the feature level is raised.
         resolve(&self.state(), &mut spec.clone())?;
         settings::check(&self.state(), None, &Service::new(ServiceId::MIN, spec.clone()))?;
         self.check_level(required_level(spec))?;

@@ -78,7 +78,7 @@ impl ControlApi {
         }
         let changes = self
             .change_stack(&name, dry_run, Recording::AtOnce, |draft| deploy::plan(draft, &inputs));
-        let mut plan = changes.await?.0;
+        let (mut plan, _) = changes.await?;
         plan.warnings.splice(0..0, inputs.warnings);
         Ok(plan)
     }
@@ -103,7 +103,8 @@ impl ControlApi {
     /// Removes all objects of a stack. Networks follow when no task uses them. `waits` returns
     /// after that.
     pub async fn remove_stack(&self, name: &str, waits: bool) -> Result<ChangePlan, Error> {
-        let removed = self.change_stack(name, false, Recording::AtOnce, |draft| {
+        let dry_run = false;
+        let removed = self.change_stack(name, dry_run, Recording::AtOnce, |draft| {
             draft.forget_previous();
             draft.remove_others(&Default::default());
             Ok(())
@@ -120,7 +121,8 @@ impl ControlApi {
         Ok(plan)
     }
 
-    /// Returns the changes, and the IDs of the objects.
+    /// Fills a draft with `plan` and writes it, again after a concurrent change. Returns the
+    /// changes, and the IDs of the objects.
     async fn change_stack(
         &self,
         name: &str,
@@ -153,7 +155,7 @@ impl ControlApi {
             self.permit_actions(&actions).await?;
             match self.write_stack(transactions).await {
                 Ok(()) => return Ok(changes.into_plan()),
-                // The draft was valid, so that the state has changed since.
+                // The draft was valid, so a refusal means that the state has changed since.
                 Err(error) if tries < STALE_RETRIES_MAX && !matches!(error, Error::Propose(_)) => {
                     tries += 1;
                     attempted = changes;

@@ -69,7 +69,8 @@ impl ControlApi {
     pub fn is_up_to_date(&self, task: &Task) -> Option<bool> {
         let state = self.state();
         let service = state.service(task.service_id)?;
-        // Docker's CLI would report the end of an update when each slot has a candidate.
+        // During a trial no task counts as up to date. Otherwise Docker's CLI would report the end
+        // of the update as soon as each slot has a candidate.
         Some(service.open_trial().is_none() && orchestrator::is_up_to_date(&state, service, task))
     }
 }

@@ -22,7 +22,7 @@ pub struct VolumeMoveView {
     pub to: String,
     /// Progress of the target.
     pub report: MoveReport,
-    /// Whether it is decided, and each node has confirmed that or is not connected.
+    /// Whether the move is decided, and each node has confirmed that or is not connected.
     pub has_ended: bool,
 }
 
@@ -59,6 +59,7 @@ impl ControlApi {
         // A refused request must not raise the feature level.
         let planned = plan()?.id;
         if planned != id {
+            // A stored move already does what is requested.
             return Ok(planned);
         }
         self.require_level(VOLUME_MOVE_LEVEL).await?;
@@ -74,7 +75,8 @@ impl ControlApi {
         .await
     }
 
-    /// Cancels the move of a volume unless it has switched, and returns its ID. `from` can be empty.
+    /// Cancels the move of a volume unless it has switched, and returns its ID. `from` names the
+    /// source, and can be empty if only one volume with this name is moving.
     ///
     /// # Errors
     /// Fails if there is no such move.
@@ -102,7 +104,7 @@ impl ControlApi {
         let hostname =
             |id: NodeId| state.node(id).map_or_else(|| id.to_string(), |node| node.hostname());
         let description = state.node(moving.to).and_then(|node| node.description.as_ref());
-        let mut reports = description.into_iter().flat_map(|found| &found.volume_moves);
+        let mut reports = description.into_iter().flat_map(|description| &description.volume_moves);
         let mut pending = moving.pending.iter().filter_map(|id| state.node(*id));
         let is_awaited = pending.any(|node| {
             matches!(node.status.state, NodeState::Ready | NodeState::Unknown)

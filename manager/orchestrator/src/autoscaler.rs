@@ -27,6 +27,7 @@ pub struct Autoscaler {
     planned_at: Timestamp,
 }
 
+/// The measurements of a service, for each of its two possible targets.
 #[derive(Debug, Default)]
 struct Demands {
     cpu: Demand,
@@ -36,7 +37,8 @@ struct Demands {
 
 #[derive(Debug)]
 struct Measured {
-    /// Later statuses, such as a failing health check, replace the time in the task.
+    /// The time at which the task began to run. The task does not keep it, because later statuses,
+    /// such as a failing health check, replace its time.
     running_since: Timestamp,
     last: TaskLoad,
 }
@@ -80,8 +82,8 @@ impl Planner for Autoscaler {
                 .filter(|node| node.status.state != NodeState::Down)
                 .map(AsRef::as_ref)
                 .collect();
-            let actions = self.services.iter_mut().filter_map(|(id, demand)| {
-                scale(state, state.service(*id)?, &self.tasks, &proxies, demand, now)
+            let actions = self.services.iter_mut().filter_map(|(id, demands)| {
+                scale(state, state.service(*id)?, &self.tasks, &proxies, demands, now)
             });
             plan.add_independent(without_delaying_raft(self.tasks.len(), || actions.collect()));
         }
@@ -102,7 +104,8 @@ impl Autoscaler {
         if let Some((demands, service)) =
             self.services.get_mut(&report.service).zip(state.service(report.service))
         {
-            // Copies are no demand.
+            // In a shadow step, candidates only receive copies of requests that are counted
+            // already.
             let candidate = if service.shadow_share() == 0 { report.counts.candidate } else { 0 };
             demands.rates.add(
                 node,
@@ -128,6 +131,8 @@ impl Autoscaler {
     }
 }
 
+/// Adds the present load of a service to its measurements. Returns the action that stores another
+/// number of replicas or another problem, if one is needed.
 fn scale(
     state: &State,
     service: &Service,
@@ -139,7 +144,7 @@ fn scale(
     let settings = service.spec.autoscale()?;
     let stored = service.scaling.as_ref()?;
     let present = service.spec.mode.replicas()?;
-    let (load, problem) = sum(state, service, &settings, measured, now);
+    let (load, problem) = cpu_load(state, service, &settings, measured, now);
     let (rate, silent) = demands.rates.sum(proxies, present.saturating_mul(settings.nano_rps), now);
     let problem = problem.or(silent.filter(|_| settings.nano_rps > 0));
     let mut decisions = vec![];
@@ -160,6 +165,7 @@ fn scale(
             now,
         ));
     }
+    // There is no decision until the measurements of every target cover the window.
     let decision = decisions.into_iter().reduce(|a, b| Some(a?.larger(b?, present)))??;
     let limit = decision
         .is_limited
@@ -174,7 +180,7 @@ fn scale(
 }
 
 /// The load of the tasks that receive connections, and the first problem with a task.
-fn sum(
+fn cpu_load(
     state: &State,
     service: &Service,
     settings: &Autoscale,
@@ -191,8 +197,9 @@ fn sum(
             continue;
         }
         let recent =
-            measured.get(&task.id).filter(|samples| now.since(samples.last.received_at) <= WINDOW);
+            measured.get(&task.id).filter(|known| now.since(known.last.received_at) <= WINDOW);
         let Some(Measured { running_since, last }) = recent else {
+            // Without a recent report, the task can be anywhere between idle and its target.
             load.add(0, settings.nano_cpus);
             let node = task.node_id.and_then(|id| state.node(id));
             if let Some(node) = node.filter(|_| now.since(task.status.applied_at) > WINDOW) {
@@ -210,6 +217,7 @@ fn sum(
     (load, problem)
 }
 
+/// Whether the side of a task receives any connections.
 fn has_share(service: &Service, task: &Task) -> bool {
     match service.side(task) {
         Side::Stable => service.candidate_share() != Some(100),

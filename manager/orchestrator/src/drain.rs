@@ -26,8 +26,7 @@ pub(crate) fn begin(
         desire(old, TaskState::Shutdown)
     } else {
         let template = view.template_like(old);
-        let running = TaskState::Running;
-        plan.create(view.service, key, template, running, view.now)
+        plan.create(view.service, key, template, TaskState::Running, view.now)
     };
     plan.add(vec![action]);
 }
@@ -41,6 +40,7 @@ pub(crate) fn finish(
     replacement: &Task,
     plan: &mut ServicePlan<'_>,
 ) -> Option<Action> {
+    // The time limit runs from the first replacement, so that restarts do not extend it.
     let first = slot
         .successors(old)
         .find(|task| task.spec.is_same_work(&replacement.spec))

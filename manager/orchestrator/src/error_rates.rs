@@ -8,9 +8,11 @@ use types::route::{RequestCounts, RequestReport};
 use types::trial::{Trial, Verdict};
 use types::{Service, ServiceId, Timestamp};
 
+/// Interval at which the sums are judged.
 const PERIOD: Duration = Duration::from_millis(500);
 
-/// The sums are only stored when their verdict changes, so a new leader counts again.
+/// Adds up the request counts that proxies report. The sums are only stored when their verdict
+/// changes, so a new leader counts again.
 #[derive(Debug, Default)]
 pub struct ErrorRates {
     /// The start of each step, and its requests.
@@ -18,6 +20,7 @@ pub struct ErrorRates {
 }
 
 impl ErrorRates {
+    /// Adds the report of a proxy, unless it belongs to another step than the present one.
     pub fn record(&mut self, report: &RequestReport) {
         if let Some((start, sum)) = self.steps.get_mut(&report.service)
             && *start == report.counted_since
@@ -26,6 +29,7 @@ impl ErrorRates {
         }
     }
 
+    /// Starts a new sum when the trial of a service has reached a step whose error rate counts.
     fn follow(&mut self, service: &Service) {
         if let Some(start) = service.counted_since().filter(|start| start.is_set())
             && self.steps.get(&service.id).is_none_or(|(known, _)| *known != start)

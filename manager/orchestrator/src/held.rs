@@ -1,7 +1,15 @@
 //! Slots that no update replaces now: those of a paused deployment, and both sides of a trial.
 //!
-//! Their new tasks get the version that works, which is planned like the spec of a service of its own. Restarts and
-//! new versions of secrets still reach their tasks, with the parallelism of that spec and until a task fails.
+//! New tasks in these slots get the spec that is known to work. For that, [`working_side`] makes a
+//! copy of the service with this spec, which is planned like any other service. Forced restarts and
+//! new versions of secrets still replace their tasks, with the parallelism of that spec and until a
+//! task fails.
+//!
+//! ```text
+//! web.1  web:1 runs      the update to web:2 is paused, so the task stays
+//! web.2  web:2 failed    its replacement gets web:1
+//! web.3  web:2 failed    but it has started on a named volume: its replacement gets web:2
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +31,8 @@ pub(crate) fn working_side(
     latest: Version,
     tasks: &[&Task],
 ) -> Service {
-    // Tasks with the same version must have the same spec, but this one can have received a new secret.
+    // Tasks with the same spec version must have the same spec, but the working spec can have
+    // received a new secret. If no task has this spec, it gets a version that no task uses.
     let routes = spec.routes();
     let same = tasks.iter().filter(|task| {
         task.spec_version <= latest
@@ -55,7 +64,8 @@ pub(crate) fn has_started_on_data(task: &Task) -> bool {
     has_started(task) && task.spec.lasting_data().is_some()
 }
 
-/// The views of a service for its deployed spec, and for that of its new tasks. Only a pause makes them differ.
+/// Two views of a service: `deployed` has its stored spec, and `held` the spec for new tasks. They
+/// only differ while a deployment is paused.
 #[derive(Clone, Copy)]
 pub(crate) struct Views<'v, 's> {
     pub(crate) deployed: &'v ServiceContext<'s>,
@@ -68,8 +78,9 @@ impl<'v, 's> Views<'v, 's> {
         Self { deployed: view, held: view, running_since }
     }
 
-    /// The view for a slot. It keeps the deployed version once that has run on its lasting data, which the earlier
-    /// version may no longer understand. Only a rollback decides otherwise.
+    /// The view with which a slot is planned. A slot keeps the deployed version once that version
+    /// has run on its lasting data, which the earlier version may no longer understand. Only a
+    /// rollback returns such a slot to the earlier version.
     pub(crate) fn of(self, slot: &Slot<'_>) -> &'v ServiceContext<'s> {
         let is_foreign = |task: &Task| self.held.is_foreign(task);
         let has_written = match slot.tasks.iter().rfind(|task| has_started(task)) {
@@ -101,7 +112,7 @@ impl<'v, 's> Views<'v, 's> {
                     && task.status.state < TaskState::Starting
                     && view.is_foreign(task)
             };
-            // Its restart policy does not apply to the version that works.
+            // If the failed version is not restarted, the slot still gets the version that works.
             let is_given_up = |task: &Task| {
                 view.working == Working::Spec && has_ended_badly(task) && view.is_foreign(task)
             };
@@ -138,13 +149,15 @@ impl<'v, 's> Views<'v, 's> {
         };
         // The old tasks of a paused update without a working version only lack that update.
         let is_held = self.held.working == Working::Spec || self.held.service.trial.is_some();
-        if !is_held || !slots.values().any(lags) || self.held.restart_obstacle() {
+        if !is_held || !slots.values().any(lags) || self.held.has_restart_obstacle() {
             return BTreeSet::new();
         }
         let mut due = vec![];
         let mut busy = 0;
         for (key, slot) in slots {
             let view = self.of(slot);
+            // After the failure of a refreshed task, no further slot is refreshed until its
+            // successor has run for the monitoring period.
             let has_failed = |task: &&Task| {
                 !view.is_dirty(task) && update::has_failed(view, task, self.running_since)
             };
@@ -160,12 +173,14 @@ impl<'v, 's> Views<'v, 's> {
             if lags(slot) {
                 due.push((slot.live().any(|task| view.runs(task)), *key));
             } else {
-                // A task that finds no node has only taken something away if it replaces a lagging one.
+                // A task that finds no node only counts as busy if it replaces a lagging task.
+                // Otherwise the service has lost nothing by it.
                 let replaces = slot.tasks.iter().any(|task| self.lags(task));
                 let starts = |task: &Task| !view.runs(task) && (replaces || !has_no_node(task));
                 busy += usize::from(slot.live().any(starts));
             }
         }
+        // Slots without a running task come first.
         due.sort_unstable();
         let room = self.held.parallelism().saturating_sub(busy);
         due.into_iter().take(room).map(|(_, key)| key).collect()

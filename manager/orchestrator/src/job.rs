@@ -19,7 +19,7 @@ use crate::supervise::{Replacement, supervise};
 use crate::{restart, slot};
 
 /// Maximum number of tasks to create in a plan. The next plan follows at once.
-const TASKS_MADE_MAX: usize = 10_000;
+const NEW_TASKS_MAX: usize = 10_000;
 
 /// Maximum number of runs at the same time.
 const RUNS_MAX: u64 = 10;
@@ -114,7 +114,7 @@ pub fn has_failed(state: &State, service: &Service) -> bool {
 
 fn is_active(state: &State, run: &Run<'_>, now: Timestamp) -> bool {
     let view = ServiceContext::new(state, &run.service, &run.tasks, now);
-    // The tasks of the run before remain until the orchestrator has seen this one.
+    // Tasks of the previous run remain until the orchestrator has planned the new run.
     let mut tasks = run.tasks.clone();
     tasks.retain(|task| task.job_iteration == run.service.job_iteration());
     let slots = slot::group(&tasks);
@@ -164,8 +164,8 @@ fn plan_replicated(
         is_vacant && !leaving.contains(key)
     });
     let room = usize::try_from(max_concurrent.saturating_sub(active)).unwrap_or(usize::MAX);
-    let next: Vec<SlotKey> = vacant.take(room.min(TASKS_MADE_MAX)).collect();
-    if next.len() == TASKS_MADE_MAX {
+    let next: Vec<SlotKey> = vacant.take(room.min(NEW_TASKS_MAX)).collect();
+    if next.len() == NEW_TASKS_MAX {
         // New tasks only trigger plans of their own slots.
         plan.wake(view.now);
     }

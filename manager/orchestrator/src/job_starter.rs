@@ -75,11 +75,13 @@ impl JobStarter {
 }
 
 enum Step {
+    /// A time of the schedule is due: store this status, which starts or skips its run.
     Store(JobStatus),
+    /// Nothing is due before this time.
     Wait(Option<Timestamp>),
 }
 
-/// Starts or skips the last time that is due. Earlier ones were missed.
+/// Starts or skips the latest time of the schedule that is due. Earlier due times count as missed.
 fn step(state: &State, service: &Service, now: Timestamp) -> Step {
     let (Some(schedule), Some(status)) = (&service.spec.schedule, service.job_status) else {
         return Step::Wait(None);

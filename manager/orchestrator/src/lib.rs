@@ -9,6 +9,7 @@
 //!   or by checking its current task (`supervise`).
 //!   The slots of a paused update, and both sides of a `trial`, are only kept running (`held`).
 //! * [`Results`] stores whether deployments without an update have worked.
+//! * [`ErrorRates`] adds up the requests and errors of the candidates of a trial.
 //! * [`Autoscaler`] sets the number of replicas from the load that nodes report.
 //! * [`JobStarter`] starts the runs of scheduled jobs.
 //! * [`Enforcer`] rejects tasks whose node no longer meets their requirements.

@@ -1,6 +1,7 @@
 //! Moves that the rebalancer has started: the old task stays until its replacement can take over.
 //!
-//! The rebalancer also gives them up. The replacement is then a superfluous task, which `supervise` removes.
+//! When the rebalancer gives up a move, the replacement is a superfluous task, which `supervise`
+//! removes.
 
 use types::{Task, TaskState};
 

@@ -34,7 +34,8 @@ pub struct Orchestrator {
     moving: BTreeSet<ServiceId>,
     /// Services whose tasks wait for another one, by the lower-case name of the latter.
     dependents: BTreeMap<String, BTreeSet<ServiceId>>,
-    /// Services that were not planned since the state was read. Each plan takes some of them.
+    /// Services that were not planned since the last resync. Each plan takes some of them, up to
+    /// [`TASKS_PER_PLAN`] tasks.
     unchecked: BTreeSet<ServiceId>,
     /// Services of the last plan.
     planned: Vec<ServiceId>,
@@ -130,7 +131,7 @@ impl Planner for Orchestrator {
         self.planned = due.keys().copied().collect();
         let sizes = due.iter().map(|(id, scope)| match scope {
             Scope::Slots(keys) => keys.len(),
-            Scope::Service => size(state, *id),
+            Scope::Service => plan_size(state, *id),
         });
         let mut plan = without_delaying_raft(sizes.sum(), || self.plan_due(due, context));
         if !self.unchecked.is_empty() {
@@ -155,7 +156,7 @@ impl Orchestrator {
                     Scope::Slots(keys)
                 }
                 (service, _) => {
-                    without_delaying_raft(size(state, id), || match service {
+                    without_delaying_raft(plan_size(state, id), || match service {
                         Some(service) => self.reconcile(state, service, now, &mut service_plan),
                         None => remove_tasks(state, id, &mut service_plan),
                     });
@@ -185,7 +186,7 @@ impl Orchestrator {
         for (id, key) in std::mem::take(&mut self.advanced) {
             if state.service(id).is_some_and(|service| service.is_changing()) {
                 self.queue.mark_service(id);
-            } else if has_several(state, id, key) {
+            } else if has_several_tasks(state, id, key) {
                 // A task on a drained node can stop now.
                 self.queue.mark_slot(id, key);
             }
@@ -205,6 +206,7 @@ impl Orchestrator {
         if let Some(trial) = service.trial {
             return trial::plan(&view, trial, &tasks, &self.running_since, plan);
         }
+        // During a pause, new tasks get the spec that works, if that spec can still run.
         let working_side = (service.is_paused() && service.fallback().is_some())
             .then(|| update::usable_previous(state, service).ok())
             .flatten()
@@ -345,7 +347,7 @@ fn supervise_slots(
 }
 
 /// Number of tasks that a plan of the complete service reads or creates.
-fn size(state: &State, id: ServiceId) -> usize {
+fn plan_size(state: &State, id: ServiceId) -> usize {
     let replicas = match state.service(id).map(|service| service.spec.mode) {
         Some(ServiceMode::Replicated { replicas }) => usize::try_from(replicas).unwrap_or(0),
         Some(_) | None => 0,
@@ -354,7 +356,7 @@ fn size(state: &State, id: ServiceId) -> usize {
 }
 
 /// True if a slot of a replicated service has several active tasks.
-fn has_several(state: &State, id: ServiceId, key: SlotKey) -> bool {
+fn has_several_tasks(state: &State, id: ServiceId, key: SlotKey) -> bool {
     let SlotKey::Number(number) = key else {
         return false;
     };

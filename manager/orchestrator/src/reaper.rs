@@ -16,7 +16,7 @@ use types::{ClusterSpec, NodeId, Service, ServiceId, Task, TaskId, TaskState, Ti
 use crate::service_plan::SlotKey;
 
 /// Delay before tasks are deleted, in order to delete many at once, as in Swarm.
-const GATHER: Duration = Duration::from_millis(250);
+const GATHER_DELAY: Duration = Duration::from_millis(250);
 
 /// Number of tasks and slots above which they are processed immediately, as in Swarm.
 const GATHERED_MAX: usize = 1000;
@@ -74,11 +74,11 @@ impl Planner for Reaper {
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut plan = Plan::default();
         let gathered = self.slots.len() + self.tasks.len();
-        let nothing = gathered == 0 && self.lost_nodes.is_empty() && self.services.is_empty();
-        if nothing && self.unchecked.is_none() {
+        let is_idle = gathered == 0 && self.lost_nodes.is_empty() && self.services.is_empty();
+        if is_idle && self.unchecked.is_none() {
             return plan;
         }
-        let due_at = *self.due_at.get_or_insert_with(|| context.now.plus(GATHER));
+        let due_at = *self.due_at.get_or_insert_with(|| context.now.plus(GATHER_DELAY));
         if context.now < due_at && gathered < GATHERED_MAX {
             plan.wake_at_latest(due_at);
             return plan;
@@ -189,14 +189,16 @@ fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<Ta
         return vec![];
     };
     let surplus = tasks.len().saturating_sub(limit);
-    // The first replacement of a task that still runs shows how long that one has been waiting.
+    // The first replacement of an active task is kept, because its age limits how long the active
+    // task waits for a replacement.
     let live = (0..tasks.len()).filter(|index| tasks[*index].is_runnable());
-    let first = |index: usize| {
+    let first_replacement = |index: usize| {
         let later = &tasks[index + 1..];
         let newest = later.last()?;
         later.iter().find(|task| task.spec.is_same_work(&newest.spec))
     };
-    let replacements: BTreeSet<TaskId> = live.filter_map(first).map(|task| task.id).collect();
+    let replacements: BTreeSet<TaskId> =
+        live.filter_map(first_replacement).map(|task| task.id).collect();
     let last_start = last_start(service, &tasks);
     // The last task of a slot without restarts shows that the slot is complete, so it is always
     // kept.
@@ -207,7 +209,8 @@ fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<Ta
         .filter(|task| is_deletable(task) && !replacements.contains(&task.id))
         .take(surplus)
         .map(|task| task.id)
-        // It exceeds the limit, because the newer tasks determine restart delays and attempts.
+        // The last start is kept in addition to the limit, because the newer tasks are needed to
+        // determine restart delays and attempts.
         .filter(|id| Some(*id) != last_start)
         .collect()
 }

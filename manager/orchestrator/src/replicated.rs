@@ -12,7 +12,7 @@ use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::Slot;
 
 /// Maximum number of slots to create in a plan. The next plan follows at once.
-const SLOTS_MADE_MAX: usize = 10_000;
+const NEW_SLOTS_MAX: usize = 10_000;
 
 /// Plans a replicated service.
 pub(crate) fn plan(
@@ -25,7 +25,8 @@ pub(crate) fn plan(
     views.plan(&filled, plan);
 }
 
-/// Fills and removes slots. Returns those that remain of the present ones.
+/// Fills and removes slots until their number is `replicas`. Returns the slots that were already
+/// filled, and stay.
 pub(crate) fn resize<'s>(
     views: Views<'_, '_>,
     replicas: u64,
@@ -45,11 +46,11 @@ pub(crate) fn resize<'s>(
         }
     } else {
         let missing = replicas - filled.len();
-        for key in lowest_free(&filled, missing.min(SLOTS_MADE_MAX)) {
+        for key in lowest_free(&filled, missing.min(NEW_SLOTS_MAX)) {
             let history = vacant.remove(&key).unwrap_or_default();
             fill(views.of(&history), key, &history, plan);
         }
-        if missing > SLOTS_MADE_MAX {
+        if missing > NEW_SLOTS_MAX {
             // New tasks only trigger plans of their own slots.
             plan.wake(view.now);
         }

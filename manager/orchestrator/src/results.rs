@@ -16,6 +16,7 @@ use crate::slot::{has_ended_badly, has_ended_on_its_own};
 /// Time by which each task of a service delays its next check, so that thousands of them start undisturbed.
 const DELAY_PER_TASK: Duration = Duration::from_micros(100);
 
+/// Watches the tasks of services whose deployment has no result yet.
 #[derive(Debug, Default)]
 pub struct Results {
     /// The services without a result, and when to check them next.
@@ -24,7 +25,9 @@ pub struct Results {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Check {
+    /// Whether the service or one of its tasks has changed since the last check.
     has_changed: bool,
+    /// A change causes no check before this time, see [`DELAY_PER_TASK`].
     earliest: Timestamp,
     /// The time at which the result can change by itself.
     due: Option<Timestamp>,
@@ -109,7 +112,8 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
         })
         .map(AsRef::as_ref)
         .collect();
-    // A program that fails again and again also runs for a moment.
+    // A program that keeps failing also runs for a moment, so a task only counts as working after
+    // the monitoring period.
     let works_from = |task: &&Task| match task.status.state {
         TaskState::Running if task.is_runnable() => {
             Some(task.status.applied_at.plus(service.spec.update_config.monitor))
@@ -123,7 +127,7 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
         Some(at) if times.len() as u64 >= desired => (rollout.succeeded(), Some(*at)),
         // Without tasks there is nothing to wait for, but no proof either.
         None if desired == 0 && !has_failures && rollout.working != Working::Previous => {
-            // Those of a global service may not exist yet.
+            // The tasks of a global service may not have been created yet.
             let is_global = service.spec.mode.is_global();
             let wait = if is_global { MONITOR_DEFAULT } else { Duration::ZERO };
             (with(Outcome::Succeeded), Some(service.meta.updated_at.plus(wait)))
@@ -133,10 +137,10 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
     match at {
         Some(at) if at <= now => (result, None),
         _ if has_failures && rollout.outcome == Outcome::Unfinished => (with(Outcome::Failed), at),
-        // The tasks already had this version, so no update has noted that it has all visitors.
+        // The tasks already had this version, so no update has stored that the version has taken
+        // over.
         Some(_) if rollout.working == Working::Previous && !has_failures => {
-            let has_taken_over = true;
-            (Rollout { has_taken_over, ..rollout }, at)
+            (Rollout { has_taken_over: true, ..rollout }, at)
         }
         _ => (rollout, at),
     }
@@ -144,7 +148,7 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
 
 fn outcome_of_job(state: &State, service: &Service, now: Timestamp) -> Outcome {
     if service.spec.schedule.is_some() {
-        // No deployment waits for its runs.
+        // The deployment of a scheduled job does not wait for a run.
         Outcome::Succeeded
     } else if has_failed(state, service) {
         Outcome::Failed

@@ -64,6 +64,7 @@ impl Revision {
             || self.lacks_ingress(task)
     }
 
+    /// True if the allocator has given the task its ports for another version of the spec.
     fn has_earlier_ports(&self, task: &Task) -> bool {
         task.status.state > TaskState::New && task.spec_version != self.current
     }
@@ -73,7 +74,7 @@ impl Revision {
         self.is_published && self.has_earlier_ports(task) && !is_on_ingress(task)
     }
 
-    /// True if nothing else makes the task outdated.
+    /// True if the task lacks the ingress network, and is otherwise up to date.
     pub(crate) fn only_lacks_ingress(&self, task: &Task) -> bool {
         self.versions.get(&task.spec_version) == Some(&SpecDiff::Same)
             && task.host_ports == self.host_ports
@@ -103,7 +104,7 @@ impl Revision {
     }
 
     /// True if `node` meets the service's constraints.
-    pub(crate) fn fits(&self, node: &Node) -> bool {
+    fn fits(&self, node: &Node) -> bool {
         all_match(&self.constraints, node)
     }
 }

@@ -16,6 +16,7 @@ pub(crate) struct ServiceContext<'s> {
     pub(crate) state: &'s State,
     pub(crate) service: &'s Service,
     pub(crate) revision: Revision,
+    /// The side of the service that is known to work.
     pub(crate) working: Working,
     pub(crate) now: Timestamp,
     /// The reason why updates and first starts wait for another service.
@@ -59,8 +60,9 @@ impl<'s> ServiceContext<'s> {
         TaskTemplate::of_service(self.service, feature_level)
     }
 
-    /// The spec for the replacement of a task. An outdated task is replaced with its own spec, because only
-    /// the update may use the new one. A version that has failed gives way to the one that works.
+    /// The spec for the replacement of a task. An outdated task is replaced with its own spec,
+    /// because only the update may use the new spec. But a task of a version that has failed is
+    /// replaced with the version that works.
     pub(crate) fn template_like(&self, task: &Task) -> TaskTemplate {
         let gives_way = self.working == Working::Spec
             && (self.service.is_paused() || has_ended_badly(task))
@@ -76,6 +78,7 @@ impl<'s> ServiceContext<'s> {
         self.state.node(task.node_id?).map(|node| &**node)
     }
 
+    /// True if the task is outdated: the spec of the service requires its replacement.
     pub(crate) fn is_dirty(&self, task: &Task) -> bool {
         self.revision.is_dirty(task, || self.node_of(task))
     }
@@ -163,7 +166,7 @@ impl<'s> ServiceContext<'s> {
     }
 
     /// Whether restarts wait for another service, regardless of a trial of this one.
-    pub(crate) fn restart_obstacle(&self) -> bool {
+    pub(crate) fn has_restart_obstacle(&self) -> bool {
         let mut followed = self
             .service
             .spec
@@ -175,7 +178,8 @@ impl<'s> ServiceContext<'s> {
             || followed.any(|other| self.state.trial_before(other).is_some())
     }
 
-    /// Stops a task. One that waits for another service leaves no history, so that its successor waits too.
+    /// Stops a task. A task that still waits for another service is removed instead: in the history
+    /// it would count as a first start, and its successor would not wait.
     pub(crate) fn cancel(&self, slot: &Slot<'_>, task: &Task) -> Action {
         if self.awaits_dependency(slot) && !has_ended_on_its_own(task) {
             desire(task, TaskState::Remove)

@@ -38,7 +38,7 @@ pub(crate) struct TaskTemplate {
     service_labels: Labels,
     routes: Vec<Route>,
     listen_timeout: Option<Duration>,
-    /// Without it, the scheduler selects the node for a numbered slot.
+    /// The node of a task in a numbered slot; `None` lets the scheduler select it.
     node: Option<NodeId>,
 }
 
@@ -51,6 +51,7 @@ impl TaskTemplate {
             && feature_level >= SERVICE_LABELS_LEVEL
             && spec.task.may_use_service_labels();
         let routes = spec.routes();
+        // Only the tasks of a version that has not worked yet must prove that they listen.
         let is_deployed = match service.rollout().working {
             Working::Neither => service.is_changing(),
             Working::Previous => true,
@@ -78,6 +79,7 @@ impl TaskTemplate {
         }
     }
 
+    /// The same template for a task that must run on this node.
     pub(crate) fn on(self, node: NodeId) -> Self {
         Self { node: Some(node), ..self }
     }

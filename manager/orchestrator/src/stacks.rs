@@ -10,7 +10,8 @@ use types::{NetworkId, Task};
 #[derive(Debug, Default)]
 pub struct StackReaper {
     is_dirty: bool,
-    /// Whether a stack can have lost its last object. The search for them reads all services.
+    /// Whether a stack can have lost its last object. Only then are all objects searched for empty
+    /// stacks.
     may_be_empty: bool,
 }
 
@@ -55,6 +56,8 @@ impl Planner for StackReaper {
     }
 }
 
+/// Removes the unused networks that a stack leaves behind. Also removes the stack once no such
+/// network remains, if it was removed or has no objects.
 fn actions(state: &State, stack: &Stack, is_empty: bool) -> Vec<Action> {
     let is_left = |id: &&NetworkId| state.network(**id).is_some();
     let is_used = |id: &NetworkId| {

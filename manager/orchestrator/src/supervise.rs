@@ -1,4 +1,16 @@
 //! Maintains a filled slot: replaces tasks that ended or lost their node, and starts delayed ones.
+//!
+//! A slot can have several active tasks. One of them is kept (`best`), and the others stop as soon
+//! as they are superfluous. A task that must wait is created with the desired state READY, so that
+//! its node already prepares it:
+//!
+//! ```text
+//! web.1  task a FAILED           a is shut down; b is created as READY
+//!        restart delay is over   b gets the desired state RUNNING
+//! ```
+//!
+//! Tasks on drained nodes (`drain`), on unreachable nodes (`unreachable`) and in a move of the
+//! rebalancer (`moving`) have their own rules.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -40,8 +52,9 @@ pub(crate) fn supervise(
     let (draining, live): (Vec<_>, Vec<_>) = slot.live().partition(|task| view.is_draining(task));
     let needs_stand_in = |task: &&Task| unreachable::needs_stand_in(view, task);
     let (absent, live): (Vec<_>, Vec<_>) = live.into_iter().partition(needs_stand_in);
-    // An outdated task that does not run is no replacement for a current one. Nor is another version needed beside
-    // a task of the one that works, even if that still lacks a new secret.
+    // Two kinds of tasks are useless. The first is an outdated task that does not run yet, beside a
+    // current task on an unreachable node. The second is a task of another version, beside a
+    // running task of the version that works, even if the latter lacks a new secret.
     let current = absent.iter().rfind(|task| !view.is_dirty(task));
     let works = |task: &&Task| view.runs(task) && !view.is_foreign(task);
     let is_served = view.working == Working::Spec && live.iter().any(works);
@@ -198,7 +211,7 @@ fn release(
     (!view.awaits_dependency(slot)).then(|| desire(task, TaskState::Running))
 }
 
-/// Time after which a canceled task does not respond, for example because its node hangs.
+/// Time after which a canceled task is considered unresponsive, for example because its node hangs.
 fn time_to_stop(task: &Task) -> Duration {
     let container = &task.spec.container;
     let delay = container.stop_delay.unwrap_or_default();

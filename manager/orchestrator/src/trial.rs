@@ -1,6 +1,19 @@
 //! Trials: keeps the stable tasks and the candidates of each slot running, and advances the steps.
 //!
-//! Each side is planned like a service of its own, so failed, drained and lost tasks are replaced on their side.
+//! Stable tasks have the previous spec, and candidates the new one. A candidate shares its slot
+//! with a stable task. Each side is planned like a service of its own, so failed, drained and lost
+//! tasks are replaced on their side. For four replicas and the steps `25%:10m,50%`:
+//!
+//! ```text
+//! Starting  1 candidate starts beside the 4 stable tasks
+//! Running   it receives 25% of the connections for 10 minutes
+//! Starting  a second candidate starts; the share is still 25%
+//! Waiting   both receive 50% until a user promotes the service
+//! Passed    they replace the stable tasks of their slots; a rolling update does the rest
+//! ```
+//!
+//! Failed candidates or too many errors pause the trial or roll it back, as the failure action
+//! says.
 
 mod steps;
 
@@ -43,7 +56,8 @@ pub(crate) fn plan(
         return end(view, trial, &slot::group(&stable), &candidates, plan);
     }
     if trial.first_stable_version != Version::default() {
-        // Once the former stable tasks are stopping, the present ones can use their spec versions.
+        // The candidates of an earlier trial have taken over. Once the former stable tasks are
+        // stopping, their spec versions no longer need to be set apart.
         plan.service = plan.groups.is_empty().then(|| Service {
             trial: Some(Trial { first_stable_version: Version::default(), ..trial }),
             ..view.service.clone()
@@ -103,7 +117,7 @@ fn react_to_failures(
     } else if verdict == Some(Verdict::Bad) {
         update::fail_because(view, status, &update::error_rate_cause(trial.requests), plan);
     } else if let Some(task) = candidates.values().find_map(|slot| given_up(view, trial, slot)) {
-        // No step could end without it.
+        // A step only ends when all of its candidates run, which can no longer happen.
         let message =
             format!("update paused, because task {} has ended and will not be restarted", task.id);
         update::set_status(
@@ -112,7 +126,8 @@ fn react_to_failures(
             plan,
         );
     }
-    // Unless it was rolled back.
+    // A failure that has not rolled the trial back pauses it, and takes the candidates out of
+    // service.
     if let Some(service) = plan.service.as_mut().filter(|service| service.open_trial().is_some()) {
         service.trial = Some(Trial { state: TrialState::Paused, share: 0, ..trial });
     }
@@ -137,7 +152,8 @@ fn plan_stable(
     filled.into_keys().collect()
 }
 
-/// Keeps the candidates running. One that lacks a restart or a new secret serves its share until its successor runs.
+/// Keeps the candidates running. A candidate that lacks a restart or a new secret serves its share
+/// until its successor runs.
 fn keep_candidates(
     view: &ServiceContext<'_>,
     slots: &Slots<'_>,
@@ -155,7 +171,8 @@ fn keep_candidates(
     Views::single(&view, running_since).keep(&live, plan);
 }
 
-/// Starts a candidate in the lowest of these slots, and removes the others. Returns the slots that need one.
+/// Gives `wanted` of the slots in `keys` a candidate, the lowest slots first, and removes all other
+/// candidates. Returns the selected slots.
 fn fill_candidates<'s>(
     view: &ServiceContext<'_>,
     trial: Trial,
@@ -182,19 +199,20 @@ fn fill_candidates<'s>(
     kept
 }
 
-/// Whether the end of a task says something about its spec, and no promotion has accepted it.
-fn counts(trial: Trial, task: &Task) -> bool {
+/// Whether the end of a candidate counts against its spec. It does not if the container was lost
+/// with its machine, or if a user has resumed the trial since.
+fn end_counts(trial: Trial, task: &Task) -> bool {
     task.status.applied_at >= trial.resumed_at && !task.was_lost()
 }
 
 /// The last candidate of a slot, if its restart policy allows no other.
 fn given_up<'s>(view: &ServiceContext<'_>, trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
-    slot.newest().filter(|task| view.slot_state(slot) == SlotState::Dead && counts(trial, task))
+    slot.newest().filter(|task| view.slot_state(slot) == SlotState::Dead && end_counts(trial, task))
 }
 
 fn failure<'s>(trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
     let mut tasks = slot.tasks.iter().copied();
-    tasks.find(|task| has_ended_badly(task) && counts(trial, task))
+    tasks.find(|task| has_ended_badly(task) && end_counts(trial, task))
 }
 
 fn runs(view: &ServiceContext<'_>, slot: &Slot<'_>) -> bool {
@@ -227,7 +245,8 @@ fn summarize(
     }
 }
 
-/// Leaves one task in each slot, and then clears the trial. Before that, all tasks would receive connections.
+/// Ends a closed trial in two plans: the first stops the superfluous task of each slot, and the
+/// second clears the trial. In the other order, both sides would receive connections in between.
 fn end(
     view: &ServiceContext<'_>,
     trial: Trial,

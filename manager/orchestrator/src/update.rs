@@ -5,6 +5,14 @@
 //! derived from the tasks: those created with the current spec since the start of the update are
 //! part of it. The first plan only stores the start of the update, so that it precedes all of its
 //! tasks.
+//!
+//! ```text
+//! parallelism 1, order stop-first:
+//! plan 1   stores the status "updating"
+//! plan 2   web.1: stops the old task, and creates a new one that waits for it
+//! plan 3   web.1 runs, and the delay is over: the same for web.2
+//! plan 4   the last new task has run for the monitoring period: stores "completed"
+//! ```
 
 mod failure;
 mod message;
@@ -63,7 +71,7 @@ pub(crate) fn postponed_stops(
         if !slot.live().any(|task| view.runs(task)) {
             down += usize::from(slot.tasks.iter().any(|task| view.is_dirty(task)));
         } else if slot.live().any(is_starting)
-            && (slot.live()).all(|task| is_starting(task) || view.runs(task) && view.is_dirty(task))
+            && slot.live().all(|task| is_starting(task) || view.runs(task) && view.is_dirty(task))
         {
             overlapping.push(*key);
         }
@@ -72,7 +80,8 @@ pub(crate) fn postponed_stops(
     overlapping.into_iter().skip(room).collect()
 }
 
-/// The slots to update now. `None` if the update has just failed, which decides about the next tasks.
+/// The slots to update now. `None` if the update has just failed: no slot is planned then, because
+/// the failure action decides which spec the next tasks get.
 fn next_slots(
     view: &ServiceContext<'_>,
     filled: &BTreeMap<SlotKey, Slot<'_>>,
@@ -138,7 +147,8 @@ fn needs_update(
 ) -> bool {
     let is_new = view.service.update_status.is_none();
     if is_new && view.service.fallback().is_some() {
-        // It is tried again, or gets its first tasks.
+        // A deployment that is tried again, or that gets its first tasks, must be monitored even if
+        // no task is outdated.
         let runs = |slot: &Slot<'_>| slot.live().any(|task| view.runs(task));
         let is_empty = filled.is_empty() && view.service.spec.mode.replicas() > Some(0);
         if is_empty || !filled.values().all(runs) {
@@ -199,7 +209,8 @@ pub(crate) fn open(
     plan.service = Some(service);
 }
 
-/// The first version may be too young for a result. Once it runs, it is still the best one to keep, unless it has failed.
+/// Whether a task of the first version of the service runs. That version may be too young to have a
+/// result, but it is still the best one to return to, unless it has failed.
 fn first_version_runs(view: &ServiceContext<'_>, slots: &BTreeMap<SlotKey, Slot<'_>>) -> bool {
     let service = view.service;
     let runs = |previous: &types::ServiceSpec| {
@@ -256,7 +267,8 @@ fn complete(
     let status =
         UpdateStatus { state, completed_at: view.now, message, started_at: status.started_at };
     let mut service = view.service.clone().with_status(Some(status));
-    // Otherwise the update has proven nothing, and `Results` watches the tasks.
+    // An update that ignores failures, or without a task that has worked, proves nothing about its
+    // spec. `Results` then watches the tasks.
     if view.update_config().failure_action != FailureAction::Continue
         && progress.has_worked()
         && view.service.phase().effect(Event::Success) == Effect::Succeed

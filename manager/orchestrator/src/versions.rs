@@ -56,6 +56,7 @@ fn actions(state: &State) -> Vec<Action> {
     secrets.chain(configs).map(Action::Update).collect()
 }
 
+/// Secrets and configs, each with the number of a version that must be kept.
 type Needed = BTreeSet<(ContentId, u64)>;
 
 fn needed(state: &State) -> Needed {

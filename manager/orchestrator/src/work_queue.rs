@@ -19,7 +19,9 @@ pub(crate) enum Scope {
 #[derive(Debug, Default)]
 pub(crate) struct WorkQueue {
     due: BTreeMap<ServiceId, Scope>,
+    /// The timers in the order in which they expire. No slot means the complete service.
     by_time: BTreeSet<(Timestamp, ServiceId, Option<SlotKey>)>,
+    /// The same timers, so that those of a service or slot can be replaced.
     by_key: BTreeMap<(ServiceId, Option<SlotKey>), Timestamp>,
 }
 
@@ -64,9 +66,9 @@ impl WorkQueue {
             }
             Scope::Slots(keys) => keys.iter().map(|key| (service, Some(*key))).collect(),
         };
-        for key_of_timer in keys_of_timers {
-            if let Some(at) = self.by_key.remove(&key_of_timer) {
-                self.by_time.remove(&(at, key_of_timer.0, key_of_timer.1));
+        for (service, slot) in keys_of_timers {
+            if let Some(at) = self.by_key.remove(&(service, slot)) {
+                self.by_time.remove(&(at, service, slot));
             }
         }
         for wake in wakes {

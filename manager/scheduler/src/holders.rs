@@ -24,8 +24,9 @@ pub(crate) fn follow(state: &State, task: &Task, volume: &str) -> Option<NodeId>
     Some(node)
 }
 
-/// The node whose description may lack the volumes of a move, and the one whose description may wrongly have them.
-/// A daemon of an earlier release knows no locks, so it also describes a partial copy.
+/// The descriptions of nodes lag behind a move until they have finished it. Returns the node whose
+/// description may lack the volumes, and the node whose description may wrongly have them. A daemon
+/// of an earlier release knows no locks, so it also describes a partial copy.
 pub(crate) fn undescribed(moving: &VolumeMove) -> (Option<NodeId>, Option<NodeId>) {
     let is_pending = |node: &NodeId| moving.pending.contains(node);
     let other = if moving.phase == MovePhase::Switched { moving.from } else { moving.to };
@@ -34,7 +35,7 @@ pub(crate) fn undescribed(moving: &VolumeMove) -> (Option<NodeId>, Option<NodeId
 
 /// The volumes of which a node has the valid copy, and which no other node reaches.
 pub(crate) fn volumes_of(state: &State, node: &Node) -> BTreeSet<String> {
-    let described = node.description.iter().flat_map(|found| &found.volumes);
+    let described = node.description.iter().flat_map(|description| &description.volumes);
     let own = described.filter(|volume| !volume.is_shared);
     let mut names: BTreeSet<_> = own.map(|volume| volume.name.clone()).collect();
     for moving in state.volume_moves() {
@@ -50,5 +51,5 @@ pub(crate) fn volumes_of(state: &State, node: &Node) -> BTreeSet<String> {
 
 /// The hostname of a node, or its ID after its removal.
 pub(crate) fn hostname(state: &State, node: NodeId) -> String {
-    state.node(node).map_or_else(|| node.to_string(), |found| found.hostname())
+    state.node(node).map_or_else(|| node.to_string(), |node| node.hostname())
 }

@@ -1,9 +1,10 @@
 //! Volumes that a node had, and lacks when it returns: its disk was replaced, or is not mounted.
 //!
-//! The leader compares each description with the stored one, and keeps the names of such volumes in it. No task that
-//! mounts one starts there, because it would create an empty one. A name goes when the node returns with the volume,
-//! when a user imports or abandons it, or when its tasks continue with an import on another node. A new volume of that
-//! name does not count: a local container creates one just by mounting it.
+//! The leader compares each new description of a node with the stored one, and records the names of
+//! such volumes in it. No task that mounts a missing volume starts on that node, because it would
+//! create an empty volume. A volume is no longer missing when the node returns with it, when a user
+//! imports or abandons it, or when its tasks continue with an import on another node. A new volume
+//! with the same name does not count: a local container creates one just by mounting it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,18 @@
 //! Moves of volumes: which of them may start, and their phases.
+//!
+//! A move is stored in the cluster object. `start` decides whether it may begin. The nodes report
+//! their steps in their descriptions, and `phases` advances the move by these reports:
+//!
+//! ```text
+//! Copying    the tasks run on the source while the target copies the volumes
+//! Stopping   the target has caught up and has the images, so the tasks are stopped
+//! Switched   the tasks have ended and the target has verified its copy, which is now the valid one
+//! Canceled   an error or a user has ended the move before the switch; the source stays valid
+//! ```
+//!
+//! A decided move stays stored until both nodes have finished it and clients have had time to read
+//! the result. After a switch, it also stays while one of its tasks is stored, whose successor must
+//! find the volume.
 
 mod imports;
 mod phases;

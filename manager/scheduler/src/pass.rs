@@ -30,7 +30,8 @@ pub(crate) struct Pass<'a> {
 
 impl<'a> Pass<'a> {
     pub(crate) fn new(
-        (state, now): (&'a State, Timestamp),
+        state: &'a State,
+        now: Timestamp,
         loads: &'a mut Loads,
         orders: &'a mut Orders,
         failures: &'a Failures,
@@ -52,8 +53,9 @@ impl<'a> Pass<'a> {
         self.budget == 0
     }
 
-    /// Returns true if the group only has to wait. Otherwise it stays due until its changes are stored: the
-    /// store ignores an assignment if the node has changed.
+    /// Assigns the tasks of a group, or stores why they wait. Returns true if there was nothing to
+    /// do, so that the group can wait for a change. Otherwise the group stays due until its changes
+    /// are stored, because the store ignores an assignment if the node has changed.
     pub(crate) fn decide(&mut self, key: GroupKey, group: &'a Group) -> bool {
         let Some(first) = group.tasks().next() else {
             return true;
@@ -116,7 +118,8 @@ impl<'a> Pass<'a> {
         None
     }
 
-    /// Returns true if a task did not fit. Then the others of its group do not fit either.
+    /// Assigns as many tasks of a group as fit and as the budget allows. Returns true if a task did
+    /// not fit, in which case the rest of its group does not fit either.
     fn spread(&mut self, group: &'a Group, first: &Task, requirements: &Requirements<'_>) -> bool {
         let all_failures = self.failures;
         let failures = |node| all_failures.weight(node, first.service_id, first.spec_version);
@@ -155,8 +158,7 @@ impl<'a> Pass<'a> {
             message: message.to_owned(),
             ..TaskStatus::default()
         };
-        let task = task.id;
-        self.push(Action::TaskAssign { task, node, status });
+        self.push(Action::TaskAssign { task: task.id, node, status });
     }
 
     fn push(&mut self, action: Action) {

@@ -14,7 +14,8 @@ pub(crate) struct GroupKey {
     version: Version,
     /// The only node on which a preassigned task can run.
     pub(crate) node: Option<NodeId>,
-    /// A task that differs from all others, because it belongs to a node or to the data of its volumes.
+    /// Set if the task forms a group of its own, because it belongs to a node or to the data of its
+    /// volumes.
     own: Option<TaskId>,
 }
 
@@ -59,8 +60,8 @@ impl Queue {
     /// Follows a change of a task. Each side is only given if it needs a node.
     pub(crate) fn replace(&mut self, old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) {
         let rank = |task: &Task| (task.meta.created_at, task.slot, task.id);
-        let keys = [old, new].map(|task| task.map(|task| GroupKey::of(task)));
-        if let Some((old, key)) = old.zip(keys[0])
+        let [old_key, new_key] = [old, new].map(|task| task.map(|task| GroupKey::of(task)));
+        if let Some((old, key)) = old.zip(old_key)
             && let Some(group) = self.groups.get_mut(&key)
         {
             group.tasks.remove(&rank(old));
@@ -68,16 +69,16 @@ impl Queue {
                 *count -= 1;
             }
             group.reasons.retain(|_, count| *count > 0);
-            if group.tasks.is_empty() && keys[0] != keys[1] {
+            if group.tasks.is_empty() && old_key != new_key {
                 self.groups.remove(&key);
                 self.due.remove(&key);
             }
         }
-        if let Some((new, key)) = new.zip(keys[1]) {
+        if let Some((new, key)) = new.zip(new_key) {
             let group = self.groups.entry(key).or_default();
             group.tasks.insert(rank(new), new.clone());
             *group.reasons.entry(new.status.err.clone()).or_default() += 1;
-            if keys[0] != keys[1] {
+            if old_key != new_key {
                 self.due.insert(key);
             }
         }
@@ -99,7 +100,7 @@ impl Queue {
         due
     }
 
-    /// The group has no suitable node, and shows why.
+    /// Takes a group without a suitable node out of the due ones, until [`Self::retry_all`].
     pub(crate) fn wait(&mut self, key: GroupKey) {
         self.due.remove(&key);
     }

@@ -1,5 +1,13 @@
 //! The rebalancer: a control loop that starts moves of running tasks, and ends them. The orchestrator executes
 //! them.
+//!
+//! A move is an entry in the service, and its result follows from the tasks of its slot:
+//!
+//! ```text
+//! rebalancer     stores the move of web.3 to node n4
+//! orchestrator   creates a task for web.3 on n4, and stops the old task when the new one is up
+//! rebalancer     removes the move after the monitoring period, or gives up all moves on a failure
+//! ```
 
 mod outcome;
 mod selection;
@@ -44,7 +52,9 @@ pub struct Rebalancer {
     /// The node to which too many tasks were moving when a service was planned last.
     awaited: HashMap<ServiceId, NodeId>,
     is_changed: bool,
+    /// The next plan of the services whose tasks are moving.
     active_at: Option<Timestamp>,
+    /// The next plan of all services.
     idle_at: Option<Timestamp>,
 }
 
@@ -213,7 +223,8 @@ impl Rebalancer {
             let Some((task, to)) = movable.next(projection, &is_target) else {
                 return false;
             };
-            // The second best node would be the reason for another move.
+            // The move waits for the best node: a move to the second best would cause another one
+            // later.
             if projection.arrivals(to) >= ARRIVALS_MAX {
                 self.awaited.insert(service.id, to);
                 break;

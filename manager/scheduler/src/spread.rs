@@ -33,8 +33,9 @@ struct Branch<'a> {
     leaf: Option<Leaf>,
 }
 
-/// Nodes without failures and tasks of the service come first, and they are already sorted. The others are
-/// only looked at when those are used up.
+/// The nodes with the same values for all preferences. Nodes with neither failures nor tasks of the
+/// service come first, and are already sorted. The other nodes are only looked at when those are
+/// used up.
 #[derive(Debug)]
 struct Leaf {
     index: usize,
@@ -64,7 +65,7 @@ impl<'a> Spread<'a> {
         let leaves = &order.leaves;
         let sorted = &mut order.nodes;
         let mut tasks = vec![0; leaves.len()];
-        // The numbers only choose between branches.
+        // The numbers of tasks are only needed to choose between several branches.
         if leaves.len() > 1 {
             for (node, count) in nodes.loads.nodes_of(nodes.requirements.service) {
                 if let Some(leaf) = sorted.leaf_of(node) {
@@ -139,14 +140,14 @@ impl Leaf {
             |candidate: &Candidate| candidate.failures == 0 && candidate.service_tasks == 0;
         if self.others.is_none() {
             let rest = all.range((self.after, Bound::Unbounded));
-            let mut unused = rest.map(|id| nodes.candidate(*id)).filter(is_unused);
+            let mut unused = rest.map(|entry| nodes.candidate(*entry)).filter(is_unused);
             if let Some(best) = unused.find(|candidate| nodes.is_suitable(candidate.id)) {
                 self.after = Bound::Excluded((best.live, best.id));
                 return Some(best.id);
             }
         }
         let others = self.others.get_or_insert_with(|| {
-            let candidates = all.iter().map(|id| nodes.candidate(*id));
+            let candidates = all.iter().map(|entry| nodes.candidate(*entry));
             candidates.filter(|candidate| !is_unused(candidate)).map(Reverse).collect()
         });
         while let Some(Reverse(best)) = others.pop() {

@@ -146,7 +146,7 @@ impl Allocations {
     }
 
     pub(crate) fn all_last_allocated(&self) -> impl Iterator<Item = (NetworkId, IpNet, IpAddr)> {
-        self.last_allocated.iter().map(|((n, s), a)| (*n, *s, *a))
+        self.last_allocated.iter().map(|((network, subnet), address)| (*network, *subnet, *address))
     }
 
     /// Updates the index after an object has changed.

@@ -15,7 +15,7 @@ use types::node::ManagerStatus;
 use types::{Cluster, Network, NetworkId, Service, ServiceSpec};
 
 use crate::allocations::{networks_overlap, ports_of};
-use crate::{RefusalReason, State};
+use crate::{Kind, RefusalReason, State};
 
 /// Maximum number of names in a message.
 const NAMES_MAX: usize = 5;
@@ -48,7 +48,7 @@ impl State {
                 NetworkTarget::Unresolved(_) => false,
             };
             if !exists {
-                return Err((RefusalReason::NotFound, format!("network {target}")));
+                return Err((RefusalReason::NotFound, Kind::Network.with_name(target)));
             }
         }
         let is_published = |port: &PublishedPort| port.mode == PublishMode::Ingress;
@@ -140,7 +140,8 @@ impl State {
                 other.spec.name
             ));
         }
-        // Otherwise each node has a configuration with this name, with its own parent interface and addresses.
+        // From this level on, a name that the swarm does not have refers to a configuration on each
+        // node, with its own parent interface and addresses.
         let level = self.cluster().map_or(0, |cluster| cluster.feature_level);
         if let Some(source) = &network.spec.config_from
             && (level < types::feature_level::NODE_CONFIG_LEVEL
@@ -185,7 +186,7 @@ impl State {
             .filter_map(|id| Some(self.service(id)?.spec.name.clone()));
         let routed = self.routes().filter(|_| network.spec.ingress).map(|(_, service)| service);
         let publishing = self.services().filter(|service| {
-            network.spec.ingress && ports_of(service).any(|p| p.mode == PublishMode::Ingress)
+            network.spec.ingress && ports_of(service).any(|port| port.mode == PublishMode::Ingress)
         });
         let names: std::collections::BTreeSet<String> = services
             .chain(publishing.chain(routed).map(|service| service.spec.name.clone()))
@@ -198,20 +199,19 @@ impl State {
         let names_of = |tasks: Vec<&std::sync::Arc<types::Task>>| {
             tasks.into_iter().map(|task| task.name()).collect()
         };
-        let users = match (names.is_empty(), tasks.is_empty()) {
+        let hint = match (names.is_empty(), network.spec.ingress) {
+            (true, _) => "disconnect it, or wait until it has stopped",
+            (false, true) => {
+                "update it to have no route and to publish no port in ingress mode first"
+            }
+            (false, false) => "remove it, or update it with --network-rm, first",
+        };
+        let (kind, names) = match (names.is_empty(), tasks.is_empty()) {
             (false, _) => ("service", names),
             (true, false) => ("task", names_of(tasks)),
             (true, true) => ("container", names_of(local)),
         };
-        let (kind, names) = users;
         if !names.is_empty() {
-            let hint = match (kind, network.spec.ingress) {
-                ("task" | "container", _) => "disconnect it, or wait until it has stopped",
-                (_, true) => {
-                    "update it to have no route and to publish no port in ingress mode first"
-                }
-                (_, false) => "remove it, or update it with --network-rm, first",
-            };
             return Err((
                 RefusalReason::Conflict,
                 format!(

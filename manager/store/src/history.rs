@@ -47,7 +47,9 @@ impl State {
             origin = Some(previous_number).filter(|number| *number > 0);
             service.rolled_back(working.clone(), now)
         } else {
-            // A rollback that was undone says nothing against its version. The previous spec can have newer secrets.
+            // The history shows whether this version has worked. A rollback to it that did not
+            // succeed is no evidence against it. The previous spec can have newer secrets than its
+            // entries.
             let of_version = history.iter().filter(|(_, spec)| {
                 spec.is_same_release(&earlier)
                     || is_previous && spec.task.is_only_behind(&earlier.task)
@@ -95,8 +97,8 @@ impl State {
 
     /// The images of all specs that a service or stack has or can return to, with repetitions.
     pub fn kept_images(&self) -> impl Iterator<Item = &Text<ImageName>> {
-        let of_services = self.services().flat_map(|one| self.images_of_service(one));
-        of_services.chain(self.stacks().flat_map(|one| self.images_of_stack(one)))
+        let of_services = self.services().flat_map(|service| self.images_of_service(service));
+        of_services.chain(self.stacks().flat_map(|stack| self.images_of_stack(stack)))
     }
 
     /// The image of a service, and those of all specs to which it can return.
@@ -185,6 +187,7 @@ fn shorten(history: &mut Vec<Earlier>, bytes_max: usize) {
     while history.len() > 2 && (history.len() >= DEPLOYMENTS_MAX || bytes(history) > bytes_max) {
         let mut outcomes = history.iter().map(|earlier| earlier.outcome);
         let worked = outcomes.rposition(|outcome| outcome == Outcome::Succeeded);
+        // The second entry goes instead of the first if the first is the only one that worked.
         history.remove(usize::from(worked == Some(0)));
     }
 }

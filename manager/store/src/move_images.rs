@@ -43,7 +43,8 @@ fn copy_name(service: &Service, source: &Node, target: &Node) -> Option<Referenc
         let copy = name.clone().with_digest(digest).ok()?;
         return digests.any(|own| own.as_str() == digest).then_some(copy);
     }
-    // The task looks for a tag, so the copy needs it. An image that has it on the target keeps it.
+    // The task looks for a tag, so the copy needs that tag. If an image on the target has the tag
+    // already, it keeps it, and nothing is copied.
     let name = name.clone().with_default_tag();
     let tag = name.canonical();
     if images(target).any(|image| image.names.contains(&tag)) {
@@ -54,5 +55,5 @@ fn copy_name(service: &Service, source: &Node, target: &Node) -> Option<Referenc
 }
 
 fn images(node: &Node) -> impl Iterator<Item = &NodeImage> {
-    node.description.iter().flat_map(|found| &found.images)
+    node.description.iter().flat_map(|description| &description.images)
 }

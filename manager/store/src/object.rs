@@ -135,3 +135,31 @@ impl fmt::Display for ObjectId {
         write!(f, "{} {}", self.kind(), self.text())
     }
 }
+
+/// A [`Refusal`](crate::Refusal) names its object in a text such as `service web`, because managers
+/// of other versions read it in this form. The displayed form of an [`ObjectId`] is such a text too.
+impl Kind {
+    pub(crate) fn with_name(self, name: impl fmt::Display) -> String {
+        format!("{self} {name}")
+    }
+
+    /// Splits the object of a refusal into its kind, and its name or ID. `None` for other texts.
+    #[must_use]
+    pub fn split_name(object: &str) -> Option<(Self, &str)> {
+        let (kind, name) = object.split_once(' ')?;
+        Some((Self::named(kind)?, name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn object_of_a_refusal_has_a_kind_and_a_name() {
+        assert_eq!(Kind::split_name(&Kind::Service.with_name("web")), Some((Kind::Service, "web")));
+        let id = ObjectId::Node(NodeId::from_number(1));
+        assert_eq!(Kind::split_name(&id.to_string()), Some((Kind::Node, id.text())));
+        assert_eq!(Kind::split_name("address 10.0.0.2"), None);
+    }
+}

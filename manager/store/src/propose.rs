@@ -14,7 +14,8 @@ pub trait Propose: Send + Sync + 'static {
     /// unknown whether the transaction was committed.
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError>;
 
-    /// Like [`Self::propose`], with something for the list of events. Proposers of tests have no such list.
+    /// Like [`Self::propose`], with an author and events for the event log. The default ignores
+    /// them, for proposers in tests.
     async fn propose_recorded(
         &self,
         actions: Vec<Action>,

@@ -11,7 +11,7 @@ use types::secret::{ContentId, ContentKey};
 use types::{Cluster, Node, Service, ServiceId, ServiceSpec, Version};
 
 use crate::conflict::Refused;
-use crate::{RefusalReason, State};
+use crate::{Kind, RefusalReason, State};
 
 /// Routes by host, path and service.
 #[derive(Clone, Debug, Default)]
@@ -100,7 +100,9 @@ impl State {
         routes.filter_map(|((_, _, id), route)| Some((&**route, self.service(*id)?)))
     }
 
-    /// Below this level, managers of earlier versions must come to the same result. They see a plain label.
+    /// The cluster, if it has the feature level for routes. Below that level the store ignores
+    /// routes, because managers of earlier versions see a plain label and must come to the same
+    /// result.
     fn cluster_with_routes(&self) -> Option<&Arc<Cluster>> {
         self.cluster().filter(|cluster| cluster.feature_level >= ROUTE_LEVEL)
     }
@@ -118,8 +120,9 @@ impl State {
         self.cluster_with_routes().map_or(Ok(()), |_| self.check_route_conflicts(id, spec))
     }
 
-    /// The part of [`Self::check_service`] that only applies once the cluster has the feature level for routes. The plan
-    /// of the first route precedes that.
+    /// Checks routes and proxy ports regardless of the feature level. [`Self::check_service`] only
+    /// does so once the cluster has the level for routes, but the first route is validated before
+    /// the level is raised.
     pub fn check_route_conflicts(&self, id: ServiceId, spec: &ServiceSpec) -> Refused {
         let settings = self.cluster().map(|cluster| cluster.proxy_settings()).unwrap_or_default();
         let routes = spec.routes();
@@ -155,7 +158,7 @@ impl State {
         if let Tls::Secret(name) = &route.tls
             && self.secret_by_name(name).is_none()
         {
-            return Err((RefusalReason::NotFound, format!("secret {name}")));
+            return Err((RefusalReason::NotFound, Kind::Secret.with_name(name)));
         }
         for (other, service) in self.routes_of_host(&route.host).filter(|(_, other)| other.id != id)
         {

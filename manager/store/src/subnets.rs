@@ -78,12 +78,13 @@ impl SubnetAllocator {
     #[must_use]
     pub fn of(state: &State) -> Self {
         let networks = || state.networks();
-        let vnis = networks().flat_map(|n| n.subnets.iter().map(|subnet| (subnet.vni, n.id)));
+        let vnis = networks()
+            .flat_map(|network| network.subnets.iter().map(|subnet| (subnet.vni, network.id)));
         Self {
             pools: Pools::of(state),
             taken: UsedRanges::of(state),
             vnis: vnis.collect(),
-            names: networks().map(|n| (n.id, n.spec.name.clone())).collect(),
+            names: networks().map(|network| (network.id, network.spec.name.clone())).collect(),
         }
     }
 

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use types::network::NetworkAttachment;
 use types::{Network, NetworkId, Task, TaskId, TaskState};
 
-use crate::{AddressOwner, AddressRange, RefusalReason, State};
+use crate::{AddressOwner, AddressRange, Kind, RefusalReason, State};
 
 /// Result of a check: the reason for the rejection, and a message or the name of the object.
 type Refused<T = ()> = Result<T, (RefusalReason, String)>;
@@ -23,7 +23,7 @@ impl State {
         let task = self.connectable(id)?;
         let network = self.network(attachment.network);
         let Some(network) = network else {
-            return Err((RefusalReason::NotFound, format!("network {}", attachment.network)));
+            return Err((RefusalReason::NotFound, Kind::Network.with_name(attachment.network)));
         };
         let name = &network.spec.name;
         let for_services = if task.is_local() {
@@ -42,7 +42,7 @@ impl State {
                  --attachable`{for_services}"
             ));
         }
-        if task.attachments.iter().any(|one| one.network == network.id) {
+        if task.attachments.iter().any(|attachment| attachment.network == network.id) {
             return conflict(format!(
                 "task {} is already connected to network {name}",
                 task.name()
@@ -85,7 +85,7 @@ impl State {
         let malformed = |text| Err((RefusalReason::Malformed, text));
         for (index, address) in requested.iter().enumerate() {
             let mut before = requested[..index].iter();
-            if before.any(|one| one.is_ipv4() == address.is_ipv4()) {
+            if before.any(|other| other.is_ipv4() == address.is_ipv4()) {
                 return malformed("use at most one address per address family".to_owned());
             }
             let mut subnets = network.subnets.iter();
@@ -137,11 +137,11 @@ impl State {
         let found = self.network(network);
         let name = found.map_or_else(|| network.to_string(), |found| found.spec.name.clone());
         let conflict = |text| Err((RefusalReason::Conflict, text));
-        if !task.attachments.iter().any(|one| one.network == network) {
+        if !task.attachments.iter().any(|attachment| attachment.network == network) {
             return conflict(format!("task {} is not connected to network {name}", task.name()));
         }
         let mut requested = task.spec.networks.iter();
-        let is_requested = requested.any(|one| one.target.id() == Some(network));
+        let is_requested = requested.any(|attachment| attachment.target.id() == Some(network));
         if is_requested || found.is_some_and(|found| found.spec.ingress) {
             return conflict(format!(
                 "task {} is on network {name} because service {} is: update the service with \
@@ -168,7 +168,7 @@ impl State {
             ));
         }
         let mut requested = task.spec.networks.iter();
-        if let Some(alone) = requested.find(|one| one.target.is_exclusive()) {
+        if let Some(alone) = requested.find(|attachment| attachment.target.is_exclusive()) {
             return conflict(format!(
                 "task {} uses network {}, which cannot be combined with others",
                 task.name(),

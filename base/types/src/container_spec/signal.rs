@@ -60,7 +60,7 @@ impl FromStr for Signal {
     }
 }
 
-/// Parses a number. `u8` would also accept a sign.
+/// Parses digits only, because `parse` alone would also accept a sign.
 fn number(text: &str) -> Option<u8> {
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|_| is_number)
@@ -72,7 +72,7 @@ fn real_time(name: &str) -> Option<u8> {
         Some(offset) => RTMIN.checked_add(number(offset)?),
         None => RTMAX.checked_sub(number(name.strip_prefix("RTMAX-")?)?),
     };
-    found.filter(|found| (RTMIN..=RTMAX).contains(found))
+    found.filter(|number| (RTMIN..=RTMAX).contains(number))
 }
 
 impl Value for Signal {

@@ -1,4 +1,14 @@
 //! The states of a deployment, and the effect of each command and event in them.
+//!
+//! A command or observation is an [`Event`]. Its [`Effect`] depends on the [`Phase`] of the
+//! service:
+//!
+//! ```text
+//! Idle      Version (web:2)   Begin     the service is Rolling, and web:1 is the previous spec
+//! Rolling   Failure           Fail      with the failure action pause, it is Paused
+//! Paused    Other (scale)     Share     web:1 and web:2 both get the new scale
+//! Paused    Rollback          Reject    it is Returning to web:1
+//! ```
 
 /// The state of the deployment of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -41,6 +41,7 @@ impl DetailSelector {
     /// Docker.
     pub fn selects(&self, name: &str) -> bool {
         let matches = |pattern: &Regex| pattern.is_match(name);
-        self.names.iter().any(|one| one == name) || self.pattern.as_ref().is_some_and(matches)
+        self.names.iter().any(|selected| selected == name)
+            || self.pattern.as_ref().is_some_and(matches)
     }
 }

@@ -16,6 +16,9 @@ const TLS_SCHEME: &str = "tcp+tls://";
 /// Default port of servers, as in Docker.
 const PORT: u16 = 514;
 
+/// The facility `daemon`.
+const FACILITY_DEFAULT: usize = 3;
+
 /// Facilities by number.
 const FACILITIES: [&str; 24] = [
     "kern",
@@ -81,7 +84,8 @@ pub enum SyslogFormat {
 
 /// Whether the address has TLS: that of the task, or of the node.
 pub(super) fn has_tls(task: &BTreeMap<String, String>, node: &BTreeMap<String, String>) -> bool {
-    let address = task.get(OPTIONS[0]).or_else(|| node.get(OPTIONS[0]));
+    let [key, ..] = OPTIONS;
+    let address = task.get(key).or_else(|| node.get(key));
     address.is_some_and(|address| address.starts_with(TLS_SCHEME))
 }
 
@@ -94,7 +98,7 @@ pub(super) fn receiver(options: &BTreeMap<String, String>) -> Result<LogReceiver
     let [address, facility, format] = OPTIONS;
     let text = |key| options.get(key).map(String::as_str);
     let facility = match text(facility) {
-        None => 3,
+        None => FACILITY_DEFAULT,
         Some(name) => {
             let number =
                 FACILITIES.iter().position(|known| *known == name).or_else(|| name.parse().ok());

@@ -3,7 +3,7 @@
 use crate::NetworkId;
 use crate::id::{ID_LEN, SHORT_ID_LEN};
 
-/// Their names, with the digit that their ID repeats.
+/// The names of the predefined networks, each with the digit that its ID repeats.
 const NETWORKS: [(&str, char); 3] = [("bridge", '0'), ("host", '1'), ("none", '2')];
 
 /// The ID of the predefined network with this name.

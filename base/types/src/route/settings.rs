@@ -9,7 +9,7 @@ use crate::constraint::Constraint;
 #[serde(rename_all = "PascalCase", default)]
 pub struct RouteSettings {
     pub proxy: ProxySettings,
-    /// Select the nodes with a proxy; none selects the managers.
+    /// Constraints for the nodes that run a proxy. Without any, the managers do.
     pub constraints: Vec<Constraint>,
     /// URL of the authority's directory. While it is empty, no authority is contacted.
     #[serde(rename = "ACMEDirectory")]

@@ -44,7 +44,8 @@ impl Service {
         }
     }
 
-    /// The service after the update of one with which it restarts. That is no deployment.
+    /// The service after the update of a dependency with which it restarts. A restart is not a
+    /// deployment, so both specs get it.
     #[must_use]
     pub fn restarted(&self) -> Self {
         let mut changed = self.scaled_like(self.spec.clone());
@@ -63,7 +64,8 @@ impl Service {
         if self.trial.is_some() {
             earlier.mode = self.spec.mode;
         }
-        // An earlier deployment of the same trial, for example with other steps.
+        // The earlier spec has the same tasks as the open trial, for example with other steps. The
+        // trial then continues.
         if self.open_trial().is_some()
             && !self.spec.needs_other_tasks(&earlier)
             && !earlier.update_steps().is_empty()
@@ -78,7 +80,7 @@ impl Service {
             self.reject(&mut changed);
         }
         changed.job_status = self.updated_job(&changed.spec, now);
-        // A job starts again instead.
+        // A job gets no update status, because it starts again instead.
         changed.with_status(self.job_status.is_none().then(|| UpdateStatus {
             state: UpdateState::RollbackStarted,
             started_at: now,
@@ -113,7 +115,8 @@ impl Service {
         self
     }
 
-    /// Clients that wait must not see the status of the trial's earlier state.
+    /// The service with another state of its trial. The status message is reset, because clients
+    /// that wait must not see that of the earlier state.
     fn with_trial(mut self, trial: Trial) -> Self {
         if self.trial.replace(trial) == Some(trial) {
             return self;
@@ -231,7 +234,8 @@ impl Service {
         changed
     }
 
-    /// The trial of the next deployment. A closed one only exists to stop the present candidates.
+    /// The trial of the next deployment. If that deployment needs none, a closed trial is still
+    /// stored while present candidates have to be stopped.
     fn next_trial(&self, state: TrialState) -> Option<Trial> {
         let present = self.trial.filter(|trial| trial.state != TrialState::Passed);
         (state == TrialState::Starting || present.is_some()).then(|| Trial {
@@ -271,7 +275,8 @@ fn needs_trial(stable: &ServiceSpec, new: &ServiceSpec) -> bool {
         && !stable.is_same_release(new)
 }
 
-/// Changed steps apply at the present position.
+/// The trial after a change of the spec from `old` to `new`. Changed steps apply at the present
+/// position.
 fn with_steps(trial: Trial, old: &ServiceSpec, new: &ServiceSpec) -> Trial {
     let steps = new.update_steps();
     let share = steps.get(usize::from(trial.passed_steps)).map(|step| step.share);

@@ -1,4 +1,8 @@
 //! The two sides of a service: which of them works, and which changes belong to both.
+//!
+//! During a deployment, one side is the spec and the other one the previous spec. A new image is a
+//! version, and only concerns the spec. A new scale, route or version of a secret is shared, so
+//! that a rollback does not undo it.
 
 use std::sync::Arc;
 
@@ -79,7 +83,8 @@ impl Service {
         }
     }
 
-    /// Its routes for which a task has another port or protocol, with those of the task.
+    /// The routes of the service for which a task has another port or protocol, each with the port
+    /// and protocol of the task.
     #[must_use]
     pub fn other_routes(&self, task: &Task) -> Vec<Route> {
         if task.spec_version == self.spec_version || !self.spec.labels.contains_key(ROUTE) {
@@ -94,7 +99,7 @@ impl Service {
         let routes = self.spec.routes();
         let known = |route: &Route| own().find(|own| own.has_name_of(route));
         let other = |route: &Route| {
-            // A further name for the same port.
+            // A route that the task does not know can be a further name for a port that it knows.
             let mut siblings = routes.iter().filter(|other| other.has_target_of(route));
             let own = known(route).or_else(|| siblings.find_map(known))?;
             (!own.has_target_of(route)).then(|| route.clone().with_target_of(own))
@@ -184,7 +189,8 @@ impl ServiceSpec {
         }
     }
 
-    /// Each side keeps its own ports and protocols.
+    /// Applies the differences between `old` and `new` to the routes of this spec. Each side keeps
+    /// its own ports and protocols.
     fn share_routes(&mut self, old: &[Route], new: &[Route]) {
         let own = self.routes();
         let is_changed = |route: &Route| find(old, route) != find(new, route);

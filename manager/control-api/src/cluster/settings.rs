@@ -113,7 +113,7 @@ fn plan(cluster: &Cluster, update: &ClusterUpdate, new_key: &str) -> Result<Clus
             ));
         }
         cluster.spec = ClusterSpec {
-            // Earlier clients do not know it.
+            // Earlier clients do not send these settings, so missing ones keep their values.
             replace_after: spec.replace_after.or(cluster.spec.replace_after),
             verify_local_images: spec.verify_local_images.or(cluster.spec.verify_local_images),
             routes: spec.routes.clone().or(cluster.spec.routes),

@@ -7,7 +7,7 @@ use crate::Error;
 
 /// Reads and writes the data of versions.
 pub(crate) struct Vault {
-    /// Only necessary for secrets.
+    /// The key of the store; `None` is enough for configs.
     key: Option<StoreKey>,
 }
 
@@ -57,6 +57,5 @@ impl Vault {
 
 /// The context to which the encrypted content of a version is bound.
 fn context(id: ContentId, version: u64) -> Vec<u8> {
-    let task = None;
-    ContentKey { id, version, task }.context()
+    ContentKey { id, version, task: None }.context()
 }

@@ -119,7 +119,7 @@ mod tests {
             network: "side".to_owned(),
             task: task.to_owned(),
             aliases: vec!["probe".to_owned()],
-            addresses: addresses.iter().map(|one| one.parse().unwrap()).collect(),
+            addresses: addresses.iter().map(|address| address.parse().unwrap()).collect(),
         }
     }
 

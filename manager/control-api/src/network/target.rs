@@ -50,7 +50,7 @@ pub(crate) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
         };
         resolved.push(target);
     }
-    let same = networks.iter().map(|n| &n.target).eq(resolved.iter());
+    let same = networks.iter().map(|attachment| &attachment.target).eq(resolved.iter());
     if !same {
         let networks = &mut Arc::make_mut(&mut spec.task).networks;
         for (attachment, target) in networks.iter_mut().zip(resolved) {

@@ -19,11 +19,14 @@ impl ControlApi {
             if key.is_empty() { None } else { Some(key::network(&self.state(), key)?.id) };
         let mut checks = self.leader.check_networks(with_hosts).await?;
         if let Some(network_id) = network_id {
-            checks
-                .retain(|one| !one.problem.is_empty() || one.check.networks.contains(&network_id));
+            checks.retain(|node| {
+                !node.problem.is_empty() || node.check.networks.contains(&network_id)
+            });
             for check in &mut checks {
-                let found = &mut check.check.differences;
-                found.retain(|one| one.network.is_none_or(|network| network == network_id));
+                let differences = &mut check.check.differences;
+                differences.retain(|difference| {
+                    difference.network.is_none_or(|network| network == network_id)
+                });
             }
         }
         Ok(checks)
@@ -79,7 +82,7 @@ mod tests {
         ];
         let shown = |checks: Vec<NodeCheck>| -> Vec<(String, usize)> {
             let shown = checks.into_iter();
-            shown.map(|one| (one.hostname, one.check.differences.len())).collect()
+            shown.map(|node| (node.hostname, node.check.differences.len())).collect()
         };
         let all = shown(api.verify_networks("", false).await.unwrap());
         assert_eq!(all, [("n1".into(), 3), ("n2".into(), 2), ("n3".into(), 1)]);

@@ -167,7 +167,6 @@ impl NetworkDetails {
                 view_of_service(network, service, tasks)
             })
             .collect();
-        // Tasks can exist for a short time after their service was removed.
         // Local containers have no service.
         let local = tasks.remove(&ServiceId::MIN).unwrap_or_default();
         services.extend(local.into_iter().map(|container| NetworkService {
@@ -177,11 +176,12 @@ impl NetworkDetails {
             ports: vec![],
             tasks: vec![container],
         }));
+        // Tasks can exist for a short time after their service was removed.
         for (id, tasks) in tasks {
             let name = tasks.first().map_or(String::new(), |task| task.name.clone());
             services.push(NetworkService {
                 id,
-                name: name.rsplit_once('.').map_or(name.clone(), |(n, _)| n.to_owned()),
+                name: name.rsplit_once('.').map_or(name.clone(), |(service, _)| service.to_owned()),
                 virtual_ips: vec![],
                 ports: vec![],
                 tasks,
@@ -214,11 +214,13 @@ fn view_of_service(
 }
 
 fn view_of_task(state: &State, network: NetworkId, task: &Task) -> NetworkTask {
-    let on = task.attachments.iter().filter(|on| on.network == network);
+    let attachments = task.attachments.iter().filter(|attachment| attachment.network == network);
     NetworkTask {
         id: task.id,
         name: task.name(),
-        addresses: on.flat_map(|on| on.addresses.iter().copied()).collect(),
+        addresses: attachments
+            .flat_map(|attachment| attachment.addresses.iter().copied())
+            .collect(),
         node: task.node_id,
         node_name: task
             .node_id

@@ -9,12 +9,12 @@ use types::{Node, NodeId, NodeRole};
 
 use crate::{ControlApi, Error};
 
-/// Status message of such a member.
+/// Status message of a member without a node.
 const MESSAGE: &str =
     "Raft member without a node: the leader removes it as soon as the quorum permits";
 
 impl ControlApi {
-    /// Returns a node for each of these members.
+    /// Returns a placeholder node for each member that has no node.
     pub(super) fn undeclared_members(&self, state: &State) -> Vec<Arc<Node>> {
         let is_declared = |id: u64| {
             let mut members = state.nodes().filter_map(|node| node.manager_status.as_ref());
@@ -45,7 +45,7 @@ impl ControlApi {
         self.undeclared_members(state).into_iter().find(is_named)
     }
 
-    /// Removes such a member from the Raft group.
+    /// Removes the member behind a placeholder node from the Raft group.
     pub(super) async fn remove_undeclared(&self, node: &Node) -> Result<NodeId, Error> {
         let member = node.manager_status.as_ref().map_or(0, |status| status.raft_id);
         let removed = self.status.remove_member(member).await;

@@ -14,8 +14,8 @@ use types::service::ServiceMode;
 use types::trial::TrialState;
 use types::{Service, ServiceId, Task, TaskState, TaskStatus, Timestamp, Version};
 
-/// Maximum number of steps of an update. One with more replicas updates more tasks at a time than its
-/// spec allows, because each step plans the complete service.
+/// Maximum number of steps of a simulated update. Each step plans the complete service, so a
+/// service with more replicas is simulated with a higher parallelism than its spec has.
 const UPDATE_STEPS_MAX: u64 = 32;
 /// Protects the manager from planners that never settle.
 const ROUNDS_MAX: usize = 5_000;
@@ -34,7 +34,7 @@ pub(super) struct Simulation<'a> {
 impl<'a> Simulation<'a> {
     pub(super) fn new(state: &State, now: Timestamp, ids: &'a mut dyn RandomSource) -> Self {
         let mut scheduler = Scheduler::default();
-        // It counts the tasks of each node. The other planners only need to know what changes.
+        // The scheduler needs the load of each node. The other planners only need the changes.
         scheduler.resync(state);
         Self {
             state: state.clone(),
@@ -106,14 +106,14 @@ impl<'a> Simulation<'a> {
         let waiting = services.filter(|service| {
             service.trial.is_some_and(|trial| trial.state == TrialState::Waiting)
         });
-        let promoted = waiting.filter_map(|service| service.promoted(false, self.now));
+        let skips_all = false;
+        let promoted = waiting.filter_map(|service| service.promoted(skips_all, self.now));
         let actions: Vec<_> = promoted.map(|service| Action::Update(service.into())).collect();
         !actions.is_empty() && self.apply(actions).is_ok()
     }
 
     fn transaction(&self, actions: Vec<Action>) -> Transaction {
-        let now = self.now;
-        Transaction { now, actions }
+        Transaction { now: self.now, actions }
     }
 
     fn apply(&mut self, actions: Vec<Action>) -> Result<(), Refusal> {
@@ -141,8 +141,7 @@ impl<'a> Simulation<'a> {
         let report = |task: &Arc<Task>| {
             let state = self.next_state(task)?;
             let status = TaskStatus { state, timestamp: self.now, ..task.status.clone() };
-            let task = task.id;
-            Some(Action::TaskStatus { task, status })
+            Some(Action::TaskStatus { task: task.id, status })
         };
         tasks.filter_map(report).collect()
     }

@@ -14,6 +14,7 @@ use types::{Service, ServiceSpec, Timestamp};
 use crate::Invalid;
 
 pub(super) const NO_AUTHORITY: &str = "the swarm has no authority for certificates: accept the terms of one with `swarmctl update --acme letsencrypt`";
+/// Maximum number of constraints, and of trusted proxies.
 const LIST_MAX: usize = 100;
 /// A new certificate can begin this much later than the clock of the manager.
 const CLOCK_SKEW_MAX: Duration = Duration::from_mins(5);
@@ -30,14 +31,25 @@ pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service)
     let known = stored.map(|stored| stored.spec.routes()).unwrap_or_default();
     let stable = service.stable_spec().routes();
     let has_authority = state.cluster().is_some_and(|cluster| cluster.acme().is_some());
+    let lacks_stable_target = |route: &Route| {
+        service.open_trial().is_some()
+            && stable.iter().all(|known| known.port != route.port && !known.has_name_of(route))
+    };
     spec.routes().iter().find_map(|route| match &route.tls {
-        Tls::Auto if !has_authority && !known.contains(route) => Some(format!("{NO_AUTHORITY}, or add tls=off or tls=secret:NAME")),
-        Tls::Secret(name) if state.secret_by_name(name).is_none() => Some(match spec.labels.get(STACK_LABEL) {
-            Some(stack) => format!("secret {name} not found; the names of this stack's secrets start with {stack}_"),
-            None => format!("secret {name} not found"),
-        }),
-        _ if service.open_trial().is_some() && stable.iter().all(|known| known.port != route.port && !known.has_name_of(route)) => Some(format!(
-            "the stable tasks have no route to port {}: add it in an update of its own, or remove the steps",
+        Tls::Auto if !has_authority && !known.contains(route) => {
+            Some(format!("{NO_AUTHORITY}, or add tls=off or tls=secret:NAME"))
+        }
+        Tls::Secret(name) if state.secret_by_name(name).is_none() => {
+            Some(match spec.labels.get(STACK_LABEL) {
+                Some(stack) => format!(
+                    "secret {name} not found; the names of this stack's secrets start with {stack}_"
+                ),
+                None => format!("secret {name} not found"),
+            })
+        }
+        _ if lacks_stable_target(route) => Some(format!(
+            "the stable tasks have no route to port {}: add it in an update of its own, or remove \
+             the steps",
             route.port
         )),
         _ => own_chain(state, route).err(),
@@ -46,7 +58,8 @@ pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service)
 
 /// The certificate in the secret of a route.
 pub(super) fn own_chain(state: &State, route: &Route) -> Result<Option<Chain>, String> {
-    // The plan of a first secret has a key of its own.
+    // The key is missing in the dry run of a stack with the first secret of the cluster, which uses
+    // a temporary key. Nothing can be checked then.
     let key =
         state.cluster().and_then(|cluster| StoreKey::try_from(cluster.content_key.bytes()).ok());
     let (Tls::Secret(name), Some(key)) = (&route.tls, key) else {
@@ -62,8 +75,8 @@ pub(super) fn own_chain(state: &State, route: &Route) -> Result<Option<Chain>, S
         .map_err(|error| format!("secret {name}: {error}"))
 }
 
-/// Checks new content of a secret against the routes that use it. Those that this stack deploys with it can still
-/// change their hosts.
+/// Checks new content of a secret against the routes that use it. The routes of `stack` need not
+/// match the certificate, because the same deployment can still change their hosts.
 pub(crate) fn new_content(
     state: &State,
     id: ContentId,

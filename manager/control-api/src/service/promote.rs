@@ -21,7 +21,8 @@ impl ControlApi {
         self.promote(vec![service], skips_all).await
     }
 
-    /// Promotes the trials of a stack that wait, in one transaction. `skips_all` ends all that are not paused.
+    /// Promotes the trials of a stack that wait for it, in one transaction. With `skips_all`, all
+    /// trials that are not paused end.
     pub async fn promote_stack(
         &self,
         name: &str,

@@ -65,7 +65,7 @@ impl ControlApi {
     /// The update of a service, and of those that restart with it.
     pub(crate) fn update_actions(&self, changed: Service) -> Vec<Action> {
         let state = self.state();
-        // During a trial, the others already wait for their restart.
+        // During a trial, the dependent services already wait for their restart.
         let stored = state.service(changed.id).filter(|service| service.open_trial().is_none());
         let restarts =
             stored.is_some_and(|stored| !stored.spec.task.is_same_work(&changed.spec.task));
@@ -105,7 +105,7 @@ impl ControlApi {
             }
         };
         let mut spec = ServiceSpec::clone(spec);
-        // Reports errors before it queries the registry.
+        // This call only reports errors before the slow query of the registry.
         self.with_new_spec(&state, stored, spec.clone())?;
         self.check_level(required_level(&spec))?;
         // The stored image has its digest, so a tag means that the user wants its newest image.
@@ -159,7 +159,8 @@ impl ControlApi {
     }
 }
 
-/// The service with the spec as the version that works, if its tasks show that before its deployment has a result.
+/// The stored service, with its spec marked as the version that works if a running task proves that
+/// although its deployment has no result yet. A rollback of `new` then returns to this spec.
 fn with_running_version(
     state: &State,
     stored: &Service,
@@ -168,12 +169,13 @@ fn with_running_version(
 ) -> Service {
     let rollout = stored.rollout();
     let task = &stored.spec.task;
+    // The time for which a task of the stored spec must have run; `None` if no task is proof.
     let proof = match stored.fallback() {
         _ if rollout.outcome != Outcome::Unfinished || stored.job_status.is_some() => None,
-        // Nothing is better than the first version.
+        // The stored spec is the first version, so there is no better one to return to.
         None => Some(Duration::ZERO),
         Some(_) if stored.trial.is_some() => None,
-        // It has passed its trial, which another placement must not repeat.
+        // The stored spec has passed its trial, which another placement must not repeat.
         Some(_) if !stored.spec.update_steps().is_empty() && stored.spec.is_same_release(new) => {
             Some(Duration::ZERO)
         }
@@ -199,7 +201,7 @@ fn with_running_version(
     service
 }
 
-/// A history does not show the scale, so its change would surprise.
+/// The warning if a rollback changes the number of replicas, which the history does not show.
 fn scale_warning(present: &ServiceSpec, earlier: &ServiceSpec) -> Option<String> {
     use types::service::ServiceMode::Replicated;
 

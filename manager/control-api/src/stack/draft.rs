@@ -53,10 +53,12 @@ impl Changes {
     }
 }
 
+/// The changes of a stack so far, applied to a copy of the state.
 pub(super) struct Draft<'a> {
     pub(super) api: &'a ControlApi,
     pub(super) now: Timestamp,
     pub(super) stack: String,
+    /// The state on which the draft is based.
     pub(super) before: Arc<State>,
     /// The state after the changes so far.
     pub(super) state: State,
@@ -142,9 +144,7 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn remove(&mut self, object: &Object) -> Result<(), Error> {
-        let id = object.id();
-        let version = None;
-        self.act(Action::Remove { id, version })?;
+        self.act(Action::Remove { id: object.id(), version: None })?;
         self.report(object, ObjectEffect::Remove);
         Ok(())
     }
@@ -199,7 +199,8 @@ impl<'a> Draft<'a> {
         plan: impl Fn(&mut Self, &S) -> Result<(), Error>,
     ) -> Vec<(&'s S, Error)> {
         let mut failed = self.attempt_in_any_order(services.iter().collect(), &plan);
-        // Each of several services can wait for a route of another one.
+        // Services that exchange their routes block each other. They are tried again after all of
+        // them have released their routes.
         let stored = failed
             .iter()
             .filter_map(|(service, _)| self.state.service_by_name(&spec_of(service).name));
@@ -239,9 +240,9 @@ impl<'a> Draft<'a> {
         plan: &impl Fn(&mut Self, &S) -> Result<(), Error>,
     ) -> Vec<(&'s S, Error)> {
         loop {
-            let attempts = pending.iter().map(|item| (*item, plan(self, item)));
+            let attempts = pending.iter().map(|service| (*service, plan(self, service)));
             let failed: Vec<_> =
-                attempts.filter_map(|(item, result)| Some((item, result.err()?))).collect();
+                attempts.filter_map(|(service, result)| Some((service, result.err()?))).collect();
             if failed.len() == pending.len() {
                 return failed;
             }

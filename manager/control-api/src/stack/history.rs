@@ -30,8 +30,9 @@ impl ControlApi {
         let view =
             |entry: &Entry| self.deployment_view(entry, store::decode_changes(&entry.deployment));
         let mut views: Vec<_> = entries.iter().map(view).collect();
-        let trials = of_stack(&state, name)
-            .filter_map(|stack| Some(format!("{} {}", stack.spec.name, stack.trial_position()?)));
+        let trials = of_stack(&state, name).filter_map(|service| {
+            Some(format!("{} {}", service.spec.name, service.trial_position()?))
+        });
         if let Some(present) = views.last_mut() {
             present.trial = trials.collect::<Vec<_>>().join(", ");
         }
@@ -60,8 +61,8 @@ impl Draft<'_> {
         }
     }
 
-    /// The changed objects, with as many fields as fit. The settings in the history cannot replace them: an
-    /// automatic rollback has removed the very change that failed.
+    /// The changed objects, with as many fields as fit. They cannot be derived from the settings in
+    /// the history later, because an automatic rollback removes the change that failed.
     fn changed_fields(&self) -> ChangePlan {
         let mut plan = ChangePlan::default();
         let mut bytes = 0;
@@ -108,7 +109,7 @@ fn present(state: &State, next: &State, name: &str) -> Entry {
     let stack = state.stack_by_name(name);
     let recorded = stack.and_then(|stack| stack.deployment.clone());
     let results = of_stack(state, name).filter_map(|service| {
-        // A failure stays one, even if the change tries the service again.
+        // A paused service counts as failed, even if the change tries it again.
         let entries = match next.service(service.id) {
             Some(changed) if !service.is_paused() => history::of_service(next, changed),
             _ => history::of_service(state, service),

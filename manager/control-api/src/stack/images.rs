@@ -15,7 +15,7 @@ use crate::{ControlApi, Error, ImageOptions, ObjectProblem};
 /// Maximum number of concurrent requests to registries.
 const REQUESTS_MAX: usize = 16;
 
-/// Choices in the order of the services.
+/// The resolved images of a stack. `choices` has the order of the services.
 pub(super) struct Images {
     pub(super) choices: Vec<ImageChoice>,
     pub(super) warnings: Vec<String>,
@@ -27,7 +27,7 @@ pub(super) struct Images {
 pub(super) enum ImageChoice {
     /// Pinned to the current digest, in a spec without other settings.
     Resolved(Arc<TaskSpec>),
-    /// The one that the service has already.
+    /// The image that the service has already.
     Stored,
 }
 

@@ -60,7 +60,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, to: Option<u64>) -> Result<(), Error> 
     Ok(())
 }
 
-/// Services refer to the ID of a network, so that it stays the same.
+/// Restores a network with its previous ID, because the specs of services refer to that ID.
 fn restore_network(draft: &mut Draft<'_>, previous: &Network) -> Result<(), Error> {
     draft.leaving.retain(|id| *id != previous.id);
     match draft.state.network(previous.id).cloned() {
@@ -76,7 +76,8 @@ fn restore_network(draft: &mut Draft<'_>, previous: &Network) -> Result<(), Erro
     }
 }
 
-/// Newer versions remain, but the previous services do not use them.
+/// Restores a secret or config. Its newer versions remain, but the restored services do not use
+/// them.
 fn restore_content<Id: ContentKind>(draft: &mut Draft<'_>, previous: &Content<Id>) {
     draft.attempt(Id::KIND, &previous.spec.name, |draft| {
         let Ok(stored) = Id::find(&draft.state, &previous.id.to_string()) else {

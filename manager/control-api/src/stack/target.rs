@@ -63,8 +63,9 @@ fn unrecorded(stack: &Stack) -> Option<Target> {
     Some(Target { objects: stack.previous.clone()?, origin: None, warning: None })
 }
 
-/// If none has worked for certain, one without a result is the best choice: the one that a rollback has just
-/// replaced, or one before the present settings.
+/// The latest deployment with other settings that has succeeded. If none has, a deployment without
+/// a result is the best choice: the one that a rollback has just replaced, or one before the
+/// present settings.
 fn latest_that_worked<'a>(entries: &'a [Earlier], present: &Deployment) -> Option<&'a Earlier> {
     let others =
         || entries.iter().filter(|earlier| earlier.deployment.origin() != present.origin());
@@ -78,7 +79,8 @@ fn latest_that_worked<'a>(entries: &'a [Earlier], present: &Deployment) -> Optio
     worked.or_else(|| others().rfind(is_possible))
 }
 
-/// Only the objects right before its removal contain the data of a secret or config.
+/// Completes secrets or configs from a later deployment. The history contains their data only in
+/// the deployment right before their removal.
 fn add_removed_data<Id: Copy + PartialEq>(contents: &mut [Content<Id>], later: &[Content<Id>]) {
     for content in contents.iter_mut().filter(|content| lacks_data(content)) {
         let mut complete = later.iter().filter(|other| !lacks_data(other));
@@ -93,7 +95,7 @@ pub(super) fn lacks_data<Id>(content: &Content<Id>) -> bool {
     versions.any(|version| version.data.is_empty())
 }
 
-/// A network that was removed and deployed again has another ID.
+/// Replaces the IDs of networks that were removed and deployed again since.
 fn use_present_networks(state: &State, objects: &mut StackObjects) {
     for network in &mut objects.networks {
         let present = state

@@ -85,11 +85,23 @@ fn publish(spec: &mut ServiceSpec, port: u16) {
 
 /// Deploys a stack and returns one word per object.
 async fn deploy(fixture: &Fixture, spec: StackSpec) -> Vec<String> {
-    shown(try_deploy(fixture, spec, true).await.unwrap())
+    shown(try_deploy(fixture, spec, Unlisted::Prune).await.unwrap())
 }
 
-async fn try_deploy(fixture: &Fixture, spec: StackSpec, prune: bool) -> Result<ChangePlan, Error> {
-    let request = DeployStack { spec, prune, ..DeployStack::default() };
+/// The treatment of objects of the stack that its spec does not contain.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unlisted {
+    Keep,
+    Prune,
+}
+
+async fn try_deploy(
+    fixture: &Fixture,
+    spec: StackSpec,
+    unlisted: Unlisted,
+) -> Result<ChangePlan, Error> {
+    let request =
+        DeployStack { spec, prune: unlisted == Unlisted::Prune, ..DeployStack::default() };
     fixture.api.deploy_stack(request).await
 }
 
@@ -106,7 +118,7 @@ fn shown(changed: ChangePlan) -> Vec<String> {
 
 async fn problems(fixture: &Fixture, spec: StackSpec) -> Vec<ObjectProblem> {
     let before = fixture.store.state();
-    let error = try_deploy(fixture, spec, true).await.unwrap_err();
+    let error = try_deploy(fixture, spec, Unlisted::Prune).await.unwrap_err();
     let after = fixture.store.state();
     assert!(before.objects().eq(after.objects()), "nothing changed");
     match error {
@@ -279,7 +291,7 @@ async fn large_stacks_are_written_in_parts_or_refused() {
 
     let services = (0..250).map(|index| crate::testing::spec(&format!("shop_s{index}")));
     spec.services.extend(services);
-    let error = try_deploy(&fixture, spec, false).await.unwrap_err();
+    let error = try_deploy(&fixture, spec, Unlisted::Keep).await.unwrap_err();
     assert!(error.to_string().contains("deploy it in parts"), "{error}");
     assert_eq!(fixture.store.state().configs().count(), 0);
 }

@@ -27,8 +27,8 @@ pub fn container_spec(spec: &ContainerSpec) -> Checked {
     groups(&spec.groups)?;
     valid("ContainerSpec.StopSignal", spec.stop_signal.optional())?;
     mounts("ContainerSpec.Mounts", &spec.mounts)?;
-    each("ContainerSpec.CapabilityAdd", &spec.capability_add, |variable| variable.value())?;
-    each("ContainerSpec.CapabilityDrop", &spec.capability_drop, |variable| variable.value())?;
+    each("ContainerSpec.CapabilityAdd", &spec.capability_add, |capability| capability.value())?;
+    each("ContainerSpec.CapabilityDrop", &spec.capability_drop, |capability| capability.value())?;
     ulimits(&spec.ulimits)?;
     spec.healthcheck.as_ref().map_or(Ok(()), healthcheck)?;
     dns(&spec.dns)?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use types::container_spec::plain_path;
-use types::secret::{CONFIG_BYTES_MAX, FileTarget, ReferenceTarget, SECRET_BYTES_MAX};
+use types::secret::{CONFIG_BYTES_MAX, ContentId, FileTarget, ReferenceTarget, SECRET_BYTES_MAX};
 use types::{ConfigSpec, ContainerSpec, SecretSpec};
 
 use super::{Checked, Invalid, labels, text};
@@ -78,7 +78,7 @@ pub fn references(container: &ContainerSpec) -> Checked {
     for reference in container.contents() {
         let kind = reference.id.kind();
         let name = reference.name;
-        let field = format!("ContainerSpec.{}[{name:?}]", title(kind));
+        let field = format!("ContainerSpec.{}[{name:?}]", field_name(reference.id));
         let target = match (reference.target, reference.file()) {
             (ReferenceTarget::Env(variable), _) => {
                 env_name(&field, variable)?;
@@ -99,8 +99,12 @@ pub fn references(container: &ContainerSpec) -> Checked {
     Ok(())
 }
 
-fn title(kind: &str) -> &'static str {
-    if kind == "secret" { "Secrets" } else { "Configs" }
+/// The field of a container spec with the references of this kind.
+fn field_name(id: ContentId) -> &'static str {
+    match id {
+        ContentId::Secret(_) => "Secrets",
+        ContentId::Config(_) => "Configs",
+    }
 }
 
 fn env_name(field: &str, name: &str) -> Checked {

@@ -23,8 +23,7 @@ const ALIASES_MAX: usize = 64;
 pub fn endpoint(spec: &ServiceSpec) -> Checked {
     networks(&spec.task.networks)?;
     sysctls(&spec.task)?;
-    let is_on_host =
-        (spec.task.networks.iter()).any(|network| network.target == NetworkTarget::Host);
+    let is_on_host = spec.task.networks.iter().any(|network| network.target == NetworkTarget::Host);
     Bandwidth::check(&spec.task.container.labels, is_on_host)
         .map_err(|problem| Invalid::new("ContainerSpec.Labels", problem))?;
     ports(&spec.endpoint)?;
@@ -161,7 +160,7 @@ fn networks(networks: &[NetworkAttachmentSpec]) -> Checked {
                 format!("network \"{}\" does not support aliases: omit alias", network.target),
             ));
         }
-        if networks[..index].iter().any(|n| n.target == network.target) {
+        if networks[..index].iter().any(|other| other.target == network.target) {
             return Err(Invalid::new(
                 format!("{field}.Target"),
                 format!("network {} is listed twice", network.target),

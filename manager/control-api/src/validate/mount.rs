@@ -52,7 +52,7 @@ fn tmpfs(field: &str, mount: &Mount) -> Checked {
     if mount.bind != BindOptions::default() {
         return Err(Invalid::new(format!("{field}.BindOptions"), "is not valid for a tmpfs"));
     }
-    // Nodes of earlier versions would ignore them.
+    // Nodes of earlier versions would ignore these options.
     if let Some(option) = mount.tmpfs_options.first() {
         return Err(Invalid::new(
             format!("{field}.TmpfsOptions.Options"),

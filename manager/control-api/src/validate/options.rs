@@ -28,8 +28,8 @@ pub(super) fn options(spec: &ContainerSpec) -> Checked {
         device(&format!("ContainerSpec.Devices[{index}]"), given)?;
     }
     let rules = &spec.device_cgroup_rules;
-    each("ContainerSpec.DeviceCgroupRules", rules, |variable| variable.value())?;
-    // Nodes of earlier versions would ignore it.
+    each("ContainerSpec.DeviceCgroupRules", rules, |rule| rule.value())?;
+    // Nodes of earlier versions would ignore this option.
     if spec.privileges.writable_cgroups {
         return Err(Invalid::new(
             "ContainerSpec.Privileges.WritableCgroups",

@@ -11,7 +11,7 @@ use super::{Checked, Invalid, each, valid};
 /// # Errors
 /// The first invalid constraint or preference, or a limit that the service mode does not support.
 pub fn placement(placement: &Placement, mode: ServiceMode) -> Checked {
-    each("Placement.Constraints", &placement.constraints, |variable| variable.value())?;
+    each("Placement.Constraints", &placement.constraints, |constraint| constraint.value())?;
     for (index, preference) in placement.preferences.iter().enumerate() {
         let field = format!("Placement.Preferences[{index}].Spread.SpreadDescriptor");
         valid(field, preference.value())?;

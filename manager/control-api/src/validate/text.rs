@@ -100,7 +100,8 @@ pub fn user(field: &str, user: &str) -> Checked {
             && !part.starts_with('-')
             && part.chars().all(|c| !c.is_whitespace() && !c.is_control() && c != ':')
     };
-    let (name, group) = user.split_once(':').map_or((user, None), |(n, g)| (n, Some(g)));
+    let (name, group) =
+        user.split_once(':').map_or((user, None), |(name, group)| (name, Some(group)));
     if user.is_empty() || part(name) && group.is_none_or(part) {
         return Ok(());
     }

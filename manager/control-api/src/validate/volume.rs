@@ -18,7 +18,7 @@ pub(super) fn volume_and_image(field: &str, mount: &Mount) -> Checked {
         ),
     ];
     if let Some((name, ..)) =
-        { options.into_iter() }.find(|(_, kind, is_empty)| !is_empty && *kind != mount.kind)
+        options.into_iter().find(|(_, kind, is_empty)| !is_empty && *kind != mount.kind)
     {
         let problem = format!("is not valid for a mount of type {}", mount.kind);
         return Err(Invalid::new(format!("{field}.{name}"), problem));

@@ -23,12 +23,14 @@ impl Load {
     }
 }
 
+/// The measurements of a service for one target.
 #[derive(Debug, Default)]
 pub(super) struct Demand {
     /// The start of the measurements with this cooldown.
     start: Option<(Timestamp, Duration)>,
     recent: VecDeque<(Timestamp, Load)>,
-    /// The means during the cooldown that no later one has reached, so the first is the highest.
+    /// The means of the cooldown period that are higher than all later ones. The first entry is
+    /// therefore the highest mean of the period.
     peaks: VecDeque<(Timestamp, u64)>,
 }
 
@@ -77,7 +79,8 @@ impl Demand {
         Load { least: sum.least / count, most: sum.most / count }
     }
 
-    /// `None` until the measurements cover the window.
+    /// Grows the service by its mean load, and shrinks it by the highest mean of the cooldown.
+    /// `None` until the measurements cover [`WINDOW`].
     pub(super) fn decide(
         &self,
         settings: &Autoscale,
@@ -86,10 +89,12 @@ impl Demand {
         may_shrink: bool,
         now: Timestamp,
     ) -> Option<Decision> {
-        let measured = Some(now.since(self.start?.0)).filter(|time| *time >= WINDOW)?;
+        let (started_at, _) = self.start?;
+        let measured = Some(now.since(started_at)).filter(|time| *time >= WINDOW)?;
         let mean = self.mean().least;
-        let peak = self.peaks.front()?.1;
+        let (_, peak) = *self.peaks.front()?;
         let wanted = |load: u64| settings.limit(load.div_ceil(nanos));
+        // A tolerance of 10% keeps small fluctuations from adding replicas.
         let exceeds = |load: u64, replicas: u64| {
             let capacity = replicas.saturating_mul(nanos);
             load > capacity.saturating_add(capacity / 10)
@@ -123,7 +128,8 @@ mod tests {
             let used = nano_cpus / 100 * (100 - percent + (seed >> 33) % (2 * percent + 1));
             demand.add(Load { least: used, most: used }, settings.cooldown, now);
             let target = Target { nanos: settings.nano_cpus, unit: "CPUs" };
-            let decision = demand.decide(&settings, target, replicas, true, now);
+            let may_shrink = true;
+            let decision = demand.decide(&settings, target, replicas, may_shrink, now);
             if let Some((count, _)) = decision.and_then(|decision| decision.change) {
                 replicas = count;
                 changes += 1;

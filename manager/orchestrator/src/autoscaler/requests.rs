@@ -31,8 +31,8 @@ impl RequestRates {
         self.0.insert(node, reports);
     }
 
-    /// In billionths of a request per second, with the first problem. If a proxy is silent, the service may
-    /// use all of its `capacity`.
+    /// Returns the rate in billionths of a request per second, and a message that names the first
+    /// silent proxy. With a silent proxy, the true rate may be as high as `capacity`.
     pub(super) fn sum(
         &mut self,
         proxies: &[&Node],
@@ -43,6 +43,7 @@ impl RequestRates {
         let mut rate = 0_u64;
         for reports in self.0.values_mut() {
             reports.are_used = true;
+            // One factor of 10^9 converts nanoseconds to seconds, the other gives billionths.
             let own = (u128::from(reports.requests) * 10_u128.pow(18))
                 .checked_div(reports.elapsed.as_nanos());
             rate = rate.saturating_add(u64::try_from(own.unwrap_or(0)).unwrap_or(u64::MAX));

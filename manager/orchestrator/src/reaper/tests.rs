@@ -121,8 +121,8 @@ fn deletions_are_batched() {
         reaper.observe(&created(task));
     }
     let plan = fixture.plan_with(&mut reaper);
-    assert_eq!((plan.transactions.len(), plan.wake_at), (0, Some(fixture.now.plus(GATHER))));
-    let later = fixture.later(GATHER);
+    assert_eq!((plan.transactions.len(), plan.wake_at), (0, Some(fixture.now.plus(GATHER_DELAY))));
+    let later = fixture.later(GATHER_DELAY);
     assert_eq!(later.plan_with(&mut reaper).transactions.concat().len(), 5);
 
     for number in 0..GATHERED_MAX {
@@ -147,7 +147,7 @@ fn lower_limit_applies_to_existing_tasks() {
         reaper.observe(&change);
     }
     fixture.plan_with(&mut reaper);
-    let later = fixture.later(GATHER);
+    let later = fixture.later(GATHER_DELAY);
     assert_eq!(later.plan_with(&mut reaper).transactions.concat().len(), 3);
 }
 

@@ -128,11 +128,11 @@ fn empty_slots_are_filled_or_removed() {
 
 #[test]
 fn slots_per_plan_are_limited() {
-    let most = super::SLOTS_MADE_MAX as u64;
+    let most = super::NEW_SLOTS_MAX as u64;
     for (replicas, next_plan) in [(most, None), (most + 1, Some(0)), (1_000_000_000, Some(0))] {
         let (lines, wake_at) =
             Fixture::replicated(replicas, 1).plan(crate::Orchestrator::default());
-        assert_eq!(lines.len(), super::SLOTS_MADE_MAX);
+        assert_eq!(lines.len(), super::NEW_SLOTS_MAX);
         assert_eq!(wake_at, next_plan, "{replicas} replicas");
     }
 }

@@ -18,7 +18,8 @@ fn present(trial: Trial, steps: &[Step]) -> Option<&Step> {
     steps.get(usize::from(trial.passed_steps))
 }
 
-/// The number of candidates. It only falls after the share.
+/// The number of candidates for the present step. If that step has a lower share than the one
+/// before, the number only falls once the lower share is in effect.
 pub(super) fn candidates(trial: Trial, steps: &[Step], replicas: u64) -> usize {
     let step = present(trial, steps).or(steps.last());
     let share = step.map_or(0, |step| step.share.max(step.shadow)).max(trial.share);

@@ -54,7 +54,8 @@ pub(crate) fn fail_because(
     plan.service = Some(service);
 }
 
-/// An automatic rollback is a deployment of its own, so that the history shows the one that failed.
+/// The service after an automatic rollback. The rollback is a deployment of its own, so that the
+/// history shows the deployment that failed.
 fn rolled_back(view: &ServiceContext<'_>, previous: ServiceSpec, cause: &str) -> Service {
     let failed = Service { previous_spec: Some(previous.clone()), ..view.service.clone() };
     let mut service = failed.rolled_back(previous, view.now);
@@ -76,8 +77,9 @@ fn rolled_back(view: &ServiceContext<'_>, previous: ServiceSpec, cause: &str) ->
     service
 }
 
-/// The previous spec of a service. It has the present routes, ports and placement where its own are no longer
-/// possible. The error is the reason why its tasks cannot run.
+/// The previous spec of a service, for a rollback. Where its routes, ports or placement are no
+/// longer possible, it gets those of the present spec. The error is the reason why its tasks still
+/// cannot run.
 pub(crate) fn usable_previous(state: &State, service: &Service) -> Result<ServiceSpec, String> {
     let mut previous =
         service.previous_spec.clone().ok_or("there is no previous spec to roll back to")?;

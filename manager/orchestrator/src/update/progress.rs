@@ -18,7 +18,8 @@ pub(crate) type RunningSince = HashMap<TaskId, Timestamp>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Turn {
     NotRunning,
-    /// The same spec has failed here before. If it does so again, the other slots are still untouched.
+    /// The same spec has failed in this slot before. The slot comes early, so that a repeated
+    /// failure leaves the other slots untouched.
     Failed,
     Running,
 }
@@ -35,7 +36,8 @@ pub(super) struct UpdateProgress<'s> {
     pub(super) busy: usize,
     /// End of the first delay.
     pub(super) pause_ends: Option<Timestamp>,
-    /// True while a slot in which the spec has failed before was not monitored. No others are replaced until then.
+    /// True while a slot in which the spec has failed before has not passed its monitoring period.
+    /// No other running slot is replaced until then.
     pub(super) is_retrying: bool,
     /// True if a slot contains both an old and a new task.
     pub(super) overlaps: bool,
@@ -55,34 +57,34 @@ pub(super) struct UpdateProgress<'s> {
 
 /// The tasks of a slot that have the current spec.
 struct NewTasks<'s> {
-    /// The newest active one.
+    /// The newest active task.
     live: Option<&'s Task>,
-    /// Whether this update has created one.
-    is_made: bool,
-    /// One that has failed during this update.
+    /// Whether this update has created a task.
+    is_created: bool,
+    /// A task that has failed during this update.
     failed: Option<&'s Task>,
-    /// Whether one has failed before this update, and none since.
+    /// Whether a task has failed before this update, and none during it.
     is_retried: bool,
-    /// Time at which the first one of this update ran or ended.
+    /// Time at which the first task of this update ran or ended.
     arrival: Option<Timestamp>,
 }
 
 impl<'s> NewTasks<'s> {
     fn of(view: &ServiceContext<'s>, slot: &Slot<'s>, running_since: &RunningSince) -> Self {
         let tasks = || slot.tasks.iter().copied().filter(|task| !view.is_dirty(task));
-        let made = || tasks().filter(|task| is_made(view, task));
+        let created = || tasks().filter(|task| is_created(view, task));
         let failures = || tasks().filter(|task| has_failed(view, task, running_since));
         let failed = failures().find(|task| {
-            is_made(view, task) || began(view).is_some_and(|at| task.status.applied_at > at)
+            is_created(view, task) || began(view).is_some_and(|at| task.status.applied_at > at)
         });
         let live = tasks().rfind(|task| task.is_runnable());
-        let mut arrived = made()
+        let mut arrived = created()
             .filter(|task| !task.was_lost())
             .chain(failed)
             .chain(live.filter(|task| view.runs(task)));
         Self {
             live,
-            is_made: made().next().is_some(),
+            is_created: created().next().is_some(),
             failed,
             is_retried: failed.is_none() && failures().next().is_some(),
             arrival: arrived.find_map(|task| arrived_at(task, running_since)),
@@ -106,6 +108,7 @@ impl<'s> UpdateProgress<'s> {
         progress
     }
 
+    /// Adds a slot to the outdated, tried and failed ones.
     fn count(
         &mut self,
         view: &ServiceContext<'s>,
@@ -118,7 +121,7 @@ impl<'s> UpdateProgress<'s> {
             && (has_old
                 || slot.newest().is_some_and(|task| view.is_dirty(task))
                 || new.is_retried && view.working == Working::Previous);
-        if is_outdated && !new.is_made {
+        if is_outdated && !new.is_created {
             let turn = if !slot.live().any(|task| view.runs(task)) {
                 Turn::NotRunning
             } else if new.is_retried {
@@ -130,7 +133,7 @@ impl<'s> UpdateProgress<'s> {
             self.is_retrying |= new.is_retried && view.working == Working::Previous;
         }
         self.overlaps |= has_old && new.live.is_some();
-        self.tried += usize::from(new.is_made || new.failed.is_some());
+        self.tried += usize::from(new.is_created || new.failed.is_some());
         if let Some(failed) = new.failed {
             self.failures += 1;
             self.first_failed.get_or_insert(failed);
@@ -139,12 +142,13 @@ impl<'s> UpdateProgress<'s> {
         self.is_up |= new.live.is_some_and(|task| view.runs(task))
             || slot.newest().is_some_and(|task| is_done(task) && !view.is_dirty(task));
         // Tasks of the version that works need no monitoring, unless they are new.
-        if new.is_made || view.working != Working::Spec {
+        if new.is_created || view.working != Working::Spec {
             self.last_arrival = self.last_arrival.max(new.arrival);
         }
     }
 
-    /// Counts the slot towards the parallelism, if it must not be joined by another one yet.
+    /// Counts the slot as busy while its new task starts, and during the delay or monitoring after
+    /// that.
     fn occupy(
         &mut self,
         view: &ServiceContext<'s>,
@@ -153,12 +157,12 @@ impl<'s> UpdateProgress<'s> {
         running_since: &RunningSince,
     ) {
         let is_retry = new.is_retried && view.working == Working::Previous;
-        // Other slots are new, and take nothing from the service while they start.
+        // A slot that replaces no task is new, so the service loses nothing while its task starts.
         let replaces = new.is_retried || slot.tasks.iter().any(|task| view.is_dirty(task));
         if let Some(task) = new.live.filter(|task| !view.runs(task) && new.failed.is_none()) {
             let is_awaited =
-                new.arrival.is_none() && (is_made(view, task) || view.working != Working::Spec);
-            // A task that finds no node only holds up the update if that has taken its slot away.
+                new.arrival.is_none() && (is_created(view, task) || view.working != Working::Spec);
+            // A task that finds no node only holds up the update if it replaces an earlier task.
             if has_no_node(task) && !(is_awaited && replaces) {
                 self.is_pending |= is_awaited;
                 return;
@@ -174,7 +178,7 @@ impl<'s> UpdateProgress<'s> {
         let ends = if new.is_retried {
             monitored_at(view, slot, running_since)
         } else {
-            let arrival = new.arrival.filter(|_| replaces && new.is_made);
+            let arrival = new.arrival.filter(|_| replaces && new.is_created);
             arrival.map(|at| at.plus(view.update_config().delay))
         };
         if let Some(ends) = ends.filter(|ends| *ends > view.now) {
@@ -232,7 +236,8 @@ fn began(view: &ServiceContext<'_>) -> Option<Timestamp> {
     status.map(|status| status.started_at)
 }
 
-fn is_made(view: &ServiceContext<'_>, task: &Task) -> bool {
+/// Whether the task was created since the start of the update.
+fn is_created(view: &ServiceContext<'_>, task: &Task) -> bool {
     began(view).is_some_and(|at| task.meta.created_at >= at)
 }
 

@@ -56,6 +56,6 @@ pub(super) fn replacement(
 }
 
 fn is_imported(node: &Node, name: &str) -> bool {
-    let mut volumes = node.description.iter().flat_map(|found| &found.volumes);
+    let mut volumes = node.description.iter().flat_map(|description| &description.volumes);
     volumes.any(|volume| volume.name == name && volume.imported_at.is_set())
 }

@@ -98,7 +98,8 @@ impl VolumeMover {
         }
     }
 
-    /// One at a time, because tasks can share volumes. Its task stays marked until it needs no further one.
+    /// The next move that records the use of an imported volume. Each plan adds only one, because
+    /// tasks can share volumes. A task stays marked until it needs no further move.
     fn next_replacement(&mut self, context: &mut PlanContext<'_>) -> Option<VolumeMove> {
         let state = context.state;
         let now = context.now;
@@ -202,7 +203,7 @@ fn switch(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
     let target = working_target(state, moving)?;
     if let Some(source) = state.node(moving.from) {
         same_group(state, source, moving)?;
-        // The scheduler can have assigned another one before it saw this phase.
+        // The scheduler can have assigned another task to the source before it saw this phase.
         let tasks = tasks_with_volumes(state, source, moving);
         moving.tasks.extend(tasks);
     }
@@ -212,7 +213,7 @@ fn switch(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
         && target.status.state == NodeState::Ready
         && step(target, moving.id) == MoveStep::Verified
     {
-        // The source has locked its copy durably, so it does not have to be there.
+        // The source has locked its copy durably, so it does not have to be connected.
         moving.phase = MovePhase::Switched;
         return Ok(());
     }
@@ -237,6 +238,7 @@ fn connected(state: &State, id: NodeId) -> Result<&Node, String> {
     }
 }
 
+/// The target of a move. Fails if it is not connected, not active, or has reported a failure.
 fn working_target<'s>(state: &'s State, moving: &VolumeMove) -> Result<&'s Node, String> {
     let target = connected(state, moving.to)?;
     let name = target.hostname();

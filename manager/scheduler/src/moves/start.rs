@@ -225,7 +225,7 @@ impl<'s> Group<'s> {
         if node.spec.availability != Availability::Active {
             return Err(format!("the availability of node {name} is {}", node.spec.availability));
         }
-        let mut described = node.description.iter().flat_map(|found| &found.volumes);
+        let mut described = node.description.iter().flat_map(|description| &description.volumes);
         if let Some(volume) = described.find(|volume| self.volumes.contains(&volume.name)) {
             return Err(format!("node {name} already has a volume {}", volume.name));
         }

@@ -82,7 +82,7 @@ impl<'s> Projection<'s> {
 
     pub(super) fn start(&mut self, task: &Task, to: NodeId) {
         self.loads.remove(task);
-        // It keeps its resources and ports until it has stopped.
+        // The old task keeps its resources and ports until it has stopped.
         self.loads.add(&Task { desired_state: TaskState::Shutdown, ..task.clone() });
         self.loads.claim(to, task);
         *self.arrivals.entry(to).or_default() += 1;
@@ -145,18 +145,20 @@ impl<'s> Movable<'s> {
         {
             let needs =
                 Requirements::new(task.service_id, spec, &task.host_ports).trusting(keys, spec);
-            let mut best = (ranking.without(from, from), from.id);
+            let mut best_rank = ranking.without(from, from);
+            let mut best = from.id;
             for node in state.nodes() {
                 let rank = ranking.without(node, from);
-                if rank < best.0
+                if rank < best_rank
                     && is_target(node)
                     && needs.check(PlannedNode::new(node, loads)).is_ok()
                 {
-                    best = (rank, node.id);
+                    best_rank = rank;
+                    best = node.id;
                 }
             }
-            if best.1 != from.id {
-                return Some((self.by_node.get_mut(&from.id)?.pop()?, best.1));
+            if best != from.id {
+                return Some((self.by_node.get_mut(&from.id)?.pop()?, best));
             }
         }
         None

@@ -24,8 +24,8 @@ pub(super) struct Copies<'a> {
 }
 
 impl Copies<'_> {
-    /// The node on which the volume was imported last, if a task already waited for it then. An earlier import, such
-    /// as a test of a backup, has old data.
+    /// The node with the latest import of the volume, if that import happened while the task was
+    /// already waiting. An earlier import, such as a test of a backup, has old data.
     pub(super) fn latest_import(&self, waits_since: Timestamp) -> Option<NodeId> {
         // After a recovery, the user may be faster than the detection of the lost nodes.
         let recovered_at = Some(self.recovered_at())
@@ -41,7 +41,8 @@ impl Copies<'_> {
         let Some(description) = &node.description else {
             return false;
         };
-        // The stored move then says where it is.
+        // During the switch of a move, the source no longer reports the volume either. The volume
+        // has not left unnoticed then: the stored move names the node that has it.
         let is_switching = self
             .pending_phases(node.id)
             .any(|phase| matches!(phase, MovePhase::Stopping | MovePhase::Switched));

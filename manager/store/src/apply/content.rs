@@ -54,7 +54,8 @@ impl Step {
                 self.check_versions(id, secret.spec.driver.is_some(), &secret.versions)
             }
             Object::Config(config) => {
-                self.check_versions(ContentId::Config(config.id), false, &config.versions)
+                let has_driver = false;
+                self.check_versions(ContentId::Config(config.id), has_driver, &config.versions)
             }
             Object::Node(_)
             | Object::Task(_)
@@ -109,13 +110,15 @@ impl Step {
         has_driver: bool,
         versions: &[ContentVersion],
     ) -> Checked {
-        let is_ordered = versions.windows(2).all(|two| two[0].number < two[1].number);
+        let is_ordered = versions.windows(2).all(|pair| pair[0].number < pair[1].number);
         if !is_ordered || versions.is_empty() != has_driver {
             return Err((RefusalReason::Malformed, id.to_string()));
         }
         let lacks = |spec: &ContainerSpec| {
             spec.contents().any(|used| {
-                used.id == id && !has_driver && !versions.iter().any(|v| v.number == used.version)
+                used.id == id
+                    && !has_driver
+                    && !versions.iter().any(|kept| kept.number == used.version)
             })
         };
         let is_needed = self.state.services().any(|service| {

@@ -18,7 +18,8 @@ impl Step {
         self.put(service.into());
     }
 
-    /// The version of a service does not show whether the autoscaler has changed it since it was read.
+    /// Keeps the stored number of replicas in an update, if the autoscaler owns it. Scaling does
+    /// not change the version of a service, so the update may contain an outdated number.
     pub(super) fn keep_scale(&self, service: &mut Service, old: &Service) {
         if service.scaling.is_some() {
             service.keep_scale(old.spec.mode, old.scaling.as_ref());
@@ -26,6 +27,7 @@ impl Step {
         self.date_scale(service);
     }
 
+    /// Sets the time of a change of the number of replicas, which the proposer leaves unset.
     pub(super) fn date_scale(&self, service: &mut Service) {
         if let Some(scaling) = service.scaling.as_mut().filter(|scaling| !scaling.since.is_set()) {
             scaling.since = self.now;

@@ -62,7 +62,9 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
             scaling: Some(scaling.into()),
         }),
         Action::Rollout { service, version, rollout } => {
-            // Managers of earlier versions only read this part. No desired state is lower, so it changes nothing.
+            // Managers of earlier versions do not know the field `rollout`, and only read this
+            // action. It changes nothing, because desired states only increase and NEW is the
+            // lowest.
             let ignored = Action::TaskDesired { task: TaskId::MIN, desired: TaskState::New };
             return wire::Action {
                 rollout: Some(wire::ServiceRollout {
@@ -123,13 +125,13 @@ pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeEr
             host_ports: all(allocation.host_ports)?,
             status: required("status", allocation.status)?,
         },
-        Wire::TaskConnect(allocation) => Action::TaskConnect {
-            task: parse_id("task_id", &allocation.task_id)?,
-            attachment: required("attachment", allocation.attachment)?,
+        Wire::TaskConnect(connection) => Action::TaskConnect {
+            task: parse_id("task_id", &connection.task_id)?,
+            attachment: required("attachment", connection.attachment)?,
         },
-        Wire::TaskDisconnect(allocation) => Action::TaskDisconnect {
-            task: parse_id("task_id", &allocation.task_id)?,
-            network: parse_id("network_id", &allocation.network_id)?,
+        Wire::TaskDisconnect(disconnection) => Action::TaskDisconnect {
+            task: parse_id("task_id", &disconnection.task_id)?,
+            network: parse_id("network_id", &disconnection.network_id)?,
         },
         Wire::ServiceEndpoint(allocation) => Action::ServiceEndpoint {
             service: parse_id("service_id", &allocation.service_id)?,

@@ -27,10 +27,17 @@ fn task(slot: u64, state: TaskState) -> Task {
     }
 }
 
+/// The effect of an update of `db` on the tasks of `web`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnUpdate {
+    Keep,
+    Restart,
+}
+
 /// The reason why tasks of `web` wait for `db`.
 fn reason(
     condition: DependencyCondition,
-    restart: bool,
+    on_update: OnUpdate,
     edit: impl FnOnce(&mut Service),
     tasks: Vec<Task>,
 ) -> String {
@@ -38,6 +45,7 @@ fn reason(
     let mut db = Service::new(DB, spec("db"));
     edit(&mut db);
     let run = db.job_iteration();
+    let restart = on_update == OnUpdate::Restart;
     let dependency = Dependency { service: "db".into(), condition, restart, required: true };
     let web =
         Service::new(ServiceId::MIN, ServiceSpec { depends_on: vec![dependency], ..spec("web") });
@@ -82,10 +90,10 @@ fn tasks_wait_for_the_condition() {
     ] {
         let shown = format!("{condition:?} {tasks:?}");
         let two = |db: &mut Service| db.spec.mode = ServiceMode::Replicated { replicas: 2 };
-        assert_eq!(reason(condition, false, two, tasks), expected, "{shown}");
+        assert_eq!(reason(condition, OnUpdate::Keep, two, tasks), expected, "{shown}");
     }
     let none = |db: &mut Service| db.spec.mode = ServiceMode::Replicated { replicas: 0 };
-    assert_eq!(reason(Healthy, false, none, vec![]), "");
+    assert_eq!(reason(Healthy, OnUpdate::Keep, none, vec![]), "");
 }
 
 #[test]
@@ -99,8 +107,8 @@ fn only_the_current_run_of_a_job_counts() {
             });
         }
     };
-    assert_eq!(reason(Completed, false, job(1), vec![task(0, Complete)]), "");
-    assert_eq!(reason(Completed, false, job(1), vec![]), "waiting for db to complete");
+    assert_eq!(reason(Completed, OnUpdate::Keep, job(1), vec![task(0, Complete)]), "");
+    assert_eq!(reason(Completed, OnUpdate::Keep, job(1), vec![]), "waiting for db to complete");
 }
 
 #[test]
@@ -119,8 +127,8 @@ fn restarts_wait_for_the_end_of_an_update() {
         });
     };
     let update = "waiting for the update of db";
-    assert_eq!(reason(Started, true, |_| {}, vec![old()]), update);
-    assert_eq!(reason(Started, false, |_| {}, vec![old()]), "");
-    assert_eq!(reason(Started, true, |_| {}, vec![task(1, Running)]), "");
-    assert_eq!(reason(Started, true, paused, vec![old()]), "");
+    assert_eq!(reason(Started, OnUpdate::Restart, |_| {}, vec![old()]), update);
+    assert_eq!(reason(Started, OnUpdate::Keep, |_| {}, vec![old()]), "");
+    assert_eq!(reason(Started, OnUpdate::Restart, |_| {}, vec![task(1, Running)]), "");
+    assert_eq!(reason(Started, OnUpdate::Restart, paused, vec![old()]), "");
 }

@@ -111,20 +111,20 @@ async fn secret_of_the_history_can_be_removed_and_is_then_named() {
 }
 
 /// Deploys a database whose new version has no secret.
-async fn drop_secret(fixture: &Fixture, prune: bool) -> ChangePlan {
+async fn drop_secret(fixture: &Fixture, unlisted: Unlisted) -> ChangePlan {
     deploy(fixture, shop(fixture, "a", "1")).await;
     finish(fixture, UpdateState::Completed).await;
     let mut second = shop(fixture, "a", "1");
     second.secrets.clear();
     container(&mut second.services[1]).secrets.clear();
     second.services[1].update_config.failure_action = types::update::FailureAction::Rollback;
-    try_deploy(fixture, second, prune).await.unwrap()
+    try_deploy(fixture, second, unlisted).await.unwrap()
 }
 
 #[tokio::test]
 async fn pruning_keeps_the_secret_of_an_automatic_rollback() {
     let fixture = Fixture::new(1, 0).await;
-    let warnings = drop_secret(&fixture, true).await.warnings.concat();
+    let warnings = drop_secret(&fixture, Unlisted::Prune).await.warnings.concat();
     assert!(warnings.contains("secret shop_key remains"), "{warnings}");
     assert!(fixture.store.state().secret_by_name("shop_key").is_some());
 }
@@ -132,7 +132,7 @@ async fn pruning_keeps_the_secret_of_an_automatic_rollback() {
 #[tokio::test]
 async fn new_secret_reaches_a_working_version_that_alone_uses_it() {
     let fixture = Fixture::new(1, 0).await;
-    drop_secret(&fixture, false).await;
+    drop_secret(&fixture, Unlisted::Keep).await;
     let read = fixture.api.get_secret("shop_key").unwrap();
     let plain = Plain::new(b"b".to_vec());
     let sealed = fixture.api.seal_key().seal(b"shop_key", plain).unwrap();

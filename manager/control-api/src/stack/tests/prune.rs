@@ -24,9 +24,9 @@ async fn pruning_and_rollback_keep_objects_outside_of_the_stack() {
     deploy(&fixture, stack("shop", &["shop_db", "shop_web"])).await;
 
     let smaller = || stack("shop", &["shop_web"]);
-    try_deploy(&fixture, smaller(), false).await.unwrap();
+    try_deploy(&fixture, smaller(), Unlisted::Keep).await.unwrap();
     assert_eq!(services(), "shop2_web shop_db shop_own shop_web");
-    try_deploy(&fixture, smaller(), true).await.unwrap();
+    try_deploy(&fixture, smaller(), Unlisted::Prune).await.unwrap();
     assert_eq!(services(), "shop2_web shop_own shop_web");
 
     deploy(&fixture, stack("shop", &["shop_new", "shop_web"])).await;

@@ -69,7 +69,7 @@ fn interrupted_after(fixture: &Fixture, transactions: usize) -> ControlApi {
 async fn large_stack_is_removed_also_after_an_interruption() {
     let fixture = Fixture::new(1, 0).await;
     for part in [0..150, 150..300] {
-        try_deploy(&fixture, numbered(part), false).await.unwrap();
+        try_deploy(&fixture, numbered(part), Unlisted::Keep).await.unwrap();
     }
     let api = interrupted_after(&fixture, 2);
     api.remove_stack("big", false).await.unwrap_err();
@@ -119,7 +119,7 @@ async fn contents_that_are_too_large_for_a_rollback_are_pruned_with_a_warning() 
     let mut stack = numbered(0..1);
     stack.configs.extend((0..3).map(|number| config(format!("big_large{number}"), 900_000)));
     deploy(&fixture, stack).await;
-    let pruned = try_deploy(&fixture, numbered(0..1), true).await.unwrap();
+    let pruned = try_deploy(&fixture, numbered(0..1), Unlisted::Prune).await.unwrap();
     assert!(pruned.warnings[0].contains("cannot be rolled back"), "{pruned:?}");
     assert_eq!(counts(&fixture), (1, 1));
 }
@@ -145,7 +145,7 @@ async fn prune_and_removal_keep_objects_of_others() {
         ..StackSpec::default()
     };
     deploy(&fixture, user(&services)).await;
-    let unpruned = try_deploy(&fixture, user(&services[1..]), false).await;
+    let unpruned = try_deploy(&fixture, user(&services[1..]), Unlisted::Keep).await;
     assert_eq!(shown(unpruned.unwrap()), ["=shop_db"]);
     assert_eq!(deploy(&fixture, user(&services[1..])).await, ["=shop_db", "-shop_web"]);
     let removed = fixture.api.remove_stack("shop", false).await.unwrap();

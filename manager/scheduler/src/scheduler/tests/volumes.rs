@@ -68,7 +68,7 @@ impl Bench {
     }
 
     fn create(&mut self, tasks: Vec<Task>) {
-        self.apply({ tasks.into_iter() }.map(|task| Action::Create(task.into())).collect());
+        self.apply(tasks.into_iter().map(|task| Action::Create(task.into())).collect());
     }
 
     /// Plans, and returns the number of the task's node.

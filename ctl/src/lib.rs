@@ -1,8 +1,8 @@
 //! `swarmctl`: the command-line client.
 //!
 //! Exit codes: 0 success, 1 daemon or cluster error, 2 usage error, 130 if waiting was interrupted
-//! (the operation continues). `run` and `exec` have the exit code of the program; 125, 126 and 127 mean
-//! that it was not executed.
+//! (the operation continues). `run` and `exec` have the exit code of the program; 125, 126 and 127
+//! mean that it was not executed.
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 

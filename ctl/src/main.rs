@@ -1,4 +1,5 @@
-//! The program `swarmctl`. Its commands are in the library, because this file is compiled after each commit.
+//! The program `swarmctl`. Its commands are in the library, because this file is compiled after
+//! each commit.
 
 fn main() -> std::process::ExitCode {
     this_process::use_builtin_name_services();

@@ -1,6 +1,6 @@
 //! All output of the program. Text from the cluster is untrusted, so everything is escaped here
-//! (see [`types::escape`]), except for container output that was requested with `--raw` and the output
-//! of `swarmctl exec`.
+//! (see [`types::escape`]), except for container output that was requested with `--raw` and the
+//! output of `swarmctl exec`.
 
 pub(crate) mod archive;
 pub(crate) mod change_plan;
@@ -106,18 +106,14 @@ pub(crate) enum Stream {
     Stderr,
 }
 
-/// Writes a line of container output behind a prefix. Unless `raw` is set, a terminal receives
-/// colors but no other control sequences. Files and pipes receive the exact bytes.
-pub(crate) fn container_line(
-    stream: Stream,
-    prefix: &str,
-    line: &[u8],
-    raw: bool,
-) -> io::Result<()> {
-    container_text(stream, prefix, line, "\n", raw)
+/// Writes a line of container output behind a prefix. A terminal receives colors but no other
+/// control sequences. Files and pipes receive the exact bytes.
+pub(crate) fn container_line(stream: Stream, prefix: &str, line: &[u8]) -> io::Result<()> {
+    container_text(stream, prefix, line, "\n", false)
 }
 
-/// Like [`container_line`], with `end` instead of the line break.
+/// Like [`container_line`], with `end` instead of the line break. With `raw`, a terminal also
+/// receives the exact bytes.
 pub(crate) fn container_text(
     stream: Stream,
     prefix: &str,

@@ -17,37 +17,40 @@ pub use reason::Reason;
 /// Metadata key with the leader's address, in the response of other managers.
 pub const LEADER_KEY: &str = "swarm-leader";
 
-/// Metadata key of requests that a manager answers from its own copy of the state, without asking a quorum.
+/// Metadata key of requests that a manager answers from its own copy of the state, without asking a
+/// quorum.
 pub const STALE_KEY: &str = "swarm-stale";
 
-/// Metadata key of responses that no quorum has confirmed, with the milliseconds for which the manager
-/// has had no leader.
+/// Metadata key of responses that no quorum has confirmed, with the milliseconds for which the
+/// manager has had no leader.
 pub const AGE_KEY: &str = "swarm-age";
 
 /// Metadata key that selects the container of a request (see `containers.proto`).
 pub const CONTAINER_KEY: &str = "swarm-container";
 
-/// Metadata key with the ID that the events of an executed program have, if its client has chosen one.
+/// Metadata key with the ID that the events of an executed program have, if its client has chosen
+/// one.
 pub const EXEC_KEY: &str = "swarm-exec";
 
 /// Metadata key of responses with the PID that an executed program has on its node.
 pub const PID_KEY: &str = "swarm-pid";
 
-/// Metadata key that selects the node of a request about several containers, or about its images, volumes or networks.
+/// Metadata key that selects the node of a request about several containers, or about its images,
+/// volumes or networks.
 pub const NODE_KEY: &str = "swarm-node";
 
 /// Metadata key that selects the shell of a failed build (see `builds.proto`).
 pub const SHELL_KEY: &str = "swarm-shell";
 
-/// Metadata key with the exit code of a command that starts a container, in errors: 126 or 127 if its
-/// program cannot be executed.
+/// Metadata key with the exit code of a command that starts a container, in errors: 126 or 127 if
+/// its program cannot be executed.
 pub const EXIT_CODE_KEY: &str = "swarm-exit-code";
 
 /// Metadata key with the permission for a request that a manager sends to the node of a container.
 pub const PERMISSION_KEY: &str = "swarm-permission";
 
-/// Maximum time between two attempts of an agent to open a session with a manager. A new leader waits
-/// at least this long before it replaces the tasks of a node that did not connect.
+/// Maximum time between two attempts of an agent to open a session with a manager. A new leader
+/// waits at least this long before it replaces the tasks of a node that did not connect.
 pub const SESSION_RETRY_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Maximum size of the input that a client sends to a program in a container before the program has
@@ -105,6 +108,7 @@ mod packages {
 
 /// Image builds of a single node.
 pub use packages::swarm::builds::v1 as builds;
+/// Certificates of nodes.
 pub use packages::swarm::ca::v1 as ca;
 /// Requests to containers, wherever they run.
 pub use packages::swarm::containers::v1 as containers;
@@ -120,11 +124,13 @@ pub use packages::swarm::events::v1 as events;
 pub use packages::swarm::images::v1 as images;
 /// Containers and networks that belong to a single node.
 pub use packages::swarm::local::v1 as local;
+/// Logs of containers.
 pub use packages::swarm::logs::v1 as logs;
 /// Requests of managers to nodes without a session.
 pub use packages::swarm::node::v1 as node;
 /// Objects of the cluster.
 pub use packages::swarm::objects::v1 as objects;
+/// Messages between the members of the Raft group.
 pub use packages::swarm::raft::v1 as raft;
 /// Transactions and snapshots of the store.
 pub use packages::swarm::store::v1 as store;

@@ -43,7 +43,8 @@ fn parse_from(arguments: &[OsString]) -> Result<ArgMatches, Error> {
     })
 }
 
-/// Parses a valid command such as `run`, `exec` or `ps` without describing all others to clap, which is slow.
+/// Parses a valid command such as `run`, `exec` or `ps` without describing all others to clap,
+/// which is slow.
 fn parse_for_containers(arguments: &[OsString]) -> Option<ArgMatches> {
     let name = arguments.get(1)?.to_str()?;
     let program = TopCommand::has_subcommand(name).then(Program::<TopCommand>::command)?;
@@ -69,7 +70,7 @@ fn with_boolean_values(command: Command) -> Command {
             ArgAction::Set if is_boolean(&argument) => argument.value_parser(boolean),
             _ => argument,
         })
-        // Only for the command that runs: there are hundreds of flags.
+        // Deferred, so that only the command that runs is changed: there are hundreds of flags.
         .mut_subcommands(|command| command.defer(with_boolean_values))
 }
 
@@ -79,7 +80,7 @@ fn is_boolean(argument: &Arg) -> bool {
     argument.get_action().takes_values() && names.eq(["true", "false"])
 }
 
-/// Replaces suggestions that are only similar words by advice about what Docker calls so.
+/// Replaces clap's suggestion of a similar word by advice, if the unknown word is one of Docker.
 fn explain(mut error: Error, arguments: &[OsString]) -> Error {
     let (given, suggested) = match error.kind() {
         ErrorKind::InvalidSubcommand => {

@@ -1,5 +1,5 @@
-//! The program under the name `docker`. It translates Docker's global options and the few commands that
-//! differ, and continues as `swarmctl`.
+//! The program under the name `docker`. It translates Docker's global options and the few commands
+//! that differ, and continues as `swarmctl`.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::process::CommandExt as _;
@@ -19,7 +19,7 @@ use crate::output;
 
 /// The socket on which every daemon serves Docker's API, unless it has another `--run-dir`.
 const DOCKER_HOST_DEFAULT: &str = "unix:///run/swarm/docker.sock";
-/// Name of the socket for `swarmctl`, which is next to it.
+/// Name of the socket for `swarmctl`, which is in the directory of the socket with Docker's API.
 const OWN_SOCKET: &str = "swarmd.sock";
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -78,7 +78,7 @@ pub(crate) async fn run() -> Result<(), Error> {
     let failed = |error: std::io::Error| Error::Failed(format!("cannot run swarmctl: {error}"));
     let mut swarmctl = std::process::Command::new(std::env::current_exe().map_err(failed)?);
     swarmctl.arg0("swarmctl").args(docker.arguments());
-    // Credential helpers need it too.
+    // Credential helpers also read this variable.
     if let Some(dir) = &docker.config {
         swarmctl.env("DOCKER_CONFIG", dir);
     }
@@ -125,7 +125,8 @@ impl Docker {
                         .extend(["system", "prune", "--keep-named-volumes"].map(OsString::from));
                     rest = &rest[1..];
                 }
-                // On a manager, `swarmctl` creates an overlay network, which containers cannot join.
+                // On a manager, `swarmctl` creates an overlay network, which containers cannot
+                // join.
                 Some("network") if rest.first().is_some_and(|verb| verb == "create") => {
                     arguments.extend(["network", "create", "--prefer-local"].map(OsString::from));
                     rest = &rest[1..];
@@ -144,8 +145,8 @@ impl Docker {
     }
 }
 
-/// Finds the socket for `swarmctl` of the daemon that serves Docker's API at `host`. It compares the
-/// processes, because a command for another engine must never change this node.
+/// Finds the socket for `swarmctl` of the daemon that serves Docker's API at `host`. It compares
+/// the processes, because a command for another engine must never change this node.
 async fn own_socket(host: &str, usual: &str) -> Option<String> {
     let given = socket_path(host)?;
     let daemon = listener(&given).await?;
@@ -159,7 +160,7 @@ async fn own_socket(host: &str, usual: &str) -> Option<String> {
     None
 }
 
-/// Whether a socket answers like Docker's API. That for `swarmctl` only has HTTP/2.
+/// Whether a socket answers like Docker's API. The socket for `swarmctl` only serves HTTP/2.
 async fn serves_http1(host: &str) -> bool {
     let ask = async {
         let mut stream = UnixStream::connect(socket_path(host)?).await.ok()?;
@@ -179,14 +180,14 @@ fn socket_path(host: &str) -> Option<PathBuf> {
     }
 }
 
-/// The process that listens on a socket. Those outside of this PID namespace are unknown.
+/// The process that listens on a socket. `None` if it is outside of this PID namespace.
 async fn listener(socket: &Path) -> Option<i32> {
     let stream = UnixStream::connect(socket).await.ok()?;
     stream.peer_cred().ok()?.pid().filter(|pid| *pid > 0)
 }
 
-/// Copies in both directions until the daemon closes the connection. The end of the input only closes one
-/// direction: `docker run -i` still waits for the output of its container then.
+/// Copies in both directions until the daemon closes the connection. The end of the input only
+/// closes one direction: `docker run -i` still waits for the output of its container then.
 async fn relay(
     mut daemon: UnixStream,
     mut input: impl AsyncRead + Unpin,

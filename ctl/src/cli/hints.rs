@@ -2,8 +2,8 @@
 
 use clap::Command;
 
-/// Commands of Docker that do not exist. The second text follows `swarmctl`; it is empty if there is no
-/// equivalent.
+/// Commands of Docker that do not exist. The second text follows `swarmctl`; it is empty if there
+/// is no equivalent.
 const COMMANDS: [(&str, &str); 6] = [
     ("bake", "compose build"),
     ("checkpoint", ""),
@@ -13,8 +13,8 @@ const COMMANDS: [(&str, &str); 6] = [
     ("trust", ""),
 ];
 
-/// Flags of `run`, which are those of Docker, and the ones of services. Where a command has no such flag,
-/// but one with `-add`, it is that one.
+/// Pairs of a flag of `run` and its equivalent for services. If a command only has the equivalent
+/// with the suffix `-add`, the advice names that form.
 const FLAGS: [(&str, &str); 22] = [
     ("--add-host", "--host"),
     ("--cpus", "--limit-cpu"),
@@ -40,7 +40,8 @@ const FLAGS: [(&str, &str); 22] = [
     ("-p", "--publish"),
 ];
 
-/// Commands and flags of Docker Compose that `swarmctl compose` lacks, at least in some of its commands.
+/// Commands and flags of Docker Compose that `swarmctl compose` lacks, at least in some of its
+/// commands.
 const OF_COMPOSE: &str = "attach bridge commit create events export pause publish scale stats unpause \
     volumes wait watch --all-resources --always-recreate-deps --ansi --attach --attach-dependencies \
     --compatibility --dry-run --environment --format --hash --menu --no-attach --no-interpolate \

@@ -32,8 +32,8 @@ pub(crate) struct Attach {
 
 impl Attach {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut containers = host.connect().await?.container(&self.task)?;
-        let document = described(&mut containers).await?;
+        let containers = host.connect().await?.container(&self.task)?;
+        let document = described(&containers).await?;
         // The daemon would wait for the next start.
         let problem = match document.state.status {
             Status::Running => None,
@@ -52,7 +52,7 @@ impl Attach {
             forwards_signals: self.sig_proxy && !has_terminal,
         };
         options.check("use --no-stdin")?;
-        let mut session = Session::attach(&mut containers, options).await?;
+        let mut session = Session::attach(&containers, options).await?;
         session.redraw();
         session.run().await?.into_exit()
     }

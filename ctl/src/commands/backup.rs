@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::flags::secret_input;
+use crate::flags::secret_input::{self, KeyUse};
 use crate::output;
 use crate::output::human;
 
@@ -88,14 +88,15 @@ impl Create {
             let problem = format!("--every must be at least {EVERY_MIN:?}");
             return Err(Error::Usage(problem));
         }
-        let key = secret_input::backup_key(self.key_file.as_deref(), true)?;
+        let key = secret_input::backup_key(self.key_file.as_deref(), KeyUse::Encrypt)?;
         let Some(every) = self.every else {
             return images::check_complete(&self.write(host, &file, &key).await?);
         };
         loop {
             let pause = match self.write(host, &file, &key).await {
                 Ok(header) => {
-                    // Early repetitions would replace the older backups, which can have these images.
+                    // A backup that lacks images is not repeated early: the repetitions would
+                    // replace older backups, which can still have these images.
                     if let Err(error) = images::check_complete(&header) {
                         error.print();
                     }

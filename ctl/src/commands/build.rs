@@ -1,4 +1,19 @@
 //! `swarmctl build`: images from Dockerfiles.
+//!
+//! A build is one call with a stream in each direction. The node runs the build, and requests from
+//! this machine only the data that it needs. [`answers`] serves one such request at a time, while
+//! the progress continues to arrive.
+//!
+//! ```text
+//! swarmctl                     node
+//! Start(Dockerfile, flags) ->
+//!                          <-  List(context)
+//! Listing, ...             ->
+//!                          <-  Read(numbers of files)
+//! Content, ...             ->
+//!                          <-  Step, Output, ...
+//!                          <-  Built, or Failure
+//! ```
 
 mod agents;
 mod answers;
@@ -64,7 +79,7 @@ impl Build {
         let mut agents = Agents::start(&self.ssh, requests.clone()).await?;
         let node = node::select(connection, self).await?;
         let builds = connection.builds(node.as_deref())?;
-        // The queue is empty.
+        // The queue is still empty, so this does not wait for the call.
         send(&requests, Request::Start(start)).await;
         let mut responses = builds.build(ReceiverStream::new(stream)).await?;
         let mode = if self.quiet { ProgressMode::Quiet } else { self.progress };
@@ -101,7 +116,7 @@ impl Build {
                     | Response::Secret(_)
                     | Response::FindStep(_)),
                 ) => {
-                    // The daemon sends the next one after the answer.
+                    // The queue has room, because the daemon waits for each answer.
                     drop(questions.try_send(question));
                 }
                 Some(Response::Agent(data)) => agents.receive(data),
@@ -122,7 +137,7 @@ impl Build {
     }
 }
 
-/// The daemon explains why it has ended the connection.
+/// Sends a request. A failure is ignored, because the responses explain why the call has ended.
 async fn send(requests: &mpsc::Sender<wire::BuildRequest>, request: Request) {
     let request = Some(request);
     drop(requests.send(wire::BuildRequest { request }).await);
@@ -143,5 +158,5 @@ async fn shell(builds: BuildsClient, key: String) -> Result<(), Error> {
         detach_keys: "ctrl-p,ctrl-q".parse::<DetachKeys>().map_err(Error::Usage)?,
         forwards_signals: true,
     };
-    Session::shell(&mut builds, &key, options).await?.run().await.map(drop)
+    Session::shell(&builds, &key, options).await?.run().await.map(drop)
 }

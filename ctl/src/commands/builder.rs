@@ -1,7 +1,7 @@
 //! `swarmctl builder`, which is also called `buildx`.
 //!
-//! Each node has one builder. Scripts for buildx create and select builders first, so these commands
-//! accept every name for it.
+//! Each node has one builder. Scripts for buildx create and select builders first, so these
+//! commands accept every name for it.
 
 use clap::{Args, Subcommand};
 use proto::builds::{GetUsageRequest, PruneRequest};
@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::flags::node::NodeFlag;
 use crate::flags::prune::{PruneFlags, help, print_reclaimed};
 use crate::output;
-use crate::output::format::{Column, Format, print_list, row, shown};
+use crate::output::format::{Column, Format, print_rows, row, shown};
 
 /// Name of the builder of a node, as in Docker.
 const NAME: &str = "default";
@@ -207,6 +207,6 @@ impl Ls {
         // The builder runs whenever its daemon responds.
         version::of_server(&host.connect().await?).await?;
         let cells = [NAME.into(), DRIVER.into(), "running".into()];
-        print_list(&COLUMNS, vec![row(&COLUMNS, cells)], self.format.as_ref(), false)
+        print_rows(&COLUMNS, vec![row(&COLUMNS, cells)], self.format.as_ref())
     }
 }

@@ -82,7 +82,7 @@ impl Cp {
         let existing = match (existing, &destination) {
             (Some(existing), _) => existing,
             (None, Location::Container { key, path }) => {
-                find(&mut connection.container(key)?, key, path).await?
+                find(&connection.container(key)?, key, path).await?
             }
             (None, _) => Destination::stream(),
         };

@@ -56,14 +56,15 @@ impl Dashboard {
     }
 }
 
-/// All users see the arguments of a browser, so it receives a private file that leads to the address.
+/// Starts a browser. All users of the machine can see its arguments, so it receives a private file
+/// that leads to the address.
 fn open(url: &str) -> Option<NamedTempFile> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let desktop = variable("DISPLAY").or(variable("WAYLAND_DISPLAY")).map(|_| "xdg-open".into());
     let mut browser = tokio::process::Command::new(variable("BROWSER").or(desktop)?);
     let mut file = NamedTempFile::with_suffix(".html").ok()?;
     write!(file, "<!doctype html><meta http-equiv=refresh content='0; url={url}'>").ok()?;
-    // In a group of its own, it survives Ctrl-C.
+    // In a process group of its own, the browser survives Ctrl-C.
     browser
         .arg(file.path())
         .process_group(0)

@@ -103,7 +103,10 @@ impl Log {
     async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         match self.filter {
-            None => Ok(output::line(fetch(&connection).await?.1.log_filter)?),
+            None => {
+                let (_, info) = fetch(&connection).await?;
+                Ok(output::line(info.log_filter)?)
+            }
             Some(filter) => {
                 let daemon = connection.daemon()?;
                 daemon.set_log_filter(SetLogFilterRequest { filter }).await?;

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::error::Error;
 use crate::output;
-use crate::output::format::{Column, Format, print_list, row, shown};
+use crate::output::format::{Column, Format, print_rows, row, shown};
 use finding::{Finding, Verdict};
 
 const CONFIG_DEFAULT: &str = "/etc/docker/daemon.json";
@@ -70,9 +70,9 @@ impl DockerCheck {
             let values = [kind, finding.name, verdict, finding.details];
             row(&COLUMNS, values.map(Value::from))
         });
-        print_list(&COLUMNS, rows.collect(), self.format.as_ref(), false)?;
+        print_rows(&COLUMNS, rows.collect(), self.format.as_ref())?;
         if is_refused {
-            // The reasons are the output.
+            // The output already shows the reasons, so only the exit code remains.
             Err(Error::Several(vec![]))
         } else {
             Ok(())

@@ -21,7 +21,7 @@ use crate::connection::connect::{Connection, Host};
 use crate::connection::daemon_address::DaemonAddress;
 use crate::error::Error;
 use crate::output;
-use crate::output::format::{Column, Format, print_list, row, shown};
+use crate::output::format::{Column, Format, print_rows, row, shown};
 use crate::output::human::count;
 
 /// State directory of a daemon that does not run.
@@ -80,7 +80,7 @@ impl Doctor {
         match format {
             Some(format) => {
                 let rows = findings.iter().map(as_row).collect();
-                print_list(&COLUMNS, rows, Some(&format), false)?;
+                print_rows(&COLUMNS, rows, Some(&format))?;
             }
             None => output::write(&page(nodes, &findings))?,
         }

@@ -123,6 +123,7 @@ fn line(event: &Event) -> String {
     types::escape::value(&line).into_owned()
 }
 
+/// The nanoseconds of `--since` or `--until`. A given time is at least 1, because 0 means none.
 fn point(flag: &str, text: Option<&str>, now: Timestamp) -> Result<u64, Error> {
     let Some(text) = text else {
         return Ok(0);

@@ -105,8 +105,8 @@ impl ExecOptions {
             has_input: options.has_input,
             ..self.start()?
         };
-        let mut containers = host.connect().await?.container(task)?;
-        let session = Session::exec(&mut containers, start, options).await?;
+        let containers = host.connect().await?.container(task)?;
+        let session = Session::exec(&containers, start, options).await?;
         session.run().await?.into_exit()
     }
 }

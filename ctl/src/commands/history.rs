@@ -12,7 +12,7 @@ use types::id::SHORT_ID_LEN;
 use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output::format::{
-    Column, Format, Row, hidden, is_default_table, json, print_list, print_objects, row, shown,
+    Column, Format, Row, hidden, is_default_table, json, print_objects, print_rows, row, shown,
 };
 use crate::output::{self, change_plan, human};
 
@@ -52,7 +52,7 @@ impl HistoryFlags {
         let format = self.format.as_ref();
         let Some(number) = self.diff else {
             let rows = rows(&views, is_service, Timestamp::now());
-            return print_list(&COLUMNS, rows, format, false);
+            return print_rows(&COLUMNS, rows, format);
         };
         let Some(view) = views.iter().find(|view| view.number == number) else {
             let numbers: Vec<String> = views.iter().map(|view| view.number.to_string()).collect();
@@ -71,14 +71,16 @@ impl HistoryFlags {
     }
 }
 
-/// The last deployments, oldest first. A daemon that fails here would also ignore the number in a rollback.
+/// The last deployments, oldest first. A daemon that fails here would also ignore the number in a
+/// rollback.
 pub(crate) async fn deployments(
     connection: &Connection,
     of: Of,
 ) -> Result<Vec<DeploymentView>, Error> {
     let request = ListDeploymentsRequest { of: Some(of) };
     let response = match connection.control().list_deployments(request).await {
-        // Every role may read histories, but an earlier daemon denies the RPCs that it does not know.
+        // Every role may read histories, but an earlier daemon denies the RPCs that it does not
+        // know.
         Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) => {
             return Err(Error::Failed(format!(
                 "the daemon provides no history ({}): check that it has the version of swarmctl",
@@ -128,7 +130,7 @@ pub(crate) fn summary(view: &DeploymentView, is_service: bool) -> String {
         _ if view.is_automatic => "automatic rollback".to_owned(),
         (Some(number), _) => format!("rollback to {number}"),
         (None, Some(service)) if is_service => {
-            // Without the spec before it, all fields look new.
+            // If the previous spec is unknown, all fields look new.
             let are_changes =
                 service.effect == ObjectEffect::Update && view.changes.warnings.is_empty();
             let fields =
@@ -144,7 +146,8 @@ pub(crate) fn summary(view: &DeploymentView, is_service: bool) -> String {
     }
 }
 
-/// The path without its common start, or the new image. It has the start of its digest if only that is new.
+/// The path without its common start, or the new image. It has the start of its digest if only that
+/// is new.
 fn field_name(change: &FieldChange) -> String {
     match &change.new {
         Some(image) if change.field == IMAGE_FIELD => {

@@ -51,8 +51,7 @@ impl Info {
         let status = if connection.is_remote() {
             remote_status(&connection).await?
         } else {
-            let daemon = connection.daemon()?;
-            daemon.get_status(GetStatusRequest {}).await?
+            connection.daemon()?.get_status(GetStatusRequest {}).await?
         };
         let manages = status.state() == State::Active && status.role() == NodeRole::Manager;
         let summary = if manages { Some(summary(&connection).await) } else { None };
@@ -112,7 +111,9 @@ async fn summary(connection: &Connection) -> Result<ClusterSummary, Error> {
         timeout_factor: cluster.timeout_factor.max(1),
         routes: spec.routes.and_then(|routes| routes.try_into().ok()),
         verifies_local_images: spec.verify_local_images == Some(true),
-        trusted_keys: { spec.trusted_keys.into_iter() }
+        trusted_keys: spec
+            .trusted_keys
+            .into_iter()
             .map(TryInto::try_into)
             .collect::<Result<_, _>>()?,
     })
@@ -163,8 +164,7 @@ fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &s
 }
 
 fn warnings(status: &GetStatusResponse) -> Vec<String> {
-    let warnings = status.ignored_settings.iter();
-    warnings.map(|warning| format!("WARNING: {}", warning.problem)).collect()
+    status.ignored_settings.iter().map(|warning| format!("WARNING: {}", warning.problem)).collect()
 }
 
 fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {

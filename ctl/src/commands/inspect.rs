@@ -72,7 +72,8 @@ async fn find(connection: &Connection, key: String, with_size: bool) -> Result<V
             // The name of a service also selects its only container.
             Ok(object) if *kind == Kind::Container && is_of_service(&object, &key) => {}
             Ok(object) => found.push((*kind, object)),
-            // Workers do not know the objects of the swarm, and remote managers not those of a node.
+            // Workers do not know the objects of the swarm, and remote managers not those of a
+            // node.
             Err(error) if error.is_missing() || error.needs_manager() => {}
             Err(Error::Usage(_)) if connection.is_remote() => {}
             Err(Error::Refused(status)) if status.code() == Code::FailedPrecondition => {
@@ -132,7 +133,7 @@ impl Kind {
         with_size: bool,
     ) -> Result<Value, Error> {
         match self {
-            Self::Container => container(&mut connection.container(&key)?, with_size).await,
+            Self::Container => container(&connection.container(&key)?, with_size).await,
             Self::Image => image::inspect::find(connection, key).await,
             Self::Network => network::inspect::find(connection, key, false).await,
             Self::Volume => volume::inspect::find(connection, key).await,

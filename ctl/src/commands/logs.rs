@@ -9,7 +9,6 @@ use types::id::short_id;
 use crate::commands::service::logs::Logs as ServiceLogs;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output::task_list::truncate;
 
 /// Fetch the logs of a container, a task or a service
 #[derive(Args, Debug)]
@@ -33,7 +32,8 @@ impl Logs {
                 self.check_names(&connection).await?;
                 self.logs.print_all(&connection, batches).await
             }
-            // Also without a leader, this node has the logs of its containers. It follows only one at a time.
+            // Also without a leader, this node has the logs of its containers. It can only follow
+            // one container at a time.
             Err(error @ Error::Refused(_)) if !options.follow || self.logs.keys().len() == 1 => {
                 let of_node = self.print_of_node(&connection, options).await;
                 of_node.map_err(|other| {
@@ -54,16 +54,15 @@ impl Logs {
         let Ok(list) = connection.local_containers()?.list(request).await else {
             return Ok(());
         };
-        let containers = list.containers;
         let is_same = |container: &&Container| {
             !container.is_task && self.logs.keys().contains(&container.name)
         };
-        match containers.iter().find(is_same) {
+        match list.containers.iter().find(is_same) {
             None => Ok(()),
             Some(Container { name, id, .. }) => Err(Error::Failed(format!(
                 "{name} is ambiguous: use `swarmctl service logs {name}` for the service or task, and \
                  `swarmctl logs {}` for the container",
-                short_id(id).to_owned()
+                short_id(id)
             ))),
         }
     }

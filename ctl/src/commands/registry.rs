@@ -64,7 +64,8 @@ impl ImageFlags {
     }
 }
 
-/// A client for a command that has the flag `--insecure`, because it reaches a registry without the daemon.
+/// A client for a command that has the flag `--insecure`, because it reaches a registry without the
+/// daemon.
 pub(crate) fn direct_client(registry: &str, is_insecure: bool) -> Client {
     Client::new(Options {
         insecure_registries: Vec::from_iter(is_insecure.then(|| registry.to_owned())),

@@ -6,7 +6,7 @@ use registry::FoundRepository;
 use crate::commands::registry::{DOCKER_HUB, credentials, direct_client};
 use crate::error::Error;
 use crate::flags::filter::{Filter, Filters};
-use crate::output::format::{Column, Format, Row, print_list, row, shown};
+use crate::output::format::{Column, Format, Row, print_rows, row, shown};
 use crate::output::task_list::truncate;
 
 const COLUMNS: [Column; 4] = [
@@ -67,7 +67,7 @@ impl Search {
                 && stars.iter().all(|min| repository.star_count >= *min)
         });
         let rows = found.into_iter().map(|hit| self.row(registry, hit));
-        print_list(&COLUMNS, rows.collect(), self.format.as_ref(), false)
+        print_rows(&COLUMNS, rows.collect(), self.format.as_ref())
     }
 
     fn row(&self, registry: &str, repository: FoundRepository) -> Row {

@@ -55,7 +55,7 @@ pub(crate) enum Command {
 
 impl Command {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        // The commands with all flags of a service are large.
+        // The futures of some commands are large, so they are boxed.
         match self {
             Self::Create(command) => Box::pin(command.run(host)).await,
             Self::Exec(command) => Box::pin(command.run(host)).await,

@@ -57,7 +57,7 @@ impl Stats {
             table.add_stopped(sources.stopped().await?);
         }
         sources.search().await?;
-        // By node. Others continue.
+        // The error of each node whose stream has failed. The other nodes continue.
         let mut problems = BTreeMap::new();
         let mut screen = Screen::default();
         let mut updates = interval(PERIOD);

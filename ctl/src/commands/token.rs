@@ -155,9 +155,7 @@ fn listed(view: &JoinTokenView, now: Timestamp) -> crate::output::format::Row {
 }
 
 async fn list(connection: &Connection) -> Result<Vec<JoinTokenView>, Error> {
-    let control = connection.control();
-    let response = control.list_join_tokens(ListJoinTokensRequest {});
-    Ok(response.await?.tokens)
+    Ok(connection.control().list_join_tokens(ListJoinTokensRequest {}).await?.tokens)
 }
 
 /// Display a join token

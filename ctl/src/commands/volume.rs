@@ -69,9 +69,7 @@ pub(crate) async fn unused(
     all: bool,
     filters: &Filters<'_>,
 ) -> Result<Vec<String>, Error> {
-    let client = connection.volumes()?;
-    let list = client.list(ListVolumesRequest::default()).await?;
-    let mut volumes = list.volumes;
+    let mut volumes = connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes;
     volumes.retain(|volume| candidate(volume).is_pruned(all, filters));
     Ok(volumes.into_iter().map(|volume| volume.name).collect())
 }

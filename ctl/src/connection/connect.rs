@@ -45,7 +45,8 @@ const UNREAD_BYTES_MAX: u32 = 1 << 30;
 pub(crate) struct Host {
     transport: Transport,
     permits_stale: bool,
-    /// The node whose containers, images and volumes the command manages, if the user has selected one.
+    /// The node whose containers, images and volumes the command manages, if the user has selected
+    /// one.
     node: Option<String>,
 }
 
@@ -161,7 +162,8 @@ impl Interceptor for Traced {
     }
 }
 
-/// Selects the container or the node of a request. Without a header, it is the node that receives it.
+/// Selects the container or the node of a request. Without a header, it is the node that receives
+/// it.
 #[derive(Clone, Debug)]
 pub(crate) struct Target(Option<(&'static str, MetadataValue<Ascii>)>);
 
@@ -255,8 +257,8 @@ impl Connection {
         self.remote.is_some()
     }
 
-    /// Fails if the daemon would ignore the selection of a node, and change its own objects instead. Remote
-    /// managers of such a version deny the requests.
+    /// Fails if the daemon would ignore the selection of a node, and change its own objects
+    /// instead. Remote managers of such a version deny the requests.
     pub(crate) async fn check_reaches_nodes(&self) -> Result<(), Error> {
         if self.is_remote() {
             return Ok(());
@@ -370,7 +372,8 @@ impl Connection {
         rpc::Channel::new(InterceptedService::new(self.channel.clone(), target))
     }
 
-    /// The selected node, or the machine of the daemon. A context has several managers, so it has no default.
+    /// The selected node, or the machine of the daemon. A context has several managers, so it has
+    /// no default.
     fn machine(&self) -> Result<Target, Error> {
         match (&self.node, &self.remote) {
             (Some(node), _) => Target::new(proto::NODE_KEY, node),

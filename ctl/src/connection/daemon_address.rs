@@ -72,7 +72,7 @@ impl FromStr for SshHost {
             None if after.is_empty() => None,
             None => return Err(invalid()),
         };
-        // `ssh` must not read them as options, nor the remote shell as commands.
+        // `ssh` must not read these parts as options, nor the remote shell as commands.
         let is_word = |word: &str, also: &str| {
             let fits = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c) || also.contains(c);
             !word.is_empty() && !word.starts_with('-') && word.chars().all(fits)

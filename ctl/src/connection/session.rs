@@ -1,4 +1,19 @@
 //! Connects the user's terminal and standard streams to a program in a container.
+//!
+//! A session is one call with a stream in each direction. The daemon reports how much input the
+//! program has received. Standard input is only read while less than [`EXEC_INPUT_BYTES_MAX`] is
+//! unconfirmed, and signals are sent before pending input. A program that never reads can therefore
+//! be interrupted.
+//!
+//! ```text
+//! swarmctl                  daemon
+//! Start, or Attach      ->
+//! Input("ls\n")         ->
+//!                       <-  InputWritten(3)
+//!                       <-  Output, Errors, ...
+//! CloseInput            ->
+//!                       <-  Result(exit code)
+//! ```
 
 mod terminal;
 
@@ -49,7 +64,8 @@ impl SessionOptions {
         self.has_input && self.has_terminal
     }
 
-    /// Checks that the program's terminal can be that of the user. `advice` is how to do without it.
+    /// Checks that the program's terminal can be that of the user. `advice` is how to do without
+    /// it.
     pub(crate) fn check(&self, advice: &str) -> Result<(), Error> {
         if self.is_raw() && !std::io::stdin().is_terminal() {
             let problem = format!("standard input is not a terminal: {advice}");
@@ -98,8 +114,8 @@ impl Session {
         Ok(Self::new(options, requests, responses))
     }
 
-    /// Connects to the program of a container. The session receives all output from now on, so a new
-    /// container can be started afterward.
+    /// Connects to the program of a container. The session receives all output from now on, so a
+    /// new container can be started afterward.
     pub(crate) async fn attach(
         containers: &ContainersClient,
         options: SessionOptions,
@@ -154,7 +170,8 @@ impl Session {
         self.hidden = streams;
     }
 
-    /// Has a program that draws the whole terminal do so again. Programs only notice changes of its size.
+    /// Makes a program that draws the whole terminal do so again. Programs only notice changes of
+    /// the size, so the size changes twice.
     pub(crate) fn redraw(&mut self) {
         if self.options.has_terminal {
             let size = size();
@@ -245,7 +262,8 @@ impl Session {
         }
     }
 
-    /// Before pending input, which the program may never read.
+    /// Passes a signal or a new size on. It overtakes pending input, which the program may never
+    /// read.
     fn handle(&mut self, notice: Notice) -> Result<(), Error> {
         let request = match notice {
             Notice::Resized => Request::Resize(size()),

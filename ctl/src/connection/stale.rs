@@ -1,4 +1,5 @@
-//! Answers from a manager's own copy of the state: on request, or with a warning if it has no leader.
+//! Answers from a manager's own copy of the state: on request, or with a warning if it has no
+//! leader.
 
 use std::sync::Once;
 use std::task::{Context, Poll};

@@ -84,9 +84,7 @@ impl ContainerFlags {
 
     /// Whether the container has standard input, and whether it has a terminal.
     pub(crate) fn streams(&self) -> (bool, bool) {
-        let input = self.interactive;
-        let terminal = self.tty;
-        (input.unwrap_or_default(), terminal.unwrap_or_default())
+        (self.interactive.unwrap_or_default(), self.tty.unwrap_or_default())
     }
 
     /// Applies the given flags to the spec.

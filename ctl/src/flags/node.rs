@@ -48,14 +48,27 @@ pub(crate) struct NodesFlags {
     all_nodes: bool,
 }
 
+/// Whether nodes add up the sizes of files for a list, which takes longer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Sizes {
+    Omitted,
+    Computed,
+}
+
+impl Sizes {
+    pub(crate) fn computed_if(is_needed: bool) -> Self {
+        if is_needed { Self::Computed } else { Self::Omitted }
+    }
+}
+
 impl NodesFlags {
-    /// Reads the rows of each selected node, and prints them. Nodes that do not respond are errors after the
-    /// list of the others.
+    /// Reads the rows of each selected node, and prints them. Nodes that do not respond are errors
+    /// after the list of the others.
     pub(crate) async fn list(
         &self,
         host: &Host,
         mut columns: Vec<Column>,
-        with_sizes: bool,
+        sizes: Sizes,
         read: impl AsyncFn(&Connection) -> Result<Vec<Row>, Error>,
         print: impl FnOnce(&[Column], Vec<Row>) -> Result<(), Error>,
     ) -> Result<(), Error> {
@@ -66,7 +79,10 @@ impl NodesFlags {
         }
         connection.check_reaches_nodes().await?;
         let nodes = nodes(&connection).await?;
-        let limit = if with_sizes { SIZES_MAX } else { RESPONSE_MAX };
+        let limit = match sizes {
+            Sizes::Omitted => RESPONSE_MAX,
+            Sizes::Computed => SIZES_MAX,
+        };
         let results = nodes.iter().map(async |node| {
             let connection = connection.on_node(node.id.as_str());
             let rows = within(limit, Box::pin(read(&connection))).await;

@@ -25,9 +25,7 @@ impl PruneFlags {
 
     /// The filters as the services of the local node expect them.
     pub(crate) fn texts(&self) -> Vec<String> {
-        let filters = self.filters.iter();
-        let texts = filters.map(|Filter { key, value }| format!("{key}={value}"));
-        texts.collect()
+        self.filters.iter().map(|Filter { key, value }| format!("{key}={value}")).collect()
     }
 
     /// Prompts the user for confirmation, unless `--force` is set.

@@ -50,8 +50,7 @@ pub(crate) fn secret(
 /// in JSON.
 pub(crate) fn password_from_stdin() -> Result<String, Error> {
     let mut text = String::new();
-    let input = std::io::stdin().take(PASSWORD_LEN_MAX);
-    let read = { input }.read_to_string(&mut text);
+    let read = std::io::stdin().take(PASSWORD_LEN_MAX).read_to_string(&mut text);
     read.map_err(|error| unreadable("password", &error))?;
     let password = text.strip_suffix('\n').unwrap_or(&text);
     let password = password.strip_suffix('\r').unwrap_or(password);
@@ -61,9 +60,21 @@ pub(crate) fn password_from_stdin() -> Result<String, Error> {
     Ok(password.to_owned())
 }
 
+/// The purpose for which the key of a backup is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyUse {
+    /// The key must have a minimum length, and a terminal prompts for it twice.
+    Encrypt,
+    Decrypt,
+}
+
 /// Reads the key of a backup: a passphrase or random data from a file, or a passphrase from a
-/// terminal, twice if it is `new`. Line breaks at the end of a file do not count.
-pub(crate) fn backup_key(file: Option<&Path>, is_new: bool) -> Result<Zeroizing<Vec<u8>>, Error> {
+/// terminal. Line breaks at the end of a file do not count.
+pub(crate) fn backup_key(
+    file: Option<&Path>,
+    purpose: KeyUse,
+) -> Result<Zeroizing<Vec<u8>>, Error> {
+    let is_new = purpose == KeyUse::Encrypt;
     let mut key = Zeroizing::new(Vec::new());
     match file {
         Some(path) if path == Path::new("-") => {
@@ -152,7 +163,8 @@ impl NoEcho {
     fn new() -> std::io::Result<Self> {
         let before = tcgetattr(std::io::stdin())?;
         let mut silent = before.clone();
-        // Ctrl-C is read as a character that ends the line, because the signal would leave the terminal without echo.
+        // Ctrl-C is read as a character that ends the line, because the signal would leave the
+        // terminal without echo.
         silent.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
         silent.special_codes[SpecialCodeIndex::VEOL] = INTERRUPT as u8;
         tcsetattr(std::io::stdin(), OptionalActions::Flush, &silent)?;
@@ -219,11 +231,11 @@ mod tests {
             ("\n", None),
         ] {
             std::fs::write(&path, text).unwrap();
-            let key = backup_key(Some(&path), true).ok();
+            let key = backup_key(Some(&path), KeyUse::Encrypt).ok();
             assert_eq!(key.as_ref().map(|key| &***key), expected.map(str::as_bytes));
         }
         std::fs::write(&path, "short").unwrap();
-        assert_eq!(**backup_key(Some(&path), false).unwrap(), *b"short");
+        assert_eq!(**backup_key(Some(&path), KeyUse::Decrypt).unwrap(), *b"short");
     }
 
     #[test]

@@ -36,8 +36,8 @@ impl FromStr for Format {
     }
 }
 
-/// Parses a template. Converts the sequences `\t` and `\n` to a tab and a line break, because shells
-/// pass them unchanged.
+/// Parses a template. Converts the sequences `\t` and `\n` to a tab and a line break, because
+/// shells pass them unchanged.
 fn parse(text: &str) -> Result<Template, TemplateError> {
     Template::parse(&text.replace("\\t", "\t").replace("\\n", "\n"))
 }
@@ -80,7 +80,7 @@ pub(crate) fn row<const N: usize>(columns: &[Column; N], values: [Value; N]) -> 
     let mut pairs: Vec<_> =
         columns.iter().map(|column| column.name.to_owned()).zip(values).collect();
     // The keys of a JSON row are sorted, as in Docker.
-    pairs.sort_by(|a, b| a.0.cmp(&b.0));
+    pairs.sort_by(|(a, _), (b, _)| a.cmp(b));
     pairs.into_iter().collect()
 }
 
@@ -98,6 +98,15 @@ pub(crate) fn print_list(
     quiet: bool,
 ) -> Result<(), Error> {
     Ok(output::write(&list(columns, rows, format, quiet)?)?)
+}
+
+/// Prints the list of a command without `--quiet`: with the given format, or as a table.
+pub(crate) fn print_rows(
+    columns: &[Column],
+    rows: Vec<Row>,
+    format: Option<&Format>,
+) -> Result<(), Error> {
+    print_list(columns, rows, format, false)
 }
 
 /// Whether a list is printed as the table for people, which may have more than programs expect.

@@ -1,5 +1,5 @@
-//! Task lists of `service ps` and `node ps`. The task that should run in a slot comes first. The others
-//! follow with the prefix ` \_ `, newest first.
+//! Task lists of `service ps` and `node ps`. The task that should run in a slot comes first. The
+//! others follow with the prefix ` \_ `, newest first.
 
 use std::collections::BTreeMap;
 
@@ -87,8 +87,8 @@ impl TaskListOptions {
         let mut previous = None;
         let mut rows = vec![];
         for (name, task) in tasks {
-            let older = previous.as_ref() == Some(&name);
-            let mut row = self.row(&task, &name, older, nodes, now);
+            let is_older = previous.as_ref() == Some(&name);
+            let mut row = self.row(&task, &name, is_older, nodes, now);
             if let Some((side, Value::String(state))) =
                 side(&task, trials).zip(row.get_mut("CurrentState"))
             {
@@ -100,9 +100,9 @@ impl TaskListOptions {
         rows
     }
 
-    fn row(&self, task: &Task, name: &str, older: bool, nodes: &Nodes, now: Timestamp) -> Row {
+    fn row(&self, task: &Task, name: &str, is_older: bool, nodes: &Nodes, now: Timestamp) -> Row {
         // Templates receive the name without prefix.
-        let indent = older && matches!(self.list.format, None | Some(Format::Table(_)));
+        let indent = is_older && matches!(self.list.format, None | Some(Format::Table(_)));
         let node = match task.node_id {
             Some(id) if self.no_resolve => id.to_string(),
             Some(id) => nodes.name(id),

@@ -62,6 +62,6 @@ impl Field<String> for Option<Firewall> {
     }
 
     fn decode(wire: String) -> Result<Self, ConvertError> {
-        Ok(Firewall::ALL.into_iter().find(|one| one.name() == wire))
+        Ok(Firewall::ALL.into_iter().find(|firewall| firewall.name() == wire))
     }
 }

@@ -292,13 +292,11 @@ where
     WK: Ord,
 {
     fn encode(&self) -> BTreeMap<WK, WV> {
-        let pairs = self.iter();
-        pairs.map(|(k, v)| (k.encode(), v.encode())).collect()
+        self.iter().map(|(k, v)| (k.encode(), v.encode())).collect()
     }
 
     fn decode(wire: BTreeMap<WK, WV>) -> Result<Self, ConvertError> {
-        let pairs = wire.into_iter();
-        pairs.map(|(k, v)| Ok((K::decode(k)?, V::decode(v)?))).collect()
+        wire.into_iter().map(|(k, v)| Ok((K::decode(k)?, V::decode(v)?))).collect()
     }
 }
 

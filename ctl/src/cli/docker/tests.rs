@@ -1,4 +1,5 @@
-//! Tests of the translation, and the comparison with the commands that `record.sh` has found in Docker.
+//! Tests of the translation, and the comparison with the commands that `record.sh` has found in
+//! Docker.
 
 use std::collections::BTreeSet;
 

@@ -19,6 +19,7 @@ const TIME_LEN: usize = 19;
 
 /// Header and state, as encrypted in a file.
 pub(super) fn encode(header: &BackupHeader, state: &[u8]) -> Zeroizing<Vec<u8>> {
+    // The prefix with the length of the header has at most 10 bytes.
     let length = header.encoded_len() + 10;
     let mut content = Zeroizing::new(Vec::with_capacity(length + state.len()));
     content.extend(header.encode_length_delimited_to_vec());
@@ -33,7 +34,7 @@ pub(super) type Images = ImageDecryptor<BufReader<File>>;
 pub(super) struct Content {
     pub(super) header: BackupHeader,
     pub(super) state: Zeroizing<Vec<u8>>,
-    /// They have not been read yet.
+    /// The images that follow in the file. They have not been read yet.
     pub(super) images: Option<Images>,
 }
 
@@ -54,8 +55,8 @@ pub(super) fn incomplete() -> Error {
     Error::Failed("the daemon sent an incomplete backup".to_owned())
 }
 
-/// Fails if an object of the state is unreadable, the cluster object is missing, or the state is of a
-/// newer version.
+/// Fails if an object of the state is unreadable, the cluster object is missing, or the state is of
+/// a newer version.
 pub(super) fn check(path: &Path, state: &[u8]) -> Result<(), Error> {
     let snapshot = Snapshot::decode(state).map_err(|_| invalid(path))?;
     let mut level = None;

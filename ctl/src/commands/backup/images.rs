@@ -63,10 +63,7 @@ pub(super) async fn load(
         Ok::<(), Error>(())
     };
     let client = connection.images()?;
-    let loading = async {
-        let loaded = client.load(ReceiverStream::new(receiver)).await;
-        Ok::<_, Error>(loaded?)
-    };
+    let loading = async { Ok::<_, Error>(client.load(ReceiverStream::new(receiver)).await?) };
     let ((), loaded) = tokio::try_join!(sending, loading).map_err(|error| {
         Error::Failed(format!(
             "failed to restore the images: {error}; restore only the state with --no-images"

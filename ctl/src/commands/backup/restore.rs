@@ -9,7 +9,7 @@ use proto::daemon::{GetStatusRequest, RestoreOptions, RestoreRequest, restore_re
 use super::{file, images, summary};
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::flags::secret_input;
+use crate::flags::secret_input::{self, KeyUse};
 use crate::output;
 
 /// Size of the messages to the daemon.
@@ -57,7 +57,7 @@ impl Restore {
                 status.cluster_id
             )));
         }
-        let key = secret_input::backup_key(self.key_file.as_deref(), false)?;
+        let key = secret_input::backup_key(self.key_file.as_deref(), KeyUse::Decrypt)?;
         let file::Content { mut header, state, images: archive } = file::read(&self.file, &key)?;
         // Images come first: tasks need them at once, and a failure leaves the command repeatable.
         if let Some(archive) = archive.filter(|_| !self.no_images) {

@@ -9,7 +9,7 @@ use types::Timestamp;
 use super::{file, images, summary};
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::flags::secret_input;
+use crate::flags::secret_input::{self, KeyUse};
 use crate::output;
 use crate::output::human;
 
@@ -30,7 +30,7 @@ pub(super) struct Verify {
 
 impl Verify {
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
-        let key = secret_input::backup_key(self.key_file.as_deref(), false)?;
+        let key = secret_input::backup_key(self.key_file.as_deref(), KeyUse::Decrypt)?;
         let file::Content { header, state, images: archive } = file::read(&self.file, &key)?;
         file::check(&self.file, &state)?;
         if let Some(archive) = archive {

@@ -60,7 +60,7 @@ impl Agents {
         let mut sockets = BTreeMap::new();
         let mut own = Vec::new();
         let is_socket =
-            |path: &Path| path.metadata().is_ok_and(|found| found.file_type().is_socket());
+            |path: &Path| path.metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
         for Agent { id, paths } in agents {
             let failed = |problem: &str| Error::Usage(format!("--ssh {id}: {problem}"));
             let socket = match &paths[..] {
@@ -104,7 +104,7 @@ impl Agents {
                     let opens = String::new();
                     send(&requests, Request::Agent(AgentData { connection, opens, data }))
                 };
-                // The program reports that its agent has failed.
+                // After an error, the program in the build reports that its agent has failed.
                 drop(forward(&socket, questions, &answer).await);
                 answer(Vec::new()).await;
             });
@@ -152,7 +152,8 @@ impl OwnAgent {
         created.map_err(|error| format!("{}: {error}", directory.display()))?;
         let mut own = Self { directory, process: None };
         let missing = |error| format!("keys need ssh-agent and ssh-add of OpenSSH: {error}");
-        // With a command, the agent ends after it, which ends with its input: also if this process is killed.
+        // The agent ends with its command `cat`, and `cat` ends when its input closes. So the agent
+        // also ends if this process is killed.
         let mut agent = Command::new("ssh-agent");
         agent.arg("-a").arg(own.socket()).args(["sh", "-c", "echo; exec cat"]);
         let started = agent.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();

@@ -106,19 +106,17 @@ impl Answers {
 
     /// Passes the result of a step on from the first node that has it.
     async fn find_step(&mut self, key: String) -> Result<(), String> {
-        let content = |data, is_last| {
-            let parts = vec![wire::Part { file: 0, data, is_last }];
-            Request::Content(wire::Content { parts })
-        };
+        let content = |part| Request::Content(wire::Content { parts: vec![part] });
         for at in 0..self.nodes.len() {
-            let (name, mut node) = self.nodes[at].clone();
+            let (name, node) = self.nodes[at].clone();
             let mut is_found = false;
             let copying = async {
                 let request = wire::ReadStepRequest { key: key.clone() };
                 let mut parts = node.read_step(request).await?;
                 while let Some(part) = parts.message().await? {
                     is_found = true;
-                    self.send(content(part.data, false)).await;
+                    self.send(content(wire::Part { file: 0, data: part.data, is_last: false }))
+                        .await;
                 }
                 Ok::<_, tonic::Status>(())
             };
@@ -131,7 +129,7 @@ impl Answers {
                 break;
             }
         }
-        self.send(content(Vec::new(), true)).await;
+        self.send(content(wire::Part { file: 0, data: Vec::new(), is_last: true })).await;
         Ok(())
     }
 

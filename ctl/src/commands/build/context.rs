@@ -11,7 +11,8 @@ use types::Timestamp;
 
 use crate::error::Error;
 
-/// Number of bytes that are read of a text file: more than the node accepts, which reports its limit.
+/// Number of bytes that are read of a text file: more than the node accepts, which reports its
+/// limit.
 const FILE_BYTES_MAX: u64 = (4 << 20) + 1;
 /// Size of the first header of a tar archive.
 const HEADER_BYTES: u64 = 512;
@@ -30,7 +31,7 @@ pub(crate) struct BuildFiles {
     pub(super) uses_input: bool,
     /// Name of the Dockerfile in messages, and in a context that the node unpacks.
     pub(super) name: String,
-    /// Empty if the node finds it.
+    /// Empty if only the node can find the Dockerfile, in an archive or at a URL.
     pub(super) dockerfile: Vec<u8>,
     pub(super) ignore: Ignore,
     pub(super) ignore_text: String,
@@ -59,7 +60,7 @@ pub(super) enum Source {
 #[derive(Clone, Debug)]
 pub(super) enum Archive {
     File(PathBuf),
-    /// Standard input, of which this was read.
+    /// Standard input, with the bytes that have already been read from it.
     Input(Vec<u8>),
 }
 
@@ -121,7 +122,8 @@ impl BuildFiles {
         })
     }
 
-    /// Uses a directory. The path of the Dockerfile is relative to the working directory, as in Docker.
+    /// Uses a directory. The path of the Dockerfile is relative to the working directory, as in
+    /// Docker.
     pub(super) fn in_directory(
         path: &Path,
         file: Option<&Path>,
@@ -165,6 +167,7 @@ pub(super) fn read_ignore(path: &Path) -> Result<(Ignore, String), Error> {
     Ok((ignore, text))
 }
 
+/// Whether a file is compressed, or has the mark of a tar header at its fixed position.
 fn is_archive(start: &[u8]) -> bool {
     COMPRESSED.iter().any(|magic| start.starts_with(magic)) || start.get(257..262) == Some(b"ustar")
 }
@@ -244,7 +247,7 @@ fn add(directory: &Path, parent: &str, ignore: &Ignore, listed: &mut Listed) -> 
         if kind.is_dir() {
             add(&entry.path(), &path, ignore, listed)?;
             if is_ignored && listed.files.len() == before + 1 {
-                // It has no exception.
+                // No exception in `.dockerignore` has selected a file of this directory.
                 listed.files.pop();
             }
         }

@@ -24,11 +24,12 @@ fn registries(start: &Start) -> BTreeSet<String> {
     if let Some(CacheTo::CacheToRegistry(name)) = &start.cache_to {
         images.push(name.clone());
     }
-    // Only the node knows the Dockerfile of an archive or a URL, whose base is often in the same registry.
+    // Only the node knows the Dockerfile of an archive or a URL, whose base is often in the same
+    // registry.
     if start.pushes || start.dockerfile.is_empty() {
         images.extend(start.names.iter().cloned());
     }
-    // The daemon reports errors.
+    // The daemon reports the errors of an invalid Dockerfile.
     if let Ok(file) = dockerfile::parse(&start.dockerfile) {
         images.extend(of_file(&file, &start.args));
     }
@@ -41,7 +42,7 @@ fn of_file(file: &Dockerfile, given: &BTreeMap<String, String>) -> Vec<String> {
     let expand = |args: &BTreeMap<String, String>, text: &str| {
         let lookup = |name: &str| args.get(name).cloned();
         let word = Expander::new(file.escape, &lookup).word(text);
-        // Longer ones are no part of a name.
+        // A longer word cannot be part of the name of an image.
         word.ok().filter(|word| word.len() < 1000).unwrap_or_default()
     };
     let mut args = given.clone();

@@ -87,7 +87,8 @@ impl Output {
 
 /// Receives the archives of a build.
 pub(super) struct Exports {
-    /// In the order in which the node sends those of a kind.
+    /// The destinations without an archive yet. The node sends the archives of each kind in this
+    /// order.
     waiting: Vec<Destination>,
     open: Option<Open>,
 }
@@ -95,7 +96,7 @@ pub(super) struct Exports {
 struct Open {
     path: PathBuf,
     file: tokio::fs::File,
-    /// Reads the other end of the file.
+    /// If `file` is a pipe, the task that unpacks the archive from its other end.
     unpacking: Option<JoinHandle<Result<(), archive::Error>>>,
 }
 
@@ -161,7 +162,7 @@ impl Destination {
             unpacking = Some(tokio::task::spawn_blocking(move || {
                 let mut tar = TarReader::new(&reader, FILES).with_all_holes();
                 archive::extract(&mut tar, tree, FILES)?;
-                // Padding after the end.
+                // Padding follows the end of the archive, and the writer must not fail on it.
                 drop(io::copy(&mut &reader, &mut io::sink()));
                 Ok(())
             }));

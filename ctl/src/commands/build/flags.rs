@@ -220,7 +220,7 @@ impl Build {
             shell: self.shell.then(|| wire::ShellOptions { has_terminal: super::has_terminal() }),
             ..wire::Start::default()
         };
-        self.build_context.iter().for_each(|cache| cache.describe(&mut start));
+        self.build_context.iter().for_each(|context| context.describe(&mut start));
         self.cache_from.iter().for_each(|cache| cache.describe(&mut start));
         self.output.iter().for_each(|output| output.describe(&mut start));
         start.credentials = credentials::of_build(&start);

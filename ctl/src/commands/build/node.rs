@@ -22,8 +22,8 @@ pub(super) fn constraint(text: &str) -> Result<Constraint, String> {
     }
 }
 
-/// The name or ID of the node; `None` for that of the connection. The same directory is built on the same
-/// node as long as it is available, because that has its cache.
+/// The name or ID of the node; `None` for the node of the connection. A directory is always built
+/// on the same node while that node is available, because the node has its cache.
 pub(super) async fn select(
     connection: &Connection,
     build: &Build,

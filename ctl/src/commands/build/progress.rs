@@ -43,7 +43,7 @@ pub(super) struct Progress {
     only_checks: bool,
     name: String,
     dockerfile: String,
-    /// By their number on the node.
+    /// The running steps, by their number on the node.
     running: BTreeMap<u32, ShownStep>,
     /// Number of steps so far.
     count: usize,
@@ -186,7 +186,7 @@ impl Progress {
         self.drawn = lines.len() - completed;
     }
 
-    /// Removes the running steps from the terminal: another one has failed, or a shell starts.
+    /// Removes the running steps from the terminal: a step has failed, or a shell starts.
     pub(super) fn interrupt(&mut self) {
         if self.mode == ProgressMode::Tty {
             self.running.clear();
@@ -198,7 +198,7 @@ impl Progress {
         if self.mode == ProgressMode::Rawjson {
             output::note(raw_json::warning(&warning));
         }
-        // The build of each platform has the same ones.
+        // The build of each platform repeats the same warnings.
         if !self.warnings.contains(&warning) {
             self.warnings.push(warning);
         }

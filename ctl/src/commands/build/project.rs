@@ -25,8 +25,8 @@ struct Flags {
 #[derive(Default)]
 pub(crate) struct BuiltServices(BTreeMap<String, Option<String>>);
 
-/// Builds the image of a service if it has a section `build`, after those that it needs, and returns its
-/// digest. `flags` are added to those of the file.
+/// Builds the image of a service if it has a section `build`, after the images that it is based on,
+/// and returns its digest. `flags` are added to those of the file.
 pub(crate) async fn build(
     connection: &Connection,
     project: &Project,
@@ -65,7 +65,7 @@ pub(crate) async fn build(
     Ok(digest)
 }
 
-/// `images` has those of the services that are contexts of this one.
+/// Builds the image of one service. `images` has the images of the services that are its contexts.
 async fn build_one(
     connection: &Connection,
     project: &Project,
@@ -118,7 +118,8 @@ async fn build_one(
     Ok(Some(built.digest))
 }
 
-/// Whether a command that runs a service builds its image first. A server often has the image, but no sources.
+/// Whether a command that runs a service builds its image first. A server often has the image, but
+/// no sources.
 pub(crate) async fn needs_build(connection: &Connection, service: &Service) -> Result<bool, Error> {
     let Some(section) = &service.build else {
         return Ok(false);
@@ -126,10 +127,11 @@ pub(crate) async fn needs_build(connection: &Connection, service: &Service) -> R
     let Some(missing) = missing_source(section) else {
         return Ok(true);
     };
-    // A registry can only have an image that the files name. A remote client cannot look at those of a node.
+    // A registry can only have an image that the files name. A remote client cannot look at the
+    // images of a node.
     if !service.names_image {
         let image = Image::new(connection, service.image(), PullPolicy::Never, true);
-        let Ok(mut image) = image else {
+        let Ok(image) = image else {
             return Ok(true);
         };
         if image.inspect().await?.is_none() {

@@ -1,5 +1,5 @@
-//! Progress in the JSON of `docker buildx build --progress rawjson`, for programs. Its names and times differ
-//! from those of the protobuf messages that BuildKit sends to its clients.
+//! Progress in the JSON of `docker buildx build --progress rawjson`, for programs. Its names and
+//! times differ from those of the protobuf messages that BuildKit sends to its clients.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;

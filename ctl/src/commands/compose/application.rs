@@ -20,9 +20,9 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
 
-/// End of the name of a new container while another one has its name. It has never run.
+/// Suffix of a new container while the old container still has its name. The new one has never run.
 pub(super) const REPLACEMENT: &str = ".replacement";
-/// End of the name of a stopped container until the one that replaces it runs.
+/// Suffix of a stopped container until its successor runs.
 pub(super) const REPLACED: &str = ".replaced";
 
 /// Time between two attempts to lock a project.
@@ -67,14 +67,15 @@ impl Application {
 
     pub(super) async fn create(
         &self,
-        image: &mut Image,
+        image: &Image,
         container: Container,
     ) -> Result<local::CreateResponse, Error> {
         let request = CreateRequest { name: container.name, spec: Some((&container.spec).into()) };
         image.create(&self.connection, request).await
     }
 
-    /// Builds the images of services. Unless `is_forced`, one without its sources keeps its image.
+    /// Builds the images of services. Unless `is_forced`, a service without its sources keeps its
+    /// image.
     pub(super) async fn build(
         &self,
         services: &[&Service],
@@ -134,8 +135,9 @@ impl Application {
         Ok(own)
     }
 
-    /// Waits until no other command replaces containers from the same directory, and cleans up after one that
-    /// was killed. Others wait until the file is closed. There is none if the file system has no locks.
+    /// Waits until no other command replaces containers from the same directory, and cleans up
+    /// after a command that was killed. Other commands wait until the returned file is closed, if
+    /// the file system has locks.
     pub(super) async fn take_turn(&self) -> Result<Option<File>, Error> {
         let lock = File::open(&self.project.directory).ok();
         let is_taken = |file: &File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
@@ -149,12 +151,13 @@ impl Application {
         Ok(lock)
     }
 
-    /// Removes the spare containers of an interrupted `up`, and returns their names to the others.
+    /// Removes the spare containers of an interrupted `up`, and gives the containers that were set
+    /// aside their names back.
     async fn recover(&self) -> Result<(), Error> {
         let all = containers(&self.connection, &self.project.name).await?;
         for container in all.iter().filter(|container| service_of(container).is_some()) {
             if is_spare(container, &all) {
-                remove(&self.connection, container, false).await?;
+                remove(&self.connection, container, UnnamedVolumes::Keep).await?;
             } else if let Some(name) = container.name.strip_suffix(REPLACED) {
                 // Another service can have taken the name of an orphan.
                 let name = if all.iter().any(|other| other.name == name) {
@@ -177,8 +180,8 @@ impl Application {
     }
 }
 
-/// The name of an orphan whose own name another container has taken. With [`REPLACED`] it would prevent that
-/// container from being replaced in turn.
+/// The name of an orphan whose own name another container has taken. With [`REPLACED`] it would
+/// prevent that container from being replaced in turn.
 pub(super) fn displaced_name(name: &str, id: &str) -> String {
     format!("{name}.{id:.8}")
 }
@@ -222,8 +225,7 @@ pub(super) async fn all_containers(
     connection: &Connection,
 ) -> Result<Vec<local::Container>, Error> {
     let request = ListRequest { all: true, ..ListRequest::default() };
-    let listed = connection.local_containers()?.list(request).await?;
-    let mut containers = listed.containers;
+    let mut containers = connection.local_containers()?.list(request).await?.containers;
     containers.retain(|container| !container.is_task);
     containers.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(containers)
@@ -263,13 +265,28 @@ pub(super) async fn stop(connection: &Connection, id: &str, timeout: Timeout) ->
     Ok(())
 }
 
+/// The fate of the unnamed volumes of a container that is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum UnnamedVolumes {
+    Keep,
+    Remove,
+}
+
+impl UnnamedVolumes {
+    /// The meaning of the flag `--volumes`.
+    pub(super) fn of_flag(is_set: bool) -> Self {
+        if is_set { Self::Remove } else { Self::Keep }
+    }
+}
+
 /// Stops and removes a container without a message.
 pub(super) async fn discard(
     connection: &Connection,
     id: &str,
-    with_volumes: bool,
+    unnamed: UnnamedVolumes,
 ) -> Result<(), Error> {
     stop(connection, id, Timeout::default()).await?;
+    let with_volumes = unnamed == UnnamedVolumes::Remove;
     let request =
         RemoveRequest { key: id.to_owned(), force: true, with_volumes, ..RemoveRequest::default() };
     connection.local_containers()?.remove(request).await?;
@@ -280,9 +297,9 @@ pub(super) async fn discard(
 pub(super) async fn remove(
     connection: &Connection,
     container: &local::Container,
-    with_volumes: bool,
+    unnamed: UnnamedVolumes,
 ) -> Result<(), Error> {
-    discard(connection, &container.id, with_volumes).await?;
+    discard(connection, &container.id, unnamed).await?;
     output::note(format_args!("Container {} removed", container.name));
     Ok(())
 }

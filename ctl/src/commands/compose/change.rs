@@ -1,10 +1,22 @@
-//! The second half of `up`: stops old containers and starts new ones. If one does not start, the old one runs
-//! again.
+//! The second half of `up`: stops old containers and starts new ones. If a new container does not
+//! start, its predecessor runs again.
+//!
+//! [`super::plan`] has already created the new containers. An old container is set aside first, and
+//! is only removed after its successor has started. After a failure, [`super::undo`] restores it.
+//! After a crash, the next command recognizes both containers by the ends of their names.
+//!
+//! ```text
+//!              old container                 new container
+//! planned      web-1, runs                   web-1.replacement
+//! set aside    web-1.replaced, stopped       web-1.replacement
+//! started      web-1.replaced, stopped       web-1, runs
+//! done         removed                       web-1, runs
+//! ```
 
 use compose::Service;
 use proto::local::Container;
 
-use super::application::{Application, REPLACED, Timeout, discard, remove, stop};
+use super::application::{Application, REPLACED, Timeout, UnnamedVolumes, discard, remove, stop};
 use super::interrupts::Interrupts;
 use super::plan::{Action, NewContainer, Plan, Step, UpOptions};
 use super::undo::{Progress, undone};
@@ -34,12 +46,12 @@ impl Application {
         errors.extend(self.undo(steps, &undone, &progress).await);
         for step in progress.staying(steps, &undone) {
             if let Some(old) = progress.set_aside_by(step) {
-                errors.extend(discard(&self.connection, &old.id, false).await.err());
+                errors.extend(discard(&self.connection, &old.id, UnnamedVolumes::Keep).await.err());
             }
         }
         for orphan in options.orphans.iter().filter(|orphan| progress.is_set_aside(orphan)) {
             let result = if is_complete {
-                remove(&self.connection, orphan, false).await
+                remove(&self.connection, orphan, UnnamedVolumes::Keep).await
             } else {
                 self.restore_orphan(orphan, steps, &undone, &progress).await
             };
@@ -48,7 +60,8 @@ impl Application {
         Error::join(errors)
     }
 
-    /// A signal ends this between two steps, because half a step leaves a service without a container.
+    /// Takes all steps. A signal only takes effect between two steps, because half a step leaves a
+    /// service without a container.
     async fn take_all(
         &self,
         steps: &[Step<'_>],
@@ -63,19 +76,20 @@ impl Application {
             interrupts.cancel(self.wait_for_dependencies(step, &steps[..index], options)).await?;
             self.take(step, options.timeout, progress).await?;
             progress.done += 1;
-            // Containers with common namespaces can only return together, so they stay until the end.
+            // Old containers with common namespaces can only be restored together, so they are kept
+            // until all steps are complete.
             let is_tied = |other: &Step| step.hosts(other.service) || other.hosts(step.service);
             if let Some(old) = &step.old
                 && !steps.iter().any(is_tied)
                 && progress.set_aside.remove(&old.id)
             {
-                discard(&self.connection, &old.id, false).await?;
+                discard(&self.connection, &old.id, UnnamedVolumes::Keep).await?;
             }
         }
         Ok(())
     }
 
-    /// Only the first step of a service waits.
+    /// Waits for the dependencies of a service, if this is its first step.
     async fn wait_for_dependencies(
         &self,
         step: &Step<'_>,
@@ -127,7 +141,7 @@ impl Application {
             (Action::Restart, Some(old)) => self.restart(old, timeout).await,
             (Action::Remove, Some(old)) => {
                 stop(&self.connection, &old.id, timeout).await?;
-                remove(&self.connection, old, false).await
+                remove(&self.connection, old, UnnamedVolumes::Keep).await
             }
             (Action::Keep | Action::Restart | Action::Remove, None) => Ok(()),
         }

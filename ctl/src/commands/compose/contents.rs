@@ -1,5 +1,5 @@
-//! Secrets and configs that do not come from a file of this machine: they become files that containers
-//! mount.
+//! Secrets and configs that do not come from a file of this machine: they become files that
+//! containers mount.
 
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown};
@@ -41,7 +41,8 @@ pub(super) fn write(project: &str, container: &mut Container) -> Result<(), Erro
     Ok(())
 }
 
-/// Writes a content under a name that depends on it, so that a change replaces the containers that use it.
+/// Writes a content under a name that depends on it, so that a change replaces the containers that
+/// use it.
 fn store(directory: &Path, file: &ContainerFile) -> std::io::Result<PathBuf> {
     let target = &file.target;
     let owner = format!("{} {} {:o} ", target.uid, target.gid, target.mode);

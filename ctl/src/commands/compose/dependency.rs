@@ -14,12 +14,20 @@ use crate::output;
 
 /// Time between two looks at the health of a container.
 const HEALTH_EVERY: Duration = Duration::from_millis(200);
-/// As in Docker Compose, a program that ends within this time after `up --wait` has started it is a failure.
+/// As in Docker Compose, a program that ends within this time after `up --wait` has started it is a
+/// failure.
 const FIRST_LOOK_AFTER: Duration = Duration::from_millis(500);
 
+/// Whether a container needs a health check to count as healthy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum HealthCheck {
+    Required,
+    Optional,
+}
+
 impl Application {
-    /// Waits until a dependency fulfills its condition. Services start after those that they depend on, so
-    /// that its containers exist. The failure of one that is not required is a warning.
+    /// Waits until a dependency fulfills its condition. Services start after those that they depend
+    /// on, so that its containers exist. The failure of an optional dependency is a warning.
     pub(super) async fn wait_for(&self, dependency: &Dependency) -> Result<(), Error> {
         match self.wait_for_condition(dependency).await {
             Err(Error::Failed(problem)) if !dependency.required => {
@@ -34,7 +42,9 @@ impl Application {
         let name = &dependency.service;
         match dependency.condition {
             DependencyCondition::Started => Ok(()),
-            DependencyCondition::Healthy => self.wait_until_healthy(name, true).await,
+            DependencyCondition::Healthy => {
+                self.wait_until_healthy(name, HealthCheck::Required).await
+            }
             DependencyCondition::Completed => {
                 for container in self.containers_of(name).await? {
                     let containers = self.connection.container(&container.id)?;
@@ -52,10 +62,11 @@ impl Application {
         }
     }
 
-    /// Waits until services run and are healthy if they have a health check. Jobs must complete instead.
+    /// Waits until services run and are healthy if they have a health check. Jobs must complete
+    /// instead.
     pub(super) async fn wait_until_ready(&self, services: &[&Service]) -> Result<(), Error> {
         tokio::time::sleep(FIRST_LOOK_AFTER).await;
-        // The second round finds those that have failed during the wait for later ones.
+        // The second round finds the services that have failed during the wait for later services.
         for service in services.iter().chain(services) {
             if self.is_job(&service.name) {
                 let completion = Dependency {
@@ -65,7 +76,7 @@ impl Application {
                 };
                 self.wait_for_condition(&completion).await?;
             } else {
-                self.wait_until_healthy(&service.name, false).await?;
+                self.wait_until_healthy(&service.name, HealthCheck::Optional).await?;
             }
         }
         Ok(())
@@ -79,7 +90,7 @@ impl Application {
         })
     }
 
-    async fn wait_until_healthy(&self, name: &str, needs_check: bool) -> Result<(), Error> {
+    async fn wait_until_healthy(&self, name: &str, check: HealthCheck) -> Result<(), Error> {
         let mut is_waiting = false;
         loop {
             let containers = self.containers_of(name).await?;
@@ -87,7 +98,7 @@ impl Application {
                 let state = match container.health.as_str() {
                     _ if !is_running(container) => "does not run",
                     "unhealthy" => "is unhealthy",
-                    "" if needs_check => "has no health check",
+                    "" if check == HealthCheck::Required => "has no health check",
                     _ => return None,
                 };
                 Some(format!("container {} {state}; see \"swarmctl logs {0}\"", container.name))

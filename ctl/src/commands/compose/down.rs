@@ -8,7 +8,7 @@ use proto::local::Container;
 use tokio::task::JoinSet;
 
 use super::application::{
-    Timeout, containers, is_one_off, remove, service_of, stop, warn_of_orphan,
+    Timeout, UnnamedVolumes, containers, is_one_off, remove, service_of, stop, warn_of_orphan,
 };
 use super::existing::take_levels;
 use super::project::{ProjectFlags, is_named};
@@ -82,7 +82,7 @@ impl Down {
         Ok(volumes.map(|(name, _)| name).collect())
     }
 
-    /// The volumes in `shared` stay.
+    /// Removes the objects of a project. The volumes in `shared` stay.
     async fn remove(
         &self,
         connection: &Connection,
@@ -99,9 +99,10 @@ impl Down {
                 is_one_off(container) || service_of(container).is_some_and(is_unknown)
             };
             if self.remove_orphans {
-                // The files do not say what their volumes are for.
+                // The volumes of orphans stay, because the files do not say what they are for.
                 let orphans = remaining.extract_if(.., |container| is_orphan(container));
-                remove_all(connection, orphans.collect(), false, self.timeout).await?;
+                remove_all(connection, orphans.collect(), UnnamedVolumes::Keep, self.timeout)
+                    .await?;
             }
             groups = take_levels(project, &mut remaining);
             groups.reverse();
@@ -113,10 +114,11 @@ impl Down {
         let removed = groups.iter().flatten();
         let mounted: BTreeSet<String> = removed.flat_map(|old| old.mounts.clone()).collect();
         for group in groups {
-            remove_all(connection, group, self.volumes, self.timeout).await?;
+            remove_all(connection, group, UnnamedVolumes::of_flag(self.volumes), self.timeout)
+                .await?;
         }
         network::remove(connection, name, project, &remaining).await?;
-        // Others need their secrets when they start again.
+        // Remaining containers need their secrets when they start again.
         if remaining.is_empty() {
             contents::remove(name)?;
         }
@@ -132,7 +134,7 @@ impl Down {
 async fn remove_all(
     connection: &Connection,
     containers: Vec<Container>,
-    with_volumes: bool,
+    unnamed: UnnamedVolumes,
     timeout: Timeout,
 ) -> Result<(), Error> {
     let mut removals = JoinSet::new();
@@ -140,7 +142,7 @@ async fn remove_all(
         let connection = connection.clone();
         removals.spawn(async move {
             stop(&connection, &container.id, timeout).await?;
-            remove(&connection, &container, with_volumes).await
+            remove(&connection, &container, unnamed).await
         });
     }
     let mut errors = vec![];

@@ -29,8 +29,9 @@ impl Existing {
         Ok(all.only(services))
     }
 
-    /// The containers of all enabled services, and the files if they can be read. The name of a project
-    /// without `--file` selects all that it has, because the files of the directory can be those of another.
+    /// The containers of all enabled services, and the files if they can be read. The name of a
+    /// project without `--file` selects all that it has, because the files of the directory can be
+    /// those of another.
     pub(super) async fn with_project(
         host: &Host,
         flags: &ProjectFlags,
@@ -81,7 +82,7 @@ impl Existing {
         self
     }
 
-    /// In the order in which they start.
+    /// The containers, in the order in which they start.
     pub(super) fn containers(&self) -> impl Iterator<Item = &Container> {
         self.levels.iter().flatten()
     }

@@ -88,9 +88,9 @@ async fn read(
     Ok(())
 }
 
-/// Prints the output of a container behind a prefix, also after restarts, until it has ended. Without a prefix,
-/// it only waits. Returns the exit code, unless another command has removed the container. It does not wait for
-/// a restart after a code that `is_final`.
+/// Prints the output of a container behind a prefix, also after restarts, until it has ended.
+/// Without a prefix, it only waits. Returns the exit code, unless another command has removed the
+/// container. It does not wait for a restart after a code that `is_final`.
 pub(super) async fn until_end(
     connection: &Connection,
     container: &Container,
@@ -109,7 +109,7 @@ pub(super) async fn until_end(
             } else {
                 output::Stream::Stdout
             };
-            Ok(output::container_line(stream, prefix, &line.line, false)?)
+            Ok(output::container_line(stream, prefix, &line.line)?)
         };
         if let Some(prefix) = prefix {
             read(connection, id, options, |line| print(prefix, line)).await?;
@@ -117,7 +117,7 @@ pub(super) async fn until_end(
         let exit = connection.container(id)?.wait(WaitRequest::default()).await;
         let exit = match exit {
             Ok(exit) => exit,
-            // Another command has removed it.
+            // Another command has removed the container.
             Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
             Err(status) => return Err(status.into()),
         };

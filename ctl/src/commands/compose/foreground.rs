@@ -39,7 +39,8 @@ impl Foreground {
             || self.exit_code_from.is_some()
     }
 
-    /// Whether this end does. Other services continue after a job that they have waited for.
+    /// Whether the end of a container of `service` with this code ends the application. Other
+    /// services continue after a job that they have waited for.
     fn aborts_at(&self, service: &str, is_job: bool, code: i32) -> bool {
         let at_any_exit = self.abort_on_container_exit
             || self.exit_code_from.is_some() && !self.abort_on_container_failure;
@@ -47,7 +48,8 @@ impl Foreground {
         self.aborts() && code != 0 || at_any_exit && !is_expected
     }
 
-    /// Prints the output of services since a time until all of them have ended. An interrupt stops them.
+    /// Prints the output of services since a time until all of them have ended. An interrupt stops
+    /// them.
     pub(super) async fn run(
         &self,
         application: &Application,
@@ -81,7 +83,7 @@ impl Foreground {
             stopped = running.stop(timeout) => stopped?,
             () = interrupts.next() => find(application, services).await?.kill("SIGKILL").await?,
         }
-        // The rest of the output.
+        // The followers print the rest of the output.
         while followers.join_next().await.is_some() {}
         match cause {
             Some(cause) => self.exit(application, services, Some(cause)).await,
@@ -122,7 +124,8 @@ impl Foreground {
         followers
     }
 
-    /// Ends with the code of the selected service, or else with that of the service whose end is the `cause`.
+    /// Ends with the code of the selected service, or else with that of the service whose end is
+    /// the `cause`.
     async fn exit(
         &self,
         application: &Application,

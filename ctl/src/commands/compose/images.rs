@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::output;
 use crate::output::format::{Column, Format, row, shown};
 use crate::output::human;
-use crate::output::task_list::{truncate, without_digest};
+use crate::output::task_list::without_digest;
 
 const COLUMNS: [Column; 5] = [
     shown("ContainerName", "CONTAINER"),

@@ -11,7 +11,8 @@ use super::contents;
 use crate::error::Error;
 use crate::output::object;
 
-/// The digest of the service that Docker Compose calculates, or the own one if that is unknown.
+/// The digest of the service that Docker Compose calculates, or the value of [`OWN_HASH_LABEL`] if
+/// that digest is unknown.
 const HASH_LABEL: &str = "com.docker.compose.config-hash";
 /// A digest of the spec, which also covers the contents of secrets.
 const OWN_HASH_LABEL: &str = "swarm.compose.hash";
@@ -42,8 +43,8 @@ pub(super) fn complete(
     Ok(())
 }
 
-/// Adds what Docker Compose compares before it keeps a container, and the alias that it would set. The
-/// container refers to others by ID.
+/// Adds what Docker Compose compares before it keeps a container, and the alias that it would set.
+/// The container refers to others by ID.
 pub(super) fn add_for_docker(
     project: &Project,
     service: &Service,
@@ -63,7 +64,8 @@ pub(super) fn add_for_docker(
     }
 }
 
-/// Whether either program has created a container from these settings, which refer to other containers by ID.
+/// Whether either program has created a container from these settings, which refer to other
+/// containers by ID.
 pub(super) async fn has_settings(
     application: &Application,
     service: &Service,
@@ -85,8 +87,7 @@ pub(super) async fn has_settings(
         return Ok(false);
     }
     // That hash only covers the keys of networks, volumes and secrets, not what they stand for.
-    let mut described = application.connection.container(&old.id)?;
-    let mounts = object::described(&mut described).await?.mounts;
+    let mounts = object::described(&application.connection.container(&old.id)?).await?.mounts;
     let is_mounted = |mount: &Mount| {
         let mut there = mounts
             .iter()
@@ -104,7 +105,8 @@ fn docker_hash(project: &Project, service: &Service, spec: &LocalSpec) -> Option
     Some(oci::Digest::of(form.as_bytes()).hex())
 }
 
-/// A digest of the settings. If it changes between releases, the next `up` replaces every container.
+/// A digest of the settings. If it changes between releases, the next `up` replaces every
+/// container.
 fn hash(spec: &LocalSpec) -> String {
     oci::Digest::of(&local::ContainerSpec::from(spec).encode_to_vec()).hex()
 }

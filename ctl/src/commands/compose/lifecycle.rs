@@ -4,7 +4,7 @@ use clap::Args;
 use compose::Project;
 use proto::local::Container;
 
-use super::application::{Application, Timeout, remove, service_of};
+use super::application::{Application, Timeout, UnnamedVolumes, remove, service_of};
 use super::change::start;
 use super::existing::Existing;
 use super::project::ProjectFlags;
@@ -141,9 +141,10 @@ impl Rm {
         if self.stop {
             existing.stop(Timeout::default()).await?;
         }
+        let unnamed = UnnamedVolumes::of_flag(self.volumes);
         let mut errors = vec![];
         for container in removed.into_iter().rev() {
-            errors.extend(remove(&existing.connection, container, self.volumes).await.err());
+            errors.extend(remove(&existing.connection, container, unnamed).await.err());
         }
         Error::join(errors)
     }

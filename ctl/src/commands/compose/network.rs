@@ -48,8 +48,8 @@ pub(super) async fn create(connection: &Connection, project: &Project) -> Result
     Ok(())
 }
 
-/// Whether a network must be created again. The node has chosen subnets that the files do not set, and
-/// Docker Compose adds labels of its own.
+/// Whether a network must be created again. The node has chosen subnets that the files do not set,
+/// and Docker Compose adds labels of its own.
 fn differs(found: &NetworkSpec, wanted: &NetworkSpec) -> bool {
     let is_setting = |(key, _): &(String, String)| !key.starts_with("com.docker.compose.");
     let is_ipv4 = |pool: &AddressPool| pool.subnet.addr().is_ipv4();
@@ -68,8 +68,8 @@ fn differs(found: &NetworkSpec, wanted: &NetworkSpec) -> bool {
     comparable(found) != comparable(wanted)
 }
 
-/// Removes the networks that a project has created and that its enabled services use; without files, all that
-/// it has created. Those of running containers and of its `remaining` ones stay.
+/// Removes the networks that a project has created and that its enabled services use; without
+/// files, all that it has created. Those of running containers and of its `remaining` ones stay.
 pub(super) async fn remove(
     connection: &Connection,
     name: &str,
@@ -79,9 +79,9 @@ pub(super) async fn remove(
     let used = project.map(Project::local_networks);
     for network in list(connection).await? {
         let spec = &network.spec;
-        let is_it =
+        let is_same =
             |(own, is_external): &(NetworkSpec, bool)| own.name == spec.name && !is_external;
-        let is_declared = used.as_ref().is_none_or(|used| used.iter().any(is_it));
+        let is_declared = used.as_ref().is_none_or(|used| used.iter().any(is_same));
         if !is_declared || !is_of(name, spec.labels.get(PROJECT_LABEL)) {
             continue;
         }

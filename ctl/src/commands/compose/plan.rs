@@ -1,5 +1,5 @@
-//! The first half of `up`: finds the containers that must change, and creates their replacements. Nothing
-//! stops yet, so a missing image or an invalid setting does no harm.
+//! The first half of `up`: finds the containers that must change, and creates their replacements.
+//! Nothing stops yet, so a missing image or an invalid setting does no harm.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,8 @@ pub(super) struct UpOptions {
     pub(super) skips_dependencies: bool,
     pub(super) is_quiet: bool,
     pub(super) timeout: Timeout,
-    /// Containers to remove. They stop before others start, because these can need their ports and names.
+    /// Containers to remove. They stop before others start, because these can need their ports and
+    /// names.
     pub(super) orphans: Vec<local::Container>,
 }
 
@@ -52,6 +53,7 @@ pub(super) struct NewContainer {
     pub(super) number: u64,
     /// The name that it must have when it starts.
     pub(super) name: String,
+    /// Whether it already has that name. Otherwise, its name ends with [`REPLACEMENT`].
     pub(super) has_name: bool,
     /// Whether it can write files that outlive it.
     pub(super) has_data: bool,
@@ -87,7 +89,7 @@ impl Step<'_> {
     /// Whether the running containers of a later service must restart because of this step.
     pub(super) fn restarts(&self, other: &Service) -> bool {
         match self.action {
-            // It gets new namespaces when it starts.
+            // A stopped container gets new namespaces when it starts.
             Action::Keep => !self.was_running() && self.hosts(other),
             Action::Remove => false,
             Action::Restart | Action::Create(_) => {
@@ -120,8 +122,8 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Adds the steps for services, and for the running containers of others that these affect. After an
-    /// error, the steps have the containers that were created before it.
+    /// Adds the steps for services, and for the running containers of others that these affect.
+    /// After an error, the steps have the containers that were created before it.
     pub(super) async fn add(&mut self, selected: &[&Service]) -> Result<(), Error> {
         let all = all_containers(&self.application.connection).await?;
         let ids = all.into_iter().map(|container| (container.name, container.id));
@@ -146,7 +148,7 @@ impl<'a> Plan<'a> {
     ) -> Result<(), Error> {
         let is_outdated = self.steps.iter().any(|step| step.outdates(service));
         let is_restarted = self.steps.iter().any(|step| step.restarts(service));
-        let mut image = self.application.image(service, self.options.is_quiet)?;
+        let image = self.application.image(service, self.options.is_quiet)?;
         if service.scale() > 0 {
             image.obtain().await?;
         }
@@ -157,21 +159,22 @@ impl<'a> Plan<'a> {
             let is_kept = match &old {
                 Some(_) if self.options.keeps_containers => true,
                 Some(old) if !is_outdated && !self.options.is_forced => {
-                    self.is_current(service, old, &container, &mut image).await?
+                    self.is_current(service, old, &container, &image).await?
                 }
                 Some(_) | None => false,
             };
             let action = if !is_kept {
-                self.create(service, container, number, old.as_ref(), &mut image).await?
+                self.create(service, container, number, old.as_ref(), &image).await?
             } else if is_restarted && old.as_ref().is_some_and(is_running) {
                 Action::Restart
             } else {
                 Action::Keep
             };
-            self.push(service, true, old, action);
+            self.steps.push(Step { service, is_selected: true, old, action });
         }
         for surplus in existing {
-            self.push(service, true, Some(surplus), Action::Remove);
+            let old = Some(surplus);
+            self.steps.push(Step { service, is_selected: true, old, action: Action::Remove });
         }
         Ok(())
     }
@@ -186,27 +189,17 @@ impl<'a> Plan<'a> {
         for old in existing.into_iter().filter(is_running) {
             let action = match number_of(&old) {
                 Some(number) if is_outdated && !self.options.keeps_containers => {
-                    let mut image = self.application.image(service, self.options.is_quiet)?;
+                    let image = self.application.image(service, self.options.is_quiet)?;
                     image.obtain().await?;
                     let container = self.container(service, number)?;
-                    self.create(service, container, number, Some(&old), &mut image).await?
+                    self.create(service, container, number, Some(&old), &image).await?
                 }
                 _ if is_restarted => Action::Restart,
                 _ => continue,
             };
-            self.push(service, false, Some(old), action);
+            self.steps.push(Step { service, is_selected: false, old: Some(old), action });
         }
         Ok(())
-    }
-
-    fn push(
-        &mut self,
-        service: &'a Service,
-        is_selected: bool,
-        old: Option<local::Container>,
-        action: Action,
-    ) {
-        self.steps.push(Step { service, is_selected, old, action });
     }
 
     /// A container as the files describe it.
@@ -217,13 +210,14 @@ impl<'a> Plan<'a> {
         Ok(container)
     }
 
-    /// Whether a container has the wanted name, settings and image, and shares with no container that is gone.
+    /// Whether a container has the wanted name, settings and image, and shares with no container
+    /// that is gone.
     async fn is_current(
         &self,
         service: &Service,
         old: &local::Container,
         wanted: &Container,
-        image: &mut Image,
+        image: &Image,
     ) -> Result<bool, Error> {
         let image = image.inspect().await?.unwrap_or_default();
         let mut spec = self.with_ids(wanted.spec.clone());
@@ -236,8 +230,8 @@ impl<'a> Plan<'a> {
         if spec == wanted.spec {
             return Ok(true);
         }
-        let mut container = self.application.connection.container(&old.id)?;
-        let host = object::described(&mut container).await?.host_config;
+        let client = self.application.connection.container(&old.id)?;
+        let host = object::described(&client).await?.host_config;
         let mut found = LocalSpec {
             network_mode: NetworkMode::new(&host.network_mode),
             pid_mode: host.pid_mode.parse().unwrap_or_default(),
@@ -245,7 +239,8 @@ impl<'a> Plan<'a> {
             ..LocalSpec::default()
         };
         let mut ids = found.namespace_owners();
-        // A key that is no name is the ID of a container, or its beginning.
+        // `with_ids` has replaced all names, so each key is the ID of a container, or its
+        // beginning.
         let has_namespaces = spec
             .namespace_owners()
             .all(|key| ids.next().is_some_and(|id| id.starts_with(key.as_str())));
@@ -254,8 +249,8 @@ impl<'a> Plan<'a> {
         Ok(has_namespaces && sources.eq(spec.volumes_from))
     }
 
-    /// Refers to other containers by ID, because their names can still belong to the old ones. Links follow
-    /// the name.
+    /// Refers to other containers by ID, because their names can still belong to the old ones.
+    /// Links follow the name.
     fn with_ids(&self, mut spec: LocalSpec) -> LocalSpec {
         for key in spec.namespace_owners() {
             *key = self.with_id(key);
@@ -278,7 +273,7 @@ impl<'a> Plan<'a> {
         mut container: Container,
         number: u64,
         old: Option<&local::Container>,
-        image: &mut Image,
+        image: &Image,
     ) -> Result<Action, Error> {
         container.spec = self.with_ids(container.spec);
         let found = image.inspect().await?.unwrap_or_default();

@@ -40,8 +40,9 @@ impl Port {
         }
         for port in &container.ports {
             let port: PublishedPort = port.clone().try_into()?;
-            let is_it = port.target_port == self.port && port.protocol.to_string() == self.protocol;
-            if is_it && port.published_port != 0 {
+            let matches =
+                port.target_port == self.port && port.protocol.to_string() == self.protocol;
+            if matches && port.published_port != 0 {
                 let ip = port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
                 return Ok(output::line(SocketAddr::new(ip, port.published_port))?);
             }

@@ -44,7 +44,8 @@ impl ProjectFlags {
         open(host, self.input(services)?).await
     }
 
-    /// The same for a command that creates no containers, and works if their secrets or variables are gone.
+    /// Like [`Self::open`], for a command that creates no containers. It also works if their
+    /// secrets or variables are gone.
     pub(super) async fn open_without_contents(
         &self,
         host: &Host,
@@ -90,7 +91,8 @@ impl ProjectFlags {
     }
 
     fn input(&self, services: &[String]) -> Result<Input, Error> {
-        // The search for files would continue above it, in another project.
+        // The search for files would otherwise continue in a parent directory, and find another
+        // project.
         if let Some(path) = &self.project_directory
             && !path.is_dir()
         {
@@ -125,8 +127,8 @@ async fn open(host: &Host, mut input: Input) -> Result<Application, Error> {
     Ok(Application { connection, project })
 }
 
-/// The name in lower case, as in Docker Compose. Earlier releases have kept capitals, and their projects must
-/// find their containers and volumes.
+/// The name in lower case, as in Docker Compose. Earlier releases have kept capitals, and their
+/// projects must find their containers and volumes.
 async fn name_on_node(host: &Host, written: String) -> Result<String, Error> {
     let lower = written.to_ascii_lowercase();
     if lower == written {

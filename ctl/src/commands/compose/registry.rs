@@ -79,7 +79,7 @@ impl Pull {
                 continue;
             }
             let policy = self.policy.unwrap_or(PullPolicy::Always);
-            let mut image = Image::new(&application.connection, name, policy, self.quiet)?;
+            let image = Image::new(&application.connection, name, policy, self.quiet)?;
             match image.obtain().await {
                 Ok(()) if self.quiet => {}
                 Ok(()) => output::note(format_args!("Image {name} is up to date")),

@@ -153,9 +153,9 @@ impl Run {
             interrupts.cancel(application.wait_for(dependency)).await?;
         }
         complete(project, service, &mut container)?;
-        let mut image = application.image(service, self.quiet || self.quiet_pull)?;
+        let image = application.image(service, self.quiet || self.quiet_pull)?;
         interrupts.cancel(image.pull_always()).await?;
-        let created = interrupts.cancel(application.create(&mut image, container));
+        let created = interrupts.cancel(application.create(&image, container));
         let id = created.await?.id;
         if self.detach {
             foreground::start(connection, &id).await?;

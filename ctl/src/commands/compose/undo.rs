@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use proto::local::Container;
 
-use super::application::{Application, Timeout, discard, displaced_name};
+use super::application::{Application, Timeout, UnnamedVolumes, discard, displaced_name};
 use super::plan::Step;
 use crate::commands::container::ls::is_running;
 use crate::error::Error;
@@ -39,8 +39,9 @@ impl Progress {
     }
 }
 
-/// The steps that are not complete, and the complete ones that share namespaces with them. These stay too if
-/// one of them has data, because a program that has run may have changed it for the new version.
+/// The steps that are not complete, and the complete ones that share namespaces with them. The
+/// complete steps are not undone if any of them has data, because a program that has run may have
+/// changed it for the new version.
 pub(super) fn undone(steps: &[Step], progress: &Progress) -> BTreeSet<usize> {
     let mut undone: BTreeSet<usize> = (progress.done..steps.len()).collect();
     let mut pending: Vec<usize> = undone.iter().copied().collect();
@@ -63,7 +64,8 @@ pub(super) fn undone(steps: &[Step], progress: &Progress) -> BTreeSet<usize> {
 }
 
 impl Application {
-    /// Removes the new containers of steps, and restores the old ones. One failure does not prevent the rest.
+    /// Removes the new containers of steps, and restores the old ones. One failure does not prevent
+    /// the rest.
     pub(super) async fn undo(
         &self,
         steps: &[Step<'_>],
@@ -75,9 +77,9 @@ impl Application {
         let undone: Vec<&Step> = undone.iter().map(|index| &steps[*index]).collect();
         let mut errors = vec![];
         for new in undone.iter().rev().filter_map(|step| step.new_container()) {
-            // The unnamed volumes of one that has not run are empty, or have a name in its spec.
-            let with_volumes = true;
-            errors.extend(discard(&self.connection, &new.id, with_volumes).await.err());
+            // The unnamed volumes of a container that has not run are empty, or have a name in its
+            // spec.
+            errors.extend(discard(&self.connection, &new.id, UnnamedVolumes::Remove).await.err());
         }
         let mut restored: Vec<&Step> = vec![];
         for step in undone {
@@ -102,7 +104,8 @@ impl Application {
         errors
     }
 
-    /// Returns its name to an orphan, and starts it if it ran and no new container can be in its way.
+    /// Returns its name to an orphan, and starts it if it ran and no new container can be in its
+    /// way.
     pub(super) async fn restore_orphan(
         &self,
         orphan: &Container,
@@ -166,7 +169,8 @@ services:
         Machine::default().load(&input).unwrap()
     }
 
-    /// The step for `SERVICE[:DETAIL]`. Without a detail, it replaces a running container that has no data.
+    /// The step for `SERVICE[:DETAIL]`. Without a detail, it replaces a running container that has
+    /// no data.
     fn step<'a>(project: &'a Project, text: &str) -> Step<'a> {
         let (name, detail) = text.split_once(':').unwrap_or((text, ""));
         let state = if detail == "stopped" { State::Exited } else { State::Running };
@@ -190,7 +194,8 @@ services:
     #[test]
     fn complete_steps_are_only_undone_for_shared_namespaces_without_data() {
         let project = project();
-        // The steps, how many of them are complete, and the services that return to their old containers.
+        // The steps, how many of them are complete, and the services that return to their old
+        // containers.
         for (texts, done, expected) in [
             ("vpn web", 2, ""),
             ("vpn web", 0, "vpn web"),

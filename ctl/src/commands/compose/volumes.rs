@@ -37,12 +37,13 @@ pub(super) async fn check_external(
     Ok(())
 }
 
-/// Gives a container the unnamed volumes of the one that it replaces, where it would get empty ones.
+/// Gives a container the unnamed volumes of the one that it replaces, where it would get empty
+/// ones.
 pub(super) async fn inherit(
     connection: &Connection,
     old_id: &str,
     spec: &mut LocalSpec,
-    image: &mut Image,
+    image: &Image,
 ) -> Result<(), Error> {
     let image = image.inspect().await?.unwrap_or_default();
     let mut declared: BTreeSet<String> = image["Config"]["Volumes"]
@@ -82,7 +83,7 @@ pub(super) async fn inherit(
 
 /// The paths of the mounts in a container, with the names of those that are volumes.
 async fn mounts_of(connection: &Connection, key: &str) -> Result<Vec<(String, String)>, Error> {
-    let document = object::described(&mut connection.container(key)?).await?;
+    let document = object::described(&connection.container(key)?).await?;
     let mounts =
         document.mounts.into_iter().map(|mount| (plain_path(&mount.destination), mount.name));
     Ok(mounts.collect())
@@ -92,9 +93,9 @@ fn is_unnamed(volume: &Volume) -> bool {
     volume.labels.contains_key(ANONYMOUS_LABEL)
 }
 
-/// Removes the volumes that a project has created and that its enabled services use; without files, all that
-/// it has created. Also removes the unnamed ones that were `mounted` in its containers and are unused now.
-/// Those of `users` and those in `shared` stay.
+/// Removes the volumes that a project has created and that its enabled services use; without files,
+/// all that it has created. Also removes the unnamed ones that were `mounted` in its containers and
+/// are unused now. Those of `users` and those in `shared` stay.
 pub(super) async fn remove(
     connection: &Connection,
     name: &str,

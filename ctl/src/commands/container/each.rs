@@ -26,8 +26,8 @@ pub(super) enum Otherwise {
     StopTask(Option<Signal>, Option<Duration>),
 }
 
-/// Performs a request for each container, and prints the keys for which it succeeds, in the order of
-/// `keys`. A failure does not prevent the other requests.
+/// Performs a request for each container, and prints the keys for which it succeeds, in the order
+/// of `keys`. A failure does not prevent the other requests.
 pub(super) async fn each<T>(
     connection: &Connection,
     keys: Vec<String>,
@@ -55,7 +55,8 @@ pub(super) async fn each<T>(
 }
 
 impl Otherwise {
-    /// Continues after the `error` of a request to the local containers. Returns false if it skips the key.
+    /// Continues after the `error` of a request to the local containers. Returns false if it skips
+    /// the key.
     pub(super) async fn perform(
         self,
         connection: &Connection,
@@ -69,8 +70,8 @@ impl Otherwise {
             (None, Self::Skip) if error.is_missing() => return Ok(false),
             (None, _) => return Err(error),
             (Some(task), Self::Fail | Self::Skip) => return Err(task.refusal()),
-            (Some(mut task), Self::KillTask(signal)) => task.kill(signal).await?,
-            (Some(mut task), Self::StopTask(signal, grace)) => task.stop(signal, grace).await?,
+            (Some(task), Self::KillTask(signal)) => task.kill(signal).await?,
+            (Some(task), Self::StopTask(signal, grace)) => task.stop(signal, grace).await?,
         }
         Ok(true)
     }

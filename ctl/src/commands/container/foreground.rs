@@ -10,8 +10,8 @@ use crate::connection::session::{Session, SessionEnd, SessionOptions};
 use crate::error::{Error, NOT_EXECUTED};
 use crate::output::Stream;
 
-/// Starts a container, and waits until its program ends or the user detaches from it. The user does not see
-/// the `hidden` streams. `end` is the state of the container to wait for after its program.
+/// Starts a container, and waits until its program ends or the user detaches from it. The user does
+/// not see the `hidden` streams. `end` is the state of the container to wait for after its program.
 pub(crate) async fn run(
     connection: &Connection,
     id: &str,
@@ -19,9 +19,9 @@ pub(crate) async fn run(
     hidden: Vec<Stream>,
     end: Option<WaitCondition>,
 ) -> Result<SessionEnd, Error> {
-    // Connected first, so that no output is lost.
-    let mut containers = connection.container(id)?;
-    let mut session = Session::attach(&mut containers, options).await?;
+    // The session is attached before the start, so that no output is lost.
+    let containers = connection.container(id)?;
+    let mut session = Session::attach(&containers, options).await?;
     session.hide(hidden);
     start(connection, id).await?;
     let result = session.run().await?;

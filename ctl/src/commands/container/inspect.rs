@@ -28,7 +28,7 @@ impl Inspect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         print_each(self.containers, self.format.as_ref(), async |key| {
-            container(&mut connection.container(&key)?, self.size).await
+            container(&connection.container(&key)?, self.size).await
         })
         .await
     }

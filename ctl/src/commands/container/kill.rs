@@ -27,7 +27,7 @@ impl Kill {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let otherwise = Otherwise::KillTask(signal(&self.signal)?);
-        each(&connection, self.containers, otherwise, async |mut local, key| {
+        each(&connection, self.containers, otherwise, async |local, key| {
             let signal = self.signal.clone();
             local.kill(KillRequest { key, signal }).await
         })

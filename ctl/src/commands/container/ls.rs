@@ -11,7 +11,7 @@ use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::filter::Filter;
 use crate::flags::list::{ListFlags, help};
-use crate::flags::node::NodesFlags;
+use crate::flags::node::{NodesFlags, Sizes};
 use crate::output::format::{Column, Row, hidden, labels, row, shown, table_only};
 use crate::output::human;
 use crate::output::task_list::{truncate, without_digest};
@@ -61,10 +61,12 @@ impl Ps {
         let Self { ls, nodes } = self;
         let selection = ls.selection()?;
         let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
-            Ok(ls.table(&ls.read(connection, &selection).await?).1)
+            let (_, rows) = ls.table(&ls.read(connection, &selection).await?);
+            Ok(rows)
         };
         let print = |columns: &[Column], rows| ls.print(columns, rows);
-        nodes.list(host, ls.table(&[]).0, ls.size, read, print).await
+        let (columns, _) = ls.table(&[]);
+        nodes.list(host, columns, Sizes::computed_if(ls.size), read, print).await
     }
 }
 

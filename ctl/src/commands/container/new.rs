@@ -57,10 +57,10 @@ pub(crate) enum PullPolicy {
 impl NewFlags {
     /// Creates the container.
     pub(super) async fn create(self, connection: &Connection) -> Result<CreateResponse, Error> {
-        let mut image = Image::new(connection, self.spec.image(), self.pull, self.quiet)?;
+        let image = Image::new(connection, self.spec.image(), self.pull, self.quiet)?;
         let mut spec = self.spec.into_spec(|name| std::env::var(name).ok())?;
         if !spec.networks.is_empty() {
-            let mut scopes = Scopes::new(connection).await?;
+            let scopes = Scopes::new(connection).await?;
             for endpoint in &mut spec.networks {
                 endpoint.network = scopes.key_for_container(&endpoint.network).await?;
             }
@@ -107,19 +107,19 @@ impl Image {
 
     /// Creates a container, and downloads the image before if it is missing.
     pub(crate) async fn create(
-        &mut self,
+        &self,
         connection: &Connection,
         request: CreateRequest,
     ) -> Result<CreateResponse, Error> {
         let containers = connection.local_containers()?;
-        let created = match containers.create(request.clone()).await {
+        let result = match containers.create(request.clone()).await {
             // Something else than the image can be missing.
             Err(status) if status.code() == Code::NotFound && self.pull_missing().await? => {
                 containers.create(request).await
             }
             result => result,
         };
-        let created = created?;
+        let created = result?;
         for warning in &created.warnings {
             output::note(format_args!("warning: {warning}"));
         }
@@ -127,7 +127,7 @@ impl Image {
     }
 
     /// Downloads the image if the policy requires it for each container.
-    pub(crate) async fn pull_always(&mut self) -> Result<(), Error> {
+    pub(crate) async fn pull_always(&self) -> Result<(), Error> {
         match self.policy {
             PullPolicy::Always => self.pull().await,
             PullPolicy::Missing | PullPolicy::Never => Ok(()),
@@ -135,17 +135,17 @@ impl Image {
     }
 
     /// Downloads the image as the policy requires, before a container needs it.
-    pub(crate) async fn obtain(&mut self) -> Result<(), Error> {
+    pub(crate) async fn obtain(&self) -> Result<(), Error> {
         self.pull_always().await?;
         self.pull_missing().await.map(drop)
     }
 
-    async fn pull(&mut self) -> Result<(), Error> {
-        image::pull(&mut self.images, &self.name, self.is_quiet).await
+    async fn pull(&self) -> Result<(), Error> {
+        image::pull(&self.images, &self.name, self.is_quiet).await
     }
 
     /// Downloads the image if it is missing. Returns whether it did.
-    async fn pull_missing(&mut self) -> Result<bool, Error> {
+    async fn pull_missing(&self) -> Result<bool, Error> {
         let is_missing = self.policy == PullPolicy::Missing && self.inspect().await?.is_none();
         if is_missing {
             if !self.is_quiet {
@@ -157,7 +157,7 @@ impl Image {
     }
 
     /// The description of the image, if this node has it.
-    pub(crate) async fn inspect(&mut self) -> Result<Option<Value>, Error> {
+    pub(crate) async fn inspect(&self) -> Result<Option<Value>, Error> {
         let request = InspectImageRequest { key: self.name.clone() };
         match self.images.inspect(request).await {
             Ok(response) => parse(&response.json).map(Some),
@@ -186,7 +186,7 @@ impl IdFile {
         }
     }
 
-    fn write(mut self, id: &str) -> Result<(), Error> {
+    fn write(self, id: &str) -> Result<(), Error> {
         self.is_written = true;
         let written = self.file.write_all(id.as_bytes());
         written.map_err(|source| Error::File { path: self.path.clone(), source })
@@ -194,7 +194,7 @@ impl IdFile {
 }
 
 impl Drop for IdFile {
-    fn drop(&mut self) {
+    fn drop(&self) {
         if !self.is_written {
             // An empty file is harmless.
             let _ = std::fs::remove_file(&self.path);

@@ -29,20 +29,22 @@ pub(crate) struct Unpause {
 
 impl Pause {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        pause(host, self.containers, true).await
+        send(host, self.containers, |key| PauseRequest { key, is_paused: true }).await
     }
 }
 
 impl Unpause {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        pause(host, self.containers, false).await
+        send(host, self.containers, |key| PauseRequest { key, is_paused: false }).await
     }
 }
 
-async fn pause(host: &Host, keys: Vec<String>, is_paused: bool) -> Result<(), Error> {
+async fn send(
+    host: &Host,
+    keys: Vec<String>,
+    request: fn(String) -> PauseRequest,
+) -> Result<(), Error> {
     let connection = host.connect().await?;
-    each(&connection, keys, Otherwise::Fail, async |mut local, key| {
-        local.pause(PauseRequest { key, is_paused }).await
-    })
-    .await
+    each(&connection, keys, Otherwise::Fail, async |local, key| local.pause(request(key)).await)
+        .await
 }

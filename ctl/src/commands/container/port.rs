@@ -24,8 +24,8 @@ pub(crate) struct Port {
 
 impl Port {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut containers = host.connect().await?.container(&self.container)?;
-        let document = described(&mut containers).await?;
+        let containers = host.connect().await?.container(&self.container)?;
+        let document = described(&containers).await?;
         let lines = lines(&document.network_settings.ports, self.port.as_deref());
         if let (Some(port), []) = (&self.port, &lines[..]) {
             return Err(Error::Failed(format!(

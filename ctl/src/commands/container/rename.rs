@@ -26,8 +26,7 @@ impl Rename {
         let key = self.container;
         let request = RenameRequest { key: key.clone(), name: self.name };
         if let Err(status) = connection.local_containers()?.rename(request).await {
-            let failed = Otherwise::Fail.perform(&connection, &key, status.into());
-            failed.await?;
+            Otherwise::Fail.perform(&connection, &key, status.into()).await?;
         }
         Ok(())
     }

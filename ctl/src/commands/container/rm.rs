@@ -31,7 +31,7 @@ impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let otherwise = if self.force { Otherwise::Skip } else { Otherwise::Fail };
         let connection = host.connect().await?;
-        each(&connection, self.containers, otherwise, async |mut local, key| {
+        each(&connection, self.containers, otherwise, async |local, key| {
             let request = RemoveRequest {
                 key,
                 force: self.force,

@@ -62,7 +62,7 @@ impl Run {
         let id = self.new.create(&connection).await?.id;
         if self.detach {
             let started = foreground::start(&connection, &id).await;
-            // Also if it does not start, because it exists.
+            // The ID is also printed if the start has failed, because the container exists.
             output::line(&id)?;
             return started;
         }

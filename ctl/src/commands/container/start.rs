@@ -35,7 +35,7 @@ impl Start {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         if !self.attach && !self.interactive {
-            return each(&connection, self.containers, Otherwise::Fail, async |mut local, key| {
+            return each(&connection, self.containers, Otherwise::Fail, async |local, key| {
                 local.start(StartRequest { key }).await
             })
             .await;
@@ -44,7 +44,7 @@ impl Start {
             let problem = "only one container can be attached at a time";
             return Err(Error::Usage(problem.to_owned()));
         };
-        let document = described(&mut connection.container(id)?).await?;
+        let document = described(&connection.container(id)?).await?;
         let has_input = self.interactive && document.config.open_stdin;
         let has_terminal = document.config.tty;
         let options = SessionOptions {

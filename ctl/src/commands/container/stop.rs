@@ -61,7 +61,7 @@ impl Stop {
         let flags = self.flags;
         let signal = flags.signal.as_deref().map(signal).transpose()?;
         let otherwise = Otherwise::StopTask(signal, flags.timeout);
-        each(&connection, self.containers, otherwise, async |mut local, key| {
+        each(&connection, self.containers, otherwise, async |local, key| {
             let request = StopRequest {
                 key,
                 grace_period: flags.nanos(),
@@ -77,7 +77,7 @@ impl Restart {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let flags = self.flags;
-        each(&connection, self.containers, Otherwise::Fail, async |mut local, key| {
+        each(&connection, self.containers, Otherwise::Fail, async |local, key| {
             let request = RestartRequest {
                 key,
                 grace_period: flags.nanos(),

@@ -1,5 +1,5 @@
-//! Containers of tasks in the commands that change containers. Their service decides when they exist and
-//! run, so users can only end them.
+//! Containers of tasks in the commands that change containers. Their service decides when they
+//! exist and run, so users can only end them.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(crate) struct TaskContainer {
 impl TaskContainer {
     /// Finds the task with this key, if there is one.
     pub(crate) async fn find(connection: &Connection, key: &str) -> Result<Option<Self>, Error> {
-        let document = match described(&mut connection.container(key)?).await {
+        let document = match described(&connection.container(key)?).await {
             Err(Error::Refused(status))
                 if matches!(status.code(), Code::NotFound | Code::Unimplemented) =>
             {
@@ -48,7 +48,7 @@ impl TaskContainer {
             .stop_timeout
             .and_then(|seconds| syntax::duration::grace_period(&seconds.to_string()).ok());
         Ok(Some(Self {
-            // Its replacement has the same name.
+            // The ID selects this task, while its replacement would have the same name.
             containers: connection.container(id)?,
             key: key.to_owned(),
             service: service.clone(),
@@ -68,7 +68,7 @@ impl TaskContainer {
     }
 
     /// Sends a signal to its program. Waits for the end after SIGKILL.
-    pub(super) async fn kill(&mut self, signal: Signal) -> Result<(), Error> {
+    pub(super) async fn kill(&self, signal: Signal) -> Result<(), Error> {
         self.check_is_no_service()?;
         let request = KillRequest { signal: signal.number() };
         match self.containers.kill(request).await {
@@ -84,7 +84,7 @@ impl TaskContainer {
 
     /// Sends the stop signal, and SIGKILL after the grace period.
     pub(super) async fn stop(
-        &mut self,
+        &self,
         signal: Option<Signal>,
         grace: Option<Duration>,
     ) -> Result<(), Error> {
@@ -98,13 +98,14 @@ impl TaskContainer {
         };
         match self.containers.stop(request).await {
             Err(status) if is_unknown_rpc(&status) => self.stop_by_signals(signal, grace).await,
-            // The service has already removed it.
+            // The service has already removed the container.
             Err(status) if status.code() == Code::NotFound => Ok(()),
             stopped => Ok(stopped.map(drop)?),
         }
     }
 
-    /// A user who names a service wants it to stay stopped.
+    /// Fails if the key is the name of the service. Such a user expects the service to stay
+    /// stopped, but it would replace the task.
     fn check_is_no_service(&self) -> Result<(), Error> {
         if self.key == self.service {
             return Err(self.refusal());
@@ -112,9 +113,9 @@ impl TaskContainer {
         Ok(())
     }
 
-    /// Stops it on a node of an earlier version.
+    /// Stops the container on a node of an earlier version, which lacks the RPC for that.
     async fn stop_by_signals(
-        &mut self,
+        &self,
         signal: Option<Signal>,
         grace: Option<Duration>,
     ) -> Result<(), Error> {
@@ -124,15 +125,16 @@ impl TaskContainer {
             return ended;
         }
         match self.signal(Signal::KILL).await {
-            // It has ended in the meantime.
+            // The program has ended in the meantime.
             Err(Error::Refused(status)) if status.code() == Code::FailedPrecondition => {}
             killed => killed?,
         }
         self.wait().await
     }
 
-    /// Like `swarmctl attach`, with its permission and its audit event.
-    async fn signal(&mut self, signal: Signal) -> Result<(), Error> {
+    /// Sends a signal through a short session. It has the permission and the audit event of
+    /// `swarmctl attach`.
+    async fn signal(&self, signal: Signal) -> Result<(), Error> {
         let requests = [
             Request::Attach(StartAttach::default()),
             Request::Signal(signal.number()),
@@ -144,23 +146,23 @@ impl TaskContainer {
         Ok(())
     }
 
-    async fn wait(&mut self) -> Result<(), Error> {
+    async fn wait(&self) -> Result<(), Error> {
         match self.containers.wait(WaitRequest::default()).await {
-            // The service has already removed it.
+            // The service has already removed the container.
             Err(status) if status.code() == Code::NotFound => Ok(()),
             ended => Ok(ended.map(drop)?),
         }
     }
 }
 
-/// Whether a daemon of an earlier version can have refused a request: it denies each RPC without a rule. If the
-/// caller lacks the permission, the older way fails too.
+/// Whether a daemon of an earlier version can have refused a request: it denies each RPC without a
+/// rule. If the caller lacks the permission, the older way fails too.
 fn is_unknown_rpc(status: &Status) -> bool {
     matches!(status.code(), Code::PermissionDenied | Code::Unimplemented)
 }
 
-/// Sends a request about the files of a container to this node, and then to the node of a task with this key.
-/// Also returns whether the first one was sufficient.
+/// Sends a request about the files of a container to this node, and then to the node of a task with
+/// this key. Also returns whether the container is on this node.
 pub(crate) async fn on_its_node<T>(
     connection: &Connection,
     key: &str,
@@ -168,13 +170,13 @@ pub(crate) async fn on_its_node<T>(
 ) -> Result<(T, bool), Error> {
     let mut missing = None;
     if !connection.is_remote() {
-        match Box::pin(request(connection.local_containers()?)).await {
+        match request(connection.local_containers()?).await {
             Ok(response) => return Ok((response, true)),
             Err(status) if status.code() == Code::NotFound => missing = Some(status),
             Err(status) => return Err(status.into()),
         }
     }
-    let response = Box::pin(request(connection.files_of_task(key)?)).await;
+    let response = request(connection.files_of_task(key)?).await;
     match (response, missing) {
         (Ok(response), _) => Ok((response, false)),
         // A daemon of an earlier version has looked at its own containers again.
@@ -185,7 +187,8 @@ pub(crate) async fn on_its_node<T>(
     }
 }
 
-/// Explains why a request to the containers of this node has failed, if another node has the container.
+/// Explains why a request to the containers of this node has failed, if another node has the
+/// container.
 async fn not_here(connection: &Connection, key: &str, error: Error) -> Error {
     if error.is_missing()
         && let Ok(Some(_)) = TaskContainer::find(connection, key).await

@@ -40,7 +40,7 @@ impl Update {
             return Err(Error::Usage(problem.to_owned()));
         }
         let connection = host.connect().await?;
-        each(&connection, self.containers, Otherwise::Fail, async |mut local, key| {
+        each(&connection, self.containers, Otherwise::Fail, async |local, key| {
             let request = UpdateRequest { key, ..request.clone() };
             local.update(request).await
         })

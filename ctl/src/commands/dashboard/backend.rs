@@ -101,7 +101,7 @@ impl Backend for Client {
     }
 
     fn snapshot(&self) -> Call<'_, Snapshot> {
-        // The pulse has just asked the quorum.
+        // The manager's own copy is sufficient, because the pulse has just consulted the quorum.
         self.call(async |connection| {
             Box::pin(snapshot::read(&self.host, &connection.with_stale(), self.is_manager.get()))
                 .await

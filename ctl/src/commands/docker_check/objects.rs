@@ -35,10 +35,11 @@ pub(super) async fn check(objects: &Objects) -> Result<Vec<Finding>, Error> {
     let specs: Vec<_> = (networks.map(|network| ("network", network, json!({"Network": network}))))
         .chain(services.map(|service| ("service", service, json!({"Service": service}))))
         .collect();
-    let results =
-        run_swarmd(specs.iter().map(|spec| &spec.2).collect()).await.map_err(|error| {
+    let results = run_swarmd(specs.iter().map(|(_, _, request)| request).collect()).await.map_err(
+        |error| {
             Error::Failed(format!("failed to run swarmd, which must be next to swarmctl: {error}"))
-        })?;
+        },
+    )?;
     let mut findings = vec![];
     for ((kind, spec, _), checked) in specs.into_iter().zip(results) {
         let result = match checked.refused {
@@ -70,7 +71,7 @@ pub(super) async fn check(objects: &Objects) -> Result<Vec<Finding>, Error> {
         findings.push((spec, Finding::new("config", name(spec), result)));
     }
     let stacks = stacks(&findings);
-    Ok(findings.into_iter().map(|finding| finding.1).chain(stacks).collect())
+    Ok(findings.into_iter().map(|(_, finding)| finding).chain(stacks).collect())
 }
 
 fn name(spec: &Value) -> &str {
@@ -103,7 +104,7 @@ async fn run_swarmd(objects: Vec<&Value>) -> io::Result<Vec<Checked>> {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()?;
-    // It reads all objects before it writes.
+    // `swarmd` reads all objects before it writes, so the two pipes cannot block each other.
     if let Some(mut input) = child.stdin.take() {
         input.write_all(&serde_json::to_vec(&objects)?).await?;
     }

@@ -35,7 +35,7 @@ fn setting(name: &str, value: &Value, all: &Map<String, Value>) -> (Verdict, Str
     }
 }
 
-/// The driver and its options are only valid together.
+/// Checks a setting for logs. The driver and its options are only valid together.
 fn log(name: &str, value: &Value, all: &Map<String, Value>) -> (Verdict, String) {
     let is_driver = name == "log-driver";
     let options =

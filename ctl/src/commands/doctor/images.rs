@@ -17,7 +17,7 @@ pub(super) fn check(services: &[Service], nodes: &[Node]) -> Vec<(String, Findin
     findings.collect()
 }
 
-/// A swarm of one node cannot have a second copy.
+/// Reports an image with fewer than two available copies, unless the only node has it.
 fn few_copies(
     service: &Service,
     nodes: &[Node],

@@ -15,8 +15,8 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output::natural;
 
-/// Returns the problems of each service under its name, and those of volumes under that of their node.
-/// `known` has all tasks, if the caller has read them.
+/// Returns the problems of each service under its name, and those of volumes under that of their
+/// node. `known` has all tasks, if the caller has read them.
 pub(super) async fn check(
     connection: &Connection,
     nodes: &[Node],
@@ -87,7 +87,8 @@ fn missing_tasks(service: &Service, [running, desired]: [u64; 2], tasks: &[Task]
     let count = format!("{running} of {desired} tasks run");
     let list = format!("see `swarmctl service ps --no-trunc {name}`");
     let slots = empty_slots(tasks);
-    // While a task waits for its restart, the error is in its predecessor. Earlier ones can be long solved.
+    // While a task waits for its restart, the error is in its predecessor. Earlier ones can be long
+    // solved.
     let mut recent = slots.iter().flat_map(|slot| slot.iter().rev().take(2));
     if let Some(task) = recent.find(|task| !task.status.err.is_empty()) {
         let remedy = if task.status.state == TaskState::Failed {

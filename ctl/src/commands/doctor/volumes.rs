@@ -66,7 +66,8 @@ fn unreachable(
     Some(Finding::error("volumes", problem, remedy))
 }
 
-/// Without an import, such copies are those of earlier replicas.
+/// Reports a copy that no task uses, if it or its rival was imported. Without an import, such
+/// copies belong to earlier replicas.
 fn unused_copy(
     node: &Node,
     volume: &NodeVolume,
@@ -134,7 +135,8 @@ fn uses(task: &Task, node: &Node, volume: &str) -> bool {
     })
 }
 
-/// Tasks of global services belong to their node, so they never wait for its volumes.
+/// The mounts of volumes that tie a task to a node. Tasks of global services belong to their node,
+/// so they never wait for its volumes.
 fn mounts(service: &Service) -> impl Iterator<Item = &Mount> {
     let is_global = service.spec.mode.is_global();
     service.spec.task.container.mounts.iter().filter(move |mount| {
@@ -146,7 +148,7 @@ fn mounts(service: &Service) -> impl Iterator<Item = &Mount> {
 }
 
 fn own_volumes(node: &Node) -> impl Iterator<Item = &NodeVolume> {
-    let volumes = node.description.iter().flat_map(|found| &found.volumes);
+    let volumes = node.description.iter().flat_map(|description| &description.volumes);
     volumes.filter(|volume| !volume.is_shared)
 }
 

@@ -40,7 +40,8 @@ impl Load {
         let upload = Upload::open(&path).await?;
         let mut connection = self.node.connect(host).await?;
         if connection.is_remote() && connection.node().is_none() {
-            // As for a build, any manager will do: tasks receive the image from the node that has it.
+            // As for a build, any manager will do: tasks receive the image from the node that has
+            // it.
             connection = connection.on_node("self");
         }
         self.platform.check_node(&connection).await?;

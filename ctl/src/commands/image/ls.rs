@@ -12,10 +12,9 @@ use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::filter::Filters;
 use crate::flags::list::{ListFlags, help};
-use crate::flags::node::NodesFlags;
+use crate::flags::node::{NodesFlags, Sizes};
 use crate::output::format::{Column, Row, hidden, row, shown};
 use crate::output::human;
-use crate::output::task_list::truncate;
 
 const COLUMNS: [Column; 7] = [
     shown("Repository", "REPOSITORY"),
@@ -71,8 +70,7 @@ impl Ls {
         let now = Timestamp::now();
         let selection = Selection::new(filters, now)?;
         let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
-            let response = connection.images()?.list(ListImagesRequest {}).await?;
-            let mut list = response.images;
+            let mut list = connection.images()?.list(ListImagesRequest {}).await?.images;
             filter::retain(&mut list, &selection)?;
             Ok(self.rows(list, &patterns, now))
         };
@@ -81,7 +79,7 @@ impl Ls {
             columns[2] = shown("Digest", "DIGEST");
         }
         let print = |columns: &[Column], rows| self.list.print(columns, rows);
-        self.nodes.list(host, columns.into(), false, read, print).await
+        self.nodes.list(host, columns.into(), Sizes::Omitted, read, print).await
     }
 
     fn rows(

@@ -1,5 +1,5 @@
-//! `--platform` of commands for images. An image has one platform, and a node only receives its own, so the
-//! flag selects nothing: it is a condition.
+//! `--platform` of commands for images. An image has one platform, and a node only receives its
+//! own, so the flag selects nothing: it is a condition.
 
 use clap::Args;
 use proto::control::GetNodeRequest;

@@ -43,7 +43,7 @@ impl Pull {
         let image = reference(&self.image)?;
         let json = user_credentials(&image);
         let connection = host.connect().await?;
-        let mut images = connection.images()?;
+        let images = connection.images()?;
         let mut names = vec![image.clone().with_default_tag()];
         if self.all_tags {
             if image.tag().is_some() || image.digest().is_some() {
@@ -58,7 +58,7 @@ impl Pull {
             names = names_of_tags.filter_map(Result::ok).collect();
         }
         for name in names {
-            let pulled = download(&mut images, &name, &json, self.quiet).await?;
+            let pulled = download(&images, &name, &json, self.quiet).await?;
             self.platform.check_image(&connection, &name.to_string()).await?;
             self.done(&name, &pulled)?;
         }

@@ -53,11 +53,11 @@ impl Push {
         let key = self.sign_by.as_deref().map(signing_keys::private).transpose()?;
         let credentials = user_credentials(&image);
         let connection = host.connect().await?;
-        let mut images = connection.images()?;
+        let images = connection.images()?;
         if !self.all_tags {
             let image = image.with_default_tag();
             self.platform.check_image(&connection, &image.to_string()).await?;
-            return self.push(&mut images, &image, &credentials, key.as_ref()).await;
+            return self.push(&images, &image, &credentials, key.as_ref()).await;
         }
         if image.tag().is_some() || image.digest().is_some() {
             let message = "a name with a tag cannot be combined with --all-tags";
@@ -77,7 +77,7 @@ impl Push {
             self.platform.check_image(&connection, &name.to_string()).await?;
         }
         for name in names {
-            self.push(&mut images, &name, &credentials, key.as_ref()).await?;
+            self.push(&images, &name, &credentials, key.as_ref()).await?;
         }
         Ok(())
     }

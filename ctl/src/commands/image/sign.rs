@@ -35,7 +35,7 @@ impl Sign {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let image = reference(&self.image)?.with_default_tag();
         let key = signing_keys::private(&self.key)?;
-        let mut images = host.connect().await?.images()?;
+        let images = host.connect().await?.images()?;
         let list = images.list(ListImagesRequest {}).await?.images;
         let named = list.iter().find(|listed| listed.names.contains(&image.to_string()));
         // Services are pinned to the first digest.
@@ -43,13 +43,13 @@ impl Sign {
         let Some(digest) = image.digest().or(first) else {
             return Err(Error::Failed(format!("No such image: {image}")));
         };
-        output::line(sign(&mut images, &key, &image, digest, None).await?)?;
+        output::line(sign(&images, &key, &image, digest, None).await?)?;
         Ok(())
     }
 }
 
-/// Signs a digest of an image, and returns a line for the user. With `credentials`, which can be empty, the
-/// signature is uploaded too.
+/// Signs a digest of an image, and returns a line for the user. With `credentials`, which can be
+/// empty, the signature is uploaded too.
 pub(super) async fn sign(
     images: &ImagesClient,
     key: &PrivateKey,

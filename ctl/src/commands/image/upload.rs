@@ -42,7 +42,8 @@ impl<M> Upload<M> {
         Ok(Self { messages: ReceiverStream::new(receiver), reader })
     }
 
-    /// Runs the request while the file is read.
+    /// Runs the request while the file is read. `message` receives `None` for the first message,
+    /// and then each chunk.
     pub(crate) async fn run<T>(
         self,
         message: impl Fn(Option<Bytes>) -> M,

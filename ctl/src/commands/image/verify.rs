@@ -47,9 +47,7 @@ impl Verify {
         };
         let verified = connection.images()?.verify(request).await?;
         let name = image.without_digest();
-        let digest = verified.digest;
-        let key = verified.key_id;
-        output::line(format!("{name}@{digest} is signed by key {key}"))?;
+        output::line(format!("{name}@{} is signed by key {}", verified.digest, verified.key_id))?;
         Ok(())
     }
 }

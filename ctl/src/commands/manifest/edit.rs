@@ -59,7 +59,8 @@ impl Create {
     }
 }
 
-/// The manifests of an image. Docker refuses an index, although buildx pushes one for a single platform.
+/// The manifests of an image. Docker refuses an index, although buildx pushes one for a single
+/// platform.
 async fn platforms(image: Reference, is_insecure: bool) -> Result<Vec<Entry>, Error> {
     let remote = Remote::new(image.clone(), is_insecure);
     let index = match Box::pin(remote.find()).await? {

@@ -26,7 +26,7 @@ pub(super) struct Entry {
     /// The complete name by which the image was found.
     pub(super) image: String,
     pub(super) descriptor: Descriptor,
-    /// Replaces that of the descriptor, which lacks the fields for Windows.
+    /// Replaces the platform of the descriptor, which lacks the fields for Windows.
     pub(super) platform: Platform,
     /// The exact text, on which the digest depends.
     pub(super) manifest: String,

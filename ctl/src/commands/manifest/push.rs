@@ -56,7 +56,8 @@ impl Push {
     }
 }
 
-/// Copies an image to the repository of the list, because a list cannot refer to other repositories.
+/// Copies an image to the repository of the list, because a list cannot refer to other
+/// repositories.
 async fn copy(
     client: &Client,
     entry: &Entry,

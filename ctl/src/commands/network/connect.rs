@@ -81,8 +81,8 @@ impl Connect {
             aliases: self.alias,
             addresses,
         };
-        let mut scopes = Scopes::connect(host).await?;
-        let may_be_task = may_be_task(&mut scopes, &request.network).await?;
+        let scopes = Scopes::connect(host).await?;
+        let may_be_task = may_be_task(&scopes, &request.network).await?;
         if scopes.has_local() {
             let endpoint = local::NetworkEndpoint {
                 network: scopes.key_for_container(&request.network).await?,
@@ -121,7 +121,7 @@ impl Connect {
 }
 
 /// Whether the container can be a task, which only managers connect to networks.
-async fn may_be_task(scopes: &mut Scopes, network: &str) -> Result<bool, Error> {
+async fn may_be_task(scopes: &Scopes, network: &str) -> Result<bool, Error> {
     match scopes.find(network).await {
         Ok(Found::Local(network)) => Ok(network.predefined && scopes.has_manager),
         Ok(Found::Swarm(_)) => Ok(true),
@@ -138,8 +138,8 @@ fn is_missing(status: &Status) -> bool {
 
 impl Disconnect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut scopes = Scopes::connect(host).await?;
-        let may_be_task = may_be_task(&mut scopes, &self.network).await?;
+        let scopes = Scopes::connect(host).await?;
+        let may_be_task = may_be_task(&scopes, &self.network).await?;
         if scopes.has_local() {
             let request = local::DisconnectNetworkRequest {
                 container: self.container.clone(),

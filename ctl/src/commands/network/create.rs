@@ -86,10 +86,9 @@ pub(crate) struct Create {
 
 fn driver(text: &str) -> Result<NetworkDriver, String> {
     let name = text.to_ascii_lowercase();
-    let known = NetworkDriver::ALL.into_iter();
-    let mut found = known.filter(|driver| driver.to_string() == name);
-    found
-        .next()
+    NetworkDriver::ALL
+        .into_iter()
+        .find(|driver| driver.to_string() == name)
         .ok_or_else(|| format!("unknown driver {text:?}: use overlay, bridge, macvlan or ipvlan"))
 }
 
@@ -99,7 +98,7 @@ impl Create {
         let has_driver = self.driver.is_some();
         let prefers_local = self.prefer_local;
         let mut spec = self.into_spec()?;
-        let mut scopes = Scopes::connect(host).await?;
+        let scopes = Scopes::connect(host).await?;
         let needs_swarm =
             (has_driver && spec.driver == NetworkDriver::Overlay) || spec.ingress || spec.encrypted;
         let is_local = match scope.as_deref() {

@@ -47,7 +47,7 @@ pub(crate) async fn find(
     key: String,
     verbose: bool,
 ) -> Result<Value, Error> {
-    let mut scopes = Scopes::new(connection).await?;
+    let scopes = Scopes::new(connection).await?;
     match scopes.find(&key).await? {
         Found::Swarm(response) => object(*response, verbose),
         Found::Local(network) => local_object(*network),
@@ -105,8 +105,8 @@ fn object(response: GetNetworkResponse, verbose: bool) -> Result<Value, Error> {
     Ok(object)
 }
 
-/// The network as in Docker's API, but with the name of its driver and the options as in the flags, and with
-/// lists instead of `null`.
+/// The network as in Docker's API, but with the name of its driver and the options as in the flags,
+/// and with lists instead of `null`.
 fn described(stored: &types::Network, is_local: bool) -> Network {
     let mut network = Network::new(stored, is_local);
     if stored.spec.driver == NetworkDriver::None {

@@ -51,7 +51,7 @@ pub(crate) struct Ls {
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = checked(&self.list.filters, filter::NETWORK)?;
-        let mut scopes = Scopes::connect(host).await?;
+        let scopes = Scopes::connect(host).await?;
         let mut networks = vec![];
         let known = Filters::new(&self.list.filters, filter::NETWORK)?;
         for local in scopes.local_networks().await? {

@@ -39,20 +39,21 @@ impl Prune {
         }
         if self.node.key().is_some() {
             let connection = self.node.connect(host).await?;
-            return self.prune_local(&mut connection.local_networks()?).await;
+            return self.prune_local(&connection.local_networks()?).await;
         }
-        let mut scopes = Scopes::connect(host).await?;
-        // Managers of earlier versions refuse the other filters, and nothing may be removed by then. Otherwise,
-        // this node goes first, because it needs no quorum.
+        let scopes = Scopes::connect(host).await?;
+        // Managers of earlier versions refuse all filters except `label`, and nothing may be
+        // removed before such a refusal. Otherwise, this node goes first, because it needs no
+        // quorum.
         let is_swarm_first = self.flags.filters.iter().any(|filter| !filter.is("label"));
         if is_swarm_first {
-            self.prune_swarm(&mut scopes).await?;
+            self.prune_swarm(&scopes).await?;
         }
         if scopes.has_local() {
             self.prune_local(scopes.local()?).await?;
         }
         if !is_swarm_first {
-            self.prune_swarm(&mut scopes).await?;
+            self.prune_swarm(&scopes).await?;
         }
         Ok(())
     }
@@ -60,11 +61,10 @@ impl Prune {
     async fn prune_local(&self, networks: &LocalNetworksClient) -> Result<(), Error> {
         let filters = self.flags.texts();
         let pruned = networks.prune(local::PruneNetworksRequest { filters }).await?;
-        let names = pruned.names;
-        Ok(names.into_iter().try_for_each(output::line)?)
+        Ok(pruned.names.into_iter().try_for_each(output::line)?)
     }
 
-    async fn prune_swarm(&self, scopes: &mut Scopes) -> Result<(), Error> {
+    async fn prune_swarm(&self, scopes: &Scopes) -> Result<(), Error> {
         if scopes.has_manager {
             let filters = self.flags.filters.iter().map(Into::into).collect();
             let pruned = scopes.swarm.prune_networks(PruneNetworksRequest { filters }).await?;

@@ -27,10 +27,10 @@ pub(crate) struct Rm {
 
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut scopes = Scopes::connect(host).await?;
+        let scopes = Scopes::connect(host).await?;
         let mut errors = vec![];
         for key in self.networks {
-            match remove(&mut scopes, &key).await {
+            match remove(&scopes, &key).await {
                 Ok(true) => output::line(key)?,
                 Ok(false) => {}
                 Err(Error::Refused(status))
@@ -43,7 +43,7 @@ impl Rm {
 }
 
 /// Returns false if the user has refused the removal.
-async fn remove(scopes: &mut Scopes, key: &str) -> Result<bool, Error> {
+async fn remove(scopes: &Scopes, key: &str) -> Result<bool, Error> {
     let found = scopes.find(key).await?;
     let id = found.key().to_owned();
     match found {

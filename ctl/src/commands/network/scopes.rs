@@ -16,7 +16,8 @@ use types::network::predefined::canonical_key;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 
-/// How long a command about this node waits to learn whether the swarm has a network of the same name.
+/// How long a command about this node waits to learn whether the swarm has a network of the same
+/// name.
 const SWARM_LOOKUP_MAX: Duration = Duration::from_secs(1);
 
 /// Clients for the networks that a command can use.
@@ -134,8 +135,8 @@ impl Scopes {
         })
     }
 
-    /// The key with which a container of this node gets the network that the user means. The node itself
-    /// prefers its own networks, because it does not know all of the swarm.
+    /// The key with which a container of this node gets the network that the user means. The node
+    /// itself prefers its own networks, because it does not know all of the swarm.
     pub(crate) async fn key_for_container(&self, key: &str) -> Result<String, Error> {
         let key = canonical_key(key);
         let local = self.find_local(key).await?;
@@ -149,7 +150,8 @@ impl Scopes {
         })
     }
 
-    /// Rejects the name of a new network if the other scope has it, which checks only its own names.
+    /// Rejects the name of a new network if the other scope has it, which checks only its own
+    /// names.
     pub(super) async fn check_name(&self, name: &str, is_local: bool) -> Result<(), Error> {
         let (others, place) = if is_local {
             let found = self.find_in_swarm_if_available(name).await;

@@ -8,7 +8,7 @@ use types::network_check::NodeCheck;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output;
-use crate::output::format::{Column, Format, Row, hidden, json, print_list, row, shown};
+use crate::output::format::{Column, Format, Row, hidden, json, print_rows, row, shown};
 
 const COLUMNS: [Column; 14] = [
     shown("Node", "NODE"),
@@ -54,7 +54,7 @@ impl Verify {
         let checks =
             response.nodes.into_iter().map(NodeCheck::try_from).collect::<Result<Vec<_>, _>>()?;
         let rows = checks.iter().map(shown_row).collect();
-        print_list(&COLUMNS, rows, self.format.as_ref(), false)?;
+        print_rows(&COLUMNS, rows, self.format.as_ref())?;
         if matches!(self.format, None | Some(Format::Table(_))) {
             for line in checks.iter().flat_map(details) {
                 output::line(line)?;
@@ -113,7 +113,7 @@ fn details(check: &NodeCheck) -> Vec<String> {
         .check
         .differences
         .iter()
-        .map(|one| format!("{name}: {}: {}", one.kind, one.description));
+        .map(|difference| format!("{name}: {}: {}", difference.kind, difference.description));
     let left = check.check.unrepaired.iter().map(|what| format!("{name}: not repaired: {what}"));
     let all = problem.into_iter().chain(stale).chain(found);
     all.chain(left).collect()

@@ -83,7 +83,8 @@ impl Update {
         if self.move_volumes {
             // An invalid change must not move anything.
             plan(&connection, &self.node, apply).await?;
-            // The node is still active, so services run during the copy, and start again if it fails.
+            // The node is still active, so services run during the copy, and start again if it
+            // fails.
             moved = empty_node(&connection, &self.node).await?;
         }
         // Managers of earlier versions cannot plan, which must not prevent the change.
@@ -140,7 +141,8 @@ impl Update {
     }
 }
 
-/// A warning about the data that only this node has. Its report can still contain the volumes that have moved.
+/// A warning about the data that only this node has. The report of the node can still contain the
+/// volumes that have moved.
 fn remaining(node: &str, volumes: &[NodeVolume], moved: &BTreeSet<String>) -> Option<String> {
     let staying = volumes.iter().filter(|volume| {
         !volume.is_shared && !is_old_copy_name(&volume.name) && !moved.contains(&volume.name)

@@ -9,7 +9,7 @@ use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::filter::Filters;
 use crate::flags::list::{ListFlags, help};
-use crate::flags::node::NodesFlags;
+use crate::flags::node::{NodesFlags, Sizes};
 use crate::output::format::{Column, Row, hidden, row, shown};
 use crate::output::task_list::truncate;
 
@@ -57,7 +57,7 @@ impl Ls {
             Ok(rows)
         };
         let print = |columns: &[Column], rows| self.list.print(columns, rows);
-        self.nodes.list(host, COLUMNS.into(), false, read, print).await
+        self.nodes.list(host, COLUMNS.into(), Sizes::Omitted, read, print).await
     }
 
     fn row(&self, plugin: Plugin) -> Row {

@@ -61,10 +61,13 @@ impl Container {
     /// Replaces an interrupted connection: another manager of the context can respond.
     async fn reconnect(&self, number: u64) -> Result<Connection, Error> {
         let mut latest = self.connection.lock().await;
-        if latest.0 == number {
-            *latest = (number + 1, self.host.connect().await?);
+        let (count, connection) = &mut *latest;
+        // Otherwise, another client has already replaced the connection with this number.
+        if *count == number {
+            *connection = self.host.connect().await?;
+            *count += 1;
         }
-        Ok(latest.1.clone())
+        Ok(connection.clone())
     }
 
     /// Waits until the container has exited or is no longer reachable, and returns the reason.

@@ -1,4 +1,13 @@
 //! Forwards TCP connections. An error of one does not affect the others.
+//!
+//! Each connection is one call with a stream in each direction. An empty message has a special
+//! meaning:
+//!
+//! ```text
+//! the requests end    the client has closed its direction
+//! an empty request    the client has reset the connection
+//! an empty response   the program has closed its direction
+//! ```
 
 use std::io;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Forwards datagrams. Each client has its own connection to the container, which ends when it is idle.
+//! Forwards datagrams. Each client has its own connection to the container, which ends when it is
+//! idle.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +23,7 @@ const CLIENTS_MAX: usize = 100;
 const DATAGRAMS_MAX: usize = 16;
 const DATAGRAM_BYTES_MAX: usize = 64 << 10;
 
-/// Clients by their addresses.
+/// A local client, with its connection to the container.
 struct Client {
     datagrams: mpsc::Sender<ForwardRequest>,
     task: AbortHandle,
@@ -59,7 +60,7 @@ pub(super) async fn forward(socket: UdpSocket, target: Target, stop: &Cancellati
             }
             Some(ended) = tasks.join_next() => {
                 clients.retain(|_, client| !client.task.is_finished());
-                // Clients repeat their datagrams.
+                // Clients repeat their datagrams, so the same error is only printed once.
                 if let Ok(Err(error)) = ended && error.to_string() != last_problem {
                     last_problem = error.to_string();
                     output::note(format_args!("{}: {last_problem}", target.ports));

@@ -40,12 +40,11 @@ pub(super) struct DeviceUpdateFlags {
 impl DeviceUpdateFlags {
     pub(super) fn apply(&self, task: &mut TaskSpec) {
         let container = &mut task.container;
-        let removed = &self.device_rm;
-        let new = &self.device_add;
-        replace(&mut container.devices, removed, new, |device| &device.path_on_host);
-        let removed = &self.device_cgroup_rule_rm;
-        let new = &self.device_cgroup_rule_add;
-        change(&mut container.device_cgroup_rules, removed, new);
+        replace(&mut container.devices, &self.device_rm, &self.device_add, |device| {
+            &device.path_on_host
+        });
+        let rules = &mut container.device_cgroup_rules;
+        change(rules, &self.device_cgroup_rule_rm, &self.device_cgroup_rule_add);
         container.sysctls.retain(|name, _| !self.sysctl_rm.contains(name));
         container.sysctls.extend(sysctls(&self.sysctl_add));
         let generic = &mut task.resources.reservations.generic.0;

@@ -142,6 +142,6 @@ impl<'a> Lines<'a> {
 
     fn end_line(&mut self) -> io::Result<()> {
         let line = std::mem::take(&mut self.line);
-        output::container_line(self.stream, self.prefix, &line, false)
+        output::container_line(self.stream, self.prefix, &line)
     }
 }

@@ -7,8 +7,8 @@ use types::network::{PublishMode, PublishedPort};
 use crate::connection::connect::Connection;
 use crate::output;
 
-/// Warns if clients of this node will reach other containers at the published ports of a service. For other
-/// nodes, `swarmctl doctor` does.
+/// Warns if clients of this node will reach other containers at the published ports of a service.
+/// `swarmctl doctor` reports this for other nodes.
 pub(super) async fn warn(connection: &Connection, service: &Service) {
     let ports = service.spec.endpoint.ports.iter();
     let is_everywhere =
@@ -22,8 +22,7 @@ pub(super) async fn warn(connection: &Connection, service: &Service) {
         return;
     };
     if let Ok(list) = client.list(ListRequest::default()).await {
-        let containers = list.containers;
-        warnings(&ports, &containers).for_each(output::note);
+        warnings(&ports, &list.containers).for_each(output::note);
     }
 }
 

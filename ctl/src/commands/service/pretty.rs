@@ -53,7 +53,7 @@ pub(super) fn pretty(service: &Service, networks: &NetworkNames, now: Timestamp)
     if let Some(status) = &service.update_status {
         page.update_status(status, now);
     }
-    page.release(service, now);
+    page.trial_and_scaling(service, now);
     page.placement(&spec.task);
     page.update_config("UpdateConfig", &spec.update_config);
     page.update_config("RollbackConfig", &spec.rollback_config);
@@ -94,7 +94,7 @@ impl Page {
         self.line(format_args!(" Message:\t{}", status.message));
     }
 
-    fn release(&mut self, service: &Service, now: Timestamp) {
+    fn trial_and_scaling(&mut self, service: &Service, now: Timestamp) {
         if let Some(position) = service.trial_position() {
             self.line(format_args!("Trial:\t\t{position}"));
             self.line(format_args!(" Stable:\t{}", service.stable_spec().task.container.image));

@@ -148,8 +148,8 @@ impl Progress {
         }
     }
 
-    /// How long the service must stay stable. The tasks of a new global service may not exist yet, so
-    /// one without tasks needs at least the default.
+    /// How long the service must stay stable. The tasks of a new global service may not exist yet,
+    /// so one without tasks needs at least the default.
     pub(crate) fn stable_period(&self, monitor: Duration) -> Duration {
         match self.desired {
             0 => monitor.max(UpdateConfig::default().monitor),
@@ -173,8 +173,9 @@ impl Progress {
             .is_some_and(|trial| trial.state == TrialState::Waiting || self.desired == 0)
     }
 
-    /// The progress of a trial or of moves, which the number of updated slots does not show.
-    pub(crate) fn release(&self) -> Option<String> {
+    /// The progress of a trial or of a rebalancing, which the number of updated slots does not
+    /// show.
+    pub(crate) fn trial_or_move(&self) -> Option<String> {
         if self.service.open_trial().is_some() {
             let status = self.service.update_status.as_ref();
             return Some(status.map_or("update in progress", |status| &status.message).to_owned());

@@ -1,4 +1,5 @@
-//! Flags for routes, trials, autoscaling and rebalancing. Each one sets the service label `swarm.NAME`.
+//! Flags for routes, trials, autoscaling and rebalancing. Each one sets the service label
+//! `swarm.NAME`.
 
 use clap::Args;
 use types::ServiceSpec;
@@ -61,7 +62,8 @@ impl SettingFlags {
     }
 }
 
-/// Removes routes by host and path, and adds others. A new one replaces that with its host and path.
+/// Removes routes by host and path, and adds others. A new one replaces that with its host and
+/// path.
 pub(super) fn change_routes(
     spec: &mut ServiceSpec,
     removed: &[String],
@@ -99,7 +101,8 @@ pub(super) fn check_scalable(spec: &ServiceSpec) -> Result<(), Error> {
     }
 }
 
-/// Fails if a manager would store these settings as labels without any effect, and update all tasks at once.
+/// Fails if a manager would store these settings as labels without any effect, and update all tasks
+/// at once.
 pub(crate) async fn check_managers(
     connection: &Connection,
     specs: &[ServiceSpec],

@@ -182,18 +182,18 @@ impl Update {
             contents.apply(spec);
             self.apply(spec)
         };
-        let (what, waiting) = if self.rollback {
+        let (update, operation) = if self.rollback {
             (SpecUpdate::Previous, Operation::Rollback)
         } else {
             (SpecUpdate::Change(&change), Operation::Update)
         };
         if self.plan.plan {
-            let planned = plan(&connection, &self.service, &what, self.image_flags);
+            let planned = plan(&connection, &self.service, &update, self.image_flags);
             return self.plan.print(&Box::pin(planned).await?);
         }
-        let service = write(&connection, &self.service, &what, self.image_flags).await?;
+        let service = write(&connection, &self.service, &update, self.image_flags).await?;
         output::line(&self.service)?;
-        self.wait.wait(&connection, &service, waiting).await
+        self.wait.wait(&connection, &service, operation).await
     }
 
     /// Replaces network names by IDs, because specs contain only IDs.
@@ -233,9 +233,7 @@ impl Update {
     fn apply_to_task(&self, task: &mut TaskSpec) -> Result<(), Error> {
         let placement = &mut task.placement;
         change(&mut placement.constraints, &self.constraint_rm, &self.constraint_add);
-        let removed = &self.placement_pref_rm;
-        let new = &self.placement_pref_add;
-        change(&mut placement.preferences, removed, new);
+        change(&mut placement.preferences, &self.placement_pref_rm, &self.placement_pref_add);
         let networks = &mut task.networks;
         replace(networks, &self.network_rm, &self.network_add, |network| &network.target);
         task.force_update += u64::from(self.force);
@@ -246,9 +244,7 @@ impl Update {
         if let Some(args) = &self.args {
             container.args = command("args", args)?;
         }
-        let removed = &self.container_label_rm;
-        let new = &self.container_label_add;
-        change_labels(&mut container.labels, removed, new);
+        change_labels(&mut container.labels, &self.container_label_rm, &self.container_label_add);
         container
             .env
             .retain(|known| !self.env_rm.iter().any(|removed| env::name(known) == removed));

@@ -1,6 +1,17 @@
 //! Waits for a service to converge and shows its progress.
 //!
 //! The progress goes to standard error, so that scripts can use standard output.
+//!
+//! The manager streams the service with its tasks. Each message yields a [`Convergence`].
+//! `Converged`, `Paused` and `RolledBack` end the wait at once. `Stable` and `Ended` end it after
+//! they have lasted for the monitor period, which starts again after each `Progressing`.
+//!
+//! ```text
+//! 1 of 2 tasks run   Progressing
+//! 2 of 2 tasks run   Stable        the monitor period starts
+//! 1 of 2 tasks run   Progressing   a task has failed
+//! 2 of 2 tasks run   Stable        the period starts again, and the command succeeds at its end
+//! ```
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -72,8 +83,8 @@ impl Operation {
 }
 
 impl WaitFlags {
-    /// Waits until all tasks run the current spec and stay stable for the monitor period, and until an
-    /// image without a registry has a second copy. Returns immediately if `--detach` is set.
+    /// Waits until all tasks run the current spec and stay stable for the monitor period, and until
+    /// an image without a registry has a second copy. Returns immediately if `--detach` is set.
     pub(crate) async fn wait(
         self,
         connection: &Connection,
@@ -143,13 +154,18 @@ pub(crate) async fn watch(
         let until = steady.as_ref().map_or(NO_DEADLINE, |(since, _, progress)| {
             time_to_result(progress, monitor).saturating_sub(since.elapsed())
         });
-        let view = tokio::select! {
-            view = views.message() => view,
+        let message = tokio::select! {
+            message = views.message() => message,
             () = tokio::time::sleep(until) => match steady.take() {
-                Some((_, convergence, progress)) => return finish(convergence, &progress, operation, display),
+                Some((_, convergence, progress)) => {
+                    return finish(convergence, &progress, operation, display);
+                }
                 None => continue,
             },
-        }.map_err(|status| connection_lost(name, &Error::from(status)))?.ok_or_else(|| connection_lost(name, &"the daemon ended the stream"))?;
+        };
+        let view = message
+            .map_err(|status| connection_lost(name, &Error::from(status)))?
+            .ok_or_else(|| connection_lost(name, &"the daemon ended the stream"))?;
         let Some(progress) = Progress::read(view)? else {
             return Err(Error::Failed(format!("service {name} was removed")));
         };
@@ -187,7 +203,8 @@ pub(crate) async fn watch(
     }
 }
 
-/// The time for which a service must stay as it is. The history shows the result as soon as the command has ended.
+/// The time for which a service must stay as it is. The history shows the result as soon as the
+/// command has ended.
 fn time_to_result(progress: &Progress, monitor: Duration) -> Duration {
     let outcome = progress.service.rollout.map(|rollout| rollout.outcome);
     match outcome {
@@ -353,7 +370,7 @@ impl Display for ProgressOutput {
         let mut lines = summary(progress);
         let is_short =
             progress.slots.len() <= SLOTS_SHOWN_MAX && progress.desired <= SLOTS_SHOWN_MAX;
-        if self.kind == DisplayKind::Terminal && is_short && progress.release().is_none() {
+        if self.kind == DisplayKind::Terminal && is_short && progress.trial_or_move().is_none() {
             lines.truncate(1);
             lines.extend(slots(progress));
         }
@@ -379,8 +396,8 @@ impl Display for ProgressOutput {
 /// The number of running tasks, and reasons why others are not running.
 fn summary(progress: &Progress) -> Vec<String> {
     let desired = progress.desired;
-    let sum = if let Some(release) = progress.release() {
-        release
+    let sum = if let Some(text) = progress.trial_or_move() {
+        text
     } else if progress.service.spec.mode.is_job() {
         let ended = progress.ended();
         format!("job progress: {ended} out of {desired} tasks have ended")

@@ -20,7 +20,8 @@ pub(crate) struct FileFlags {
 }
 
 impl FileFlags {
-    /// Reads the application. Its name is the given one, that in the files or that of the directory.
+    /// Reads the application. Its name is the given one, that in the files or that of the
+    /// directory.
     pub(crate) fn load(
         &self,
         name: Option<String>,

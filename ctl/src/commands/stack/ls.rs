@@ -8,7 +8,7 @@ use types::stack::STACK_LABEL;
 
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output::format::{Column, Format, Row, print_list, row, shown};
+use crate::output::format::{Column, Format, Row, print_rows, row, shown};
 use crate::output::natural;
 
 const COLUMNS: [Column; 2] = [shown("Name", "NAME"), shown("Services", "SERVICES")];
@@ -29,7 +29,7 @@ impl Ls {
         let control = host.connect().await?.control();
         let list = control.list_services(ListServicesRequest::default()).await?;
         let rows = rows(list.services);
-        print_list(&COLUMNS, rows, self.format.as_ref(), false)
+        print_rows(&COLUMNS, rows, self.format.as_ref())
     }
 }
 
@@ -44,7 +44,7 @@ fn rows(views: Vec<ServiceView>) -> Vec<Row> {
         }
     }
     let mut stacks: Vec<_> = counts.into_iter().collect();
-    stacks.sort_by(|a, b| natural::order(&a.0, &b.0));
+    stacks.sort_by(|(a, _), (b, _)| natural::order(a, b));
     let rows = stacks.into_iter();
     rows.map(|(name, count)| row(&COLUMNS, [name.into(), count.to_string().into()])).collect()
 }

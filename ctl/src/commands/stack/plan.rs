@@ -16,7 +16,8 @@ use crate::error::Error;
 use crate::output::change_plan;
 use crate::output::format::Format;
 
-/// A label that stands for the digest of an image that is not built yet, so that managers plan new tasks.
+/// A label that stands for the digest of an image that is not built yet, so that managers plan new
+/// tasks.
 const BUILD_LABEL: &str = "swarm-pending-build";
 const IMAGE_FIELD: &str = "TaskTemplate.ContainerSpec.Image";
 

@@ -21,8 +21,8 @@ use crate::error::Error;
 
 /// Maximum number of services that are shown individually.
 const SERVICES_SHOWN_MAX: usize = 20;
-/// Number of tasks that may fail one after the other in a slot. Programs often end until their database
-/// responds.
+/// Number of tasks that may fail one after the other in a slot. Programs often end until their
+/// database responds.
 const FAILURES_MAX: usize = 5;
 
 #[derive(Args, Clone, Copy, Debug)]
@@ -47,8 +47,8 @@ impl WaitFlags {
         self.wait_for(watch, &format!("stack ps {stack}")).await
     }
 
-    /// Waits for a part of the operation within the time limit, unless the user wants to return immediately.
-    /// `check` is the command that shows its progress.
+    /// Waits for a part of the operation within the time limit, unless the user wants to return
+    /// immediately. `check` is the command that shows its progress.
     pub(super) async fn wait_for(
         self,
         watch: impl Future<Output = Result<(), Error>>,
@@ -129,7 +129,7 @@ impl WaitFlags {
 /// The progress of all services.
 struct Board {
     output: ProgressOutput,
-    /// The services that do not run yet.
+    /// The lines of the services that do not run yet, by the index of the service.
     lines: BTreeMap<usize, String>,
     count: usize,
     /// Names of the services that wait for a promotion, with their lines.
@@ -226,8 +226,8 @@ impl Display for Line<'_> {
         }
         let name = &progress.service.spec.name;
         let mut line = format!("{name}: {} of {} tasks", progress.running(), progress.desired);
-        if let Some(release) = progress.release() {
-            line = format!("{name}: {release}");
+        if let Some(text) = progress.trial_or_move() {
+            line = format!("{name}: {text}");
         } else if !reason.is_empty() {
             line += &format!(", {reason}");
         }

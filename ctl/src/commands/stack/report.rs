@@ -23,8 +23,7 @@ pub(super) async fn changes(
     let mut ids = BTreeMap::new();
     if objects.any(|object| object.effect == ObjectEffect::Update && is_service(object)) {
         for view in services(connection, stack, vec![]).await? {
-            let service = view.service.unwrap_or_default();
-            ids.insert(service.spec.unwrap_or_default().name, service.id);
+            ids.insert(view.service.spec.name, view.service.id);
         }
     }
     for object in &plan.objects {

@@ -10,7 +10,6 @@ use types::id::short_id;
 use crate::output::format::{Column, Row, hidden, row, shown};
 use crate::output::human::{memory, size};
 use crate::output::natural;
-use crate::output::task_list::truncate;
 
 const COLUMNS: [Column; 10] = [
     shown("ID", "CONTAINER ID"),
@@ -67,7 +66,8 @@ impl Table {
         self.nodes.insert(node, usages);
     }
 
-    /// Removes a node that no longer sends measurements, unless its last one is a result.
+    /// Removes a node that no longer sends measurements, unless its last measurement is the result
+    /// of `--no-stream`.
     pub(super) fn remove(&mut self, node: &str, is_result: bool) {
         if !is_result {
             self.nodes.remove(node);

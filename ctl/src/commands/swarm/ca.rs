@@ -84,7 +84,7 @@ impl Ca {
             return Ok(());
         }
         let target = TargetRoot::of(&cluster);
-        let follow = follow(&connection, &target, self.quiet);
+        let follow = follow(&connection, &target, ProgressOutput::new(self.quiet));
         tokio::select! {
             cluster = self.timeout.limit(follow, "swarm ca") => Ok(output::write(&cluster?.root_cert_pem)?),
             _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(
@@ -107,8 +107,9 @@ pub(super) async fn change_to(
     };
     let response = connection.control().rotate_root(request).await?;
     let target = TargetRoot::of(&response.cluster.unwrap_or_default());
+    let quiet = ProgressOutput { is_quiet: true, ..ProgressOutput::default() };
     let changed =
-        tokio::time::timeout(FIRST_CERTIFICATE_TIMEOUT, follow(connection, &target, true));
+        tokio::time::timeout(FIRST_CERTIFICATE_TIMEOUT, follow(connection, &target, quiet));
     changed.await.unwrap_or_else(|_| {
         Err(Error::Failed(format!(
             "the external CA {} did not sign a valid certificate: the log of swarmd has the reason",
@@ -121,15 +122,14 @@ pub(super) async fn change_to(
 async fn follow(
     connection: &Connection,
     target: &TargetRoot,
-    is_quiet: bool,
+    mut display: ProgressOutput,
 ) -> Result<ClusterView, Error> {
-    let mut display = ProgressOutput::new(is_quiet);
     display.line(&format!("desired root digest: {}", target.digest));
     let mut is_reported = false;
     loop {
         let cluster = cluster(connection).await?;
         let list = connection.control().list_nodes(ListNodesRequest::default()).await?;
-        let nodes: Vec<Node> = list.nodes.into_iter().filter_map(|node| node.node).collect();
+        let nodes: Vec<Node> = list.nodes.into_iter().filter_map(|view| view.node).collect();
         let rotation = cluster.root_rotation.as_ref();
         if rotation.is_some_and(|rotation| rotation.trust_root_digest != target.digest)
             || (rotation.is_none() && cluster.trust_root_digest != target.digest)
@@ -161,7 +161,8 @@ async fn follow(
 /// The root CA that all nodes must trust after the rotation.
 struct TargetRoot {
     digest: String,
-    issuer: (String, String),
+    issuer_subject: String,
+    issuer_public_key: String,
 }
 
 /// Progress of the nodes.
@@ -188,11 +189,13 @@ impl TargetRoot {
         match &cluster.root_rotation {
             Some(next) => Self {
                 digest: next.trust_root_digest.clone(),
-                issuer: (next.issuer_subject.clone(), next.issuer_public_key.clone()),
+                issuer_subject: next.issuer_subject.clone(),
+                issuer_public_key: next.issuer_public_key.clone(),
             },
             None => Self {
                 digest: cluster.trust_root_digest.clone(),
-                issuer: (cluster.issuer_subject.clone(), cluster.issuer_public_key.clone()),
+                issuer_subject: cluster.issuer_subject.clone(),
+                issuer_public_key: cluster.issuer_public_key.clone(),
             },
         }
     }
@@ -202,8 +205,8 @@ impl TargetRoot {
         for node in nodes {
             let description = node.description.clone().unwrap_or_default();
             let tls: TlsInfo = description.tls.unwrap_or_default();
-            let is_certified = tls.cert_issuer_subject == self.issuer.0
-                && tls.cert_issuer_public_key == self.issuer.1;
+            let is_certified = tls.cert_issuer_subject == self.issuer_subject
+                && tls.cert_issuer_public_key == self.issuer_public_key;
             let is_trusting = tls.trust_root_digest == self.digest;
             count.certified += usize::from(is_certified);
             count.trusting += usize::from(is_trusting);
@@ -220,6 +223,7 @@ impl TargetRoot {
 }
 
 /// Progress output: redrawn on a terminal, line by line otherwise.
+#[derive(Default)]
 struct ProgressOutput {
     is_quiet: bool,
     is_terminal: bool,

@@ -102,7 +102,7 @@ const SETTINGS: [&str; 12] = [
     "task_history_limit",
 ];
 
-/// Its certificate becomes the root CA of the swarm.
+/// Parses an external CA. It must have a certificate, which becomes the root CA of the swarm.
 fn external_ca_with_root(text: &str) -> Result<ExternalCa, String> {
     let external = super::ca::external_ca(text)?;
     if external.ca_cert_pem.trim().is_empty() {

@@ -62,7 +62,7 @@ fn directory(text: &str) -> Result<String, &'static str> {
     .to_owned())
 }
 
-/// Reads a little more than managers accept.
+/// Reads a root certificate. The limit is above that of the managers, which then report the error.
 fn root(path: &str) -> std::io::Result<String> {
     let text = std::io::read_to_string(std::io::Read::take(std::fs::File::open(path)?, 128 << 10))?;
     if text.is_empty() { Err(std::io::Error::other("the file is empty")) } else { Ok(text) }

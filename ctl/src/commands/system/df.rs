@@ -12,12 +12,12 @@ use types::id::short_id;
 use crate::commands::container::is_running;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::flags::node::NodesFlags;
+use crate::flags::node::{NodesFlags, Sizes};
 use crate::output;
-use crate::output::format::{Column, Format, Row, print_list, row, shown};
+use crate::output::format::{Column, Format, Row, print_rows, row, shown};
 use crate::output::human;
 use crate::output::table::table;
-use crate::output::task_list::{truncate, without_digest};
+use crate::output::task_list::without_digest;
 
 const COLUMNS: [Column; 5] = [
     shown("Type", "TYPE"),
@@ -56,9 +56,8 @@ impl Df {
         let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
             Ok(Objects::read(connection).await?.rows())
         };
-        let print =
-            |columns: &[Column], rows| print_list(columns, rows, self.format.as_ref(), false);
-        self.nodes.list(host, COLUMNS.into(), true, read, print).await
+        let print = |columns: &[Column], rows| print_rows(columns, rows, self.format.as_ref());
+        self.nodes.list(host, COLUMNS.into(), Sizes::Computed, read, print).await
     }
 }
 
@@ -117,8 +116,8 @@ impl Objects {
     }
 }
 
-/// The row of a kind of objects, with the number of all and of used objects, and the size of all and
-/// of unused objects.
+/// The row of a kind of objects, with the number of all and of used objects, and the size of all
+/// and of unused objects.
 fn usage(kind: &str, [count, active]: [usize; 2], [bytes, reclaimable]: [u64; 2]) -> Row {
     let share = (100 * reclaimable).checked_div(bytes).unwrap_or_default();
     let cells = [

@@ -23,7 +23,6 @@ use crate::flags::node::NodeFlag;
 use crate::flags::prune::{PruneFlags, help, print_deleted, print_reclaimed};
 use crate::output;
 use crate::output::human;
-use crate::output::task_list::truncate;
 
 /// Maximum number of names of each kind before the confirmation.
 const NAMES_MAX: usize = 20;
@@ -69,7 +68,7 @@ impl Prune {
                 return Ok(());
             }
         }
-        // First, because they use images and volumes.
+        // Containers are removed first, because they use images and volumes.
         let containers = connection.local_containers()?;
         let filters = self.flags.texts();
         let pruned = containers.prune(PruneRequest { filters }).await?;
@@ -87,7 +86,8 @@ impl Prune {
             print_deleted("Volumes", &pruned.removed)?;
             reclaimed_bytes += pruned.reclaimed_bytes;
         }
-        // Before the images, whose layers it keeps. It has no labels that a filter could select.
+        // The build cache is removed before the images, because it keeps their layers. It has no
+        // labels that a filter could select.
         if self.flags.filters.is_empty() {
             let pruned = connection.build_cache()?.prune(builds::PruneRequest::default()).await?;
             reclaimed_bytes += pruned.reclaimed_bytes;
@@ -152,8 +152,7 @@ impl Unused {
         let containers = connection.local_containers()?.list(request).await?;
         let networks = connection.local_networks()?.list(ListNetworksRequest {}).await?;
         let images = connection.images()?.list(ListImagesRequest {}).await?;
-        let volumes = connection.volumes()?;
-        let volumes = volumes.list(ListVolumesRequest::default()).await?;
+        let volumes = connection.volumes()?.list(ListVolumesRequest::default()).await?;
         let cache = connection.build_cache()?.get_usage(builds::GetUsageRequest {}).await?;
         let objects = Objects {
             cache,
@@ -175,7 +174,7 @@ impl Unused {
         let (stopped, others): (Vec<_>, Vec<_>) = containers.partition(is_stopped);
         let stopped_names: BTreeSet<&str> =
             stopped.iter().map(|container| container.name.as_str()).collect();
-        // What only stopped containers use is unused without them.
+        // An object that only stopped containers use is unused after their removal.
         let is_unused_image = |image: &&ImageSummary| {
             let uses = |container: &&Container| container.image_id == image.id;
             let is_free = !image.in_use || (stopped.iter().any(uses) && !others.iter().any(uses));

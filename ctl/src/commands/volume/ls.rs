@@ -8,7 +8,7 @@ use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::filter::Filters;
 use crate::flags::list::{ListFlags, help};
-use crate::flags::node::NodesFlags;
+use crate::flags::node::{NodesFlags, Sizes};
 use crate::output::format::{Column, Format, Row, hidden, labels, row, shown};
 use crate::output::{human, natural};
 
@@ -51,7 +51,7 @@ impl Ls {
             Ok(selected.iter().map(columns).collect())
         };
         let print = |columns: &[Column], rows| self.list.print(columns, rows);
-        self.nodes.list(host, COLUMNS.into(), with_sizes, read, print).await
+        self.nodes.list(host, COLUMNS.into(), Sizes::computed_if(with_sizes), read, print).await
     }
 }
 

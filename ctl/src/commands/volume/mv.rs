@@ -77,8 +77,8 @@ pub(crate) async fn needed_volumes(
     Ok(needed.volumes)
 }
 
-/// Moves all volumes that services need away from a node, one after the other, and returns them. A failure does
-/// not prevent the other moves.
+/// Moves all volumes that services need away from a node, one after the other, and returns them. A
+/// failure does not prevent the other moves.
 pub(crate) async fn empty_node(
     connection: &Connection,
     key: &str,
@@ -101,7 +101,8 @@ pub(crate) async fn empty_node(
     }
 }
 
-/// Starts a move and waits for its end. Returns its volumes, and also adds them to `tried` if it fails.
+/// Starts a move and waits for its end. Returns its volumes, and also adds them to `tried` if it
+/// fails.
 async fn move_volume(
     connection: &Connection,
     request: MoveVolumeRequest,

@@ -8,7 +8,8 @@ use rustix::stdio::stdin;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The user's terminal in raw mode: all keys reach the program. Dropping it restores the previous mode.
+/// The user's terminal in raw mode: all keys reach the program. Dropping it restores the previous
+/// mode.
 pub(super) struct RawTerminal(Termios);
 
 impl RawTerminal {
@@ -63,7 +64,7 @@ impl Notices {
         signals.collect::<Result<_, _>>().map(Self)
     }
 
-    /// Waits for the next one. Cancel safe.
+    /// Waits for the next signal. Cancel safe.
     pub(super) async fn next(&mut self) -> Notice {
         let received = std::future::poll_fn(|context| {
             let mut signals = self.0.iter_mut();

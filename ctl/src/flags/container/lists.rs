@@ -51,7 +51,8 @@ pub(crate) struct ContainerLists {
 }
 
 impl ContainerLists {
-    /// Replaces the lists of a container. `local` returns the value of a local environment variable.
+    /// Replaces the lists of a container. `local` returns the value of a local environment
+    /// variable.
     pub(crate) fn apply(
         self,
         container: &mut ContainerSpec,
@@ -87,6 +88,5 @@ impl ContainerLists {
 
 /// Kernel parameters with their values.
 pub(crate) fn sysctls(given: &[(String, String)]) -> impl Iterator<Item = (Text<Sysctl>, String)> {
-    let given = given.iter();
-    given.map(|(name, value)| (name.as_str().into(), value.clone()))
+    given.iter().map(|(name, value)| (name.as_str().into(), value.clone()))
 }

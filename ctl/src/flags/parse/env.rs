@@ -33,8 +33,8 @@ pub(crate) fn warn_unset(flags: &[String]) {
     }
 }
 
-/// Reads a file with one variable per line. Ignores names that are not set locally, lines that start
-/// with `#`, and leading spaces.
+/// Reads a file with one variable per line. Ignores names that are not set locally, lines that
+/// start with `#`, and leading spaces.
 pub(crate) fn file(
     path: &Path,
     local: impl Fn(&str) -> Option<String>,

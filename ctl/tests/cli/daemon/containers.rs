@@ -1,5 +1,5 @@
-//! The service for local containers of the test daemon. It records requests, and has the containers `web`
-//! and `old`.
+//! The service for local containers of the test daemon. It records requests, and has the containers
+//! `web` and `old`.
 
 use std::pin::Pin;
 

@@ -32,8 +32,8 @@ impl Bandwidth {
         Ok(Self { receive: rate(RECEIVE_LABEL)?, send: rate(SEND_LABEL)? })
     }
 
-    /// Checks the labels of a container. `shares_network` is whether it uses the interfaces of another one,
-    /// or of the node.
+    /// Checks the labels of a container. `shares_network` is whether it uses the interfaces of
+    /// another one, or of the node.
     pub fn check(labels: &Labels, shares_network: bool) -> Result<(), String> {
         if Self::of(labels)?.is_limited() && shares_network {
             Err(format!(

@@ -46,12 +46,14 @@ pub struct Cluster {
     pub lost_volumes: Vec<LostVolume>,
     /// Removed nodes that had the last copies of images, oldest first.
     pub lost_images: Vec<LostImage>,
-    /// Moves of volumes in the order of their starts, as long as a node, a task or a client needs them.
+    /// Moves of volumes in the order of their starts, as long as a node, a task or a client needs
+    /// them.
     pub volume_moves: Vec<VolumeMove>,
     pub acme_account: Option<AcmeAccount>,
 }
 
-/// A volume of a service whose node was removed. Tasks wait for it, so that none starts on an empty one.
+/// A volume of a service whose node was removed. Tasks wait for it, so that none starts on an empty
+/// one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostVolume {
     pub name: String,
@@ -69,7 +71,8 @@ pub struct LostImage {
     pub hostname: String,
 }
 
-/// The command that lets tasks start without these volumes, which were lost with a node or its disk.
+/// The command that lets tasks start without these volumes, which were lost with a node or its
+/// disk.
 #[must_use]
 pub fn abandon_command(node: NodeId, volumes: &[&str]) -> String {
     format!("swarmctl node abandon {node} {}", volumes.join(" "))
@@ -103,8 +106,8 @@ pub struct ClusterSpec {
     /// Time a node may be silent before it is marked down and its tasks are given up.
     #[serde(with = "crate::duration")]
     pub disconnect_grace: Duration,
-    /// Time a node may be unreachable before replacements of its tasks start; `None` means the grace. In
-    /// a request, `None` keeps the value.
+    /// Time a node may be unreachable before replacements of its tasks start; `None` means the
+    /// grace. In a request, `None` keeps the value.
     #[serde(with = "crate::container_spec::optional_nanos")]
     pub replace_after: Option<Duration>,
     /// Number of log entries between Raft snapshots.
@@ -123,8 +126,8 @@ pub struct ClusterSpec {
     pub external_cas: Vec<ExternalCa>,
     /// Keys of which the images of tasks need a signature.
     pub trusted_keys: Vec<TrustedKey>,
-    /// Whether the keys also apply to containers without a service, and to builds. In a request, `None` keeps
-    /// the setting.
+    /// Whether the keys also apply to containers without a service, and to builds. In a request,
+    /// `None` keeps the setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verify_local_images: Option<bool>,
     /// `None` means the defaults. In a request, it keeps the settings.

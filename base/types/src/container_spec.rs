@@ -72,8 +72,8 @@ pub struct ContainerSpec {
     /// Time between stop signal and kill.
     #[serde(with = "optional_nanos")]
     pub stop_grace_period: Option<Duration>,
-    /// Time between removal from load balancing and DNS and the stop signal; `None` means as long as
-    /// other nodes and clients need to notice.
+    /// Time between removal from load balancing and DNS and the stop signal; `None` means as long
+    /// as other nodes and clients need to notice.
     #[serde(with = "optional_nanos")]
     pub stop_delay: Option<Duration>,
     /// File systems to mount.

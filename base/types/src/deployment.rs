@@ -1,9 +1,10 @@
 //! Deployments: the numbered changes of a service or stack, to which a rollback can return.
 //!
-//! A service has two sides: its spec, and the previous one. Its [`Rollout`] says which of them has worked. While
-//! that is the previous spec, the deployment is in progress, and no write replaces that side with another version.
-//! For example, `web:1` works, `web:2` fails, and a user scales the service and deploys `web:3`: a rollback then
-//! returns to `web:1` with the new scale. [`TABLE`] has the effect of every command and event.
+//! A service has two sides: its spec, and the previous one. Its [`Rollout`] says which of them has
+//! worked. While that is the previous spec, the deployment is in progress, and no write replaces
+//! that side with another version. For example, `web:1` works, `web:2` fails, and a user scales the
+//! service and deploys `web:3`: a rollback then returns to `web:1` with the new scale. [`TABLE`]
+//! has the effect of every command and event.
 
 mod table;
 
@@ -56,10 +57,12 @@ pub struct Rollout {
     pub working: Working,
     /// The number of the deployment that has introduced the previous spec; 0 if it is unknown.
     pub previous_number: u64,
-    /// Whether the next deployment counts the spec as the version that works: its tasks have replaced all others and
-    /// are only being monitored, or it is a rollback to a version that has worked.
+    /// Whether the next deployment counts the spec as the version that works: its tasks have
+    /// replaced all others and are only being monitored, or it is a rollback to a version that has
+    /// worked.
     pub has_taken_over: bool,
-    /// Whether a version that has failed has started on lasting data. New slots then do not get the previous one.
+    /// Whether a version that has failed has started on lasting data. New slots then do not get the
+    /// previous one.
     pub has_touched_data: bool,
 }
 

@@ -23,7 +23,8 @@ const EVENT_BYTES: usize = 200;
 /// Something that happened to an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Position in the list of all events, which determines their order. The clocks of nodes differ.
+    /// Position in the list of all events, which determines their order. The clocks of nodes
+    /// differ.
     pub index: EventIndex,
     pub time: Timestamp,
     pub kind: EventKind,

@@ -1,9 +1,10 @@
 //! Feature levels: managers and nodes of different versions in one cluster.
 //!
-//! Managers apply the same changes, so all of them must know every field. The level of the cluster rises
-//! when an object needs it for the first time, and only if all managers support it. Until then, the
-//! previous version can be installed again. The level never falls: a manager that does not support it
-//! must not apply any changes. Tasks only run on nodes that support all of their options.
+//! Managers apply the same changes, so all of them must know every field. The level of the cluster
+//! rises when an object needs it for the first time, and only if all managers support it. Until
+//! then, the previous version can be installed again. The level never falls: a manager that does
+//! not support it must not apply any changes. Tasks only run on nodes that support all of their
+//! options.
 //!
 //! Hints need no level, because a manager that loses them only behaves as its version always does.
 //! These fields are hints:
@@ -22,8 +23,8 @@ use crate::container_spec::{HostAddress, Mount, MountKind, Privileges};
 use crate::resources::{BlockIoKind, ResourceRequirements, Resources};
 use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 
-/// The highest feature level that this version supports. It increases once in every release that stores
-/// something new.
+/// The highest feature level that this version supports. It increases once in every release that
+/// stores something new.
 ///
 /// | level | features |
 /// |---|---|
@@ -50,7 +51,8 @@ pub const LOCAL_TRUST_LEVEL: u32 = 8;
 /// The feature level that managers and nodes need for routes.
 pub const ROUTE_LEVEL: u32 = 7;
 
-/// The feature level that managers need for trials, autoscaling and rebalancing, and nodes for the first two.
+/// The feature level that managers need for trials, autoscaling and rebalancing, and nodes for the
+/// first two.
 pub const RELEASE_LEVEL: u32 = 6;
 
 /// The feature level of a new cluster: the one of the previous release.
@@ -62,17 +64,19 @@ pub const SERVICE_LABELS_LEVEL: u32 = 3;
 /// The feature level that leaders need to order copies of images, and nodes to keep them.
 pub const IMAGE_COPIES_LEVEL: u32 = 5;
 
-/// The feature level that managers need to store the move of a volume, and nodes to take part in it.
+/// The feature level that managers need to store the move of a volume, and nodes to take part in
+/// it.
 pub const VOLUME_MOVE_LEVEL: u32 = 5;
 
-/// The feature level that nodes need to accept requests for their images, volumes and disks from managers.
+/// The feature level that nodes need to accept requests for their images, volumes and disks from
+/// managers.
 pub const MACHINE_REQUESTS_LEVEL: u32 = 5;
 
 /// The feature level that managers need to store jobs.
 pub const JOB_LEVEL: u32 = 4;
 
-/// The feature level that managers need to store tasks without a service, for local containers on networks of
-/// the swarm.
+/// The feature level that managers need to store tasks without a service, for local containers on
+/// networks of the swarm.
 pub const LOCAL_CONTAINER_LEVEL: u32 = 4;
 
 /// The feature level that managers need to store stacks.
@@ -87,7 +91,8 @@ pub const TRUST_LEVEL: u32 = 4;
 /// The feature level that managers need to store when replacements start.
 pub const REPLACE_AFTER_LEVEL: u32 = 4;
 
-/// The feature level that managers need to read snapshots in which tasks omit the spec of their service.
+/// The feature level that managers need to read snapshots in which tasks omit the spec of their
+/// service.
 pub const SHARED_SPEC_LEVEL: u32 = 4;
 
 /// The feature level of managers that follow the timeouts of their leader.
@@ -99,11 +104,12 @@ pub const TRACE_LEVEL: u32 = 2;
 /// The feature level that nodes need to change the addresses of a running task.
 pub const ADDRESS_CHANGE_LEVEL: u32 = 3;
 
-/// The feature level that nodes need to accept requests to their containers from managers, and leaders
-/// to permit them.
+/// The feature level that nodes need to accept requests to their containers from managers, and
+/// leaders to permit them.
 pub const CONTAINER_REQUESTS_LEVEL: u32 = 3;
 
-/// Whether the node supports this level. It reports its own one when it connects, before it is ready.
+/// Whether the node supports this level. It reports its own one when it connects, before it is
+/// ready.
 #[must_use]
 pub fn supports(node: &Node, level: u32) -> bool {
     let reported = node.description.as_ref();

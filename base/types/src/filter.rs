@@ -15,7 +15,8 @@ pub const NETWORK: &[&str] = &["id", "name", "driver", "label", "scope", "type",
 /// Keys of secret and config filters.
 pub const CONTENT: &[&str] = &["id", "name", "label"];
 
-/// Filters with a fixed set of values. For others, a value without a match results in an empty list.
+/// Filters with a fixed set of values. For others, a value without a match results in an empty
+/// list.
 const VALUES: [(&str, &[&str]); 7] = [
     ("dangling", &["true", "false", "1", "0"]),
     ("enabled", &["true", "false", "1", "0"]),

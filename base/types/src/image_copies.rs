@@ -11,7 +11,8 @@ use crate::{Node, NodeId, TaskSpec};
 /// Number of nodes that keep an image without a registry.
 pub const COPIES: usize = 3;
 
-/// Maximum number of copies on a node. Its description must list them all, and the images that users add.
+/// Maximum number of copies on a node. Its description must list them all, and the images that
+/// users add.
 pub const NODE_COPIES_MAX: usize = NODE_IMAGES_MAX - 64;
 
 /// An image that a node must keep.
@@ -26,7 +27,8 @@ pub struct ImageCopy {
 }
 
 impl TaskSpec {
-    /// The image, if it was pinned to a digest without a registry. Only a registry provides platforms.
+    /// The image, if it was pinned to a digest without a registry. Only a registry provides
+    /// platforms.
     #[must_use]
     pub fn image_without_registry(&self) -> Option<&Reference> {
         let Ok(ImageName::Reference(name)) = self.container.image.value() else {
@@ -112,7 +114,8 @@ impl<'a> Holders<'a> {
     }
 }
 
-/// Whether two nodes can use each other's images. A node stores only the layers for its own platform.
+/// Whether two nodes can use each other's images. A node stores only the layers for its own
+/// platform.
 #[must_use]
 pub fn has_same_platform(node: &Node, other: &Node) -> bool {
     let both = node.description.as_ref().zip(other.description.as_ref());

@@ -60,8 +60,8 @@ pub struct LocalSpec {
     /// Whether it sees the cgroups of the node.
     #[serde(skip_serializing_if = "HostMode::is_isolated")]
     pub cgroupns_mode: HostMode,
-    /// Whether its input ends with that of a client. Without a choice, it ends with that of a client that has
-    /// attached before the start.
+    /// Whether its input ends with that of a client. Without a choice, it ends with that of a
+    /// client that has attached before the start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdin_once: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,8 +111,8 @@ impl LocalSpec {
         keys.into_iter()
     }
 
-    /// Publishes the ports of one request on this node. Several ports of the node for the same port of
-    /// the container mean the first free one.
+    /// Publishes the ports of one request on this node. Several ports of the node for the same port
+    /// of the container mean the first free one.
     pub fn publish(&mut self, mut ports: Vec<PublishedPort>) {
         for port in &mut ports {
             port.mode = PublishMode::Host;

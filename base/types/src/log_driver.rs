@@ -107,8 +107,8 @@ pub enum LogReceiver {
 }
 
 impl LogDriver {
-    /// The driver of a task: that of its spec, or the node's. If both are the same, the options of the
-    /// node are defaults.
+    /// The driver of a task: that of its spec, or the node's. If both are the same, the options of
+    /// the node are defaults.
     #[must_use]
     pub fn of_task(requested: Option<&Self>, node: &Self) -> Self {
         let Some(requested) = requested else {

@@ -69,7 +69,8 @@ pub struct LogLine {
     pub stream: LogStreamName,
     /// The line without its line break.
     pub text: Vec<u8>,
-    /// Whether the program wrote no line break after the text: it is a part of a long line, or the last output.
+    /// Whether the program wrote no line break after the text: it is a part of a long line, or the
+    /// last output.
     pub is_partial: bool,
     /// Labels and environment variables of the container, if requested.
     pub details: Labels,

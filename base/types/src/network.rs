@@ -51,7 +51,8 @@ pub const PROXY_ADDRESS_OPTION: &str = "swarm.proxy-address";
 pub const PROXY_ADDRESS_DEFAULT: &str = "192.168.255.254";
 
 impl NetworkSpec {
-    /// The value of [`PROXY_ADDRESS_OPTION`]. Without one, tasks see the gateway of the ingress network.
+    /// The value of [`PROXY_ADDRESS_OPTION`]. Without one, tasks see the gateway of the ingress
+    /// network.
     #[must_use]
     pub fn proxy_address(&self) -> Option<Ipv4Addr> {
         let address: Ipv4Addr = self.options.get(PROXY_ADDRESS_OPTION)?.parse().ok()?;

@@ -178,7 +178,8 @@ pub struct NodeDescription {
     /// Drivers of volumes, including `local`. Empty from nodes of earlier releases.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volume_drivers: Vec<String>,
-    /// The latest volumes that users have removed. Only the node sets it, and managers do not store it.
+    /// The latest volumes that users have removed. Only the node sets it, and managers do not store
+    /// it.
     #[serde(skip)]
     pub removed_volumes: Vec<String>,
     /// Volumes that the node had, and has lost. Tasks wait for them. Only managers set it.
@@ -254,14 +255,15 @@ pub struct NodeNetwork {
     pub data_path: Vec<IpAddr>,
     /// WireGuard public keys; the first is the preferred one.
     pub wireguard_keys: Vec<[u8; 32]>,
-    /// Subnets that the machine uses, at most [`MACHINE_SUBNETS_MAX`]: those of its addresses, routes
-    /// and DNS servers. See [`crate::address_conflict`].
+    /// Subnets that the machine uses, at most [`MACHINE_SUBNETS_MAX`]: those of its addresses,
+    /// routes and DNS servers. See [`crate::address_conflict`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub machine_subnets: Vec<IpNet>,
     /// Why its proxy does not serve all ports.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub proxy_problem: String,
-    /// Addresses of the machine that are routed on the internet, IPv4 first. At most [`PUBLIC_ADDRESSES_MAX`].
+    /// Addresses of the machine that are routed on the internet, IPv4 first. At most
+    /// [`PUBLIC_ADDRESSES_MAX`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub public_addresses: Vec<IpAddr>,
 }

@@ -5,8 +5,8 @@ use std::str::FromStr;
 use crate::Node;
 use crate::text::{Text, Value};
 
-/// A label to spread tasks over, such as `node.labels.zone`. An invalid one has no effect, because its
-/// value is the same on every node.
+/// A label to spread tasks over, such as `node.labels.zone`. An invalid one has no effect, because
+/// its value is the same on every node.
 pub type Preference = Text<Label>;
 
 /// The parsed text of a [`Preference`].

@@ -15,8 +15,8 @@ pub struct ResourceRequirements {
     pub limits: Limits,
     /// Resources that the scheduler reserves on the node.
     pub reservations: Resources,
-    /// Swap in bytes in addition to the memory limit; -1 means unlimited, `None` as much as the memory
-    /// limit.
+    /// Swap in bytes in addition to the memory limit; -1 means unlimited, `None` as much as the
+    /// memory limit.
     pub swap_bytes: Option<i64>,
     /// Tendency to swap, from 0 to 100; `None` means the node's.
     pub memory_swappiness: Option<u8>,

@@ -36,8 +36,8 @@ pub struct Service {
     pub spec: ServiceSpec,
     /// Version of the spec. Tasks record the version from which they were created.
     pub spec_version: Version,
-    /// The target of a rollback: the version that works while a deployment is in progress, and otherwise the
-    /// settings before the last write.
+    /// The target of a rollback: the version that works while a deployment is in progress, and
+    /// otherwise the settings before the last write.
     pub previous_spec: Option<ServiceSpec>,
     /// Progress of the last update; `None` if no task had to change.
     pub update_status: Option<UpdateStatus>,
@@ -124,10 +124,12 @@ impl Service {
         self.trial.map_or(Side::Stable, |trial| trial.side(task.spec_version))
     }
 
-    /// The percentage of new connections for the candidates; `None` if they count like stable tasks.
+    /// The percentage of new connections for the candidates; `None` if they count like stable
+    /// tasks.
     #[must_use]
     pub fn candidate_share(&self) -> Option<u8> {
-        // A passed trial stops stable tasks. After a complete switch, no client returns to them meanwhile.
+        // A passed trial stops stable tasks. After a complete switch, no client returns to them
+        // meanwhile.
         let divides = |trial: &Trial| trial.state != TrialState::Passed || trial.share == 100;
         self.trial.filter(divides).map(|trial| trial.share)
     }
@@ -192,8 +194,8 @@ impl Service {
         self.spec.schedule.is_some() && !status.last_execution.is_set()
     }
 
-    /// The active run of a job to which a task belongs: 0 for the last one, 1 for the one before, and so on.
-    /// Tasks of runs that are no longer active are attributed to the last one.
+    /// The active run of a job to which a task belongs: 0 for the last one, 1 for the one before,
+    /// and so on. Tasks of runs that are no longer active are attributed to the last one.
     #[must_use]
     pub fn active_run(&self, task: &Task) -> u64 {
         let (Some(status), Some(run)) = (self.job_status, task.job_iteration) else {
@@ -203,8 +205,8 @@ impl Service {
         if age <= status.earlier_runs { age } else { 0 }
     }
 
-    /// The status of a job after a user has changed its spec to `spec`. Each update starts a job again, as in
-    /// Docker, but one with a schedule only if `force_update` changes.
+    /// The status of a job after a user has changed its spec to `spec`. Each update starts a job
+    /// again, as in Docker, but one with a schedule only if `force_update` changes.
     #[must_use]
     pub fn updated_job(&self, spec: &ServiceSpec, now: Timestamp) -> Option<JobStatus> {
         let status = self.job_status?;
@@ -259,8 +261,8 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
-    /// Whether the specs differ at most in the number of tasks. Frequent scaling must not push the deployments out
-    /// of a history.
+    /// Whether the specs differ at most in the number of tasks. Frequent scaling must not push the
+    /// deployments out of a history.
     #[must_use]
     pub fn is_same_deployment(&self, other: &Self) -> bool {
         let scaled = Self { mode: other.mode, ..self.clone() };
@@ -268,10 +270,11 @@ impl ServiceSpec {
     }
 }
 
-/// The form in which a client of Docker's API has written a spec, as JSON. Only answers to these clients use it.
+/// The form in which a client of Docker's API has written a spec, as JSON. Only answers to these
+/// clients use it.
 ///
-/// All spellings are equal, so that none of them counts as a change. Managers of earlier versions drop it, and
-/// must still come to the same decisions.
+/// All spellings are equal, so that none of them counts as a change. Managers of earlier versions
+/// drop it, and must still come to the same decisions.
 #[derive(Clone, Debug, Default)]
 pub struct Spelling(pub String);
 

@@ -17,8 +17,8 @@ pub const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
 /// An application as its files describe it. The order is the one of the files.
 ///
 /// Names are complete, such as `shop_db`. Services refer to networks, secrets and configs by name,
-/// no matter whether these belong to the stack: the ID in a reference to a secret or config is `MIN`,
-/// and its version 0, the newest one.
+/// no matter whether these belong to the stack: the ID in a reference to a secret or config is
+/// `MIN`, and its version 0, the newest one.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StackSpec {
     pub name: String,
@@ -46,7 +46,8 @@ pub struct Stack {
     pub previous: Option<StackObjects>,
     /// Networks to remove as soon as no task uses them.
     pub leaving: Vec<NetworkId>,
-    /// The last deployment; `None` if the stack is being removed, or an earlier version has stored it.
+    /// The last deployment; `None` if the stack is being removed, or an earlier version has stored
+    /// it.
     pub deployment: Option<Deployment>,
 }
 
@@ -61,8 +62,8 @@ pub struct StackObjects {
     pub services: Vec<ServiceSpec>,
     /// The credentials of those services that had some.
     pub credentials: Vec<ServiceCredentials>,
-    /// IDs of the objects that the change after this time removes. If one of them still exists, that change
-    /// was interrupted.
+    /// IDs of the objects that the change after this time removes. If one of them still exists,
+    /// that change was interrupted.
     pub removed: Vec<String>,
 }
 

@@ -64,8 +64,8 @@ pub struct Task {
     /// Routes of the service when the task was created. The task keeps their ports and protocols.
     #[serde(skip)]
     pub routes: Vec<Route>,
-    /// Present in a deployment: the task fails unless it listens on all ports of its routes within this time. Zero
-    /// has no limit.
+    /// Present in a deployment: the task fails unless it listens on all ports of its routes within
+    /// this time. Zero has no limit.
     #[serde(skip)]
     pub listen_timeout: Option<Duration>,
 }
@@ -94,8 +94,8 @@ impl Task {
         }
     }
 
-    /// Whether it is a container of its node, which no manager knows. Its service has no ID, and the name
-    /// of the container.
+    /// Whether it is a container of its node, which no manager knows. Its service has no ID, and
+    /// the name of the container.
     pub fn is_local(&self) -> bool {
         self.service_id == ServiceId::MIN
     }
@@ -119,8 +119,8 @@ impl Task {
         self.desired_state <= TaskState::Running
     }
 
-    /// True if it belongs to a job and has not been stopped or failed. Docker gives such a task the desired
-    /// state `complete`.
+    /// True if it belongs to a job and has not been stopped or failed. Docker gives such a task the
+    /// desired state `complete`.
     pub fn is_meant_to_complete(&self) -> bool {
         let has_completed =
             self.desired_state == TaskState::Shutdown && self.status.state == TaskState::Complete;
@@ -248,7 +248,8 @@ impl TaskSpec {
         })
     }
 
-    /// A mount whose data is either missing on other nodes, or would be changed by two tasks of a slot.
+    /// A mount whose data is either missing on other nodes, or would be changed by two tasks of a
+    /// slot.
     #[must_use]
     pub fn lasting_data(&self) -> Option<&Mount> {
         self.container.mounts.iter().find(|mount| match mount.kind {

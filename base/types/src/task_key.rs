@@ -1,5 +1,5 @@
-//! Selects the task whose container a user means: by ID, by name, by a service with one running task,
-//! or by a unique ID prefix.
+//! Selects the task whose container a user means: by ID, by name, by a service with one running
+//! task, or by a unique ID prefix.
 
 use crate::{Task, TaskState};
 
@@ -10,8 +10,8 @@ const CANDIDATES_MAX: usize = 10;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Selected<'a> {
     pub task: &'a Task,
-    /// No other node can have a better match: the key is its ID, or its name while it is the running task
-    /// of its slot.
+    /// No other node can have a better match: the key is its ID, or its name while it is the
+    /// running task of its slot.
     pub is_exact: bool,
 }
 

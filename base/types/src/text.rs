@@ -18,8 +18,8 @@ pub trait Value: FromStr<Err: Clone> + Clone {
 
 /// A text of the user with its value, which is parsed once.
 ///
-/// The control API rejects an invalid text. The store and messages can contain one nevertheless, for
-/// example from another version. It is kept, and only those who need its value fail.
+/// The control API rejects an invalid text. The store and messages can contain one nevertheless,
+/// for example from another version. It is kept, and only those who need its value fail.
 #[derive(Clone)]
 pub struct Text<T: Value> {
     text: String,

@@ -86,8 +86,8 @@ impl<'de> serde::Deserialize<'de> for Timestamp {
     }
 }
 
-/// Parses a timestamp, Unix time in seconds with optional decimals, or a duration until `now`. The time and the
-/// time zone of a timestamp default to midnight and UTC.
+/// Parses a timestamp, Unix time in seconds with optional decimals, or a duration until `now`. The
+/// time and the time zone of a timestamp default to midnight and UTC.
 pub fn point(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     if let Ok(at) = text.parse::<Timestamp>() {
         return Ok(at);

@@ -1,4 +1,5 @@
-//! Trials: tasks with a new spec run beside all stable ones, and receive a share of the connections.
+//! Trials: tasks with a new spec run beside all stable ones, and receive a share of the
+//! connections.
 //!
 //! The spec version of a task determines its [`Side`]. With `stable_version` 7 and
 //! `withdrawn_version` 9:
@@ -81,8 +82,8 @@ pub struct Trial {
     pub reached_at: Timestamp,
     /// Time of the last promotion after a pause. Earlier failures no longer count.
     pub resumed_at: Timestamp,
-    /// Tasks below this spec version were stable until the candidates of an earlier trial took over. They are
-    /// withdrawn.
+    /// Tasks below this spec version were stable until the candidates of an earlier trial took
+    /// over. They are withdrawn.
     #[serde(skip)]
     pub first_stable_version: Version,
     /// Tasks up to this spec version are stable.

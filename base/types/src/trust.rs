@@ -9,8 +9,8 @@ use crate::Text;
 use crate::image::{ImageName, Reference};
 use crate::text::Value;
 
-/// A public key whose signature permits the images in its scope. An image that is in the scope of no key
-/// needs no signature.
+/// A public key whose signature permits the images in its scope. An image that is in the scope of
+/// no key needs no signature.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TrustedKey {

@@ -65,8 +65,8 @@ pub fn is_old_copy_name(name: &str) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VolumeOptions {
-    /// Whether an empty volume stays empty. Otherwise it receives the files that the image has at the
-    /// target.
+    /// Whether an empty volume stays empty. Otherwise it receives the files that the image has at
+    /// the target.
     pub no_copy: bool,
     /// Labels of a new volume.
     pub labels: Labels,

@@ -16,7 +16,8 @@ pub struct VolumeMove {
     pub phase: MovePhase,
     /// The nodes, of source and target, that have not confirmed the last phase.
     pub pending: BTreeSet<NodeId>,
-    /// The tasks that had the volumes on the source. They stop, and their successors follow the volumes.
+    /// The tasks that had the volumes on the source. They stop, and their successors follow the
+    /// volumes.
     pub tasks: BTreeSet<TaskId>,
     /// The reason for its cancellation.
     pub error: String,

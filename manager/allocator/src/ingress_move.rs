@@ -1,8 +1,8 @@
 //! Moves the ingress network to another subnet if machines use its addresses.
 //!
 //! The network first gets a further subnet. Then services and running tasks get addresses there,
-//! which their nodes apply without a restart of the container. The old subnet is removed when nothing
-//! has an address in it.
+//! which their nodes apply without a restart of the container. The old subnet is removed when
+//! nothing has an address in it.
 //!
 //! ```text
 //! subnets [old]        a machine uses addresses of old: add a free subnet in front
@@ -32,7 +32,8 @@ impl AllocationPass<'_> {
             !address_conflict::is_class_e(&subnet.subnet)
                 && address_conflict::conflict(&[subnet.subnet], nodes).is_some()
         };
-        // The subnets of a segment move together, because each task has one address in each of them.
+        // The subnets of a segment move together, because each task has one address in each of
+        // them.
         let old: BTreeSet<u32> =
             ingress.subnets.iter().filter(conflicts).map(|subnet| subnet.vni).collect();
         let Some(current) = ingress.subnets.first().filter(|_| !old.is_empty()) else {
@@ -66,7 +67,8 @@ impl AllocationPass<'_> {
         false
     }
 
-    /// Allocates subnets for the network as if it had none, regardless of those that the user chose.
+    /// Allocates subnets for the network as if it had none, regardless of those that the user
+    /// chose.
     fn other_subnets(&self, ingress: &Network) -> Option<Vec<Subnet>> {
         let mut automatic = ingress.clone();
         automatic.subnets.clear();

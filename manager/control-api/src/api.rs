@@ -155,7 +155,8 @@ impl ControlApi {
 
     /// Proposes the actions that `plan` derives from the current state, and returns the value that
     /// came with them. If an object has changed in the meantime, `plan` is called again, at most
-    /// [`STALE_RETRIES_MAX`] times. An error of `plan` is final. Without actions, nothing is written.
+    /// [`STALE_RETRIES_MAX`] times. An error of `plan` is final. Without actions, nothing is
+    /// written.
     pub(crate) async fn propose_with_retries<T>(
         &self,
         plan: impl Fn() -> Result<(Vec<Action>, T), Error>,

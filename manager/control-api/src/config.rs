@@ -37,8 +37,8 @@ impl ControlApi {
     /// Unchanged content creates no version, but updates services that use an older one.
     ///
     /// # Errors
-    /// Fails if more than labels and content would change, the config changed since it was read, or a
-    /// selected service does not use it.
+    /// Fails if more than labels and content would change, the config changed since it was read, or
+    /// a selected service does not use it.
     pub async fn update_config(
         &self,
         update: UpdateContent<ConfigId>,

@@ -26,8 +26,8 @@ pub struct ContainerNode {
 }
 
 impl ControlApi {
-    /// Finds the container of a task by ID, by name, by a service with one running task, or by a unique
-    /// ID prefix.
+    /// Finds the container of a task by ID, by name, by a service with one running task, or by a
+    /// unique ID prefix.
     pub fn find_container(&self, key: &str) -> Result<ContainerTarget, Error> {
         let state = self.state();
         let task = find(&state, key)?;
@@ -93,7 +93,8 @@ impl ControlApi {
         Ok(Some(ContainerNode { id, hostname, addr }))
     }
 
-    /// Fails if a node accepts requests for its images, volumes and disk space only on its own socket.
+    /// Fails if a node accepts requests for its images, volumes and disk space only on its own
+    /// socket.
     pub fn check_machine_requests(&self, id: NodeId) -> Result<(), Error> {
         let state = self.state();
         let missing = || key::not_found(Kind::Node, id.as_str());
@@ -107,7 +108,8 @@ impl ControlApi {
         )))
     }
 
-    /// Requests a permission of the leader to send a request to a node. The leader records the user.
+    /// Requests a permission of the leader to send a request to a node. The leader records the
+    /// user.
     pub async fn permit_container(
         &self,
         node: NodeId,

@@ -33,8 +33,8 @@ pub struct UpdateContent<Id> {
     pub spec: ContentSpec,
     /// New content, if any. That of a secret is sealed with [`ControlApi::seal_key`].
     pub data: Option<Vec<u8>>,
-    /// Services to update to the newest version, by name or ID. `None` selects all services that use
-    /// the secret or config.
+    /// Services to update to the newest version, by name or ID. `None` selects all services that
+    /// use the secret or config.
     pub services: Option<Vec<String>>,
 }
 
@@ -164,7 +164,8 @@ impl ControlApi {
         })
     }
 
-    /// Checks an update. Returns the current object, and the services that the update is limited to.
+    /// Checks an update. Returns the current object, and the services that the update is limited
+    /// to.
     pub(crate) fn check_update<Id: ContentKind>(
         &self,
         update: &UpdateContent<Id>,
@@ -213,9 +214,9 @@ impl ControlApi {
         self.write_content(read, pending, services).await
     }
 
-    /// Writes an updated secret or config, and updates the services that use it to its newest version,
-    /// in as few transactions as possible. `services` limits them. Repeating an interrupted update
-    /// completes it.
+    /// Writes an updated secret or config, and updates the services that use it to its newest
+    /// version, in as few transactions as possible. `services` limits them. Repeating an
+    /// interrupted update completes it.
     async fn write_content<Id: ContentKind>(
         &self,
         read: &Content<Id>,
@@ -332,8 +333,8 @@ struct Batch {
 }
 
 impl Batch {
-    /// Plans the pending change of the content, and as many updates of the selected services as fit in
-    /// the transaction.
+    /// Plans the pending change of the content, and as many updates of the selected services as fit
+    /// in the transaction.
     fn plan<Id: ContentKind>(
         state: &State,
         id: ContentId,
@@ -387,7 +388,8 @@ fn with_version(service: &Service, id: ContentId, version: u64) -> Option<Servic
     Some(Service { previous_spec: Some(previous), ..service.clone() })
 }
 
-/// The spec that works, if it uses this secret. Versions of configs are part of a deployment instead.
+/// The spec that works, if it uses this secret. Versions of configs are part of a deployment
+/// instead.
 fn rotating_fallback(service: &Service, id: ContentId) -> Option<&ServiceSpec> {
     let is_secret = matches!(id, ContentId::Secret(_));
     service.fallback().filter(|spec| is_secret && uses(&spec.task.container, id))

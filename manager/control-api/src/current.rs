@@ -93,7 +93,8 @@ mod tests {
         (api, quorum)
     }
 
-    /// The first confirmation began before the other requests, so it can lack changes that they know.
+    /// The first confirmation began before the other requests, so it can lack changes that they
+    /// know.
     #[tokio::test(start_paused = true)]
     async fn requests_share_the_next_confirmation() {
         let (api, quorum) = slow_api().await;

@@ -8,8 +8,8 @@ use transport::authorize::Caller;
 use types::docker_names::TASK_ID_LABEL;
 use types::{Event, EventKind, EventQuery};
 
-/// The events of `watch` as this caller may see them. Readers see neither the audit log, nor commands, nor
-/// containers without a service.
+/// The events of `watch` as this caller may see them. Readers see neither the audit log, nor
+/// commands, nor containers without a service.
 pub fn watch_as<E>(
     caller: Caller,
     mut query: EventQuery,
@@ -28,7 +28,8 @@ pub fn watch_as<E>(
     Ok(batches.boxed())
 }
 
-/// Decides by the content of an event, because stored events and those of earlier versions have no mark.
+/// Decides by the content of an event, because stored events and those of earlier versions have no
+/// mark.
 fn for_readers(event: Arc<Recorded>) -> Option<Arc<Recorded>> {
     let is_visible = match event.kind {
         EventKind::Audit => false,

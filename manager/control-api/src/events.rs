@@ -9,8 +9,8 @@ use types::{Author, EventQuery};
 use crate::{ControlApi, Error};
 
 impl ControlApi {
-    /// The events of the cluster and of all nodes that match a query, in the same order on every manager,
-    /// as far as the caller may see them.
+    /// The events of the cluster and of all nodes that match a query, in the same order on every
+    /// manager, as far as the caller may see them.
     ///
     /// # Errors
     /// If the first requested events were already deleted.
@@ -20,7 +20,8 @@ impl ControlApi {
         events.map_err(|deleted| Error::Precondition(deleted.to_string()))
     }
 
-    /// The API on behalf of the caller of a request. The audit log names this caller with each change.
+    /// The API on behalf of the caller of a request. The audit log names this caller with each
+    /// change.
     pub fn on_behalf_of(&self, origin: &Origin, request: &str) -> Self {
         Self {
             author: Some(Arc::new(self.author(origin, request))),

@@ -45,7 +45,8 @@ impl ControlApi {
         .await
     }
 
-    /// Whether the cluster must be raised to `needed`. Fails if a manager does not support this level.
+    /// Whether the cluster must be raised to `needed`. Fails if a manager does not support this
+    /// level.
     pub(crate) fn check_level(&self, needed: u32) -> Result<bool, Error> {
         if needed <= 1 || needed <= self.stored_cluster()?.feature_level {
             return Ok(false);

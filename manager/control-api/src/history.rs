@@ -99,7 +99,8 @@ impl ControlApi {
         }
     }
 
-    /// Fails if neither a running node nor the registry still has the pinned image of an earlier spec.
+    /// Fails if neither a running node nor the registry still has the pinned image of an earlier
+    /// spec.
     pub(crate) async fn check_earlier_image(&self, spec: &ServiceSpec) -> Result<(), Error> {
         let Ok(ImageName::Reference(name)) = spec.task.container.image.value() else {
             return Ok(());

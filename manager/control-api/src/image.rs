@@ -122,7 +122,8 @@ impl ControlApi {
         found.map(|image| image.digest)
     }
 
-    /// Replaces an image ID by a name of the image, so that nodes without the image can download it.
+    /// Replaces an image ID by a name of the image, so that nodes without the image can download
+    /// it.
     async fn resolve_id(
         &self,
         spec: &mut ServiceSpec,
@@ -143,8 +144,9 @@ impl ControlApi {
         Ok(None)
     }
 
-    /// Finds an image that a node has. Nodes can have different images with the same tag, because they
-    /// keep that of their last task: this node comes first, because its user may just have built one.
+    /// Finds an image that a node has. Nodes can have different images with the same tag, because
+    /// they keep that of their last task: this node comes first, because its user may just have
+    /// built one.
     fn on_nodes(&self, state: &State, name: &Reference) -> Option<Resolved> {
         let canonical = name.clone().without_digest().canonical();
         let is_named = |image: &&NodeImage| match name.digest() {
@@ -161,8 +163,8 @@ impl ControlApi {
         Some(Resolved { digest: digest.to_owned(), platforms: vec![] })
     }
 
-    /// Waits while the description of this node has an earlier image for a tag than its store. Otherwise an
-    /// update right after a build would change nothing.
+    /// Waits while the description of this node has an earlier image for a tag than its store.
+    /// Otherwise an update right after a build would change nothing.
     async fn await_own_report(&self, name: &Reference) {
         let Some(own_images) = &self.own_images else {
             return;
@@ -177,7 +179,8 @@ impl ControlApi {
                 reported.is_some_and(|reported| own_images(name).as_ref() != Some(&reported.id));
             (!is_outdated).then_some(())
         });
-        // A node without a session reports nothing, and the earlier image is all that others can get.
+        // A node without a session reports nothing, and the earlier image is all that others can
+        // get.
         tokio::time::timeout(OWN_REPORT_TIMEOUT, is_current).await.ok();
     }
 

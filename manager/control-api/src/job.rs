@@ -23,7 +23,8 @@ impl ControlApi {
     /// Starts the next run of a job now.
     ///
     /// # Errors
-    /// Fails if the service is not a job, or if its schedule forbids a run while another one is active.
+    /// Fails if the service is not a job, or if its schedule forbids a run while another one is
+    /// active.
     pub async fn run_job(&self, key: &str) -> Result<Arc<Service>, Error> {
         let written = self.propose_with_retries(|| {
             let state = self.state();

@@ -28,8 +28,8 @@ pub struct NewJoinToken {
     pub expires_in: Option<Duration>,
     /// Maximum number of nodes that can join, at least 1. Unlimited if `None`.
     pub uses_max: Option<u64>,
-    /// ID, hostname or ID prefix of a node that the joining machine replaces. The token then has the
-    /// role of this node and a single use.
+    /// ID, hostname or ID prefix of a node that the joining machine replaces. The token then has
+    /// the role of this node and a single use.
     pub node: Option<String>,
 }
 

@@ -98,8 +98,8 @@ pub(crate) fn task<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Task>, Err
     by_prefix(tasks, |task| task.id.as_str(), Kind::Task, key)
 }
 
-/// Finds the task of a service by the ID of its container, or by the part that lists show. A shorter key can be
-/// a name such as `db`.
+/// Finds the task of a service by the ID of its container, or by the part that lists show. A
+/// shorter key can be a name such as `db`.
 pub(crate) fn task_of_container<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Task>, Error> {
     if key.len() < SHORT_ID_LEN {
         return Err(not_found(Kind::Task, key));

@@ -13,8 +13,8 @@ impl ControlApi {
     /// task.
     ///
     /// # Errors
-    /// Fails if a key matches nothing, there is no key, both streams are excluded, the log driver of a
-    /// service keeps no logs on its nodes, or the log broker is not available.
+    /// Fails if a key matches nothing, there is no key, both streams are excluded, the log driver
+    /// of a service keeps no logs on its nodes, or the log broker is not available.
     pub async fn logs(&self, keys: &[String], options: LogOptions) -> Result<LogStream, Error> {
         if !options.stdout && !options.stderr {
             return Err(Error::Precondition(

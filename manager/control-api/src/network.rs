@@ -38,7 +38,8 @@ impl ControlApi {
         let source = spec.config_from.as_ref();
         if source.is_some_and(|name| state.network_by_name(name).is_none()) {
             validate::network_spec(&spec)?;
-            // The swarm has no network with this name, so each node must have its own configuration.
+            // The swarm has no network with this name, so each node must have its own
+            // configuration.
             self.require_level(NODE_CONFIG_LEVEL).await?;
         }
         let (network, warnings) = self.new_network(&self.state(), spec)?;
@@ -52,8 +53,8 @@ impl ControlApi {
         Ok(CreatedNetwork { network, warnings })
     }
 
-    /// A network with this spec, and warnings. Reports errors early: the store repeats the checks when it
-    /// applies the transaction.
+    /// A network with this spec, and warnings. Reports errors early: the store repeats the checks
+    /// when it applies the transaction.
     pub(crate) fn new_network(
         &self,
         state: &State,
@@ -133,8 +134,8 @@ impl ControlApi {
         Ok(network)
     }
 
-    /// Like [`Self::remove_network`], but waits for the tasks of removed services: Docker's clients remove the
-    /// networks of a stack right after its services.
+    /// Like [`Self::remove_network`], but waits for the tasks of removed services: Docker's clients
+    /// remove the networks of a stack right after its services.
     #[boxed::future]
     pub async fn remove_network_after_tasks(&self, key: &str) -> Result<Arc<Network>, Error> {
         let waited = tokio::time::Instant::now();

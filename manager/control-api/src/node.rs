@@ -101,7 +101,8 @@ impl ControlApi {
         self.get_node(id.as_str())
     }
 
-    /// Returns what the update of a node would do. Its warnings name the services that would stay down.
+    /// Returns what the update of a node would do. Its warnings name the services that would stay
+    /// down.
     ///
     /// # Errors
     /// Fails like the update.
@@ -116,9 +117,9 @@ impl ControlApi {
         self.plan_node(state, changed).await
     }
 
-    /// Removes a node: revokes its certificate and marks its tasks as orphaned. Their replacements keep
-    /// waiting for its volumes, unless `force` gives them up, which it also does for a node that was removed
-    /// before.
+    /// Removes a node: revokes its certificate and marks its tasks as orphaned. Their replacements
+    /// keep waiting for its volumes, unless `force` gives them up, which it also does for a node
+    /// that was removed before.
     ///
     /// # Errors
     /// Fails if the node is a manager, or if it is not down and `force` is not set.
@@ -146,8 +147,9 @@ impl ControlApi {
         }
     }
 
-    /// The next transaction of the removal of a node, and whether that transaction removes it. If the
-    /// node has more tasks than fit into one transaction, earlier ones only mark tasks as orphaned.
+    /// The next transaction of the removal of a node, and whether that transaction removes it. If
+    /// the node has more tasks than fit into one transaction, earlier ones only mark tasks as
+    /// orphaned.
     fn removal_step(&self, id: NodeId, force: bool) -> Result<(Vec<Action>, bool), Error> {
         let state = self.state();
         let node = key::node(&state, id.as_str(), self.status.self_id())?;
@@ -168,8 +170,8 @@ impl ControlApi {
         Ok((actions, true))
     }
 
-    /// Waits until the leader has removed the Raft member of a demoted node, so that users can remove
-    /// the node right after its demotion.
+    /// Waits until the leader has removed the Raft member of a demoted node, so that users can
+    /// remove the node right after its demotion.
     async fn wait_for_release(&self, id: NodeId) {
         let mut watch = self.store.watch();
         let released = async {

@@ -40,8 +40,8 @@ impl ControlApi {
     /// Unchanged content creates no version, but updates services that use an older one.
     ///
     /// # Errors
-    /// Fails if more than labels and content would change, the secret changed since it was read, or a
-    /// selected service does not use it.
+    /// Fails if more than labels and content would change, the secret changed since it was read, or
+    /// a selected service does not use it.
     pub async fn update_secret(
         &self,
         update: UpdateContent<SecretId>,
@@ -74,7 +74,8 @@ impl ControlApi {
         self.write_update(update, &read, services, new_version).await
     }
 
-    /// Whether the newest version of a secret has this content. Only for callers that may update it.
+    /// Whether the newest version of a secret has this content. Only for callers that may update
+    /// it.
     pub async fn secret_has_content(&self, id: SecretId, plain: &Plain) -> Result<bool, Error> {
         let state = self.state();
         let Some(newest) = key::secret(&state, id.as_str())?.versions.last() else {

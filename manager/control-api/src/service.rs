@@ -112,8 +112,8 @@ impl ControlApi {
             .collect())
     }
 
-    /// A service with this spec, which can refer to other objects by name. Reports errors early: the
-    /// store repeats the checks when it applies the transaction.
+    /// A service with this spec, which can refer to other objects by name. Reports errors early:
+    /// the store repeats the checks when it applies the transaction.
     pub(crate) fn new_service(
         &self,
         state: &State,
@@ -192,8 +192,8 @@ fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error> {
     dependencies::check(state, spec)
 }
 
-/// Returns the service without its registry credentials, which never leave the managers, and without the user of
-/// its deployment, which only the history shows.
+/// Returns the service without its registry credentials, which never leave the managers, and
+/// without the user of its deployment, which only the history shows.
 pub(crate) fn redacted(service: &Arc<Service>) -> Arc<Service> {
     let deployment = service.deployment.as_ref();
     let has_user = deployment.is_some_and(|deployment| !deployment.user.is_empty());

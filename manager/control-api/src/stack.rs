@@ -1,8 +1,9 @@
 //! Deploys, rolls back and removes stacks: all objects of an application, completely or not at all.
 //!
-//! A [`Draft`] applies each change to a copy of the state, where the next ones see its result. So the
-//! methods for single objects also validate those of a stack, which can refer to each other. The actions
-//! are then written against the versions that were read. After a concurrent change, a new draft starts.
+//! A [`Draft`] applies each change to a copy of the state, where the next ones see its result. So
+//! the methods for single objects also validate those of a stack, which can refer to each other.
+//! The actions are then written against the versions that were read. After a concurrent change, a
+//! new draft starts.
 //!
 //! All objects are written in one transaction. If that is too large, networks, secrets and configs
 //! are written earlier and removals later, which is safe because they start nothing.
@@ -35,7 +36,8 @@ use write::{Recording, Transactions};
 /// A deployment of a stack.
 #[derive(Clone, Debug, Default)]
 pub struct DeployStack {
-    /// The contents of its secrets are sealed with [`ControlApi::seal_key`] and bound to their names.
+    /// The contents of its secrets are sealed with [`ControlApi::seal_key`] and bound to their
+    /// names.
     pub spec: StackSpec,
     /// Whether to remove objects of the stack that the spec does not contain.
     pub prune: bool,
@@ -59,8 +61,8 @@ pub enum ResolveImages {
 }
 
 impl ControlApi {
-    /// Creates and updates the objects of a stack. Returns them in the order of the files. A dry run also
-    /// returns their fields and the effects on tasks.
+    /// Creates and updates the objects of a stack. Returns them in the order of the files. A dry
+    /// run also returns their fields and the effects on tasks.
     ///
     /// # Errors
     /// [`Error::Objects`] lists everything that is invalid. Nothing changed then.
@@ -83,8 +85,8 @@ impl ControlApi {
         Ok(plan)
     }
 
-    /// Restores the objects of the deployment with the number `to`, or else of the latest one that worked, other
-    /// than the present one.
+    /// Restores the objects of the deployment with the number `to`, or else of the latest one that
+    /// worked, other than the present one.
     pub async fn roll_back_stack(
         &self,
         name: &str,

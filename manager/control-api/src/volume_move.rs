@@ -132,7 +132,8 @@ impl ControlApi {
     }
 }
 
-/// The end of an error, if the last move of a volume cannot end because the node with its data is not ready.
+/// The end of an error, if the last move of a volume cannot end because the node with its data is
+/// not ready.
 fn absent_holder(state: &State, request: MoveRequest<'_>) -> Option<String> {
     state.volume_moves().iter().find_map(|moving| {
         let node = state.node(moving.holder())?;

@@ -1,4 +1,5 @@
-//! The autoscaler: a control loop that adds up the reported load of each service, and sets its replicas.
+//! The autoscaler: a control loop that adds up the reported load of each service, and sets its
+//! replicas.
 
 mod demand;
 mod requests;
@@ -16,10 +17,12 @@ use types::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp
 use self::demand::{Demand, Load, Target, WINDOW};
 use self::requests::RequestRates;
 
-/// Time in which a new task counts with at most the target, so that a costly start causes no growth.
+/// Time in which a new task counts with at most the target, so that a costly start causes no
+/// growth.
 const WARM_UP: Duration = Duration::from_secs(30);
 
-/// Sets the replicas of services with autoscaling. Only the result is stored, so a new leader measures again.
+/// Sets the replicas of services with autoscaling. Only the result is stored, so a new leader
+/// measures again.
 #[derive(Debug, Default)]
 pub struct Autoscaler {
     services: BTreeMap<ServiceId, Demands>,

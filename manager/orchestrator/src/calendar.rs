@@ -1,7 +1,8 @@
 //! The times of a schedule: cron expressions and time zones.
 //!
-//! When clocks are set forward, a run in the missing hour starts right after it. When they are set back, a
-//! run at a fixed time starts once, and one that repeats every hour or more often starts in both hours.
+//! When clocks are set forward, a run in the missing hour starts right after it. When they are set
+//! back, a run at a fixed time starts once, and one that repeats every hour or more often starts in
+//! both hours.
 
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};

@@ -1,5 +1,5 @@
-//! Tasks on drained nodes whose service permits two tasks in a slot: the replacement starts first, and the
-//! old task serves until the new one runs.
+//! Tasks on drained nodes whose service permits two tasks in a slot: the replacement starts first,
+//! and the old task serves until the new one runs.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::{Slot, has_no_node};
 
-/// Time after which the old task stops even if none of its replacements runs, so that every drain ends.
+/// Time after which the old task stops even if none of its replacements runs, so that every drain
+/// ends.
 const REPLACEMENT_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// Starts the replacement of `old`, which continues to run.

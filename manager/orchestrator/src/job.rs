@@ -1,7 +1,7 @@
 //! Jobs: each slot runs a task until one has completed.
 //!
-//! A run has its own tasks. The next one waits until those of its predecessor have stopped, unless the
-//! schedule of the job allows both at the same time.
+//! A run has its own tasks. The next one waits until those of its predecessor have stopped, unless
+//! the schedule of the job allows both at the same time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,8 +71,8 @@ pub(crate) fn plan(
     }
 }
 
-/// The status of a job whose next run starts now. `None` if the schedule does not permit it, because an
-/// earlier run is still active.
+/// The status of a job whose next run starts now. `None` if the schedule does not permit it,
+/// because an earlier run is still active.
 #[must_use]
 pub fn next_run(state: &State, service: &Service, now: Timestamp) -> Option<JobStatus> {
     let next = service.job_status?.next(now);
@@ -205,8 +205,8 @@ fn plan_global(
     }
 }
 
-/// Stops the tasks of earlier runs, and leaves only those in the slot that delay their successors. Returns
-/// whether there were any to stop. Tasks that have ended remain as history.
+/// Stops the tasks of earlier runs, and leaves only those in the slot that delay their successors.
+/// Returns whether there were any to stop. Tasks that have ended remain as history.
 fn leave_earlier_runs(
     view: &ServiceContext<'_>,
     slot: &mut Slot<'_>,

@@ -1,7 +1,7 @@
 //! The control loop that starts the runs of scheduled jobs.
 //!
-//! The service contains the last time that was started or skipped, and the store rejects an update of
-//! another version. Therefore each time starts at most one run, whichever manager leads.
+//! The service contains the last time that was started or skipped, and the store rejects an update
+//! of another version. Therefore each time starts at most one run, whichever manager leads.
 
 use std::collections::{BTreeMap, BTreeSet};
 

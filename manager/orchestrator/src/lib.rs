@@ -5,9 +5,9 @@
 //!
 //! * [`Orchestrator`] is the only component that creates tasks and sets their desired state. It
 //!   plans one service at a time ([`reconcile`](orchestrator)). First it determines the slots
-//!   (`replicated`, `global`, `job`). Then it processes each slot, either as part of an update (`update`)
-//!   or by checking its current task (`supervise`).
-//!   The slots of a paused update, and both sides of a `trial`, are only kept running (`held`).
+//!   (`replicated`, `global`, `job`). Then it processes each slot, either as part of an update
+//!   (`update`) or by checking its current task (`supervise`). The slots of a paused update, and
+//!   both sides of a `trial`, are only kept running (`held`).
 //! * [`Results`] stores whether deployments without an update have worked.
 //! * [`ErrorRates`] adds up the requests and errors of the candidates of a trial.
 //! * [`Autoscaler`] sets the number of replicas from the load that nodes report.
@@ -17,8 +17,8 @@
 //! * [`VersionReaper`] deletes versions of secrets and configs that no task uses.
 //! * [`StackReaper`] deletes networks that a removed stack leaves behind.
 //!
-//! Apart from that load, plans depend on the stored state only. The loops keep in memory which parts to
-//! process next, so a new leader continues where the previous one stopped.
+//! Apart from that load, plans depend on the stored state only. The loops keep in memory which
+//! parts to process next, so a new leader continues where the previous one stopped.
 //!
 //! # Differences from Swarm
 //!
@@ -27,16 +27,16 @@
 //!   end of a task, not to the failure of its node.
 //! * A service with the update order start-first keeps its tasks on a drained node until their
 //!   replacements run.
-//! * A replacement waits for its predecessor to stop: up to a minute after the restart delay, or longer
-//!   if its stop grace period requires that.
+//! * A replacement waits for its predecessor to stop: up to a minute after the restart delay, or
+//!   longer if its stop grace period requires that.
 //! * A task that fails while it waits for an update is restarted with its previous spec. Swarm uses
 //!   the new spec, which bypasses parallelism and failure detection, even if the update is paused.
 //! * A task that completes is not a failed update if the restart condition is `none` or
 //!   `on-failure`. A failed rollback remains paused, regardless of its failure action.
 //! * If an update waits for a task, its status message contains the reason.
-//! * The tasks of a job have the desired state RUNNING instead of COMPLETE. Its slots start at 1, its
-//!   history has the same limit as that of other services, and the limit of restarts also applies to
-//!   global jobs.
+//! * The tasks of a job have the desired state RUNNING instead of COMPLETE. Its slots start at 1,
+//!   its history has the same limit as that of other services, and the limit of restarts also
+//!   applies to global jobs.
 //! * A rejected task is restarted at most once per second, even if the restart delay is 0.
 
 mod autoscaler;

@@ -10,7 +10,8 @@ use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::Slot;
 use crate::unreachable::needs_stand_in;
 
-/// Continues the move of a slot. Returns false if it has none, or if its task must be replaced anyway.
+/// Continues the move of a slot. Returns false if it has none, or if its task must be replaced
+/// anyway.
 pub(crate) fn plan(
     view: &ServiceContext<'_>,
     key: SlotKey,

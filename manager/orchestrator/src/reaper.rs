@@ -96,7 +96,8 @@ impl Planner for Reaper {
 }
 
 impl Reaper {
-    /// Marks the tasks and slots of marked nodes and services, and the next part of the unchecked ones.
+    /// Marks the tasks and slots of marked nodes and services, and the next part of the unchecked
+    /// ones.
     fn gather(&mut self, state: &State) {
         for node in std::mem::take(&mut self.lost_nodes) {
             self.tasks.extend(state.tasks_on_node(node).map(|task| task.id));
@@ -215,8 +216,8 @@ fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<Ta
         .collect()
 }
 
-/// The last task with a container, if its successors depend on it: it shows where the volumes of the slot
-/// are, and that the slot no longer waits for other services.
+/// The last task with a container, if its successors depend on it: it shows where the volumes of
+/// the slot are, and that the slot no longer waits for other services.
 fn last_start(service: &Service, tasks: &[&Task]) -> Option<TaskId> {
     let is_named_volume =
         |mount: &Mount| mount.kind == MountKind::Volume && !mount.source.is_empty();

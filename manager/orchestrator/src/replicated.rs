@@ -115,8 +115,9 @@ fn worth(view: &ServiceContext<'_>, task: &Task) -> Worth {
     }
 }
 
-/// Selects the slots to remove when scaling down: those of the least worth. Among equals, slots without
-/// a single node come first, then those on the nodes with the most tasks, then those with higher numbers.
+/// Selects the slots to remove when scaling down: those of the least worth. Among equals, slots
+/// without a single node come first, then those on the nodes with the most tasks, then those with
+/// higher numbers.
 fn surplus(
     view: &ServiceContext<'_>,
     filled: &BTreeMap<SlotKey, Slot<'_>>,

@@ -1,5 +1,5 @@
-//! A control loop that stores the results of deployments that no update monitors: new services, jobs, updates that
-//! replace no task, and those with the failure action `continue`.
+//! A control loop that stores the results of deployments that no update monitors: new services,
+//! jobs, updates that replace no task, and those with the failure action `continue`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use crate::job::{active_runs, has_failed};
 use crate::revision::is_up_to_date;
 use crate::slot::{has_ended_badly, has_ended_on_its_own};
 
-/// Time by which each task of a service delays its next check, so that thousands of them start undisturbed.
+/// Time by which each task of a service delays its next check, so that thousands of them start
+/// undisturbed.
 const DELAY_PER_TASK: Duration = Duration::from_micros(100);
 
 /// Watches the tasks of services whose deployment has no result yet.

@@ -109,8 +109,8 @@ impl Revision {
     }
 }
 
-/// True if the task needs no replacement for the current spec of its service, for example after a change of
-/// the replicas, or of constraints that its node meets.
+/// True if the task needs no replacement for the current spec of its service, for example after a
+/// change of the replicas, or of constraints that its node meets.
 #[must_use]
 pub fn is_up_to_date(state: &store::State, service: &Service, task: &Task) -> bool {
     let node = || Some(&**state.node(task.node_id?)?);

@@ -28,8 +28,8 @@ pub(crate) struct ServiceContext<'s> {
 pub(crate) enum SlotState {
     /// It contains an active task.
     Live,
-    /// Its last task ended on its own, and the restart policy does not allow a replacement. The slot
-    /// counts as filled.
+    /// Its last task ended on its own, and the restart policy does not allow a replacement. The
+    /// slot counts as filled.
     Dead,
     /// It contains only previous tasks.
     Vacant,
@@ -83,7 +83,8 @@ impl<'s> ServiceContext<'s> {
         self.revision.is_dirty(task, || self.node_of(task))
     }
 
-    /// True if the task is of another version, and does not only lack a restart, a new secret or the ingress network.
+    /// True if the task is of another version, and does not only lack a restart, a new secret or
+    /// the ingress network.
     pub(crate) fn is_foreign(&self, task: &Task) -> bool {
         self.is_dirty(task)
             && !task.spec.is_only_behind(&self.service.spec.task)
@@ -95,7 +96,8 @@ impl<'s> ServiceContext<'s> {
         task.status.state == TaskState::Running && self.can_continue(task)
     }
 
-    /// True if the task's node is drained, down or removed, or lost its daemon before the task started.
+    /// True if the task's node is drained, down or removed, or lost its daemon before the task
+    /// started.
     pub(crate) fn has_lost_node(&self, task: &Task) -> bool {
         let keeps = |node: &Node| {
             let is_started = task.status.state >= TaskState::Starting;
@@ -118,8 +120,8 @@ impl<'s> ServiceContext<'s> {
             && !is_misplaced(task)
     }
 
-    /// True if the task still serves on a drained node until its replacement runs. Services whose update
-    /// order is stop-first may not tolerate two tasks at a time.
+    /// True if the task still serves on a drained node until its replacement runs. Services whose
+    /// update order is stop-first may not tolerate two tasks at a time.
     pub(crate) fn is_draining(&self, task: &Task) -> bool {
         let is_drained = |node: &Node| {
             node.status.state != NodeState::Down && node.spec.availability == Availability::Drain
@@ -227,8 +229,8 @@ impl<'s> ServiceContext<'s> {
         self.update_config().order == UpdateOrder::StartFirst
     }
 
-    /// Whether this old task runs until its successor does. A restart or a new secret is not proven to work, so it
-    /// follows the order of updates also during a rollback.
+    /// Whether this old task runs until its successor does. A restart or a new secret is not proven
+    /// to work, so it follows the order of updates also during a rollback.
     pub(crate) fn awaits_successor(&self, old: &Task) -> bool {
         let spec = &self.service.spec;
         self.starts_new_first()

@@ -35,7 +35,8 @@ impl<'s> Slot<'s> {
         self.tasks.last().copied()
     }
 
-    /// The tasks that were created after `task`. They include those of an update or a trial that was rolled back.
+    /// The tasks that were created after `task`. They include those of an update or a trial that
+    /// was rolled back.
     pub(crate) fn successors(&self, task: &Task) -> impl DoubleEndedIterator<Item = &'s Task> {
         let index = self.tasks.iter().position(|other| other.id == task.id);
         self.tasks[index.map_or(self.tasks.len(), |index| index + 1)..].iter().copied()
@@ -58,7 +59,8 @@ pub(crate) fn has_ended_on_its_own(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
 }
 
-/// True if the task has ended although it should still run, and not because its machine has restarted.
+/// True if the task has ended although it should still run, and not because its machine has
+/// restarted.
 pub(crate) fn has_ended_badly(task: &Task) -> bool {
     let may_complete = task.spec.restart_policy.condition != RestartCondition::Any;
     has_ended_on_its_own(task)

@@ -24,8 +24,8 @@ use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::{Slot, has_ended, has_ended_on_its_own};
 use crate::{drain, moving, restart, unreachable};
 
-/// Time that a replacement waits for its predecessor to stop, starting after the restart delay. The same
-/// as in Swarm. It is longer if the predecessor may take longer.
+/// Time that a replacement waits for its predecessor to stop, starting after the restart delay. The
+/// same as in Swarm. It is longer if the predecessor may take longer.
 const PREDECESSOR_WAIT_MIN: Duration = Duration::from_secs(60);
 /// Time in which a node kills a container after its grace period, and reports that.
 const KILL_MAX: Duration = Duration::from_secs(15);
@@ -110,7 +110,8 @@ fn best<'s>(view: &ServiceContext<'_>, live: &[&'s Task]) -> Option<&'s Task> {
     best.map(|(_, task)| *task)
 }
 
-/// Whether `old` has the version that works, and must serve the slot because its successor does not run yet.
+/// Whether `old` has the version that works, and must serve the slot because its successor does not
+/// run yet.
 fn serves_until(view: &ServiceContext<'_>, old: &Task, successor: &Task) -> bool {
     let working = view.service.fallback();
     view.starts_new_first()
@@ -121,8 +122,8 @@ fn serves_until(view: &ServiceContext<'_>, old: &Task, successor: &Task) -> bool
         && working.is_some_and(|spec| old.spec.is_same_work(&spec.task))
 }
 
-/// The desired state of a superfluous task. One that stood in for the kept task is removed, because restarts
-/// are counted from consecutive tasks.
+/// The desired state of a superfluous task. One that stood in for the kept task is removed, because
+/// restarts are counted from consecutive tasks.
 fn end_of(view: &ServiceContext<'_>, other: &Task, kept: &Task) -> TaskState {
     let is_later = (other.meta.created_at, other.id) > (kept.meta.created_at, kept.id);
     if is_later && view.is_dirty(other) == view.is_dirty(kept) {
@@ -187,8 +188,9 @@ fn replace(
     actions
 }
 
-/// Starts a prepared task after its restart delay, when its predecessor has stopped and, for a first
-/// start, the services on which it depends are up. A change of these services triggers the next plan.
+/// Starts a prepared task after its restart delay, when its predecessor has stopped and, for a
+/// first start, the services on which it depends are up. A change of these services triggers the
+/// next plan.
 fn release(
     view: &ServiceContext<'_>,
     key: SlotKey,

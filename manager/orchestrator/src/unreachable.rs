@@ -1,5 +1,5 @@
-//! Tasks on nodes that are unreachable, but not down yet: a replacement starts, and the old task is kept in
-//! case its node returns.
+//! Tasks on nodes that are unreachable, but not down yet: a replacement starts, and the old task is
+//! kept in case its node returns.
 
 use types::{Task, TaskState};
 

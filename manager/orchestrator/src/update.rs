@@ -54,8 +54,9 @@ pub(crate) fn plan(
     }
 }
 
-/// The slots whose old task must not stop yet. When the order changes from start-first to stop-first, more slots can
-/// have a new task that is still starting than the new parallelism allows to be down.
+/// The slots whose old task must not stop yet. When the order changes from start-first to
+/// stop-first, more slots can have a new task that is still starting than the new parallelism
+/// allows to be down.
 pub(crate) fn postponed_stops(
     view: &ServiceContext<'_>,
     filled: &BTreeMap<SlotKey, Slot<'_>>,
@@ -157,7 +158,8 @@ fn needs_update(
     }
     view.revision.has_others() && {
         let progress = UpdateProgress::new(view, filled, running_since);
-        // Slots of an update that was replaced by another one without changes must still be completed.
+        // Slots of an update that was replaced by another one without changes must still be
+        // completed.
         !progress.stale.is_empty() || is_new && progress.overlaps
     }
 }
@@ -223,7 +225,8 @@ fn first_version_runs(view: &ServiceContext<'_>, slots: &BTreeMap<SlotKey, Slot<
         && service.previous_spec.as_ref().is_some_and(runs)
 }
 
-/// Stores that the new version has all visitors, so that the next deployment does not return to the one before.
+/// Stores that the new version has all visitors, so that the next deployment does not return to the
+/// one before.
 fn note_takeover(service: &Service, plan: &mut ServicePlan<'_>) {
     let rollout = service.rollout();
     if !rollout.has_taken_over {
@@ -235,7 +238,8 @@ fn note_takeover(service: &Service, plan: &mut ServicePlan<'_>) {
     }
 }
 
-/// Whether a new version has replaced all tasks of the old one, and some of its own await a restart or a new secret.
+/// Whether a new version has replaced all tasks of the old one, and some of its own await a restart
+/// or a new secret.
 fn only_restarts_remain(view: &ServiceContext<'_>, filled: &BTreeMap<SlotKey, Slot<'_>>) -> bool {
     let new = &view.service.spec.task;
     let is_other_version =

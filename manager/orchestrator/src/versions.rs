@@ -1,7 +1,7 @@
 //! The version reaper: a control loop that removes unused versions of secrets and configs.
 //!
-//! The newest version is always kept. Others are kept while a service references them, now or in the
-//! history of the service or its stack, or while an active task uses them.
+//! The newest version is always kept. Others are kept while a service references them, now or in
+//! the history of the service or its stack, or while an active task uses them.
 
 use std::collections::BTreeSet;
 

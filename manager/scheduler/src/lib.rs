@@ -5,8 +5,8 @@
 //! waiting tasks, not on the number of nodes or of all tasks. The scheduler only sets the
 //! state ASSIGNED, and SHUTDOWN for tasks that were canceled before they were assigned.
 //!
-//! [`VolumeMover`] decides which copy of a moving volume is the valid one. [`Rebalancer`] selects running
-//! tasks that other nodes should have.
+//! [`VolumeMover`] decides which copy of a moving volume is the valid one. [`Rebalancer`] selects
+//! running tasks that other nodes should have.
 
 mod failures;
 mod filter;

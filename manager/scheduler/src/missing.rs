@@ -73,7 +73,8 @@ pub fn note_missing_volumes(
     }
 }
 
-/// The volumes that keep their files in the directory of the daemon. Plugins and devices still have the data.
+/// The volumes that keep their files in the directory of the daemon. Plugins and devices still have
+/// the data.
 fn directories(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
     named_volumes(spec).filter(|mount| mount.volume.driver_config.is_directory())
 }

@@ -97,7 +97,8 @@ impl<'a> Pass<'a> {
         self.actions
     }
 
-    /// Checks the only node on which a preassigned task can run, and returns the reason if it cannot.
+    /// Checks the only node on which a preassigned task can run, and returns the reason if it
+    /// cannot.
     fn confirm(
         &mut self,
         task: &'a Task,

@@ -1,5 +1,5 @@
-//! The tasks that need a node, in groups of equal ones. A group that does not fit costs the same, however
-//! many tasks it has.
+//! The tasks that need a node, in groups of equal ones. A group that does not fit costs the same,
+//! however many tasks it has.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -88,8 +88,8 @@ impl Queue {
         self.due = self.groups.keys().copied().collect();
     }
 
-    /// The due groups. Preassigned tasks come first, as in Swarm. If resources are scarce, the longest
-    /// waiting tasks have priority.
+    /// The due groups. Preassigned tasks come first, as in Swarm. If resources are scarce, the
+    /// longest waiting tasks have priority.
     pub(crate) fn due(&self) -> Vec<(GroupKey, &Group)> {
         let mut due: Vec<_> =
             self.due.iter().filter_map(|key| Some((*key, self.groups.get(key)?))).collect();

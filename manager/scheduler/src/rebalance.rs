@@ -1,5 +1,5 @@
-//! The rebalancer: a control loop that starts moves of running tasks, and ends them. The orchestrator executes
-//! them.
+//! The rebalancer: a control loop that starts moves of running tasks, and ends them. The
+//! orchestrator executes them.
 //!
 //! A move is an entry in the service, and its result follows from the tasks of its slot:
 //!
@@ -33,8 +33,8 @@ const READY_MIN: Duration = Duration::from_mins(5);
 const REST: Duration = Duration::from_mins(30);
 /// Maximum number of tasks that move to a node at the same time.
 const ARRIVALS_MAX: usize = 2;
-/// Delays after a change, for services whose tasks are moving and for the others. Each plan of a service looks at
-/// all nodes.
+/// Delays after a change, for services whose tasks are moving and for the others. Each plan of a
+/// service looks at all nodes.
 const ACTIVE_DELAY: Duration = Duration::from_millis(200);
 const IDLE_DELAY: Duration = Duration::from_secs(10);
 /// Each plan counts all tasks, so a large swarm has fewer plans.

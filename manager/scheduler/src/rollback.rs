@@ -1,4 +1,5 @@
-//! Checks that the tasks of an earlier spec would find a node, before a rollback stops the present ones.
+//! Checks that the tasks of an earlier spec would find a node, before a rollback stops the present
+//! ones.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,8 @@ use crate::volumes::Volumes;
 
 /// The reason why a slot of the service could not run with this spec, if there is one.
 ///
-/// A slot whose task does not run loses nothing, so it may wait for a node that is down or drained. Resources and
-/// ports are not checked, because the present tasks release theirs.
+/// A slot whose task does not run loses nothing, so it may wait for a node that is down or drained.
+/// Resources and ports are not checked, because the present tasks release theirs.
 #[must_use]
 pub fn rollback_obstacle(
     state: &State,

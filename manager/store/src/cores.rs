@@ -5,8 +5,9 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 /// Number of tasks that a planner handles in one plan, if it can choose. They take less than 50 ms.
 pub const TASKS_PER_PLAN: usize = 5_000;
 
-/// Works on a number of `tasks` that cannot be split. If they are many, another thread takes over the other
-/// work of this one. Otherwise, planners could occupy all threads until the followers elect the next leader.
+/// Works on a number of `tasks` that cannot be split. If they are many, another thread takes over
+/// the other work of this one. Otherwise, planners could occupy all threads until the followers
+/// elect the next leader.
 pub fn without_delaying_raft<T>(tasks: usize, work: impl FnOnce() -> T) -> T {
     let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
     if tasks > TASKS_PER_PLAN && Handle::try_current().is_ok_and(has_threads) {

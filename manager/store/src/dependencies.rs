@@ -28,8 +28,9 @@ impl State {
         is_first_start(slot, task.job_iteration).then(|| self.unmet_dependency(service))?
     }
 
-    /// The reason why updates and first starts of the service have to wait, such as `waiting for db to be
-    /// healthy`. They do not wait for services that were removed or scaled to 0.
+    /// The reason why updates and first starts of the service have to wait, such as
+    /// `waiting for db to be healthy`. They do not wait for services that were removed or scaled to
+    /// 0.
     pub fn unmet_dependency(&self, service: &Service) -> Option<String> {
         service.spec.depends_on.iter().find_map(|dependency| {
             let other = self.service_by_name(&dependency.service)?;
@@ -50,8 +51,8 @@ impl State {
         })
     }
 
-    /// The service with an open trial whose end the rolling update of this one awaits: itself, or one with which
-    /// it restarts.
+    /// The service with an open trial whose end the rolling update of this one awaits: itself, or
+    /// one with which it restarts.
     pub fn trial_before<'s>(&'s self, service: &'s Service) -> Option<&'s Service> {
         let mut open = vec![service];
         let mut seen = BTreeSet::new();
@@ -115,11 +116,12 @@ impl State {
     }
 }
 
-/// Whether no task of a slot was started yet, in this run if it belongs to a job. Only then does the slot
-/// wait for other services: otherwise their outage would spread.
+/// Whether no task of a slot was started yet, in this run if it belongs to a job. Only then does
+/// the slot wait for other services: otherwise their outage would spread.
 ///
-/// A canceled task does not show whether its container was started or only prepared. So the orchestrator
-/// removes the tasks that it cancels while they wait, and the reaper keeps the last one with a container.
+/// A canceled task does not show whether its container was started or only prepared. So the
+/// orchestrator removes the tasks that it cancels while they wait, and the reaper keeps the last
+/// one with a container.
 pub fn is_first_start<'t>(
     slot: impl IntoIterator<Item = &'t Task>,
     run: Option<JobIteration>,

@@ -12,7 +12,8 @@ use types::service::Spelling;
 use types::stack::StackObjects;
 use types::{SecretBytes, ServiceSpec, Text};
 
-/// An entry of a history. Its settings stay encoded until a user needs them, which takes a fraction of the memory.
+/// An entry of a history. Its settings stay encoded until a user needs them, which takes a fraction
+/// of the memory.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Earlier {
     pub deployment: Deployment,

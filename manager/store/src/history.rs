@@ -1,7 +1,8 @@
 //! The earlier deployments of services and stacks.
 //!
-//! A transaction only contains the present deployment. Each manager moves the one before it into the history when it
-//! applies the transaction, so that the size of a write does not depend on the history.
+//! A transaction only contains the present deployment. Each manager moves the one before it into
+//! the history when it applies the transaction, so that the size of a write does not depend on the
+//! history.
 
 use types::deployment::{DEPLOYMENTS_MAX, Deployment, Outcome, Working};
 use types::image::{ImageName, Reference};
@@ -28,8 +29,8 @@ impl State {
 
     /// The service after a user has asked for an earlier spec.
     ///
-    /// If that is the deployment before the one in progress, the changes that both sides have received since then
-    /// stay. A version that has not passed its trial gets another one.
+    /// If that is the deployment before the one in progress, the changes that both sides have
+    /// received since then stay. A version that has not passed its trial gets another one.
     pub fn rolled_back(&self, service: &Service, earlier: ServiceSpec, now: Timestamp) -> Service {
         let history: Vec<_> = self
             .history(ObjectId::Service(service.id))
@@ -111,7 +112,8 @@ impl State {
         images.chain(self.earlier_images(ObjectId::Service(service.id)))
     }
 
-    /// The images of all deployments to which a stack can return. Their services may no longer exist.
+    /// The images of all deployments to which a stack can return. Their services may no longer
+    /// exist.
     pub fn images_of_stack<'a>(
         &'a self,
         stack: &'a Stack,
@@ -140,7 +142,8 @@ impl State {
             _ => return,
         };
         let Some(present) = present else {
-            // The stack is being removed, or an earlier version has written the object. The numbers start again.
+            // The stack is being removed, or an earlier version has written the object. The numbers
+            // start again.
             self.forget_history(new.id());
             return;
         };
@@ -211,7 +214,8 @@ mod tests {
         state.apply(Version { index }, &transaction).unwrap();
     }
 
-    /// A service after this number of deployments, each with its own image and a variable of this size.
+    /// A service after this number of deployments, each with its own image and a variable of this
+    /// size.
     fn deployed(count: u64, bytes: usize, outcome: impl Fn(u64) -> Outcome) -> State {
         let mut state = State::default();
         for number in 1..=count {

@@ -13,8 +13,8 @@ use types::{Node, Service};
 use crate::State;
 
 impl State {
-    /// The images of the services that mount the volumes of a move, with digests, as far as the source can provide
-    /// them. The tasks download the others when they start.
+    /// The images of the services that mount the volumes of a move, with digests, as far as the
+    /// source can provide them. The tasks download the others when they start.
     pub fn images_of_move(&self, moving: &VolumeMove) -> BTreeSet<Reference> {
         let (Some(source), Some(target)) = (self.node(moving.from), self.node(moving.to)) else {
             return BTreeSet::new();

@@ -9,8 +9,8 @@ use types::{
     Node, NodeId, Secret, SecretId, Service, ServiceId, Stack, StackId, Task, TaskId,
 };
 
-/// Defines [`Kind`], [`Object`] and [`ObjectId`]. Each kind has a type, an ID, a method that returns
-/// the object if it is of this kind, and a name for users.
+/// Defines [`Kind`], [`Object`] and [`ObjectId`]. Each kind has a type, an ID, a method that
+/// returns the object if it is of this kind, and a name for users.
 macro_rules! kinds {
     ($($kind:ident ($id:ident) $accessor:ident $name:literal,)+) => {
         /// Kinds of stored objects.
@@ -137,7 +137,8 @@ impl fmt::Display for ObjectId {
 }
 
 /// A [`Refusal`](crate::Refusal) names its object in a text such as `service web`, because managers
-/// of other versions read it in this form. The displayed form of an [`ObjectId`] is such a text too.
+/// of other versions read it in this form. The displayed form of an [`ObjectId`] is such a text
+/// too.
 impl Kind {
     pub(crate) fn with_name(self, name: impl fmt::Display) -> String {
         format!("{self} {name}")

@@ -15,8 +15,8 @@ pub trait Planner: Send {
     /// Marks all keys: after a leader election, missed changes or a proposal without a result.
     fn resync(&mut self, state: &State);
 
-    /// Marks at least the keys of the last plan, after one of its transactions was rejected. Returns false
-    /// if the planner does not know them, and needs [`Self::resync`].
+    /// Marks at least the keys of the last plan, after one of its transactions was rejected.
+    /// Returns false if the planner does not know them, and needs [`Self::resync`].
     fn mark_last_plan(&mut self) -> bool {
         false
     }

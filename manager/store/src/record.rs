@@ -2,8 +2,8 @@
 
 use types::{Author, Event};
 
-/// Events in addition to the changes of a transaction. Every manager receives them with the same position in
-/// the Raft log.
+/// Events in addition to the changes of a transaction. Every manager receives them with the same
+/// position in the Raft log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventRecord {
     /// The user who has requested the transaction.

@@ -66,7 +66,8 @@ impl State {
         }
     }
 
-    /// Frees the routes of a service until its next write. It is for drafts, which work on a copy of the state.
+    /// Frees the routes of a service until its next write. It is for drafts, which work on a copy
+    /// of the state.
     pub fn release_routes(&mut self, service: &Service) {
         self.routes.remove(service);
     }

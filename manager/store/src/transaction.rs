@@ -25,9 +25,10 @@ pub struct Transaction {
 
 /// A change to the store.
 ///
-/// `Create`, `Update`, `Remove`, `TaskConnect`, `TaskDisconnect` and `Recover` are checked, and reject the
-/// complete transaction if they conflict with the state. All other actions merge into the state,
-/// and are ignored if they no longer apply. Their senders read the state again and retry.
+/// `Create`, `Update`, `Remove`, `TaskConnect`, `TaskDisconnect` and `Recover` are checked, and
+/// reject the complete transaction if they conflict with the state. All other actions merge into
+/// the state, and are ignored if they no longer apply. Their senders read the state again and
+/// retry.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(
     clippy::large_enum_variant,
@@ -100,11 +101,11 @@ pub enum Action {
         /// The allocated endpoint. `spec` contains the settings for which it was planned.
         endpoint: Endpoint,
     },
-    /// Sets the replicas of a service, within its limits. Ignored unless the autoscaler owns the number. Neither
-    /// of the service's versions changes, so that updates continue undisturbed.
+    /// Sets the replicas of a service, within its limits. Ignored unless the autoscaler owns the
+    /// number. Neither of the service's versions changes, so that updates continue undisturbed.
     Scale { service: ServiceId, replicas: u64, scaling: Scaling },
-    /// Stores the state of a deployment. Ignored unless the service has this version. The version stays, because
-    /// clients that have just read it would otherwise be refused.
+    /// Stores the state of a deployment. Ignored unless the service has this version. The version
+    /// stays, because clients that have just read it would otherwise be refused.
     Rollout { service: ServiceId, version: Version, rollout: Rollout },
     /// Updates the state of a node as observed by the dispatcher.
     NodeStatus {

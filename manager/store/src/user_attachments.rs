@@ -69,12 +69,12 @@ impl State {
         Ok(())
     }
 
-    /// Finds one address for each address family of a network, all in the same segment. Those that are not
-    /// requested are allocated.
+    /// Finds one address for each address family of a network, all in the same segment. Those that
+    /// are not requested are allocated.
     ///
     /// # Errors
-    /// [`RefusalReason::Malformed`] if the requested addresses are invalid, [`RefusalReason::Conflict`] if no
-    /// address is free.
+    /// [`RefusalReason::Malformed`] if the requested addresses are invalid,
+    /// [`RefusalReason::Conflict`] if no address is free.
     pub fn free_addresses(
         &self,
         network: &Network,

@@ -13,8 +13,8 @@ pub struct Mount {
     /// Type of the mount.
     #[serde(rename = "Type")]
     pub kind: MountKind,
-    /// Path on the node for a bind mount, name of a volume or an image. Empty for a tmpfs, and for a
-    /// volume that is removed with its task.
+    /// Path on the node for a bind mount, name of a volume or an image. Empty for a tmpfs, and for
+    /// a volume that is removed with its task.
     pub source: String,
     /// Absolute path in the container.
     pub target: Text<MountTarget>,
@@ -68,8 +68,8 @@ pub enum Relabel {
     Private,
 }
 
-/// Propagation of later mounts. The names with and without `r` have the same effect: it also applies
-/// to mounts below the source.
+/// Propagation of later mounts. The names with and without `r` have the same effect: it also
+/// applies to mounts below the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Propagation {

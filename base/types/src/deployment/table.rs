@@ -79,7 +79,8 @@ pub enum Effect {
     Succeed,
 }
 
-/// A row for each [`Event`], with a column for each [`Phase`], both in the order of their definitions.
+/// A row for each [`Event`], with a column for each [`Phase`], both in the order of their
+/// definitions.
 #[rustfmt::skip]
 pub const TABLE: [[Effect; 7]; 9] = {
     use Effect::{

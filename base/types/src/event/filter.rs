@@ -56,7 +56,8 @@ impl EventFilter {
         Ok(Self(filters))
     }
 
-    /// Accepts all filters, as Docker does: an unknown key has no effect, and an unknown value matches nothing.
+    /// Accepts all filters, as Docker does: an unknown key has no effect, and an unknown value
+    /// matches nothing.
     #[must_use]
     pub fn lenient(mut filters: Vec<Filter>) -> Self {
         filters.retain(|filter| KEYS.contains(&filter.key.as_str()));
@@ -105,7 +106,8 @@ impl EventFilter {
     }
 }
 
-/// Whether an event is about an image, or about a container of this image. Tag and digest can be omitted.
+/// Whether an event is about an image, or about a container of this image. Tag and digest can be
+/// omitted.
 fn has_image(event: &Event, image: &str) -> bool {
     let name = match event.kind {
         EventKind::Image => event.attribute("name"),

@@ -6,8 +6,8 @@ use std::str::FromStr;
 /// Kind of the object of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EventKind {
-    /// A change of an object by a user, or the use of a container. Its attribute `type` is the kind of the
-    /// object.
+    /// A change of an object by a user, or the use of a container. Its attribute `type` is the kind
+    /// of the object.
     Audit,
     Builder,
     Config,

@@ -16,7 +16,8 @@ const CONTAINER: &str = "container:";
 /// The network namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum NetworkMode {
-    /// The networks in [`LocalSpec::networks`](super::LocalSpec), or the default bridge without any.
+    /// The networks in [`LocalSpec::networks`](super::LocalSpec), or the default bridge without
+    /// any.
     #[default]
     Listed,
     Bridge,
@@ -39,7 +40,8 @@ pub enum PidMode {
 /// The namespace of shared memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum IpcMode {
-    /// A new container becomes private. Those of earlier versions have this mode, and are shareable.
+    /// A new container becomes private. Those of earlier versions have this mode, and are
+    /// shareable.
     #[default]
     Unset,
     /// Its own, which no other container can join.
@@ -51,7 +53,8 @@ pub enum IpcMode {
     Container(String),
 }
 
-/// The namespace of the hostname, of users or of cgroups, which no containers share with each other.
+/// The namespace of the hostname, of users or of cgroups, which no containers share with each
+/// other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HostMode {
     /// Its own hostname or cgroups, or the users of the node's other containers.

@@ -37,8 +37,8 @@ impl DetailSelector {
         })
     }
 
-    /// Whether a label or variable is selected. The expression can match any part of its name, as in
-    /// Docker.
+    /// Whether a label or variable is selected. The expression can match any part of its name, as
+    /// in Docker.
     pub fn selects(&self, name: &str) -> bool {
         let matches = |pattern: &Regex| pattern.is_match(name);
         self.names.iter().any(|selected| selected == name)

@@ -1,4 +1,5 @@
-//! The networks that exist on every node. Nodes and managers know them by name; only users see their IDs.
+//! The networks that exist on every node. Nodes and managers know them by name; only users see
+//! their IDs.
 
 use crate::NetworkId;
 use crate::id::{ID_LEN, SHORT_ID_LEN};

@@ -34,7 +34,8 @@ pub struct RouteStatus {
 }
 
 impl RouteStatus {
-    /// Start of the last sixth of the certificate's lifetime, at which it should have been replaced.
+    /// Start of the last sixth of the certificate's lifetime, at which it should have been
+    /// replaced.
     #[must_use]
     pub fn late_at(&self) -> Timestamp {
         self.not_before.plus(self.not_after.since(self.not_before) / 6 * 5)

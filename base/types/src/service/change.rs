@@ -102,7 +102,8 @@ impl Service {
         Some(self.clone().with_trial(next))
     }
 
-    /// The service with another status. A pause is the failure of a deployment that has not succeeded.
+    /// The service with another status. A pause is the failure of a deployment that has not
+    /// succeeded.
     #[must_use]
     pub fn with_status(mut self, status: Option<UpdateStatus>) -> Self {
         let mut rollout = self.rollout();

@@ -35,7 +35,8 @@ pub const ALL: [&str; 7] = [
     REBALANCE,
 ];
 
-/// Checks the value of a label. An empty one is the same as none, and other labels can have any value.
+/// Checks the value of a label. An empty one is the same as none, and other labels can have any
+/// value.
 pub fn check(key: &str, value: &str) -> Result<(), String> {
     match key {
         _ if value.trim().is_empty() => Ok(()),
@@ -93,7 +94,8 @@ impl ServiceSpec {
         self.setting(UPDATE_STEPS, trial::steps).unwrap_or_default()
     }
 
-    /// Time in which the tasks of a new version must listen on the ports of its routes; zero has no limit.
+    /// Time in which the tasks of a new version must listen on the ports of its routes; zero has no
+    /// limit.
     #[must_use]
     pub fn listen_timeout(&self) -> Duration {
         self.setting(UPDATE_LISTEN_TIMEOUT, time).unwrap_or(LISTEN_TIMEOUT_DEFAULT)

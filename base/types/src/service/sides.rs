@@ -16,7 +16,8 @@ use crate::update::UpdateState;
 use crate::{Task, TaskSpec};
 
 impl Service {
-    /// The state of its deployment. If an earlier version has stored the service, it follows from the status.
+    /// The state of its deployment. If an earlier version has stored the service, it follows from
+    /// the status.
     #[must_use]
     pub fn rollout(&self) -> Rollout {
         if let Some(stored) = self.rollout {
@@ -122,7 +123,8 @@ impl Service {
             let mut deployed = working.task.later_secrets(&old.task);
             deployed.any(|(id, _)| old.task.later_secrets(&new.task).any(|(other, _)| other == id))
         });
-        // A first route or port replaces tasks, like a restart. During a deployment, both sides need it.
+        // A first route or port replaces tasks, like a restart. During a deployment, both sides
+        // need it.
         let is_version = match self.fallback() {
             Some(_) => with_secrets.is_other_version(new),
             None => with_secrets.needs_other_tasks(new),
@@ -162,7 +164,8 @@ impl ServiceSpec {
         unforced.is_same_work(&self.task) && !has_other_target(&self.routes(), &other.routes())
     }
 
-    /// Applies the differences between `old` and `new` that are neither a version nor settings of its deployment.
+    /// Applies the differences between `old` and `new` that are neither a version nor settings of
+    /// its deployment.
     pub(super) fn share(&mut self, old: &Self, new: &Self) {
         fn follow<T: Clone + PartialEq>(own: &mut T, old: &T, new: &T) {
             if old != new {
@@ -197,7 +200,8 @@ impl ServiceSpec {
         let kept = own.iter().filter(|route| !is_changed(route));
         let mut routes: Vec<Route> = kept.cloned().collect();
         for route in new.iter().filter(|route| is_changed(route)) {
-            // A further name for a port of the other side leads to the corresponding one of this side.
+            // A further name for a port of the other side leads to the corresponding one of this
+            // side.
             let mut siblings = old.iter().filter(|other| other.has_target_of(route));
             let like = find(&own, route).or_else(|| siblings.find_map(|other| find(&own, other)));
             for other in routes.iter_mut().filter(|other| other.host == route.host) {

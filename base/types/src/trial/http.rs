@@ -1,4 +1,5 @@
-//! The settings of trials that need a route: requests that select the candidates, and their error rate.
+//! The settings of trials that need a route: requests that select the candidates, and their error
+//! rate.
 
 use std::fmt;
 use std::str::FromStr;
@@ -51,7 +52,8 @@ impl fmt::Display for Match {
     }
 }
 
-/// Parses the percentage points by which the candidates' error rate may exceed that of stable tasks.
+/// Parses the percentage points by which the candidates' error rate may exceed that of stable
+/// tasks.
 pub fn error_rate(text: &str) -> Result<f64, String> {
     let number = text.trim().strip_suffix('%').and_then(|rest| rest.trim_end().parse().ok());
     let rate = number.filter(|rate| (0.0..100.0).contains(rate));

@@ -44,7 +44,8 @@ impl ControlApi {
         self.cluster()
     }
 
-    /// Registers at a changed ACME authority, so that a wrong address fails the request, and records its terms.
+    /// Registers at a changed ACME authority, so that a wrong address fails the request, and
+    /// records its terms.
     async fn register(
         &self,
         spec: &mut ClusterSpec,

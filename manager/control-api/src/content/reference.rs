@@ -9,8 +9,8 @@ use types::{ConfigId, SecretId, ServiceSpec};
 use super::ContentKind;
 use crate::{Error, Invalid};
 
-/// Resolves the references of a spec. Version 0 selects the newest version, and the ID `MIN` the object
-/// with this name.
+/// Resolves the references of a spec. Version 0 selects the newest version, and the ID `MIN` the
+/// object with this name.
 ///
 /// # Errors
 /// Fails if a secret, config or version does not exist, or if the ID and the name do not match.

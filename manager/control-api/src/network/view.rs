@@ -21,8 +21,8 @@ pub struct NetworkView {
     pub subnets: Vec<SubnetUsage>,
     /// True if a service or task uses the network.
     pub in_use: bool,
-    /// The reason why the network has no subnet or no free address, or a conflict with the addresses
-    /// of a machine. Empty without a problem.
+    /// The reason why the network has no subnet or no free address, or a conflict with the
+    /// addresses of a machine. Empty without a problem.
     pub problem: String,
     /// True for networks that exist on every node.
     pub predefined: bool,

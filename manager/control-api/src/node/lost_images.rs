@@ -8,7 +8,8 @@ use types::{Cluster, Node};
 /// Maximum number of entries. Each write of the cluster object contains them.
 const LOST_IMAGES_MAX: usize = 256;
 
-/// Records the images that are lost with a node, and forgets those that are back or no longer needed.
+/// Records the images that are lost with a node, and forgets those that are back or no longer
+/// needed.
 pub(super) fn record(cluster: &mut Cluster, state: &State, node: &Node) {
     let nodes = state.nodes().map(|other| &**other);
     let mut images = Holders::of_all(state.images_without_registry(), nodes);

@@ -1,4 +1,5 @@
-//! Volumes that were lost with a node or with its disk: tasks wait for them until a user gives them up.
+//! Volumes that were lost with a node or with its disk: tasks wait for them until a user gives them
+//! up.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,8 @@ impl ControlApi {
         all.filter(|lost| lost.node == node).cloned().collect()
     }
 
-    /// Gives up volumes of a removed node, or those that a node has lost, so that their tasks start.
+    /// Gives up volumes of a removed node, or those that a node has lost, so that their tasks
+    /// start.
     ///
     /// # Errors
     /// Fails if one of them is not lost. None is given up then.

@@ -1,5 +1,5 @@
-//! The planners of the leader on a copy of the state, with nodes on which every task starts and stops
-//! at once.
+//! The planners of the leader on a copy of the state, with nodes on which every task starts and
+//! stops at once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -10,8 +10,8 @@ use types::{Service, ServiceSpec};
 
 use crate::{Error, Invalid, key};
 
-/// Checks the dependencies of a service: the others must exist and be able to reach the state, and must
-/// not depend on the service themselves.
+/// Checks the dependencies of a service: the others must exist and be able to reach the state, and
+/// must not depend on the service themselves.
 pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
     for dependency in &spec.depends_on {
         let name = &dependency.service;

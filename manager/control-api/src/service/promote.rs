@@ -73,7 +73,8 @@ impl ControlApi {
         let refused = |reason: &str| {
             Error::Precondition(format!("cannot promote service {}: {reason}", read.spec.name))
         };
-        // A retry must not promote a later step, another spec, or candidates that have failed meanwhile.
+        // A retry must not promote a later step, another spec, or candidates that have failed
+        // meanwhile.
         if service.trial != read.trial {
             return Err(refused("its trial has just changed"));
         }

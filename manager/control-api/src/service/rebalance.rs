@@ -28,7 +28,8 @@ pub struct PlannedMove {
 }
 
 impl ControlApi {
-    /// Starts to move the tasks of these services, or of all whose tasks move without an interruption.
+    /// Starts to move the tasks of these services, or of all whose tasks move without an
+    /// interruption.
     ///
     /// # Errors
     /// Fails without any change if one of the named services cannot move.

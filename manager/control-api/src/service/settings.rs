@@ -1,4 +1,5 @@
-//! Checks the settings of routes, trials, autoscaling and rebalancing against a service and the nodes.
+//! Checks the settings of routes, trials, autoscaling and rebalancing against a service and the
+//! nodes.
 
 use store::State;
 use types::autoscale::Autoscale;

@@ -179,7 +179,8 @@ fn with_running_version(
         Some(_) if !stored.spec.update_steps().is_empty() && stored.spec.is_same_release(new) => {
             Some(Duration::ZERO)
         }
-        // A new secret must not be lost to the failure of the version that interrupts its deployment.
+        // A new secret must not be lost to the failure of the version that interrupts its
+        // deployment.
         Some(old) if old.task.is_only_behind(task) && old.needs_other_tasks(new) => {
             Some(stored.spec.update_config.monitor)
         }

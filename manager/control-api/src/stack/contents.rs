@@ -1,4 +1,5 @@
-//! Secrets and configs of a stack: changed content becomes a new version, which services use from then on.
+//! Secrets and configs of a stack: changed content becomes a new version, which services use from
+//! then on.
 
 use std::sync::Arc;
 
@@ -69,7 +70,8 @@ impl Draft<'_> {
         });
     }
 
-    /// Selects the versions that belong to the files, which are not the newest ones after a rollback.
+    /// Selects the versions that belong to the files, which are not the newest ones after a
+    /// rollback.
     pub(super) fn select_versions(&self, container: &mut ContainerSpec) {
         let state = &self.state;
         for reference in container.secrets.iter_mut().filter(|secret| secret.version == 0) {

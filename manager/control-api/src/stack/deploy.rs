@@ -73,7 +73,8 @@ fn deploy_network(draft: &mut Draft<'_>, spec: &NetworkSpec) -> Result<(), Error
     draft.update(changed.into())
 }
 
-/// Plans the services. Objects that are missing because they are invalid themselves are reported once.
+/// Plans the services. Objects that are missing because they are invalid themselves are reported
+/// once.
 fn deploy_services(draft: &mut Draft<'_>, inputs: &Inputs) {
     let failed = draft.attempt_all(
         &inputs.services,
@@ -148,7 +149,8 @@ fn deploy_service(
     draft.update(changed.into())
 }
 
-/// True if the same spec has to be written again, to continue its update. Only a promotion resumes a trial.
+/// True if the same spec has to be written again, to continue its update. Only a promotion resumes
+/// a trial.
 pub(super) fn is_paused(service: &Service) -> bool {
     service.trial.is_none() && service.is_paused()
 }

@@ -232,8 +232,8 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// A service that cannot be changed yet is tried again after the others, because it may publish a port that
-    /// another one releases.
+    /// A service that cannot be changed yet is tried again after the others, because it may publish
+    /// a port that another one releases.
     fn attempt_in_any_order<'s, S>(
         &mut self,
         mut pending: Vec<&'s S>,

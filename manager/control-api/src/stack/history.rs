@@ -101,8 +101,9 @@ fn size(change: &FieldChange) -> usize {
     change.field.len() + values.map(String::len).sum::<usize>()
 }
 
-/// The present deployment of a stack. Its result is the worst of those that its services had at its time. Docker's
-/// CLI and earlier versions record no deployment, so the present ones of the services count.
+/// The present deployment of a stack. Its result is the worst of those that its services had at its
+/// time. Docker's CLI and earlier versions record no deployment, so the present ones of the
+/// services count.
 ///
 /// `next` is the state after a further change, which can end the deployments of services.
 fn present(state: &State, next: &State, name: &str) -> Entry {

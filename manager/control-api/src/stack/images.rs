@@ -40,7 +40,8 @@ impl ImageChoice {
             // The service was removed in the meantime.
             (Self::Stored, None) => return,
         };
-        // Only a registry knows the platforms. While it does not respond, the same image is no change.
+        // Only a registry knows the platforms. While it does not respond, the same image is no
+        // change.
         let same = stored.filter(|stored| stored.task.container.image == from.container.image);
         let from = same.map_or(from, |stored| &stored.task);
         task.container.image.clone_from(&from.container.image);

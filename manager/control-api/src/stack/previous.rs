@@ -29,7 +29,8 @@ impl Draft<'_> {
         (Some(deployment), previous)
     }
 
-    /// Whether the changes only resume updates, replace credentials or complete interrupted removals.
+    /// Whether the changes only resume updates, replace credentials or complete interrupted
+    /// removals.
     fn only_resumes(&self, stored: &Stack) -> bool {
         let planned = stored.previous.as_ref().map_or(&[][..], |objects| &objects.removed);
         let resumes = |action: &Action| match action {
@@ -80,8 +81,8 @@ impl Draft<'_> {
         objects
     }
 
-    /// The spec of a service in the present deployment of the stack. An update of the service alone only becomes part
-    /// of that when it has worked.
+    /// The spec of a service in the present deployment of the stack. An update of the service alone
+    /// only becomes part of that when it has worked.
     fn deployed_spec<'s>(&self, service: &'s Service) -> &'s ServiceSpec {
         let own = self.stored().and_then(|stack| stack.deployment.as_ref());
         let is_later =
@@ -89,7 +90,8 @@ impl Draft<'_> {
         service.fallback().filter(|_| is_later).unwrap_or(&service.spec)
     }
 
-    /// Whether a transaction can store the data of the secrets and configs that this change removes.
+    /// Whether a transaction can store the data of the secrets and configs that this change
+    /// removes.
     fn removed_contents_fit(&self, deployment: &Deployment, objects: &StackObjects) -> bool {
         let secrets = objects.secrets.iter().flat_map(|secret| &secret.versions);
         let configs = objects.configs.iter().flat_map(|config| &config.versions);

@@ -24,7 +24,8 @@ pub(super) struct Target {
     pub(super) warning: Option<String>,
 }
 
-/// The deployment with this number, or else the latest one that worked. `None` if there is no earlier one.
+/// The deployment with this number, or else the latest one that worked. `None` if there is no
+/// earlier one.
 pub(super) fn select(state: &State, name: &str, to: Option<u64>) -> Result<Option<Target>, Error> {
     let Some(stack) = state.stack_by_name(name) else {
         return Ok(None);

@@ -13,7 +13,8 @@ use crate::{ControlApi, Error};
 /// The transactions of a change, in their order.
 #[derive(Default)]
 pub(super) struct Transactions {
-    /// Networks, secrets and configs. They start nothing, and are removed again if `main` is rejected.
+    /// Networks, secrets and configs. They start nothing, and are removed again if `main` is
+    /// rejected.
     first: Vec<Action>,
     /// The services that start or change, all at once.
     main: Vec<Action>,
@@ -21,7 +22,8 @@ pub(super) struct Transactions {
     last: Vec<Action>,
 }
 
-/// The time at which a change that needs several transactions replaces the previous objects of its stack.
+/// The time at which a change that needs several transactions replaces the previous objects of its
+/// stack.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Recording {
     /// With the services, so that a rollback is possible from then on.
@@ -98,7 +100,8 @@ impl ControlApi {
         Ok(())
     }
 
-    /// Removes the objects of an interrupted deployment. The next one finds and uses those that remain.
+    /// Removes the objects of an interrupted deployment. The next one finds and uses those that
+    /// remain.
     async fn withdraw(&self, created: Vec<ObjectId>) {
         let state = self.state();
         let left = created.into_iter().filter(|id| state.object(*id).is_some());

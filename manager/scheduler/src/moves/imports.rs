@@ -1,5 +1,6 @@
-//! Records that a task has left the volume of a lost node for an imported one. The record is a move that has
-//! already switched, so that the old copy gets no task, and another name when its node returns.
+//! Records that a task has left the volume of a lost node for an imported one. The record is a move
+//! that has already switched, so that the old copy gets no task, and another name when its node
+//! returns.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The control loop that advances moves of volumes. Each step depends on the stored state only, so a new leader
-//! continues every move.
+//! The control loop that advances moves of volumes. Each step depends on the stored state only, so
+//! a new leader continues every move.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -198,7 +198,8 @@ fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<
     Ok(())
 }
 
-/// Makes the copy on the target the valid one when it is verified and all tasks have ended. An error cancels the move.
+/// Makes the copy on the target the valid one when it is verified and all tasks have ended. An
+/// error cancels the move.
 fn switch(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
     let target = working_target(state, moving)?;
     if let Some(source) = state.node(moving.from) {

@@ -218,7 +218,8 @@ impl<'s> Group<'s> {
         Ok(Self { volumes, source: source.id, users })
     }
 
-    /// Checks that a node can take the volumes and their tasks. Returns the number of its own tasks.
+    /// Checks that a node can take the volumes and their tasks. Returns the number of its own
+    /// tasks.
     pub(super) fn check_target(&self, state: &State, node: &Node) -> Result<u64, String> {
         check_node(node)?;
         let name = node.hostname();
@@ -248,7 +249,8 @@ impl<'s> Group<'s> {
     }
 }
 
-/// The tasks on a node that have or will have a successor, and the services that could start one there.
+/// The tasks on a node that have or will have a successor, and the services that could start one
+/// there.
 fn all_users<'s>(state: &'s State, node: &Node) -> Vec<User<'s>> {
     let present = volumes_of(state, node);
     let mut users = vec![];
@@ -260,7 +262,8 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<User<'s>> {
         if task.is_runnable() || is_current && !service.spec.mode.is_global() {
             let mounts = named_volumes(&task.spec).filter(|mount| !is_of_one_task(mount));
             let names = mounts.filter_map(|mount| name_on(node, mount, task));
-            // Only the successor of a task that still waits for its update has the earlier requirements.
+            // Only the successor of a task that still waits for its update has the earlier
+            // requirements.
             let present_spec = &service.spec.task;
             let is_up_to_date = task.spec.is_same_work(present_spec)
                 && all_match(&present_spec.placement.constraints, node);

@@ -1,7 +1,8 @@
 //! Selects tasks that have a better node than their own.
 //!
-//! Nodes compare as in the scheduler: by the service's tasks in each of their branches, then by those on the node,
-//! then by all tasks. Every move lowers the first of these differences that it changes, so moves come to an end.
+//! Nodes compare as in the scheduler: by the service's tasks in each of their branches, then by
+//! those on the node, then by all tasks. Every move lowers the first of these differences that it
+//! changes, so moves come to an end.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,5 +1,5 @@
-//! Selects among the copies of a volume when no stored move says which one is valid. If the reports of the nodes
-//! leave a doubt, the task waits, and its reason tells how the user decides.
+//! Selects among the copies of a volume when no stored move says which one is valid. If the reports
+//! of the nodes leave a doubt, the task waits, and its reason tells how the user decides.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -36,7 +36,8 @@ impl Copies<'_> {
         latest.map(|(_, node)| node)
     }
 
-    /// Whether a task from a restored backup had the volume on a node that now reports that it has none.
+    /// Whether a task from a restored backup had the volume on a node that now reports that it has
+    /// none.
     pub(super) fn has_left(&self, earlier: &Task, node: &Node) -> bool {
         let Some(description) = &node.description else {
             return false;

@@ -74,8 +74,8 @@ fn encode_tasks(state: &State, tasks: &[&Arc<Task>], shares_specs: bool) -> Vec<
 /// Decodes a snapshot.
 ///
 /// # Errors
-/// The bytes are not a valid snapshot, an object is invalid, or the cluster uses features of a newer
-/// version.
+/// The bytes are not a valid snapshot, an object is invalid, or the cluster uses features of a
+/// newer version.
 pub fn decode_snapshot(bytes: &[u8]) -> Result<State, RestoreError> {
     let wrong = |error: DecodeError| RestoreError::Invalid(error.to_string());
     let (message, objects) = split(bytes).map_err(wrong)?;

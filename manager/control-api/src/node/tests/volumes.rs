@@ -10,8 +10,9 @@ use types::{Node, NodeId, NodeSpec, TaskState};
 
 use crate::testing::{Fixture, spec};
 
-/// Three nodes, and services with a volume of the same name on n2. `db` and `agent` run there, `off` has no
-/// replicas, and no service uses the volume `old`. `web` has no volume, and runs on n2 and n3.
+/// Three nodes, and services with a volume of the same name on n2. `db` and `agent` run there,
+/// `off` has no replicas, and no service uses the volume `old`. `web` has no volume, and runs on n2
+/// and n3.
 async fn cluster() -> Fixture {
     let fixture = Fixture::new(1, 2).await;
     for number in 1..=3 {

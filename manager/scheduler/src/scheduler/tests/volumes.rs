@@ -54,7 +54,8 @@ impl Bench {
         });
     }
 
-    /// A restored backup in which slot 1 ran on node 2, which reports no volume. Task 1 is its successor.
+    /// A restored backup in which slot 1 ran on node 2, which reports no volume. Task 1 is its
+    /// successor.
     fn restored(volume: &str) -> Self {
         let mut bench = Self::new(4);
         let spec = with_volume(volume, "");
@@ -273,7 +274,8 @@ fn new_replicas_take_one_import_each() {
 }
 
 impl Bench {
-    /// A service whose slot 1 ran on node 2, which registers again without `db`, and names these as removed.
+    /// A service whose slot 1 ran on node 2, which registers again without `db`, and names these as
+    /// removed.
     fn without_disk(removed: &[&str]) -> Self {
         let mut bench = Self::new(3);
         let mut service = types::testing::service(1);

@@ -28,9 +28,9 @@ impl State {
         is_first_start(slot, task.job_iteration).then(|| self.unmet_dependency(service))?
     }
 
-    /// The reason why updates and first starts of the service have to wait, such as
-    /// `waiting for db to be healthy`. They do not wait for services that were removed or scaled to
-    /// 0.
+    /// The reason why updates and first starts of the service have to wait, such as `waiting for db
+    /// to be healthy`. The reason always starts with "waiting for", by which the status message of
+    /// an update finds it again. Services that were removed or have no replicas are not awaited.
     pub fn unmet_dependency(&self, service: &Service) -> Option<String> {
         service.spec.depends_on.iter().find_map(|dependency| {
             let other = self.service_by_name(&dependency.service)?;

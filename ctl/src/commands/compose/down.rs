@@ -113,9 +113,9 @@ impl Down {
         }
         let removed = groups.iter().flatten();
         let mounted: BTreeSet<String> = removed.flat_map(|old| old.mounts.clone()).collect();
+        let unnamed = UnnamedVolumes::of_flag(self.volumes);
         for group in groups {
-            remove_all(connection, group, UnnamedVolumes::of_flag(self.volumes), self.timeout)
-                .await?;
+            remove_all(connection, group, unnamed, self.timeout).await?;
         }
         network::remove(connection, name, project, &remaining).await?;
         // Remaining containers need their secrets when they start again.

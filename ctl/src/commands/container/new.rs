@@ -186,7 +186,7 @@ impl IdFile {
         }
     }
 
-    fn write(self, id: &str) -> Result<(), Error> {
+    fn write(mut self, id: &str) -> Result<(), Error> {
         self.is_written = true;
         let written = self.file.write_all(id.as_bytes());
         written.map_err(|source| Error::File { path: self.path.clone(), source })
@@ -194,7 +194,7 @@ impl IdFile {
 }
 
 impl Drop for IdFile {
-    fn drop(&self) {
+    fn drop(&mut self) {
         if !self.is_written {
             // An empty file is harmless.
             let _ = std::fs::remove_file(&self.path);

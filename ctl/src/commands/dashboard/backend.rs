@@ -17,7 +17,7 @@ use proto::local::ListRequest;
 use proto::logs::{LogLine, LogOptions};
 use proto::rpc::Streaming;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::{Code, Response};
+use tonic::Code;
 use types::{ChangePlan, Event, NodeId, Timestamp};
 
 use super::{actions, snapshot};

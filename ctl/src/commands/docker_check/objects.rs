@@ -35,11 +35,10 @@ pub(super) async fn check(objects: &Objects) -> Result<Vec<Finding>, Error> {
     let specs: Vec<_> = (networks.map(|network| ("network", network, json!({"Network": network}))))
         .chain(services.map(|service| ("service", service, json!({"Service": service}))))
         .collect();
-    let results = run_swarmd(specs.iter().map(|(_, _, request)| request).collect()).await.map_err(
-        |error| {
-            Error::Failed(format!("failed to run swarmd, which must be next to swarmctl: {error}"))
-        },
-    )?;
+    let requests = specs.iter().map(|(_, _, request)| request).collect();
+    let results = run_swarmd(requests).await.map_err(|error| {
+        Error::Failed(format!("failed to run swarmd, which must be next to swarmctl: {error}"))
+    })?;
     let mut findings = vec![];
     for ((kind, spec, _), checked) in specs.into_iter().zip(results) {
         let result = match checked.refused {

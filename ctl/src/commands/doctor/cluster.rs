@@ -22,8 +22,8 @@ const CLOCK_OFFSET_MAX_MS: i64 = 5_000;
 pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
     let (checks, nodes) = verify(connection).await?;
     let mut found = findings(&checks, &nodes);
-    found
-        .extend(of_work(connection, &nodes, None, &route::list_with_dns(connection).await?).await?);
+    let routes = route::list_with_dns(connection).await?;
+    found.extend(of_work(connection, &nodes, None, &routes).await?);
     Ok((nodes.len(), found))
 }
 

@@ -8,8 +8,9 @@
 //! connection under this root CA      IssueNodeCertificate    with the token, for a new key
 //! ```
 //!
-//! A node with an invalid certificate takes the same two steps. Instead of a token, the signatures of
-//! the root CAs that it already trusts confirm the current one, and its old key proves its identity.
+//! A node with an invalid certificate takes the same two steps. Instead of a token, the signatures
+//! of the root CAs that it already trusts confirm the current one, and its old key proves its
+//! identity.
 
 use std::time::Duration;
 

@@ -83,7 +83,8 @@ impl worker::ManagerDialer for AgentDialer {
         let addr = &reachable_addr(addr, &self.tls, &self.settings);
         let connected = self.tls.connect(addr, ExpectRole::Manager, &options).await;
         let channel = connected.inspect_err(|error| self.report_rejection(error))?;
-        // Only removed nodes are denied this RPC, so its error distinguishes the kinds of `Rejection`.
+        // Only removed nodes are denied this RPC, so its error distinguishes the kinds of
+        // `Rejection`.
         let mut client = CaClient::new(channel.clone());
         let greeting = client.get_root_certificate(GetRootCertificateRequest {});
         if let Err(status) = tokio::time::timeout(GREETING_TIMEOUT, greeting).await? {

@@ -52,7 +52,8 @@ impl EventSource {
     async fn watch(&self, caller: Caller, query: EventQuery) -> Result<EventStream, Status> {
         match self.control.api().await {
             Ok(api) => api.as_caller(caller).watch_events(query).map_err(api_grpc::status::of),
-            // On a manager, users would mistake the events of this machine for those of the cluster.
+            // On a manager, users would mistake the events of this machine for those of the
+            // cluster.
             Err(unavailable) if self.control.is_manager() => Err(unavailable),
             Err(_) => {
                 let watch = |query| self.journal.watch(query, Timestamp::now());

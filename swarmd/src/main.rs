@@ -28,7 +28,8 @@ const WORKER_THREADS: usize = 2;
 
 /// Threads for blocking work: disk, images, creating containers.
 const BLOCKING_THREADS_MAX: usize = 64;
-/// Idle threads end after this time, which is before an idle daemon last returns memory to the system.
+/// Idle threads end after this time, which is before an idle daemon last returns memory to the
+/// system.
 const BLOCKING_THREADS_IDLE_MAX: Duration = Duration::from_secs(3);
 
 /// Default log filter.

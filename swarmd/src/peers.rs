@@ -120,8 +120,8 @@ impl manager::NodeDialer for Peers {
 async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<(), BoxError> {
     let listener = listen().await?;
     let registry: Registry = Arc::new(|peer| match peer {
-        // A worker does not know which nodes were removed. These obtain nothing, because the managers
-        // assign them no tasks, moves or permissions.
+        // A worker does not know which nodes were removed. These obtain nothing, because the
+        // managers assign them no tasks, moves or permissions.
         PeerCertificate::Node(_) => CertificateStatus::Good,
         PeerCertificate::Client(_) => CertificateStatus::Removed,
     });

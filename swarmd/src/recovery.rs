@@ -235,7 +235,8 @@ async fn examine(
 ) -> Result<wire::ForceNewClusterResponse, Error> {
     let search = tokio::time::timeout(SEARCH_TIMEOUT, manager.raft.responding_voters()).await;
     let group = manager.raft.current_status();
-    // One silent member can delay the whole search. After a timeout, the status of the group decides.
+    // One silent member can delay the whole search. After a timeout, the status of the group
+    // decides.
     let responding = search.unwrap_or_else(|_| {
         let members = group.members.iter();
         let others = members.filter(|member| member.voter && member.id != group.member_id);

@@ -47,7 +47,8 @@ const SESSIONS: &[&str] = &[
     "PUT /containers/{id}/archive",
 ];
 
-/// Whether the server records a call. It does so by default, and thus for each new one.
+/// Whether the server records a call. All calls that readers may not make are recorded, unless one
+/// of the lists above exempts them.
 pub(crate) fn is_recorded(route: &Route) -> bool {
     let mut exempt = [READS, IN_RAFT_LOG, SESSIONS].into_iter();
     !route.callers.contains(&Caller::Reader)
@@ -85,7 +86,8 @@ pub(crate) async fn object(route: &Route, request: &mut Request) -> AuditObject 
     AuditObject { kind, name, subject }
 }
 
-/// A text in the JSON body, which remains for the handler. As there, the case of its name is ignored.
+/// Reads a text in the JSON body, and keeps the body for the handler. Like the handler, this
+/// ignores the case of the name.
 async fn field(request: &mut Request, name: &str) -> String {
     let object = request.object().await;
     let fields = object.iter().flat_map(Map::iter);

@@ -139,7 +139,7 @@ fn attributes(query: &Query) -> Result<Attributes, Error> {
     let mut attributes = Attributes::new();
     let mut set = |key: &str, value: &str| attributes.insert(key.to_owned(), value.to_owned());
     for (parameter, option) in OPTIONS {
-        // Clients send zero for no limit, but it is also a processor.
+        // Clients send zero for no limit. Only in a set of CPUs or memory nodes, zero is a value.
         if query.get(parameter) != "0" || parameter.starts_with("cpuset") {
             set(option, query.get(parameter));
         }
@@ -184,7 +184,7 @@ struct Printer {
 
 enum Format {
     Quiet,
-    /// With the steps whose titles are written.
+    /// The lines of Docker's first builder. Contains the steps whose titles were written.
     Text(BTreeSet<u32>),
     /// BuildKit's messages.
     Trace(Steps),

@@ -120,7 +120,7 @@ impl ContentKind for SecretId {
         data: Option<Vec<u8>>,
     ) -> Result<Self, Error> {
         let sealed = data
-            // A driver provides the content of the others.
+            // Missing content counts as empty, unless a driver provides it.
             .or_else(|| spec.driver.is_none().then(Vec::new))
             .map(|data| api.seal_key().seal(spec.name.as_bytes(), Plain::new(data)))
             .transpose()

@@ -28,6 +28,7 @@ pub(crate) async fn usage(request: Request) -> Answer {
     }
     let is_wanted = |kind| given.is_empty() || given.contains(&kind);
     let machine = &request.api.machine;
+    let with_sizes = true;
     let mut usage = json!({
         "LayersSize": 0, "Images": null, "Containers": null, "Volumes": null, "BuildCache": null,
     });
@@ -42,13 +43,14 @@ pub(crate) async fn usage(request: Request) -> Answer {
         usage["LayersSize"] = sizes.total().into();
     }
     if is_wanted("container") {
-        let all = selection::container::Selection::new(&[], true, None)?;
-        usage["Containers"] = json!(summaries(&request.api, &all, true).await?);
+        let with_stopped = true;
+        let all = selection::container::Selection::new(&[], with_stopped, None)?;
+        usage["Containers"] = json!(summaries(&request.api, &all, with_sizes).await?);
     }
     if is_wanted("volume") {
         let volumes = machine
             .volumes
-            .list(true)
+            .list(with_sizes)
             .await
             .into_iter()
             .map(|(summary, size)| json!(with_usage(summary, size)));

@@ -25,7 +25,8 @@ impl Filters {
         let mut filters = vec![];
         for (key, values) in keys {
             let values: Vec<String> = match values {
-                // Docker only reads the booleans of the filters that let a prune delete more.
+                // As in Docker, a value with `false` still counts, except in the filters that let a
+                // prune delete more.
                 Value::Object(values) => values
                     .into_iter()
                     .filter(|(_, is_set)| {

@@ -1,7 +1,8 @@
 //! Answers clients that close their sending side right after the request, as `nc` and `socat` do.
 //!
 //! The end of the input is also the only sign that a client has left, so hyper cancels the request
-//! then. Here, it learns of the end when the response is sent, or after a short time without one.
+//! then. This wrapper hides the end from hyper until the response is sent, or until a short time
+//! has passed without one.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,13 @@
 //! Connections that leave HTTP, and carry the input and output of a program.
+//!
+//! The request determines how a session gets its two directions:
+//!
+//! ```text
+//! request                            response                      the session uses
+//! with an upgrade                    101, from hyper               the connection
+//! no upgrade, body is complete       200, written by `Takeover`    the connection
+//! no upgrade, body is still open     200, from hyper               both bodies
+//! ```
 
 use std::io;
 use std::pin::Pin;
@@ -92,7 +101,7 @@ pub(crate) fn hijack<F: Future<Output = ()> + Send>(
     if request.upgrade.is_none() && request.body.is_end_stream() {
         let (sender, mut receiver) = mpsc::channel(1);
         slot.spawn(async move {
-            // Otherwise the client has disconnected.
+            // No connection arrives if the client has disconnected.
             if let Some(connection) = receiver.recv().await {
                 session(connection).await;
             }
@@ -111,7 +120,7 @@ pub(crate) fn hijack<F: Future<Output = ()> + Send>(
         return response::stream(Some(kind), ReaderStream::with_capacity(body, BUFFER_BYTES));
     };
     slot.spawn(async move {
-        // Otherwise the client has disconnected.
+        // No connection arrives if the client has disconnected.
         if let Ok(upgraded) = upgrade.await {
             let (input, output) = tokio::io::split(TokioIo::new(upgraded));
             let input = ReaderStream::with_capacity(input, BUFFER_BYTES).boxed();

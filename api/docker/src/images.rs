@@ -19,7 +19,7 @@ use crate::{Error, parameters, registries};
 
 pub(crate) async fn list(request: Request) -> Answer {
     let mut filters = request.query.filters()?;
-    // Clients before 1.25 have a parameter for it.
+    // Clients before API 1.25 send the filter `reference` as the parameter `filter`.
     for pattern in request.query.all("filter").filter(|text| !text.is_empty()) {
         filters.add("reference", pattern);
     }

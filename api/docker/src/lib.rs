@@ -43,7 +43,6 @@ mod request;
 mod response;
 mod route;
 mod routes;
-
 mod server;
 mod services;
 mod sessions;

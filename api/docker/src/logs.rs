@@ -76,16 +76,16 @@ impl Format {
     }
 
     pub(crate) fn line(self, output: &mut Vec<u8>, line: &LogLine) {
-        let origin = (stream_of(line), line.timestamp);
         let details = || line.details.clone();
-        self.write(output, origin, details, &line.text, line.is_partial);
+        self.write(output, stream_of(line), line.timestamp, details, &line.text, line.is_partial);
     }
 
     /// Adds a line with what the client has requested.
     pub(crate) fn write(
         self,
         output: &mut Vec<u8>,
-        (stream, at): (Stream, Timestamp),
+        stream: Stream,
+        at: Timestamp,
         details: impl FnOnce() -> Labels,
         text: &[u8],
         is_partial: bool,
@@ -136,7 +136,8 @@ async fn of_tasks(request: &Request, has_terminal: bool) -> Answer {
         Err(error) => return Err(error.into()),
     };
     let chunks = stream::unfold(
-        // It is polled again after its end if a warning follows.
+        // The batches are fused, because they are polled again after their end if a warning
+        // follows.
         (batches.fuse(), Vec::new()),
         move |(mut batches, mut incomplete)| async move {
             let chunk = match batches.next().await {
@@ -179,7 +180,7 @@ fn lines(format: Format, batch: LogBatch, incomplete: &mut Vec<String>) -> Bytes
             ]);
             details
         };
-        format.write(&mut output, (stream, line.timestamp), details, &line.text, line.is_partial);
+        format.write(&mut output, stream, line.timestamp, details, &line.text, line.is_partial);
     }
     incomplete.extend(batch.incomplete);
     output.into()
@@ -209,8 +210,14 @@ mod tests {
         let format = Format::new(&Query::default(), true);
         let mut output = Vec::new();
         for (text, is_partial) in [("lo", true), ("ng", false), ("token", true)] {
-            let origin = (Stream::Stdout, Timestamp(1));
-            format.write(&mut output, origin, Labels::new, text.as_bytes(), is_partial);
+            format.write(
+                &mut output,
+                Stream::Stdout,
+                Timestamp(1),
+                Labels::new,
+                text.as_bytes(),
+                is_partial,
+            );
         }
         assert_eq!(&output[..], b"long\ntoken");
     }

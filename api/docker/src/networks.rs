@@ -1,5 +1,6 @@
 //! Calls about networks: those of this machine, and on managers those of the cluster.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use control_api::ControlApi;
@@ -22,7 +23,7 @@ use crate::response::{Answer, empty, json as json_response, ok};
 use crate::wire::cluster::with_details;
 use crate::wire::network::{Endpoint, EndpointSettings, Network, NewNetwork};
 
-/// A network, and who answers for it.
+/// A network of this machine or of the cluster.
 #[derive(Clone)]
 struct Found {
     network: Arc<types::Network>,
@@ -84,9 +85,8 @@ fn local(local: LocalNetwork) -> Found {
 
 fn add_containers(wire: &mut Network, network: NetworkId, endpoints: Vec<LocalEndpoint>) {
     for endpoint in endpoints {
-        let address = |is_ipv4| {
-            let mut addresses = endpoint.addresses.iter();
-            let address = addresses.find(|address| address.addr().is_ipv4() == is_ipv4);
+        let address = |has_family: fn(&IpAddr) -> bool| {
+            let address = endpoint.addresses.iter().find(|address| has_family(&address.addr()));
             address.map_or_else(String::new, ToString::to_string)
         };
         let mac = endpoint.mac.map(|byte| format!("{byte:02x}"));
@@ -94,8 +94,8 @@ fn add_containers(wire: &mut Network, network: NetworkId, endpoints: Vec<LocalEn
             name: endpoint.name.clone(),
             endpoint_id: endpoint_id(endpoint.container, network),
             mac_address: mac.join(":"),
-            ipv4_address: address(true),
-            ipv6_address: address(false),
+            ipv4_address: address(IpAddr::is_ipv4),
+            ipv6_address: address(IpAddr::is_ipv6),
         };
         let id = container_id(endpoint.container);
         wire.containers.insert(id, wire_endpoint);
@@ -131,7 +131,8 @@ fn find<'a>(all: &'a [Found], key: &str, scope: &str) -> Result<&'a Found, Error
 async fn lookup(request: &Request, scope: &str) -> Result<(Found, Option<ControlApi>), Error> {
     let api = &request.api;
     let key = canonical_key(request.key());
-    // The cluster can have a network that the key names better, or as well.
+    // Only the exact ID or name of a network of this machine needs no confirmation. For other keys,
+    // the cluster can have a network that matches better, or equally well.
     let known = all(api, request.unconfirmed_cluster().as_ref())?;
     let own = match find(&known, key, scope) {
         own if scope == "local" => return Ok((own?.clone(), None)),
@@ -184,7 +185,8 @@ pub(crate) async fn list(request: Request) -> Answer {
         matches!((&*filter.key, &*filter.value), ("scope", "swarm") | ("driver", "overlay"))
     });
     let cluster = match request.cluster_of_manager().await {
-        // As in Docker, the list only has the networks of this machine then.
+        // As in Docker, the list only has the networks of this machine while the cluster is
+        // unavailable.
         Err(_) if !needs_cluster => None,
         cluster => cluster?,
     };
@@ -193,7 +195,7 @@ pub(crate) async fn list(request: Request) -> Answer {
     let mut all = all(&request.api, cluster.as_ref())?;
     all.retain(|found| found.candidate().matches(&filters));
     for found in &mut all {
-        // Only the description of a single network contains them.
+        // Only the description of a single network lists its containers.
         found.wire.containers.clear();
     }
     ok(&all.iter().map(|found| &found.wire).collect::<Vec<_>>())

@@ -32,7 +32,7 @@ pub(crate) async fn list(request: Request) -> Answer {
 pub(crate) async fn inspect(request: Request) -> Answer {
     let api = request.cluster().await?;
     if request.key() == "self" {
-        // Clients replace it by the ID in `GET /info`.
+        // Clients replace `self` with the ID from `GET /info`, so Docker does not know this name.
         return Err(crate::Error::not_found("node self not found"));
     }
     ok(&node(&api.get_node(request.key())?, &api.cluster()?))

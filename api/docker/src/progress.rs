@@ -20,7 +20,7 @@ pub(crate) struct Progress(mpsc::Sender<Result<Value, Error>>);
 impl Progress {
     /// Waits for a slow client.
     pub(crate) async fn send(&self, message: Value) {
-        // The work ends with the connection.
+        // If the client has disconnected, the work is about to be aborted.
         drop(self.0.send(Ok(message)).await);
     }
 
@@ -48,6 +48,7 @@ where
     });
     let first = messages.recv().await.transpose()?;
     let others = stream::poll_fn(move |context| {
+        // The stream owns the task, so that the end of the response aborts the work.
         let _owned = &task;
         messages.poll_recv(context)
     });

@@ -117,8 +117,8 @@ fn is_set(object: &Map<String, Value>, path: &str) -> bool {
         (Value::Object(inner), rest) => is_set(inner, rest),
         _ => false,
     };
-    // The same field can appear in several cases.
-    let mut fields = object.iter().filter(|entry| entry.0.eq_ignore_ascii_case(name));
+    // Names are compared without case, so a request can contain the same field several times.
+    let mut fields = object.iter().filter(|(key, _)| key.eq_ignore_ascii_case(name));
     fields.any(|(_, value)| match (value, list) {
         (Value::Array(values), Some(_)) => values.iter().any(has_value),
         (_, Some(_)) => false,

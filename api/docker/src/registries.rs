@@ -65,7 +65,8 @@ async fn pull_one(
     credentials: Option<&Credentials>,
     progress: &Progress,
 ) -> Result<image::ImageId, Error> {
-    // It is sent with the first layer: until then, an error has its status code.
+    // The title is only sent with the first layer, so that an earlier error still has its status
+    // code.
     let title = json!({
         "status": format!("Pulling from {}", name.path()),
         "id": name.digest().or(name.tag()),
@@ -116,7 +117,7 @@ pub(crate) async fn push(request: Request) -> Answer {
         let details = images.inspect(name.canonical()).await?;
         name::require_platform(&request.query, &details)?;
     }
-    let api = std::sync::Arc::clone(&request.api);
+    let api = Arc::clone(&request.api);
     let pushing = progress::answer(|progress| async move {
         let status = format!("The push refers to repository [{}/{}]", name.domain(), name.path());
         progress.send(json!({"status": status})).await;
@@ -243,7 +244,7 @@ pub(crate) async fn search(request: Request) -> Answer {
     filters.allow(&[])?;
     let limit = match request.query.get("limit") {
         "" | "0" => RESULTS_DEFAULT,
-        text => { text.parse().ok().filter(|limit| *limit <= RESULTS_MAX) }.ok_or_else(|| {
+        text => text.parse().ok().filter(|limit| *limit <= RESULTS_MAX).ok_or_else(|| {
             Error::field("limit", format!("{text:?} is not a number from 1 to {RESULTS_MAX}"))
         })?,
     };
@@ -263,7 +264,7 @@ pub(crate) async fn search(request: Request) -> Answer {
         .filter(|hit| {
             !is_automated
                 && hit.star_count >= stars_min
-                && is_official.is_none_or(|is| is == hit.is_official)
+                && is_official.is_none_or(|wanted| wanted == hit.is_official)
         })
         .map(|hit| {
             json!({

@@ -62,7 +62,7 @@ impl Request {
     /// Like [`Self::cluster`], but `None` on a machine that does not answer for a cluster.
     pub(crate) async fn cluster_of_manager(&self) -> Result<Option<ControlApi>, Error> {
         let daemon = &self.api.daemon;
-        let node = self.api.daemon.node();
+        let node = daemon.node();
         let is_up = matches!(node.state, LocalState::Pending | LocalState::Active);
         if node.is_manager && is_up || daemon.cluster().is_some() {
             self.cluster().await.map(Some)

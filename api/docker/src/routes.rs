@@ -5,12 +5,13 @@ use transport::authorize::Caller;
 use types::{ConfigId, SecretId};
 
 use crate::containers::{attach, change, create, exec, files, list, observe};
-use crate::events;
 use crate::refused::NO_CHECKPOINTS;
 use crate::route::{Action, Route};
 use crate::version::Version;
-use crate::{build, buildkit, disk, images, registries, volumes};
-use crate::{contents, logs, networks, nodes, plugins, services, swarm, system, tasks};
+use crate::{
+    build, buildkit, contents, disk, events, images, logs, networks, nodes, plugins, registries,
+    services, swarm, system, tasks, volumes,
+};
 
 const ONLY_INSTALLED: &str = "plugins are only installed here: create and push them with Docker";
 const NO_UPGRADE: &str =
@@ -52,7 +53,8 @@ macro_rules! refuse {
 
 const NO_WEBSOCKET: &str = "there are no WebSockets: use POST /containers/{id}/attach";
 
-/// More specific paths precede those with parameters.
+/// Each row has the method, the path, the first version (24 for API 1.24), and the callers with the
+/// handler, or the reason for a refusal. More specific paths precede those with parameters.
 pub(crate) static ROUTES: &[Route] = &[
     call!(GET, "/_ping", 24, LOOK, system::ping),
     call!(GET, "/version", 24, LOOK, system::version),

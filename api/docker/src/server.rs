@@ -144,7 +144,7 @@ impl Server {
         headers.insert("docker-experimental", HeaderValue::from_static("false"));
         headers.insert("ostype", HeaderValue::from_static("linux"));
         let server = concat!("Swarm/", env!("CARGO_PKG_VERSION"), " (linux)");
-        // Without it, some clients send their next request on a connection that is closed.
+        // Without this header, some clients send their next request on a connection that is closed.
         if let Some(idle_max) = self.idle_max
             && let Ok(value) = HeaderValue::try_from(format!("timeout={}", idle_max.as_secs() / 2))
         {

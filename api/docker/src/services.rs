@@ -36,13 +36,15 @@ pub(crate) async fn inspect(request: Request) -> Answer {
     if request.query.flag("insertDefaults") {
         return ok(&Service::with_defaults(&view.service));
     }
-    ok(&cluster::service(&view, false))
+    ok(&Service::new(&view.service, None))
 }
 
 pub(crate) async fn create(mut request: Request) -> Answer {
     let api = request.cluster().await?;
     let spec = written(&mut request, types::ServiceSpec::default()).await?;
     let image = image_options(&api, &request)?;
+    // The manager pins an image ID even if the client has not requested that. If it finds no such
+    // image, the service is created as requested.
     let mut pinning = image.clone();
     pinning.no_resolve &= !has_image_id(&spec);
     let is_unasked = pinning.no_resolve != image.no_resolve;
@@ -75,6 +77,7 @@ pub(crate) async fn update(mut request: Request) -> Answer {
         return Err(Error::internal("unsupported registryAuthFrom value"));
     }
     update.image = image_options(&api, &request)?;
+    // As in `create`, an attempt to pin the image that was not requested must not fail the update.
     let mut pinning = update.clone();
     if let UpdateTo::Spec(spec) = &update.to {
         pinning.image.no_resolve &= !needs_resolving(&request, &stored.spec, spec);
@@ -113,7 +116,8 @@ fn pinned_image(spec: &types::ServiceSpec) -> Option<&Reference> {
     }
 }
 
-/// Whether the client has left a part of the work to the manager, in case that the image changes.
+/// Whether the manager must resolve a changed image itself, although clients of this version
+/// should.
 fn needs_resolving(
     request: &Request,
     stored: &types::ServiceSpec,
@@ -123,8 +127,8 @@ fn needs_resolving(
         // CLI 29 sends the bare tag, for which nodes can have different images.
         return pinned_image(stored).is_some() || has_image_id(spec);
     };
-    // Earlier ones keep the platforms of the previous image for one that was built here, which would then
-    // count as an image of a registry, and get no copies.
+    // Earlier CLIs keep the platforms of the previous image for one that was built here, which
+    // would then count as an image of a registry, and get no copies.
     let platforms = &spec.task.placement.platforms;
     !platforms.is_empty()
         && *platforms == stored.task.placement.platforms

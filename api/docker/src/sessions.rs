@@ -1,4 +1,5 @@
-//! The way to the containers of all nodes, and what outlives the requests of clients to them.
+//! Access to the containers of all nodes, and the state that outlives a request: sessions,
+//! described programs and the sizes of terminals.
 
 pub(crate) mod execs;
 mod terminals;
@@ -66,10 +67,9 @@ impl Containers {
 
 impl Slot {
     pub(crate) fn spawn(self, session: impl Future<Output = ()> + Send + 'static) {
-        let permit = self.permit;
-        let stop = self.stop;
+        let Self { sessions, permit, stop } = self;
         let session = Box::pin(session);
-        self.sessions.spawn(async move {
+        sessions.spawn(async move {
             // The panic hook logs a panic, which only concerns this client.
             stop.run_until_cancelled(caught(session)).await;
             drop(permit);

@@ -9,7 +9,7 @@ use types::node::Availability;
 use crate::daemon::{Join, LocalState, NewSwarm};
 use crate::request::Request;
 use crate::response::{Answer, empty, ok};
-use crate::wire::cluster::swarm;
+use crate::wire::cluster::swarm_with_tokens;
 use crate::wire::node::availability;
 use crate::wire::swarm::{Init, Join as WireJoin, SwarmSpec};
 use crate::{Error, refused};
@@ -72,7 +72,7 @@ pub(crate) async fn unlock(mut request: Request) -> Answer {
 
 pub(crate) async fn inspect(request: Request) -> Answer {
     let cluster = request.cluster().await?.cluster()?;
-    ok(&swarm(&cluster, true))
+    ok(&swarm_with_tokens(&cluster))
 }
 
 pub(crate) async fn unlock_key(request: Request) -> Answer {

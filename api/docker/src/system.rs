@@ -156,8 +156,7 @@ async fn counts(request: &Request) -> Info {
     let containers = machine.containers.list(options).await.unwrap_or_default();
     let images = machine.images.list().await;
     let count = |states: &[State]| {
-        let all = containers.iter();
-        all.filter(|container| states.contains(&container.state)).count()
+        containers.iter().filter(|container| states.contains(&container.state)).count()
     };
     let running = count(&[State::Running, State::Restarting]);
     let paused = count(&[State::Paused]);
@@ -202,7 +201,8 @@ async fn swarm_info(request: &Request) -> SwarmInfo {
     info.remote_managers = node.managers.iter().map(manager).collect();
     let Some(api) = request.unconfirmed_cluster() else {
         if node.is_manager && node.state == LocalState::Active && !node.is_changing_role {
-            // Its manager stops. Clients take an active node without one for a worker.
+            // The manager of this node is stopping. Clients would mistake an active node without
+            // the control API for a worker.
             info.local_node_state = LocalState::Pending.as_str();
         }
         return info;
@@ -223,7 +223,7 @@ async fn swarm_info(request: &Request) -> SwarmInfo {
         info.remote_managers = addresses.collect();
         info.nodes = Some(list.nodes.len());
         info.managers = Some(info.remote_managers.len());
-        info.cluster = Some(swarm(&cluster, false));
+        info.cluster = Some(swarm(&cluster));
         if info.managers == Some(2) {
             info.warnings.push(
                 "WARNING: Running Swarm in a two-manager configuration. This configuration provides\n \

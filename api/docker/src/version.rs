@@ -27,7 +27,7 @@ impl Version {
             Some(end) => versioned.split_at(end),
             None => (versioned, ""),
         };
-        // Other paths begin with the letter, too.
+        // Paths such as `/volumes` also begin with `/v`.
         let Some((major, minor)) = version.split_once('.') else {
             return Some(Ok((Self::MAX, path)));
         };

@@ -45,6 +45,7 @@ pub(crate) async fn remove(request: Request) -> Answer {
 
 pub(crate) async fn prune(request: Request) -> Answer {
     let mut filters = request.query.filters()?;
+    // Before API 1.42, a prune also removes named volumes by default.
     let all = filters.take_flag("all")?.unwrap_or(request.version < Version(42));
     let filters = filters.checked(selection::volume::PRUNE_KEYS)?;
     let volumes = &request.api.machine.volumes;

@@ -7,12 +7,11 @@ pub(crate) async fn start(
     api: &ControlApi,
     request: wire::MoveVolumeRequest,
 ) -> Result<wire::MoveVolumeResponse, Error> {
-    let volume = &request.volume;
-    let from = &request.from;
+    let wire::MoveVolumeRequest { volume, from, to, .. } = &request;
     let id = if request.cancel {
         api.cancel_volume_move(volume, from).await?
     } else {
-        api.move_volume(volume, from, &request.to).await?
+        api.move_volume(volume, node_key(from), node_key(to)).await?
     };
     Ok(wire::MoveVolumeResponse { id })
 }
@@ -37,4 +36,9 @@ pub(crate) async fn list_needed(
 ) -> Result<wire::ListNeededVolumesResponse, Error> {
     let volumes = api.needed_volumes(&request.key)?.into_iter().collect();
     Ok(wire::ListNeededVolumesResponse { volumes })
+}
+
+/// In a request, an empty text means that the user has named no node.
+fn node_key(text: &str) -> Option<&str> {
+    Some(text).filter(|text| !text.is_empty())
 }

@@ -203,7 +203,8 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// Like [`Self::requested`], but also without the `usual` values, which select what happens anyway.
+    /// Like [`Self::requested`], but also without the `usual` values, which select what happens
+    /// anyway.
     fn unusual(&mut self, key: &'static str, usual: &[&str]) -> Option<Item<'a>> {
         let item = self.requested(key);
         item.filter(|item| item.node.text().is_none_or(|text| !usual.contains(&text)))

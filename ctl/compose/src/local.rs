@@ -109,8 +109,8 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
     }
 }
 
-/// Of these settings, a stack only supports three network modes. With any other mode, the service is
-/// on its networks. The module `unsupported` reports all settings without effect.
+/// Of these settings, a stack only supports three network modes. With any other mode, the service
+/// is on its networks. The module `unsupported` reports all settings without effect.
 fn of_stack(network_mode: NetworkMode) -> Local {
     let mut local = Local::default();
     if matches!(network_mode, NetworkMode::Host | NetworkMode::Bridge | NetworkMode::None) {

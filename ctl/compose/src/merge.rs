@@ -98,7 +98,8 @@ fn rule(path: &[&str], dialect: Dialect) -> Rule {
             ["environment" | "labels" | "sysctls" | "annotations"] | ["deploy", "labels"] => {
                 Rule::Pairs
             }
-            // A later entry without a value also replaces the earlier one: it selects the user's value.
+            // A later entry without a value also replaces the earlier one: it selects the user's
+            // value.
             ["environment" | "labels" | "sysctls" | "annotations", _] => Rule::Replace,
             ["build"] => Rule::Build,
             ["build", "args" | "labels" | "additional_contexts" | "ssh"] => Rule::Pairs,

@@ -191,8 +191,8 @@ pub(crate) fn config(fields: &mut Fields) -> Content {
     content(fields, CONFIG_BYTES_MAX, None)
 }
 
-/// The content of a secret or config, from a file, a variable or the value of a key. With a `driver`,
-/// it has none of them.
+/// The content of a secret or config, from a file, a variable or the value of a key. With a
+/// `driver`, it has none of them.
 fn content(fields: &mut Fields, bytes_max: usize, driver: Option<Driver>) -> Content {
     let sources = ["file", "environment", "content"].map(|key| fields.get(key));
     let count = sources.iter().flatten().count();

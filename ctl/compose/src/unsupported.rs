@@ -60,7 +60,8 @@ const IGNORED_BY_DOCKER: [&str; 11] = [
     "userns_mode",
 ];
 
-/// The keys that Docker's engine discards on Linux with cgroup version 2, also for `docker compose`.
+/// The keys that Docker's engine discards on Linux with cgroup version 2, also for
+/// `docker compose`.
 const DISCARDED: [&str; 3] = ["cpu_count", "cpu_percent", "oom_kill_disable"];
 
 /// Keys that `docker stack deploy` ignores too, but that stacks apply here.

@@ -110,7 +110,8 @@ impl Action {
     }
 
     /// Identifies the deployments and trial steps on which the action is based. The server refuses
-    /// the action if they have changed since its plan: a second rollback would restore the bad version.
+    /// the action if they have changed since its plan: a second rollback would restore the bad
+    /// version.
     pub(crate) fn basis(&self, swarm: &Snapshot) -> String {
         let services = swarm.services.iter().filter(|service| match self.verb {
             Verb::RollBack | Verb::Promote => service.name() == self.name,

@@ -166,7 +166,8 @@ impl Need {
             }
             Self::Examination => {
                 source.wants_examination.notify_one();
-                // Each examination is recorded in the audit log, so an open page does not repeat it.
+                // Each examination is recorded in the audit log, so an open page does not repeat
+                // it.
                 std::future::pending::<()>().await;
             }
         }

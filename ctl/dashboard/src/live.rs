@@ -1,7 +1,8 @@
 //! The stream of an open page: runs its feeds, and sends its HTML whenever that differs.
 //!
-//! A page is rendered from the snapshot of the swarm, which all pages share, and from its own feeds.
-//! The snapshot determines which feeds the page needs. For example, on the page of a service:
+//! A page is rendered from the snapshot of the swarm, which all pages share, and from its own
+//! feeds. The snapshot determines which feeds the page needs. For example, on the page of a
+//! service:
 //!
 //! ```text
 //! event                            reaction

@@ -39,8 +39,8 @@ const HEADERS_MAX: Duration = Duration::from_secs(10);
 /// users usually receive the error of the cluster.
 const CONTENT_BYTES_MAX: usize = 2 << 20;
 
-/// Maximum number of pages with live updates, because browsers open only six connections to a server.
-/// With more pages, the oldest one pauses until it is used again.
+/// Maximum number of pages with live updates, because browsers open only six connections to a
+/// server. With more pages, the oldest one pauses until it is used again.
 const STREAMS_MAX: usize = 4;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \

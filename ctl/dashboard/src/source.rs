@@ -16,8 +16,8 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const EXAMINATION_PERIOD: Duration = Duration::from_mins(5);
 const CALL_MAX: Duration = Duration::from_secs(30);
 
-/// Age at which a snapshot is read again although its version is current. Some facts, such as a late
-/// certificate, do not change the version.
+/// Age at which a snapshot is read again although its version is current. Some facts, such as a
+/// late certificate, do not change the version.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_mins(1);
 
 /// Time without a response after which data counts as old.

@@ -63,7 +63,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The nodes that run tasks of the page, or proxies for its routes. Those with a proxy come first.
+    /// The nodes that run tasks of the page, or proxies for its routes. Those with a proxy come
+    /// first.
     pub(crate) fn measured_nodes(&self) -> Vec<NodeId> {
         let is_routed = self.services().iter().any(|service| service.service.spec.has_routes());
         let busy: BTreeSet<_> = self

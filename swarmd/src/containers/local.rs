@@ -107,8 +107,8 @@ impl LocalContainers {
     }
 }
 
-/// Turns the cancellation of a request into an error. Otherwise, a service would see a normal end of
-/// the stream, and a program would mistake a part of its input for all of it.
+/// Turns the cancellation of a request into an error. Otherwise, a service would see a normal end
+/// of the stream, and a program would mistake a part of its input for all of it.
 fn interrupted(status: Status) -> Status {
     match status.code() {
         Code::Cancelled => Status::aborted("the client has disconnected"),

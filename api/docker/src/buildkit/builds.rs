@@ -17,8 +17,9 @@ pub struct Builds {
     pub(crate) sessions: Sessions,
     /// IDs of builds to end.
     pub(crate) canceled: broadcast::Sender<String>,
-    /// The images for several platforms by their name, which only the first has in the store. A push of the
-    /// name must upload all: older versions of buildx repeat the push of a build in this way.
+    /// The images of builds for several platforms, by name. In the store, only the first image has
+    /// the name, but a push of the name must upload all of them: older versions of buildx repeat
+    /// the push of a build in this way.
     platforms: Mutex<BTreeMap<Reference, Vec<ImageId>>>,
 }
 

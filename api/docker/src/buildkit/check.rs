@@ -14,9 +14,7 @@ use super::messages::{Any, Attributes, RpcStatus};
 pub(super) fn status(outcome: &Outcome, failure: &Failure) -> Status {
     let details = failure.lines.map(|lines| Any {
         kind: "github.com/moby/buildkit/errdefs.Source+json".to_owned(),
-        value: { json!({"info": source(outcome), "ranges": ranges(lines)}) }
-            .to_string()
-            .into_bytes(),
+        value: json!({"info": source(outcome), "ranges": ranges(lines)}).to_string().into_bytes(),
     });
     Status::from(RpcStatus {
         code: Code::Unknown.into(),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dockerfile::Ignore;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use registry::Credentials;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
@@ -26,8 +26,9 @@ pub(super) const IGNORE: &str = ".dockerignore";
 pub(crate) type Archive = BoxStream<'static, Result<Bytes, String>>;
 
 pub(super) struct Caller {
-    /// Without one, it only has an archive.
+    /// `None` for a client that only sends an archive.
     pub(super) session: Option<Session>,
+    /// The client's name of the directory of each context. The main context has an empty key.
     pub(super) directories: BTreeMap<String, String>,
     /// The `.dockerignore` file of the main context.
     pub(super) ignore: String,
@@ -42,13 +43,6 @@ pub(super) struct State {
     /// Contexts whose files are not requested yet.
     listed: BTreeMap<String, Directory>,
     transfers: JoinSet<()>,
-}
-
-impl Caller {
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        // Each change is a single call.
-        self.state.lock()
-    }
 }
 
 #[boxed::future]
@@ -69,7 +63,7 @@ impl Client for Caller {
         let followed = paths.iter().map(|path| ("followpaths", path.as_str()));
         let headers: Vec<_> = excluded.chain(followed).collect();
         let (directory, files) = Directory::list(session, name, &headers).await?;
-        self.state().listed.insert(context.to_owned(), directory);
+        self.state.lock().listed.insert(context.to_owned(), directory);
         Ok(Listing { files, ..Listing::default() })
     }
 
@@ -79,7 +73,7 @@ impl Client for Caller {
         files: Vec<u32>,
     ) -> Result<mpsc::Receiver<Result<FileChunk, String>>, String> {
         let (chunks, received) = mpsc::channel(CHUNKS_MAX);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(directory) = state.listed.remove(context) {
             state.transfers.spawn(async move {
                 if let Err(reason) = directory.read(files, &chunks).await {
@@ -114,7 +108,7 @@ impl Client for Caller {
     }
 
     async fn dockerfile(&self, text: &[u8]) {
-        self.state().dockerfile = text.to_vec();
+        self.state.lock().dockerfile = text.to_vec();
     }
 
     async fn has_agent(&self, id: &str) -> bool {
@@ -126,7 +120,7 @@ impl Client for Caller {
 
     async fn forward_agent(&self, id: &str, program: UnixStream) {
         if let Some(session) = &self.session {
-            // The program notices the end of its connection.
+            // An error closes the connection of the program, which then reports it.
             drop(session.forward_agent(id, program).await);
         }
     }

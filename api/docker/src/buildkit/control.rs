@@ -1,7 +1,16 @@
 //! The calls of a BuildKit client.
 //!
-//! A client opens `Control/Solve` and `Control/Status`, which last as long as the build. It then describes the
-//! build with `LLBBridge/Solve`, and starts it with `LLBBridge/Return`.
+//! One build consists of several concurrent calls with the same ID, which can arrive in any order.
+//! They pass values to each other through a [`Build`]:
+//!
+//! ```text
+//! Control/Solve       names the session and the outputs, runs the build, and returns its result
+//! Control/Status      streams the progress until the build ends
+//! LLBBridge/Solve     describes the build with the options of the Dockerfile frontend
+//! LLBBridge/Return    lets `Control/Solve` start the build
+//! ```
+//!
+//! If `Control/Solve` itself names the frontend, the build starts without the last two calls.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -71,8 +80,9 @@ pub(super) async fn serve(api: Arc<Parts>, connection: Upgraded) -> hyper::Resul
 
 struct Control {
     api: Arc<Parts>,
-    /// The calls of a build arrive in any order, and the first one adds it.
+    /// The builds by ID. The first call that arrives for a build adds its entry.
     builds: Mutex<BTreeMap<String, watch::Sender<Build>>>,
+    /// Whether the client has made a call. Otherwise, the connection ends after a time limit.
     is_used: AtomicBool,
 }
 
@@ -93,8 +103,12 @@ struct Build {
 impl Control {
     async fn answer(self: Arc<Self>, request: http::Request<Incoming>) -> http::Response<Body> {
         self.is_used.store(true, Ordering::Relaxed);
-        let id = request.headers().get("buildkit-controlapi-buildid");
-        let id = id.and_then(|id| id.to_str().ok()).unwrap_or_default().to_owned();
+        let id = request
+            .headers()
+            .get("buildkit-controlapi-buildid")
+            .and_then(|id| id.to_str().ok())
+            .unwrap_or_default()
+            .to_owned();
         let path = request.uri().path().to_owned();
         match path.strip_prefix("/moby.buildkit.v1.").unwrap_or_default() {
             "Control/ListWorkers" => {
@@ -114,7 +128,8 @@ impl Control {
             "frontend.LLBBridge/Solve" => {
                 unary(request, |message| async move { self.describe(&id, message).await }).await
             }
-            // The build starts after its return, and those that need it wait for its result.
+            // Nothing is evaluated here: a build starts after `Return`, and the builds that need
+            // its result wait for it.
             "frontend.LLBBridge/Evaluate" => unary(request, |()| async { Ok(()) }).await,
             "frontend.LLBBridge/Return" => {
                 unary(request, |message| async move { self.start(&id, message) }).await
@@ -157,7 +172,7 @@ impl Control {
         let (events, result) =
             senders.ok_or_else(|| Status::already_exists("another build has this ID"))?;
         let delivered = Box::pin(self.run(&build, request, events)).await;
-        // Most builds are not the context of another.
+        // The result has no receiver unless this build is a context of another one.
         drop(result.send(delivered.clone().map(|delivered| delivered.pinned)));
         let exported = delivered?.attributes();
         Ok(wire::SolveResponse { exported })
@@ -178,7 +193,7 @@ impl Control {
             check_frontend(&request.frontend, &request.options)?;
             Some(request.options.clone())
         };
-        // A check, or a client that only looks at the capabilities.
+        // There is no description after a check, or if the client only looks at the capabilities.
         let Some(attributes) = attributes else {
             return Ok(Delivered::default());
         };

@@ -138,7 +138,8 @@ impl Delivery<'_> {
         let cached = Box::pin(self.export_cache(exported.is_ok())).await;
         if !is_kept {
             all.retain(|id| !known.contains(id));
-            let pruned = store.remove_unused(false, move |id| all.contains(id)).await;
+            let with_named = false;
+            let pruned = store.remove_unused(with_named, move |id| all.contains(id)).await;
             pruned.map_err(|error| error.message)?;
         }
         exported.and(cached)?;
@@ -154,12 +155,15 @@ impl Delivery<'_> {
         let all = self.built.images();
         for (number, output) in self.outputs.iter().enumerate() {
             let mut names = names(output)?;
-            if let (Some(session), false) = (&self.caller.session, is_image(output)) {
+            if let Some(session) = &self.caller.session
+                && !is_image(output)
+            {
                 export::send(self.api, session, image, number, &output.kind, &names).await?;
                 continue;
             }
             if names.is_empty() {
-                // `POST /build` has them in its parameters.
+                // With `POST /build`, the names are parameters of the request instead of the
+                // output.
                 names.clone_from(&self.options.request.names);
             }
             self.print(format!("writing image {image}\n")).await;

@@ -1,4 +1,16 @@
 //! Receives the files of a directory of the client.
+//!
+//! A call of `DiffCopy` transfers one directory. Files are numbered in the order of the list:
+//!
+//! ```text
+//! client                       daemon
+//! STAT for each file      ->
+//! STAT without a file     ->                the list is complete
+//!                         <-   REQUEST 3
+//! DATA 3 ...              ->                parts of different files can alternate
+//! DATA 3 without data     ->                the file is complete
+//!                         <-   FINISH
+//! ```
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -82,7 +94,8 @@ impl Directory {
         else {
             return Ok(None);
         };
-        directory.request(Packet::REQUEST, directory.files[position].0);
+        let (id, _) = directory.files[position];
+        directory.request(Packet::REQUEST, id);
         let mut text = vec![];
         loop {
             let data = directory.next(Packet::DATA).await?.data;
@@ -103,7 +116,7 @@ impl Directory {
         chunks: &mpsc::Sender<Result<FileChunk, String>>,
     ) -> Result<(), String> {
         let files = numbers.iter().map(|number| self.files.get(*number as usize).copied());
-        let files: Vec<_> = { files.collect::<Option<_>>() }.ok_or("the file is not listed")?;
+        let files: Vec<_> = files.collect::<Option<Vec<_>>>().ok_or("the file is not listed")?;
         let mut waiting: BTreeMap<u32, VecDeque<Bytes>> = BTreeMap::new();
         let mut unrequested = files.iter().peekable();
         let mut ahead_bytes = 0_u64;
@@ -146,7 +159,7 @@ impl Directory {
     }
 
     fn request(&self, kind: i32, id: u32) {
-        // The answer reports the end of the call.
+        // If the call has ended, the next read of a packet reports that.
         drop(self.requests.unbounded_send(Packet::new(kind, id)));
     }
 
@@ -173,7 +186,7 @@ pub(super) fn reason(status: &Status) -> String {
 
 /// `None` for devices, pipes and sockets, which no context has.
 fn context_file(stat: Stat) -> Option<ContextFile> {
-    // Further names of a file have its first one as their link.
+    // A hard link names the first path of its file. The hash of that path stands for the inode.
     let first_name = if stat.link.is_empty() { &stat.path } else { &stat.link };
     let inode = BuildHasherDefault::<DefaultHasher>::default().hash_one(first_name);
     let kind = match stat.mode & Stat::TYPE {
@@ -188,7 +201,7 @@ fn context_file(stat: Stat) -> Option<ContextFile> {
         kind,
         mode: special.fold(stat.mode & 0o777, |mode, (_, linux)| mode | linux),
         modified_ns: u64::try_from(stat.modified_ns).unwrap_or_default(),
-        // The protocol does not have it, so each build transfers all files.
+        // The protocol has no time of the last change, so each build transfers all files.
         changed_ns: 0,
         inode,
     })

@@ -33,7 +33,8 @@ pub(super) async fn send(
     kind: &str,
     names: &[Reference],
 ) -> Result<(), String> {
-    // A client requests the files of a directory in any order.
+    // The output is written to a temporary archive first, because a client requests the files of a
+    // directory in any order.
     let builder = api.builder()?.clone();
     let state_dir = api.state_dir.clone();
     let images = api.machine.images.clone();
@@ -68,7 +69,7 @@ async fn send_archive(session: &Session, number: &str, archive: Arc<File>) -> Re
     let sending = async move {
         let mut chunks = chunks(&archive, 0, archive.metadata()?.len());
         while let Some(data) = chunks.next().await.transpose()? {
-            // The call reports why it has ended.
+            // Failures to send are ignored, because the call itself reports why it has ended.
             drop(sender.send(Data { data }).await);
         }
         Ok(())
@@ -90,7 +91,7 @@ async fn send_directory(session: &Session, number: &str, archive: Arc<File>) -> 
         .collect();
     let headers = [(OUTPUT, number)];
     let mut requests = session.call(CALL, &headers, stream::iter(stats).chain(packets)).await?;
-    // The call reports why it has ended.
+    // Failures to send are ignored, because the call itself reports why it has ended.
     while let Some(Packet { kind, id, data, .. }) = requests.message().await? {
         match (kind, files.get(id as usize)) {
             (Packet::REQUEST, Some((stat, start))) => {

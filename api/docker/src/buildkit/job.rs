@@ -44,7 +44,7 @@ pub(crate) struct Outcome {
 pub(crate) struct Failure {
     pub(crate) message: String,
     pub(crate) lines: Option<Lines>,
-    /// That of the program that has failed.
+    /// The exit code, if the program of a step has failed.
     pub(crate) exit_code: Option<i32>,
 }
 
@@ -78,13 +78,13 @@ impl Job {
             state: Mutex::default(),
         };
         let result = Box::pin(self.build(api, &mut caller)).await;
-        let dockerfile = std::mem::take(&mut caller.state().dockerfile);
+        let dockerfile = std::mem::take(&mut caller.state.lock().dockerfile);
         Outcome { dockerfile_name, dockerfile, result }
     }
 
     async fn build(mut self, api: &Parts, caller: &mut Caller) -> Result<Delivered, Failure> {
         delivery::check(&self.outputs, &mut self.options.request, !self.session.is_empty())?;
-        caller.state().archive = self.archive.take();
+        caller.state.lock().archive = self.archive.take();
         if !self.session.is_empty() {
             let session =
                 api.builds.sessions.find(&self.session).await.map_err(|error| reason(&error))?;
@@ -115,13 +115,12 @@ impl Job {
             let parts = session.upload(path).await.map_err(|error| reason(&error))?;
             let chunks =
                 parts.map(|part| part.map(|part| part.data.into()).map_err(|error| reason(&error)));
-            caller.state().archive = Some(chunks.boxed());
+            caller.state.lock().archive = Some(chunks.boxed());
         }
-        let (Some(directory), request) =
-            (&self.options.dockerfile_directory, &mut self.options.request)
-        else {
+        let Some(directory) = &self.options.dockerfile_directory else {
             return Ok(());
         };
+        let request = &mut self.options.request;
         let path = &request.dockerfile_path;
         let mut text = Directory::text(session, directory, path).await?;
         if text.is_none() && path == "Dockerfile" {
@@ -130,7 +129,7 @@ impl Job {
         let missing =
             || format!("failed to read dockerfile: open {path}: no such file or directory");
         request.dockerfile = text.ok_or_else(missing)?;
-        caller.state().dockerfile.clone_from(&request.dockerfile);
+        caller.state.lock().dockerfile.clone_from(&request.dockerfile);
         if request.context == builder::ContextSource::Files {
             let mut ignore =
                 Directory::text(session, directory, &format!("{path}{IGNORE}")).await?;

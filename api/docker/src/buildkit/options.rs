@@ -17,7 +17,7 @@ const UPLOAD: &str = "http://buildkit-session";
 /// Default period of a CPU quota in microseconds.
 const CPU_PERIOD_US: u64 = 100_000;
 
-/// Options that are refused, or their beginnings with a colon.
+/// Options that are refused, with the reason. A name that ends with a colon is a prefix.
 pub(crate) const REFUSED: &[(&str, &str)] = &[
     ("attest:", "images have no attestations"),
     ("cgroup-parent", "all builds of a node share one cgroup"),
@@ -42,7 +42,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Options that BuildKit does not know are ignored, as there.
+    /// Unknown options are ignored, as in BuildKit.
     pub(crate) fn parse(attributes: &Attributes) -> Result<Self, String> {
         let mut options = Self::default();
         "Dockerfile".clone_into(&mut options.request.dockerfile_path);
@@ -84,7 +84,7 @@ impl Options {
         let request = &mut self.request;
         let attribute = |key: &str| cache.attributes.get(key).map_or("", String::as_str);
         match cache.kind.as_str() {
-            // Unlike the target, the argument can be combined with a registry.
+            // This sets the build argument instead of `cache_to`, which stays free for a registry.
             "inline" => {
                 drop(request.args.insert("BUILDKIT_INLINE_CACHE".to_owned(), "1".to_owned()))
             }
@@ -134,8 +134,7 @@ impl Options {
             ("image-resolve-mode", "") => request.pulls = value == "pull",
             ("cache-from", "") => request.cache_from.extend(list().filter_map(cache_image)),
             ("cache-imports", "") => {
-                let caches = typed_list(value)?;
-                for cache in caches {
+                for cache in typed_list(value)? {
                     request.cache_from.extend(cache_source(&cache)?);
                 }
             }

@@ -1,6 +1,7 @@
 //! Sessions: connections on which the daemon calls a client for its files, secrets and credentials.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, stream};
@@ -11,7 +12,6 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use prost::Message;
 use registry::Credentials;
-use std::future::ready;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
 use tokio::sync::watch;

@@ -51,7 +51,8 @@ pub(crate) async fn attach(mut request: Request) -> Answer {
     let sizes = size.subscribe();
     let terminal = *size.borrow();
     let start = StartAttach { has_input: streams.stdin, terminal, with_logs };
-    // When it is answered, no output is lost: the client starts the container only then.
+    // The session opens before the response, after which the client starts the container. So no
+    // output is lost.
     let mut session = open(&target, start).await?;
     Ok(hijack(slot, request, streams.is_framed, |mut client| async move {
         let end = session.connect(&mut client, &streams, sizes).await;

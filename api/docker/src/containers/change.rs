@@ -14,8 +14,13 @@ use crate::response::{Answer, empty, ok};
 use crate::wire::host_config::HostConfig;
 use crate::{Error, parameters, refused};
 
-fn done(has_changed: bool) -> Answer {
-    Ok(empty(if has_changed { StatusCode::NO_CONTENT } else { StatusCode::NOT_MODIFIED }))
+fn changed() -> Answer {
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
+/// The answer to a start or stop, which has no effect if the container is already in that state.
+fn changed_if(has_changed: bool) -> Answer {
+    if has_changed { changed() } else { Ok(empty(StatusCode::NOT_MODIFIED)) }
 }
 
 pub(crate) async fn start(mut request: Request) -> Answer {
@@ -26,14 +31,14 @@ pub(crate) async fn start(mut request: Request) -> Answer {
     parameters::check(&request)?;
     session::detach_keys(request.query.get("detachKeys"))?;
     let target = Target::of(&mut request).await?;
-    done(target.containers().start(target.own_key()?).await?)
+    changed_if(target.containers().start(target.own_key()?).await?)
 }
 
 pub(crate) async fn stop(mut request: Request) -> Answer {
     let options = stop_options(&request.query)?;
     let target = Target::of(&mut request).await?;
     if target.local.is_some() {
-        return done(target.containers().stop(target.own_key()?, options).await?);
+        return changed_if(target.containers().stop(target.own_key()?, options).await?);
     }
     let stop = StopRequest {
         signal: options.signal.map(Signal::number),
@@ -42,14 +47,14 @@ pub(crate) async fn stop(mut request: Request) -> Answer {
             .map(|grace| u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX)),
     };
     let stopped = target.client().stop(stop).await;
-    done(stopped.map_err(|status| refusal(&target, status))?.was_running)
+    changed_if(stopped.map_err(|status| refusal(&target, status))?.was_running)
 }
 
 pub(crate) async fn restart(mut request: Request) -> Answer {
     let options = stop_options(&request.query)?;
     let target = Target::of(&mut request).await?;
     target.containers().restart(target.own_key()?, options).await?;
-    done(true)
+    changed()
 }
 
 pub(crate) async fn kill(mut request: Request) -> Answer {
@@ -57,11 +62,11 @@ pub(crate) async fn kill(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     if target.local.is_some() {
         target.containers().kill(target.own_key()?, signal).await?;
-        return done(true);
+        return changed();
     }
     let kill = KillRequest { signal: signal.number() };
     target.client().kill(kill).await.map_err(|status| refusal(&target, status))?;
-    done(true)
+    changed()
 }
 
 /// The error of a signal to a task. Nodes of earlier versions deny these RPCs, because they have no rule for them.
@@ -86,25 +91,23 @@ pub(super) async fn here(target: &Target) -> Result<&Containers, Error> {
     }
 }
 
-pub(crate) async fn pause(request: Request) -> Answer {
-    set_paused(request, true).await
-}
-
-pub(crate) async fn unpause(request: Request) -> Answer {
-    set_paused(request, false).await
-}
-
-async fn set_paused(mut request: Request, is_paused: bool) -> Answer {
+pub(crate) async fn pause(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
-    target.containers().pause(target.own_key()?, is_paused).await?;
-    done(true)
+    target.containers().pause(target.own_key()?, true).await?;
+    changed()
+}
+
+pub(crate) async fn unpause(mut request: Request) -> Answer {
+    let target = Target::of(&mut request).await?;
+    target.containers().pause(target.own_key()?, false).await?;
+    changed()
 }
 
 pub(crate) async fn rename(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     let name = request.query.get("name");
     target.containers().rename(target.own_key()?, name).await?;
-    done(true)
+    changed()
 }
 
 pub(crate) async fn update(mut request: Request) -> Answer {
@@ -131,7 +134,7 @@ pub(crate) async fn update(mut request: Request) -> Answer {
 pub(crate) async fn remove(mut request: Request) -> Answer {
     if request.query.flag("link") {
         request.api.machine.containers.unlink(request.key()).await?;
-        return done(true);
+        return changed();
     }
     let force = request.query.flag("force");
     let with_volumes = request.query.flag("v");
@@ -143,7 +146,7 @@ pub(crate) async fn remove(mut request: Request) -> Answer {
         )));
     }
     target.containers().remove(target.own_key()?, force, with_volumes).await?;
-    done(true)
+    changed()
 }
 
 pub(crate) async fn prune(request: Request) -> Answer {

@@ -49,7 +49,7 @@ async fn compare_with_image(
 ) -> Result<(), Error> {
     let name = spec.task.container.image.to_string();
     let Ok(image) = api.machine.images.inspect(name.clone()).await else {
-        // The creation reports it.
+        // The creation of the container reports a missing image.
         return Ok(());
     };
     if keeps_cmd {
@@ -73,7 +73,7 @@ async fn compare_with_image(
     {
         Ok(())
     } else {
-        // Clients pull the image then.
+        // After this error, clients pull the image for the requested platform.
         Err(Error::not_found(format!(
             "image with reference {name} was found but its platform (linux/{}) does not match the specified \
              platform ({wanted})",

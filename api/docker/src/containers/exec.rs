@@ -1,4 +1,12 @@
-//! Programs that clients execute in containers. One request describes a program, and another one starts it.
+//! Programs that clients execute in containers.
+//!
+//! A client needs several requests, between which the daemon remembers the program:
+//!
+//! ```text
+//! POST /containers/ID/exec    describes the program, and returns its ID    Created
+//! POST /exec/ID/start         runs it, only once, on this connection       Running
+//! GET /exec/ID/json           returns its exit code                        Exited
+//! ```
 
 use std::sync::{Arc, OnceLock};
 
@@ -92,7 +100,7 @@ pub(crate) async fn start(mut request: Request) -> Answer {
         run.0.size.send_replace(Some(size));
     }
     if start.detach {
-        let session = run.open(&target, false).await?;
+        let session = run.open(&target, streams.stdin).await?;
         slot.spawn(async move { run.end(session.finish().await.ok()) });
         return Ok(empty(StatusCode::OK));
     }
@@ -176,7 +184,8 @@ impl Run {
             };
             session::show(&mut client, &streams, &format!("exec failed: {problem}{words}")).await;
         }
-        // Clients ask for the exit code once, when the output has ended.
+        // The exit code is stored before the output ends, because clients then request it only
+        // once.
         self.end(ended.ok());
         client.close().await;
     }

@@ -34,7 +34,7 @@ use crate::{Error, refused};
 const PATH_STAT: &str = "x-docker-container-path-stat";
 /// Time limit for each part of an archive that a client sends.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
-/// An archive without entries, for which Docker takes an empty body.
+/// An archive without entries. As in Docker, an empty body stands for it.
 const EMPTY_ARCHIVE: [u8; 1024] = [0; 1024];
 
 fn path(request: &Request) -> Result<String, Error> {

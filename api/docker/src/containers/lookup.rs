@@ -29,7 +29,7 @@ const MESSAGE_BYTES_MAX: usize = 32 << 20;
 #[derive(Clone)]
 pub(super) struct Target {
     pub(super) id: TaskId,
-    /// As the client has named it.
+    /// The name or ID that the client has used.
     pub(super) key: String,
     /// `None` for the container of a task.
     pub(super) local: Option<Arc<LocalContainer>>,
@@ -113,8 +113,9 @@ impl Target {
         Self::find(Arc::clone(&request.api), request.origin, key).await
     }
 
-    /// Unlike `swarmctl`, it accepts neither the name of a service nor the ID of a task, because `docker
-    /// inspect` asks for a container first.
+    /// Finds a container by name or ID. Unlike `swarmctl`, this accepts neither the name of a
+    /// service nor the ID of a task: `docker inspect` tries containers first, and would never show
+    /// these objects.
     pub(super) async fn find(api: Arc<Parts>, origin: Origin, key: String) -> Result<Self, Error> {
         // As in the router, readers only reach the containers of tasks.
         let is_local = matches!(origin.peer.caller(), Caller::Local | Caller::Operator);
@@ -127,7 +128,7 @@ impl Target {
         Ok(Self { id, key, local, api, origin })
     }
 
-    /// The key for the containers without a service. The managers decide about the others.
+    /// The key of a container without a service. Fails for a task, which only the managers change.
     pub(super) fn own_key(&self) -> Result<&str, Error> {
         match self.local {
             Some(_) => Ok(self.id.as_str()),
@@ -175,7 +176,8 @@ impl Target {
     }
 
     pub(super) async fn describe(&self) -> Result<Described, Error> {
-        let described = serde_json::from_str(&self.document(false).await?);
+        let with_size = false;
+        let described = serde_json::from_str(&self.document(with_size).await?);
         described.map_err(|error| {
             Error::internal(format!("invalid description of a container: {error}"))
         })
@@ -191,7 +193,7 @@ impl Target {
 async fn task(api: &Parts, key: &str) -> Result<Option<TaskId>, Error> {
     let containers = &api.machine.containers;
     let cluster = api.daemon.cluster();
-    // Clients also ask for images here, whose names have further characters.
+    // The name of a task has dots. Clients also try names of images, which have further characters.
     if key.contains('.') && !key.contains([':', '/', '@']) {
         // The managers know the latest task of a slot. Without a quorum, only this machine's are certain.
         let confirmed = confirmed(cluster).await;

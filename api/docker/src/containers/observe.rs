@@ -70,13 +70,13 @@ fn add_own_names(network: &mut Value) {
 }
 
 pub(crate) async fn logs(mut request: Request) -> Answer {
-    // For containers, Docker takes every other value for `all`.
+    // For containers, Docker treats every `tail` that is not a number as `all`.
     if request.query.get("tail").parse::<u64>().is_err() {
         request.query.remove("tail");
     }
     let options = logs::options(&request.query).map_err(|error| Error::invalid(error.message))?;
     let target = Target::of(&mut request).await?;
-    // A description costs more than the last lines of a log.
+    // A local container is not described, because that costs more than the last lines of its log.
     let (driver, has_terminal) = match &target.local {
         Some(local) => (target.containers().log_driver(local)?, local.spec.task.container.tty),
         None => {
@@ -111,7 +111,8 @@ pub(super) async fn log_parts(
     options: LogOptions,
     format: Format,
 ) -> Result<BoxStream<'static, Bytes>, Error> {
-    // The router would encode and decode each line. It ends the readers that follow when the daemon stops.
+    // Local logs bypass the router, which would encode and decode each line. Readers that follow
+    // the logs still use the router, because it ends them when the daemon stops.
     if target.local.is_some() && !options.follow {
         let write = Box::new(move |chunk: &mut Vec<u8>, line: &LogLine| format.line(chunk, line));
         let chunks = target.containers().formatted_logs(target.id.as_str(), options, write);
@@ -148,7 +149,8 @@ pub(super) async fn log_parts(
             };
             format.write(
                 &mut part,
-                (stream, Timestamp(line.timestamp)),
+                stream,
+                Timestamp(line.timestamp),
                 || line.details,
                 &line.line,
                 line.is_partial,
@@ -190,7 +192,7 @@ pub(crate) async fn statistics(mut request: Request) -> Answer {
         Err(status) => return Err(status.into()),
     };
     let stopped = previous.clone();
-    // It ends with the container.
+    // The stream of measurements ends when the container has stopped.
     let measured = responses
         .map_ok(|mut response| response.containers.pop())
         .try_take_while(|container| ready(Ok(container.is_some())));

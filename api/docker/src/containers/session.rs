@@ -35,7 +35,7 @@ pub(super) struct Streams {
     pub(super) stdout: bool,
     pub(super) stderr: bool,
     pub(super) is_framed: bool,
-    /// Only with a terminal.
+    /// `None` without a terminal.
     pub(super) detach_keys: Option<DetachKeys>,
 }
 
@@ -161,7 +161,7 @@ async fn next(responses: &mut Streaming<ExecResponse>) -> Result<Event, Status> 
             .message()
             .await?
             .ok_or_else(|| Status::aborted("the container was removed"))?;
-        // Otherwise it is a response of a newer node.
+        // A response without a known event comes from a newer node, and is skipped.
         if let Some(event) = response.response {
             return Ok(event);
         }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::containers::TerminalSize;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -29,7 +29,7 @@ pub(crate) struct Exec {
     pub(crate) args: Vec<String>,
     pub(crate) config: NewExec,
     pub(crate) state: watch::Sender<State>,
-    /// On its node, from its start on.
+    /// The process ID on the node of the container, once the program has started.
     pub(crate) pid: OnceLock<i32>,
     pub(crate) size: watch::Sender<Option<TerminalSize>>,
 }
@@ -39,21 +39,17 @@ pub(crate) struct Exec {
 pub(crate) struct Execs(Mutex<HashMap<String, Arc<Exec>>>);
 
 impl Execs {
-    fn all(&self) -> MutexGuard<'_, HashMap<String, Arc<Exec>>> {
-        // No code panics while it holds the lock.
-        self.0.lock()
-    }
-
     pub(crate) fn get(&self, id: &str) -> Option<Arc<Exec>> {
-        self.all().get(id).cloned()
+        self.0.lock().get(id).cloned()
     }
 
-    /// Returns its ID.
+    /// Adds a program, and returns its ID.
     pub(crate) fn add(&self, exec: Exec) -> String {
         let id = exec.id.clone();
-        let mut all = self.all();
+        let mut all = self.0.lock();
         if all.len() >= EXECS_MAX {
-            // Fewer sessions than this can run.
+            // There is always one that does not run, because fewer sessions than `EXECS_MAX` can
+            // run.
             let idle = all.iter().filter(|(_, exec)| *exec.state.borrow() != State::Running);
             let oldest = idle.min_by_key(|(_, exec)| exec.created).map(|(id, _)| id.clone());
             all.remove(&oldest.unwrap_or_default());
@@ -64,7 +60,7 @@ impl Execs {
 
     /// The IDs of the programs of a container that have not ended, the oldest first.
     pub(crate) fn of_container(&self, container: &str) -> Vec<String> {
-        let all = self.all();
+        let all = self.0.lock();
         let has_ended = |exec: &Exec| matches!(*exec.state.borrow(), State::Exited(_));
         let mut found: Vec<&Arc<Exec>> =
             all.values().filter(|exec| exec.container == container && !has_ended(exec)).collect();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::containers::TerminalSize;
 use tokio::sync::watch;
 use types::TaskId;
@@ -15,11 +15,6 @@ type Sizes = BTreeMap<TaskId, watch::Sender<Option<TerminalSize>>>;
 pub(crate) struct Terminals(Mutex<Sizes>);
 
 impl Terminals {
-    fn sizes(&self) -> MutexGuard<'_, Sizes> {
-        // No code panics while it holds the lock.
-        self.0.lock()
-    }
-
     /// The size of a terminal. Forgets those that neither a client nor a local container needs.
     pub(crate) fn of(
         &self,
@@ -27,7 +22,7 @@ impl Terminals {
         containers: &Containers,
     ) -> watch::Sender<Option<TerminalSize>> {
         let existing: BTreeSet<TaskId> = containers.local_ids().into_iter().collect();
-        let mut sizes = self.sizes();
+        let mut sizes = self.0.lock();
         sizes.retain(|id, size| size.sender_count() > 1 || existing.contains(id));
         sizes.entry(id).or_default().clone()
     }

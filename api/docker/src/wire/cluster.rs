@@ -9,13 +9,20 @@ use docker_wire::task::{Networks, Task};
 use ipnet::IpNet;
 use store::subnets::POOLS_V4;
 
-pub(crate) fn swarm(cluster: &ClusterView, with_tokens: bool) -> Swarm {
+pub(crate) fn swarm_with_tokens(cluster: &ClusterView) -> Swarm {
+    let tokens =
+        JoinTokens { worker: cluster.worker_token.clone(), manager: cluster.manager_token.clone() };
+    Swarm { join_tokens: Some(tokens), ..swarm(cluster) }
+}
+
+/// The swarm without its join tokens.
+pub(crate) fn swarm(cluster: &ClusterView) -> Swarm {
     let network = &cluster.spec.network;
     let next = cluster.root_rotation.as_ref().map(|rotation| &rotation.issuer);
     let issuer = next.or(cluster.issuer.as_ref());
     let mut pools: Vec<IpNet> = network.pools.iter().map(|pool| pool.base).collect();
     if pools.is_empty() {
-        // The later ones only serve when this one has no free subnet.
+        // Only the first default pool is shown. The others are used when it has no free subnet.
         pools.push(POOLS_V4[0].into());
     }
     Swarm {
@@ -32,10 +39,7 @@ pub(crate) fn swarm(cluster: &ClusterView, with_tokens: bool) -> Swarm {
         default_addr_pool: pools,
         subnet_size: network.pools.first().map_or(SUBNET_SIZE_DEFAULT, |pool| pool.size),
         data_path_port: network.data_path_port,
-        join_tokens: with_tokens.then(|| JoinTokens {
-            worker: cluster.worker_token.clone(),
-            manager: cluster.manager_token.clone(),
-        }),
+        join_tokens: None,
     }
 }
 

@@ -15,7 +15,7 @@ use super::is_default;
 pub(crate) struct ContainerSummary {
     id: String,
     names: Vec<String>,
-    /// As requested.
+    /// The image as the user has named it.
     image: String,
     #[serde(rename = "ImageID")]
     image_id: String,
@@ -71,7 +71,7 @@ impl ContainerSummary {
     ) -> Self {
         document.mounts.sort_by(|one, other| one.destination.cmp(&other.destination));
         for endpoint in document.network_settings.networks.values_mut() {
-            // As in Docker, only the description of a single container has these.
+            // As in Docker, only the description of a single container has these fields.
             endpoint.links = None;
             endpoint.aliases = None;
             endpoint.dns_names = None;

@@ -4,8 +4,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use types::image::Reference;
 use types::{Labels, Timestamp};
-use worker_api::images::ListedImage;
-use worker_api::images::{HistoryEntry, ImageDetails, Origin, Removed};
+use worker_api::images::{HistoryEntry, ImageDetails, ListedImage, Origin, Removed};
 
 use super::{null_if_empty, time};
 use crate::version::Version;

@@ -58,7 +58,8 @@ struct BlockIo {
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 struct Cpu {
     cpu_usage: CpuUsage,
-    /// Time that all processors of its machine have offered since the start of this one.
+    /// Time that all processors of the container's node have offered since this machine has
+    /// started. Clients only use the difference between two values.
     #[serde(skip_serializing_if = "is_default")]
     system_cpu_usage: u64,
     #[serde(skip_serializing_if = "is_default")]
@@ -97,7 +98,8 @@ struct Cache {
 }
 
 impl Statistics {
-    /// Those of a container that does not run, and the predecessor of the first measurement.
+    /// The statistics of a container that does not run, and the predecessor of the first
+    /// measurement.
     pub(crate) fn of_stopped(id: String, name: String) -> Self {
         Self { name, id, ..Self::default() }
     }

@@ -1,8 +1,8 @@
 //! Service for image builds.
 //!
-//! A build is one RPC with a stream in each direction. After the client has described the build, the
-//! roles are reversed: the node requests what it needs, one thing at a time, and the client answers.
-//! Progress and the data of SSH agents can pass at any time.
+//! A build is one RPC with a stream in each direction. After the client has described the build,
+//! the roles are reversed: the node requests what it needs, one thing at a time, and the client
+//! answers. Progress and the data of SSH agents can pass at any time.
 //!
 //! ```text
 //! client                      node

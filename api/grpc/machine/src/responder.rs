@@ -22,8 +22,8 @@ impl Responder {
         Self { tasks: TaskTracker::new(), subject, responses_max }
     }
 
-    /// Runs `send` in a task, until it returns or the client disconnects. The response or error that
-    /// it returns is the last item of the stream.
+    /// Runs `send` in a task, until it returns or the client disconnects. The response or error
+    /// that it returns is the last item of the stream.
     pub(crate) fn respond<T, F>(
         &self,
         send: impl FnOnce(mpsc::Sender<Result<T, Status>>) -> F,

@@ -106,8 +106,8 @@ pub(super) fn findings(view: &View<'_>, selects: impl Fn(&str) -> bool) -> Marku
     }
 }
 
-/// The remedy of a problem. Its commands for objects of the swarm start like all commands on the page,
-/// so that they reach the same daemon. Its other commands can be meant for another machine.
+/// The remedy of a problem. Its commands for objects of the swarm start like all commands on the
+/// page, so that they reach the same daemon. Its other commands can be meant for another machine.
 fn remedy(view: &View<'_>, finding: &Finding) -> Markup {
     prose_with(&finding.remedy, |command| match command.splitn(3, ' ').collect::<Vec<_>>()[..] {
         ["swarmctl", object, rest] if SWARM_OBJECTS.contains(&object) => {
@@ -186,7 +186,8 @@ fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
     }
 }
 
-/// One tile for each task. The tab key skips them, because the page of the node lists the same tasks.
+/// One tile for each task. The tab key skips them, because the page of the node lists the same
+/// tasks.
 fn tiles(view: &View<'_>, tasks: &[&Task]) -> Markup {
     let has_names = !view.is_large() && tasks.len() <= NAMED_TILES_MAX;
     html! {

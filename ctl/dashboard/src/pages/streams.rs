@@ -40,7 +40,8 @@ pub(super) fn logs(view: &View<'_>) -> Markup {
 }
 
 fn without_colors(line: &str) -> String {
-    // This makes all other escape sequences visible, so each remaining one is a color up to its `m`.
+    // This makes all other escape sequences visible, so each remaining one is a color up to its
+    // `m`.
     let line = types::escape::colored_line(line);
     let mut parts = line.split('\x1b');
     parts.next().into_iter().chain(parts.filter_map(|part| Some(part.split_once('m')?.1))).collect()

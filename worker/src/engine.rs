@@ -48,7 +48,8 @@ pub struct EngineOptions {
     /// Parent cgroup of the containers, relative to the root of each hierarchy. Nodes on the same
     /// machine need different ones.
     pub cgroup_parent: String,
-    /// Host IDs of the containers' users. Without them, containers use the user namespace of the host.
+    /// Host IDs of the containers' users. Without them, containers use the user namespace of the
+    /// host.
     pub userns_remap: Option<IdRange>,
     /// Whether containers have SELinux labels, if the node supports them.
     pub selinux_enabled: bool,
@@ -74,9 +75,9 @@ pub struct EngineOptions {
 }
 
 impl Engine {
-    /// Opens the container runtime and the node's networks. Existing containers keep running, and local ones
-    /// start if their restart policy wants it. Blocks for some milliseconds. The engine no longer works if one
-    /// of `tasks` fails.
+    /// Opens the container runtime and the node's networks. Existing containers keep running, and
+    /// local ones start if their restart policy wants it. Blocks for some milliseconds. The engine
+    /// no longer works if one of `tasks` fails.
     ///
     /// # Errors
     /// If a directory, the cgroups or the networks are unusable, or the shim is missing.
@@ -85,7 +86,7 @@ impl Engine {
         images: &Images,
         tasks: &Arc<TaskGroup>,
     ) -> Result<Self, Error> {
-        // First, so that containers wait for the plugins of their volumes.
+        // Plugins are opened first, so that containers wait for the plugins of their volumes.
         let plugins = open_plugins(&options, images, tasks)?;
         let networks = network_services::Options {
             state_dir: options.state_dir.join("network"),
@@ -182,8 +183,8 @@ impl Engine {
         }
     }
 
-    /// Configures the networks of a node as its agent does with the saved endpoint table, because the
-    /// agent can start much later: a locked manager waits for its key.
+    /// Configures the networks of a node as its agent does with the saved endpoint table, because
+    /// the agent can start much later: a locked manager waits for its key.
     pub fn use_with_saved_networks(
         &self,
         node: NodeId,
@@ -227,7 +228,7 @@ fn open_plugins(
     Plugins::open(options, tasks)
 }
 
-/// The ID of a machine as that of a node.
+/// Derives a node ID from the content of `/etc/machine-id`.
 fn machine_node(machine_id: &str) -> Option<NodeId> {
     let number = u128::from_str_radix(machine_id.trim(), 16).ok();
     number.map(NodeId::from_number)

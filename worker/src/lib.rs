@@ -1,9 +1,10 @@
 //! The worker side of a node, which runs tasks.
 //!
 //! An [`Engine`] runs containers on the machine and connects them, [`Images`] stores their images,
-//! and a [`VolumeStore`] their data. All of them exist as long as the daemon, because containers, images
-//! and volumes outlive its restarts and its membership in a swarm. While the node is in a swarm, a [`Worker`] lets the managers use the engine.
-//! It has no sockets, directories or clock of its own. Front ends only use the [`worker_api::MachineApi`] of the engine.
+//! and a [`VolumeStore`] their data. All of them exist as long as the daemon, because containers,
+//! images and volumes outlive its restarts and its membership in a swarm. While the node is in a
+//! swarm, a [`Worker`] lets the managers use the engine. It has no sockets, directories or clock of
+//! its own. Front ends only use the [`worker_api::MachineApi`] of the engine.
 //!
 //! | spawned task | module | ends |
 //! |---|---|---|
@@ -12,8 +13,8 @@
 //! | networks: kernel state, DNS, gossip, encryption | `engine` | with the daemon |
 //! | writing images to disk | `images` | with the daemon |
 //!
-//! If one of the first two fails, [`Worker::failed`] returns, and the caller starts the worker again.
-//! The others are part of the daemon, which restarts. Containers keep running in both cases.
+//! If one of the first two fails, [`Worker::failed`] returns, and the caller starts the worker
+//! again. The others are part of the daemon, which restarts. Containers keep running in both cases.
 
 mod engine;
 mod error;

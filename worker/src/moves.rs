@@ -1,7 +1,17 @@
 //! Carries out the moves of volumes that the notices of the managers contain.
 //!
-//! The target reads the volumes from the source in one stream, and reports its progress in its description. An
-//! interrupted stream fails the move. Both nodes then wait for the decision of the managers, however long it takes.
+//! The managers send the same order to the source and the target, and advance its phase. The target
+//! reads the volumes from the source in one stream, and reports its progress in the description of
+//! its node. The `volume` crate defines the content of the stream.
+//!
+//! ```text
+//! managers   Copying              Stopping             Switched
+//! target     reads ... CaughtUp   reads ... Verified   settles, Finished
+//! source     sends passes         sends the last pass  settles, Finished
+//! ```
+//!
+//! An interrupted stream fails the move. Both nodes then wait for the decision of the managers,
+//! however long it takes.
 
 mod source;
 mod target;
@@ -23,13 +33,16 @@ use volume::VolumeStore;
 
 use crate::Engine;
 
-/// Delay before a decision is carried out again: while the transfer ends, and after an error of the disk.
+/// Delay before a decision is carried out again, while the transfer has not ended yet.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
+/// Delay before a decision is carried out again after an error of the disk.
 const ERROR_PAUSE: Duration = Duration::from_secs(5);
-/// Maximum length of a reported error in bytes. It can contain a path, and descriptions have a limit.
+/// Maximum length of a reported error in bytes. An error can contain a long path, and the
+/// description of a node has a size limit.
 const ERROR_BYTES_MAX: usize = 500;
 
-/// The part of this node in moves of volumes, and the service for their targets. Clones share all state.
+/// The part of this node in moves of volumes, and the service for their targets. Clones share all
+/// state.
 #[derive(Clone)]
 pub struct VolumeMoves {
     node: NodeId,
@@ -135,7 +148,7 @@ impl VolumeMoves {
                 if has_old_copy {
                     volumes.fence_replaced(id, &names)?;
                 }
-                volumes.settle_move(id, &names, is_switched)
+                volumes.settle_move(id, &names, phase)
             };
             match blocking(settle).await {
                 Ok(()) => {

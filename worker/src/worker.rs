@@ -40,7 +40,7 @@ pub struct Parts {
     pub notices: watch::Sender<Option<NodeNotice>>,
     /// Receives the permissions for requests that managers send to containers of this node.
     pub permissions: ContainerPermissions,
-    /// NodeEvents of this node for the leader.
+    /// Events of this node for the leader.
     pub events: NodeEvents,
     /// Receives whether the agent has a session with the leader.
     pub connected: watch::Sender<bool>,

@@ -23,6 +23,7 @@ pub use local::{Created, LocalContainer, PreparedRun, StopOptions, WaitCondition
 use runtime::Runtime;
 use tokio_util::task::TaskTracker;
 
+use crate::{ContainerParts, Error, Parts, required};
 pub use commit::Commit;
 pub use list::ListOptions;
 pub use lookup::FoundContainer;
@@ -32,8 +33,6 @@ use statistics::Measurements;
 pub use statistics::{StatisticsQuery, Usage};
 pub use streams::Attachment;
 pub use wait::Exit;
-
-use crate::{ContainerParts, Error, Parts, required};
 
 /// The containers of this machine. Clones share all state.
 #[derive(Clone)]

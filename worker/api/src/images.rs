@@ -20,12 +20,11 @@ use selection::image::{Candidate, Patterns};
 use types::filter::Filters;
 use types::{Event, EventKind, Labels, Timestamp};
 
+use crate::{Error, ErrorKind, Parts};
 pub use disk::LayerSizes;
 pub use registries::{PulledImage, PushedImage, PushedLayer};
 pub use signatures::NewSignature;
 use users::{InUse, images_in_use};
-
-use crate::{Error, ErrorKind, Parts};
 
 /// The images of this machine, with their transfers from and to registries. Clones share all state.
 #[derive(Clone)]
@@ -95,7 +94,8 @@ impl Images {
         .await
     }
 
-    /// The images that match filters with the keys [`selection::image::KEYS`], with the names that match.
+    /// The images that match filters with the keys [`selection::image::KEYS`], with the names that
+    /// match.
     pub async fn select(&self, filters: Filters<'_>) -> Result<Vec<ListedImage>, Error> {
         let patterns = Patterns::new(filters.values("reference"))?;
         let selection = selection::prune::Selection::new(filters, Timestamp::now())?;
@@ -170,8 +170,8 @@ impl Images {
         removing.await
     }
 
-    /// Removes the selected unused images: those without a name, or `all`. Returns them and the number of
-    /// bytes that became free.
+    /// Removes the selected unused images: those without a name, or `all`. Returns them and the
+    /// number of bytes that became free.
     pub async fn prune(
         &self,
         all: bool,

@@ -1,8 +1,8 @@
 //! The API of a machine: its containers, images, volumes, plugins, networks and builds.
 //!
-//! Every front end calls [`MachineApi`], so each rule exists once. It takes and returns domain types, fails
-//! with one [`Error`], and knows no protocol. Each module also exports the types of its arguments and results,
-//! so that front ends need no other crate of `worker`.
+//! Every front end calls [`MachineApi`], so each rule exists once. It takes and returns domain
+//! types, fails with one [`Error`], and knows no protocol. Each module also exports the types of
+//! its arguments and results, so that front ends need no other crate of `worker`.
 //!
 //! | spawned task | ends |
 //! |---|---|

@@ -83,7 +83,7 @@ impl Networks {
         force: bool,
     ) -> Result<(), Error> {
         match self.parts()?.local.disconnect(container, network).await {
-            // Its removal has already disconnected it.
+            // The removal of the container has already disconnected it.
             Err(local::Error::Unknown(_)) if force => Ok(()),
             disconnected => Ok(disconnected?),
         }

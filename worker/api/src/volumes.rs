@@ -93,7 +93,8 @@ impl Volumes {
         Ok(self.store.remove(name).await?)
     }
 
-    /// The names of the unused volumes that pruning selects: those without a name of the user, or `all`.
+    /// The names of the unused volumes that pruning selects: those without a name of the user, or
+    /// `all`.
     pub async fn unused(&self, all: bool, filters: &Filters<'_>) -> Vec<String> {
         let volumes = self.select(filters).await.into_iter();
         volumes
@@ -102,8 +103,8 @@ impl Volumes {
             .collect()
     }
 
-    /// Removes those of the volumes that are still unused. Returns them and the number of bytes that became
-    /// free.
+    /// Removes those of the volumes that are still unused. Returns them and the number of bytes
+    /// that became free.
     pub async fn prune(&self, names: Vec<String>) -> Result<(Vec<String>, u64), Error> {
         Ok(self.store.prune(names).await?)
     }

@@ -20,7 +20,7 @@ use types::image_copies::ImageCopy;
 use types::logs::LogOptions;
 use types::node::{NODE_IMAGES_MAX, NodeDescription, NodeImage};
 use types::{Event, NodeId, Task, TaskId, Timestamp};
-use volume::VolumeStore;
+use volume::{HasRun, VolumeStore};
 
 use crate::HealthStatus;
 use crate::controller::ContainerController;
@@ -79,7 +79,7 @@ impl ContainerExecutor {
         let records = Records::open(&run_dir.join("records"))?;
         for task in records.tasks() {
             if let Some(record) = records.get(task) {
-                volumes.restore(task, record.task_name(task), record.volumes, true);
+                volumes.restore(task, record.task_name(task), record.volumes, HasRun::Possibly);
             }
         }
         let shared = Shared {
@@ -150,8 +150,8 @@ impl ContainerExecutor {
         types::LogDriver::of_task(spec.log_driver.as_ref(), &self.shared.log_driver)
     }
 
-    /// Describes the container of a task, without its ID and name. `image` is that of a container without
-    /// a service.
+    /// Describes the container of a task, without its ID and name. `image` is that of a container
+    /// without a service.
     pub async fn inspect(
         &self,
         task: Task,
@@ -159,8 +159,7 @@ impl ContainerExecutor {
         image: Option<ImageId>,
         with_size: bool,
     ) -> Result<ContainerDocument, executor::Error> {
-        let inspected = self.shared.inspect(Arc::new(task), container, image, with_size);
-        inspected.await
+        self.shared.inspect(Arc::new(task), container, image, with_size).await
     }
 
     /// The latest result of a running container's health check, if it has one.
@@ -174,8 +173,8 @@ impl ContainerExecutor {
         check.map(|_| self.shared.health.get(task).status)
     }
 
-    /// Describes something that happens now to the container of a task. `image` is only needed after the
-    /// container was removed.
+    /// Describes something that happens now to the container of a task. `image` is only needed
+    /// after the container was removed.
     pub fn event(&self, task: &Task, image: Option<ImageId>, action: &str) -> Event {
         self.shared.event(task, image, action)
     }
@@ -197,7 +196,8 @@ impl ContainerExecutor {
         self.shared.records.uses(image)
     }
 
-    /// All containers of this node, also those that are being created, with the images that they use.
+    /// All containers of this node, also those that are being created, with the images that they
+    /// use.
     pub fn container_images(&self) -> BTreeMap<TaskId, Vec<ImageId>> {
         self.shared.records.images()
     }
@@ -206,9 +206,10 @@ impl ContainerExecutor {
 #[boxed::future]
 impl Executor for ContainerExecutor {
     async fn describe(&self) -> Result<NodeDescription, executor::Error> {
-        // First, so that an error below does not cause an immediate retry.
-        drop(self.shared.lock_described_images().borrow_and_update());
-        drop(self.shared.lock_described_volumes().borrow_and_update());
+        // The changes are marked as seen first, so that an error below does not cause an immediate
+        // retry.
+        drop(self.shared.described_images.lock().borrow_and_update());
+        drop(self.shared.described_volumes.lock().borrow_and_update());
         let shared = Arc::clone(&self.shared);
         blocking(move || {
             let mut description = machine::describe(
@@ -229,8 +230,8 @@ impl Executor for ContainerExecutor {
     }
 
     async fn description_changed(&self) {
-        let mut images = self.shared.lock_described_images().clone();
-        let mut volumes = self.shared.lock_described_volumes().clone();
+        let mut images = self.shared.described_images.lock().clone();
+        let mut volumes = self.shared.described_volumes.lock().clone();
         tokio::select! {
             Ok(()) = images.changed() => {}
             Ok(()) = volumes.changed() => {}
@@ -294,7 +295,7 @@ let container = &conflict.container;
     }
 
     fn set_contents(&self, contents: Contents) {
-        *self.shared.lock_contents() = contents;
+        *self.shared.contents.lock() = contents;
     }
 
     fn set_image_sources(&self, sources: Arc<dyn ImageSources>) {
@@ -330,7 +331,7 @@ let container = &conflict.container;
     }
 
     fn pause(&self, is_paused: bool) {
-        self.shared.runtime.pause(is_paused);
+        self.shared.runtime.set_paused(is_paused);
     }
 
     fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller> {
@@ -340,7 +341,7 @@ let container = &conflict.container;
 
     async fn retain(&self, known: &BTreeSet<TaskId>) -> Result<(), executor::Error> {
         let _cleanup = self.shared.cleanup.lock().await;
-        let known = &(known | &*self.shared.locals());
+        let known = &(known | &*self.shared.locals.lock());
         let failed = |error: runtime::Error| executor::Error::fatal(&error);
         let runtime = &self.shared.runtime;
         let is_known = |id: &String| id.parse().is_ok_and(|task: TaskId| known.contains(&task));
@@ -364,7 +365,7 @@ let container = &conflict.container;
             existing.extend(self.shared.records.tasks());
         }
         self.shared.networks.retain(&existing, dns).await?;
-        // The record of an existing container keeps its image.
+        // After a failed removal, all records stay: they protect the images of existing containers.
         result?;
         let shared = Arc::clone(&self.shared);
         let known = known.clone();
@@ -374,7 +375,7 @@ let container = &conflict.container;
             let retained = shared.volumes.retain(|task| known.contains(&task));
             retained.map_err(|error| executor::Error::fatal(&error))?;
             if known.is_empty() {
-                // The next container creates it again.
+                // The next container creates the parent cgroup again.
                 shared.runtime.remove_cgroup_parent().map_err(failed)?;
             }
             Ok(())

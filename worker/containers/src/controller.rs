@@ -1,5 +1,17 @@
 //! Controller of a task: creates its container, finds it again after a restart, monitors and stops
 //! it.
+//!
+//! The agent calls the methods in this order. After a restart of the daemon, it continues at the
+//! recorded state of the task, and the controller finds the existing container by the ID of the
+//! task.
+//!
+//! ```text
+//! prepare    downloads images, acquires the resources, creates and connects the container
+//! start      executes the program, and waits until the container is healthy or listens
+//! wait       returns at the exit; stops the container of a service if it becomes unhealthy
+//! shutdown   sends the stop signal, and kills the container after the grace period
+//! remove     removes the container, and releases its resources
+//! ```
 
 mod creation;
 
@@ -10,7 +22,7 @@ use std::time::Duration;
 use background::blocking;
 use executor::{Controller, Error, Exit, LogStream};
 use futures::{StreamExt as _, stream};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use runtime::control::Phase;
 use runtime::{Container, ExitStatus, Step};
 use tokio::sync::watch;
@@ -38,7 +50,8 @@ const OOM_EXIT_CODE: i32 = 137;
 /// Delay between attempts to attach a running container to another network.
 const ADJUST_PAUSE: Duration = Duration::from_secs(1);
 
-/// Time after which users see that the creation of a container has not ended. It continues.
+/// Time after which `prepare` reports that the container is still being created. The creation
+/// continues.
 const CREATION_REPORTED_AFTER: Duration = Duration::from_secs(30);
 /// How long stopping a task waits for the creation of its container before it kills it.
 const CREATION_END_MAX: Duration = Duration::from_secs(5);
@@ -57,8 +70,8 @@ struct Inner {
     task: watch::Sender<Arc<Task>>,
     /// `None` for the task of a service.
     local: Option<Arc<LocalOptions>>,
-    /// The creation of the container, which continues if `prepare` is dropped. Stopping the container
-    /// must wait for it.
+    /// The creation of the container, which continues if `prepare` is dropped. Stopping the
+    /// container must wait for it.
     creation: tokio::sync::Mutex<Option<JoinHandle<Result<(), Error>>>>,
     /// Canceled when the task must stop, so that its creation no longer waits for volumes.
     stopping: CancellationToken,
@@ -140,17 +153,15 @@ impl Controller for ContainerController {
             return Err(self.inner.gone());
         };
         // A repeated start is rejected, and the result of the first one counts.
-        if container.phase().await.map_err(passing)? == Phase::Created {
+        if container.phase().await.map_err(temporary)? == Phase::Created {
             let shared = &self.inner.shared;
             let task = self.inner.task();
-            let tasks = &shared.volume_tasks;
-            let runtime = &shared.runtime;
-            tasks.wait_for_predecessor(&task, runtime).await?;
+            shared.volume_tasks.wait_for_predecessor(&task, &shared.runtime).await?;
             let turn = shared.turns.start().await;
             turn.run(self.inner.start(&container)).await?;
         }
         if let Some(exit) = self.inner.check_exit(&container).await? {
-            return judge(&exit).map(drop);
+            return task_result(&exit).map(drop);
         }
         if self.inner.local.is_some() {
             return Ok(());
@@ -177,9 +188,9 @@ impl Controller for ContainerController {
         let healthy = tokio::select! {
             healthy = ready => healthy,
             exit = container.wait() => {
-                let exit = exit.map_err(passing)?;
+                let exit = exit.map_err(temporary)?;
                 self.inner.note_exit(&exit).await;
-                return judge(&exit).map(drop);
+                return task_result(&exit).map(drop);
             }
         };
         match healthy {
@@ -192,7 +203,7 @@ impl Controller for ContainerController {
         let Some(container) = self.inner.find().await? else {
             return Err(self.inner.gone());
         };
-        // Without other information the container is running and healthy.
+        // The task was reported as running, so its container counts as healthy until a check fails.
         let readiness = self.inner.readiness().await;
         let problem = &self.inner.problem;
         let unhealthy = async {
@@ -214,9 +225,9 @@ impl Controller for ContainerController {
             never = self.inner.watch_memory(&container) => match never {},
             why = unhealthy => return Err(self.end_unhealthy(&why).await?),
         }
-        .map_err(passing)?;
+        .map_err(temporary)?;
         self.inner.note_exit(&exit).await;
-        judge(&exit)
+        task_result(&exit)
     }
 
     async fn shutdown(&self) -> Result<(), Error> {
@@ -231,13 +242,13 @@ impl Controller for ContainerController {
         });
         let grace = task.spec.container.stop_grace();
         let signal = signal.await;
-        let runs = container.exit_status().is_ok_and(|status| status.is_none());
-        if runs {
+        let is_running = container.exit_status().is_ok_and(|status| status.is_none());
+        if is_running {
             self.inner.report("kill", |event| event.with("signal", signal));
         }
-        let exit = container.stop(signal, grace).await.map_err(passing)?;
+        let exit = container.stop(signal, grace).await.map_err(temporary)?;
         self.inner.note_exit(&exit).await;
-        if runs {
+        if is_running {
             self.inner.report("stop", |event| event);
         }
         Ok(())
@@ -375,7 +386,7 @@ impl Inner {
                 let text = error.fault().map_or_else(String::new, ToString::to_string);
                 Err(Error::Fatal(format!("starting container failed: {text}")))
             }
-            Err(error) => Err(passing(error)),
+            Err(error) => Err(temporary(error)),
         }
     }
 
@@ -395,7 +406,7 @@ impl Inner {
             return Ok(Some(container));
         }
         let found = self.shared.runtime.attach(&self.id.to_string()).await;
-        let container = found.map_err(passing)?;
+        let container = found.map_err(temporary)?;
         self.observed.lock().container.clone_from(&container);
         Ok(container)
     }
@@ -410,7 +421,7 @@ impl Inner {
                 let runtime = self.shared.runtime.clone();
                 let id = self.id.to_string();
                 let interrupted = blocking(move || runtime.interrupt(&id)).await;
-                interrupted.map_err(passing)?;
+                interrupted.map_err(temporary)?;
                 drop(running.await);
             }
             *creation = None;
@@ -421,14 +432,15 @@ impl Inner {
 
     /// Returns the container's exit, if it has exited.
     async fn check_exit(&self, container: &Container) -> Result<Option<ExitStatus>, Error> {
-        let exit = container.exit_status().map_err(passing)?;
+        let exit = container.exit_status().map_err(temporary)?;
         if let Some(exit) = &exit {
             self.note_exit(exit).await;
         }
         Ok(exit)
     }
 
-    /// Notes the exit, and releases what others can use from now on. `remove` repeats this after errors.
+    /// Notes the exit, and releases what others can use from now on. `remove` repeats this after
+    /// errors.
     async fn note_exit(&self, exit: &ExitStatus) {
         if self.observed.lock().exit.is_some() {
             return;
@@ -456,13 +468,15 @@ impl Inner {
         self.observed.lock().exit = Some(exit.clone());
     }
 
-    /// Reports processes that the kernel kills for lack of memory while the container of a service continues.
+    /// Reports processes that the kernel kills for lack of memory while the container of a service
+    /// continues.
     async fn watch_memory(&self, container: &Container) -> Infallible {
         if self.local.is_some() {
             return std::future::pending().await;
         }
         let mut kills = container.oom_kills().await;
-        // An earlier call or daemon can have reported these. Otherwise, the end of the container does.
+        // Skips earlier kills, which an earlier call or daemon may have reported. Otherwise, the
+        // end of the container reports them.
         kills.take_new();
         loop {
             kills.next().await;
@@ -480,14 +494,14 @@ impl Inner {
         }
     }
 
-    /// The container was removed by another program.
+    /// The error for a container that another program has removed.
     fn gone(&self) -> Error {
         Error::Fatal(format!("{CONTAINER_MISSING}: {}", self.id))
     }
 }
 
 /// Converts the exit of a container to the result for its task.
-fn judge(exit: &ExitStatus) -> Result<Exit, Error> {
+fn task_result(exit: &ExitStatus) -> Result<Exit, Error> {
     match &exit.error {
         Some(fault) if fault.step == Step::ShimDied => {
             Err(Error::Fatal(format!("{CONTAINER_LOST}: {fault}")))
@@ -504,8 +518,8 @@ fn judge(exit: &ExitStatus) -> Result<Exit, Error> {
     }
 }
 
-/// The container's state is unknown. It still exists, so giving up the task would leave it running
-/// unnoticed.
-fn passing(error: runtime::Error) -> Error {
+/// Makes an error of the runtime temporary. The container may still run, and giving up the task
+/// would leave it running unnoticed.
+fn temporary(error: runtime::Error) -> Error {
     Error::temporary(&error)
 }

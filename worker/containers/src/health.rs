@@ -34,7 +34,7 @@ pub(crate) struct Probe {
     retries: u32,
 }
 
-/// The check of the spec, with the fields of the image's that it does not set.
+/// The check of the spec, with the values of the image's check for the fields that it does not set.
 pub(crate) fn merged(spec: Option<&Healthcheck>, image: &ImageConfig) -> Option<Healthcheck> {
     let (Some(own), Some(other)) = (spec, &image.healthcheck) else {
         return spec.or(image.healthcheck.as_ref()).cloned();
@@ -49,6 +49,7 @@ pub(crate) fn merged(spec: Option<&Healthcheck>, image: &ImageConfig) -> Option<
     })
 }
 
+/// Returns `own`, unless it is zero or empty.
 fn either<T: Default + PartialEq>(own: T, other: T) -> T {
     if own == T::default() { other } else { own }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use docker_wire::health::{Health, HealthResult, HealthStatus};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use types::TaskId;
 
 /// Number of results, as in Docker.
@@ -21,7 +21,7 @@ pub(crate) struct HealthLog {
 
 impl HealthLog {
     pub(crate) fn add(&self, result: HealthResult) {
-        let log = &mut self.lock().log;
+        let log = &mut self.health.lock().log;
         if log.len() == RESULTS_MAX {
             log.pop_front();
         }
@@ -30,7 +30,7 @@ impl HealthLog {
 
     /// Sets the number of failures, and the status if it is known. Reports a change.
     pub(crate) fn set(&self, status: Option<HealthStatus>, failing_streak: u32) {
-        let mut health = self.lock();
+        let mut health = self.health.lock();
         let before = health.status;
         health.status = status.unwrap_or(before);
         health.failing_streak = failing_streak;
@@ -41,11 +41,7 @@ impl HealthLog {
 
     /// Continues with a container that was healthy.
     pub(crate) fn resume(&self) {
-        self.lock().status = HealthStatus::Healthy;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Health> {
-        self.health.lock()
+        self.health.lock().status = HealthStatus::Healthy;
     }
 }
 
@@ -54,22 +50,17 @@ impl HealthLog {
 pub(crate) struct HealthLogs(Mutex<BTreeMap<TaskId, Weak<Mutex<Health>>>>);
 
 impl HealthLogs {
-    /// Adds the log of a container, which exists as long as the returned one.
+    /// Adds the log of a container, which stays registered until the returned log is dropped.
     pub(crate) fn add(&self, task: TaskId, report: Report) -> HealthLog {
         let health = Arc::default();
-        let mut logs = self.lock();
+        let mut logs = self.0.lock();
         logs.retain(|_, log| log.strong_count() > 0);
         logs.insert(task, Arc::downgrade(&health));
         HealthLog { health, report }
     }
 
     pub(crate) fn get(&self, task: TaskId) -> Health {
-        let log = self.lock().get(&task).and_then(Weak::upgrade);
+        let log = self.0.lock().get(&task).and_then(Weak::upgrade);
         log.map_or_else(Health::default, |log| log.lock().clone())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<TaskId, Weak<Mutex<Health>>>> {
-        // No code panics while it holds the lock, and each change is atomic.
-        self.0.lock()
     }
 }

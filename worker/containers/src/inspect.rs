@@ -39,8 +39,8 @@ struct Facts {
 }
 
 impl Shared {
-    /// Describes the container of a task, without its ID and name. `image` is that of a container without
-    /// a service.
+    /// Describes the container of a task, without its ID and name. `image` is that of a container
+    /// without a service.
     pub(crate) async fn inspect(
         self: &Arc<Self>,
         task: Arc<Task>,

@@ -12,6 +12,7 @@ use runtime::spec::{HostEntry, IoKind, Resources};
 use runtime::{Container, RuntimeSpec, Unsupported};
 use types::container_spec::{ContainerSpec, MountKind};
 use types::{Task, TaskId};
+use volume::HasRun;
 
 use crate::controller::ContainerController;
 use crate::resources::RESOURCES;
@@ -20,14 +21,14 @@ use crate::{ContainerExecutor, LocalOptions, names, plan};
 impl ContainerExecutor {
     /// Keeps a container whose other resources are unknown.
     pub fn keep_local(&self, task: TaskId) {
-        self.shared.locals().insert(task);
+        self.shared.locals.lock().insert(task);
     }
 
-    /// Registers a container, also when its name has changed: [`Executor::retain`] keeps it, and its images
-    /// and volumes are in use. `has_run` tells whether its program may have changed the volumes. Blocks.
-    pub fn restore_local(&self, task: &Task, image: ImageId, has_run: bool) {
+    /// Registers a container, also when its name has changed: [`Executor::retain`] keeps it, and
+    /// its images and volumes are in use. Blocks.
+    pub fn restore_local(&self, task: &Task, image: ImageId, has_run: HasRun) {
         let shared = &self.shared;
-        shared.locals().insert(task.id);
+        shared.locals.lock().insert(task.id);
         let mounted = plan::images(&task.spec.container.mounts)
             .filter_map(|mount| shared.images.resolve(&mount.image).ok());
         let images = std::iter::once(image).chain(mounted).collect();
@@ -37,21 +38,18 @@ impl ContainerExecutor {
             .filter(|mount| mount.kind == MountKind::Volume)
             .map(|mount| mount.source.clone())
             .collect();
-        let volume_store = &shared.volumes;
-        let name = task.name();
-        volume_store.restore(task.id, name, volumes, has_run);
-        volume_store.mark_local(task.id);
+        shared.volumes.restore(task.id, task.name(), volumes, has_run);
+        shared.volumes.mark_local(task.id);
     }
 
-    /// Checks the signatures of the image of a new container and of those that it mounts, if the swarm
-    /// requires it.
+    /// Checks the signatures of the image of a new container and of those that it mounts, if the
+    /// swarm requires it.
     pub async fn verify_local(&self, spec: &ContainerSpec, image: ImageId) -> Result<(), Error> {
         let Some(puller) = &self.shared.puller else {
             return Ok(());
         };
-        let mounted = plan::images(&spec.mounts);
-        // Others report a missing image.
-        let mounted = mounted.filter_map(|mounted| {
+        // The creation of the container reports a missing image.
+        let mounted = plan::images(&spec.mounts).filter_map(|mounted| {
             Some((self.shared.images.resolve(&mounted.image).ok()?, mounted.image))
         });
         let mut images = vec![(image, spec.image.to_string())];
@@ -68,7 +66,7 @@ impl ContainerExecutor {
     /// # Errors
     /// If its spec is invalid for its image, or the disk is full.
     pub async fn create_local(&self, task: Arc<Task>, options: LocalOptions) -> Result<(), Error> {
-        // A cleanup that has already begun does not know the container.
+        // A cleanup that has already begun does not know the new container, and would remove it.
         let _cleanup = self.shared.cleanup.lock().await;
         let executor = self.clone();
         let new = Arc::clone(&task);
@@ -83,7 +81,7 @@ impl ContainerExecutor {
         let shared = &self.shared;
         let image = options.image;
         let failed = |error: image::Error| Error::fatal(&error);
-        self.restore_local(task, image, false);
+        self.restore_local(task, image, HasRun::Never);
         for mount in plan::images(&task.spec.container.mounts) {
             shared.images.resolve(&mount.image).map_err(failed)?;
         }
@@ -161,7 +159,7 @@ impl ContainerExecutor {
     pub async fn remove_local(&self, task: &Arc<Task>) -> Result<(), Error> {
         self.controller(Arc::clone(task)).remove().await?;
         self.shared.networks.remove_container(task.id);
-        self.shared.locals().remove(&task.id);
+        self.shared.locals.lock().remove(&task.id);
         Ok(())
     }
 
@@ -173,7 +171,7 @@ impl ContainerExecutor {
     }
 }
 
-/// Whether limits are worth the time for creating a cgroup.
+/// Whether some nodes cannot apply these limits. Only then is a trial with a cgroup worth its time.
 fn depend_on_the_node(limits: &Resources) -> bool {
     let mut of_devices = limits.io_limits.iter();
     !(limits.cpuset_cpus.is_empty() && limits.cpuset_mems.is_empty())

@@ -39,7 +39,8 @@ impl From<Container> for ContainerFiles {
     }
 }
 
-/// A user of volumes with an ID of its own, so that plugins count it apart from a run of the container.
+/// A user of volumes with an ID of its own, so that plugins count it apart from a run of the
+/// container.
 struct VolumeUser {
     shared: Arc<Shared>,
     id: TaskId,
@@ -50,7 +51,7 @@ impl VolumeUser {
         let id = TaskId::generate(&mut OsRandom);
         // A cleanup that has already begun would release its volumes.
         let _cleanup = shared.cleanup.lock().await;
-        shared.locals().insert(id);
+        shared.locals.lock().insert(id);
         Self { shared: Arc::clone(shared), id }
     }
 }
@@ -61,13 +62,13 @@ impl Drop for VolumeUser {
         if let Err(error) = self.shared.volumes.release(self.id) {
             tracing::warn!(%error, "failed to release the volumes of a copy");
         }
-        self.shared.locals().remove(&self.id);
+        self.shared.locals.lock().remove(&self.id);
     }
 }
 
 impl ContainerExecutor {
-    /// Fills the empty volumes of a new container with the files of its image. Those that depend on a
-    /// plugin, a server or an existing subpath wait for the first copy or start.
+    /// Fills the empty volumes of a new container with the files of its image. Volumes that depend
+    /// on a plugin, a server or an existing subpath wait for the first copy or start.
     pub async fn fill_local_volumes(&self, task: &Arc<Task>, image: ImageId) -> Result<(), Error> {
         let shared = Arc::clone(&self.shared);
         let new = Arc::clone(task);
@@ -85,8 +86,8 @@ impl ContainerExecutor {
         Ok(())
     }
 
-    /// Provides the mounts of a container that does not run. With `is_new`, it also gets the directories and
-    /// the files in empty volumes that its first start would make.
+    /// Provides the mounts of a container that does not run. With `is_new`, it also gets the
+    /// directories and the files in empty volumes that its first start would make.
     pub async fn local_files(
         &self,
         task: &Arc<Task>,
@@ -141,7 +142,8 @@ impl ContainerExecutor {
             let prepared = async { filling.transfer_files(&request)?.finish().await };
             prepared.await.map_err(|error| Error::fatal(&error))?;
         }
-        // Otherwise the next container would discard them as an interrupted copy, with the files of the user.
+        // Marks the copied files as complete. Otherwise the next container would discard them as an
+        // interrupted copy, together with the files of the user.
         let store = shared.volumes.clone();
         let id = user.id;
         let completed = blocking(move || store.complete(id)).await;

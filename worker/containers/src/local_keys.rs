@@ -1,5 +1,5 @@
-//! The trusted keys for containers without a service and for builds. They are stored, because both also work
-//! while no manager is reachable.
+//! The trusted keys for containers without a service and for builds. They are stored, because both
+//! also work while no manager is reachable.
 
 use std::io;
 use std::path::{Path, PathBuf};

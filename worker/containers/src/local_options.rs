@@ -26,7 +26,7 @@ pub struct LocalOptions {
     pub storage_bytes: Option<u64>,
     /// Parent cgroup; empty for that of the runtime.
     pub cgroup_parent: String,
-    /// For the programs that prepare it.
+    /// Annotations for the hooks that prepare the container.
     pub annotations: Labels,
     /// Whether it has the user namespace of the node.
     pub without_user_namespace: bool,
@@ -47,7 +47,7 @@ pub struct LocalOptions {
     pub without_shm: bool,
     pub system_paths: Option<SystemPaths>,
     pub cpu_period_us: Option<u64>,
-    /// For its health check; empty for that of the image.
+    /// Shell for its health check; empty for that of the image.
     pub shell: Vec<String>,
     pub terminal_size: Option<TerminalSize>,
 }
@@ -114,7 +114,8 @@ impl LocalOptions {
         spec.without_user_namespace = self.without_user_namespace;
     }
 
-    /// With cgroup version 2, a container sees the cgroups of its namespace: here, all of them. Blocks.
+    /// With cgroup version 2, a container sees the cgroups of its namespace: here, all of them.
+    /// Blocks.
     fn share_cgroups(&self, spec: &mut RuntimeSpec, task: &Task) {
         spec.shares_cgroups = true;
         let mounts = task.spec.container.mounts.iter();
@@ -124,7 +125,8 @@ impl LocalOptions {
         if is_replaced || !Path::new(CGROUPS).join("cgroup.controllers").exists() {
             return;
         }
-        // A new mount in this namespace would reset the options of the node's one.
+        // The node's mount is bound, because a new mount in its cgroup namespace would reset the
+        // options of the existing one.
         spec.mounts.push(RuntimeMount {
             target: CGROUPS.to_owned(),
             source: MountSource::Bind {

@@ -1,4 +1,12 @@
 //! Streams the logs of a container to the agent and to users of the node.
+//!
+//! ```text
+//! Opening -> Reading -> Done                           without `follow`, or after the exit
+//! Opening -> Reading -> Following -> Reading -> Done   with `follow`
+//! ```
+//!
+//! `Reading` returns the lines that exist, and `Following` waits for new ones. When the container
+//! exits, a second `Reading` returns the rest.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,10 +31,11 @@ pub use formatted::LineFormat;
 const BATCH_LINES_MAX: usize = 256;
 /// Maximum size of a batch in bytes, except for a single longer line.
 const BATCH_BYTES_MAX: usize = 32 << 10;
-/// Number of batches that are read at once: switching to a blocking thread costs as much as reading one.
+/// Number of batches that are read at once: switching to a blocking thread costs as much as reading
+/// one.
 const BATCHES_READ_MAX: usize = 16;
-/// Maximum length of a line. Longer ones are sent in parts, because a program may never end its line. Must
-/// be below half the credit of a log reader.
+/// Maximum length of a line. Longer ones are sent in parts, because a program may never end its
+/// line. Must be below half the credit of a log reader.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 impl Shared {
@@ -56,23 +65,25 @@ impl Shared {
 pub(crate) fn stream(container: Container, options: LogOptions, details: Labels) -> LogStream {
     Box::pin(stream::try_unfold(
         StreamState::Opening(container, options, details),
-        |state| async move {
-            let mut state = state;
+        |mut state| async move {
             loop {
                 let was_following = matches!(state, StreamState::Following(_));
                 let (next, lines) = state.step().await?;
                 let has_caught_up = !was_following && matches!(next, StreamState::Following(_));
-                match (next, lines.is_empty() && !has_caught_up) {
-                    (next, false) => return Ok(Some((lines, next))),
-                    (StreamState::Done, true) => return Ok(None),
-                    (next, true) => state = next,
+                // An empty batch marks the end of the existing lines for a client that follows.
+                if !lines.is_empty() || has_caught_up {
+                    return Ok(Some((lines, next)));
                 }
+                if matches!(next, StreamState::Done) {
+                    return Ok(None);
+                }
+                state = next;
             }
         },
     ))
 }
 
-/// A line that explains why there are no others. An error would not reach readers that follow.
+/// A line that explains why the logs cannot be read. An error would not reach readers that follow.
 fn unreadable(driver: &str) -> LogLine {
     let text = format!("the log driver {driver} of this node does not support reading");
     LogLine {
@@ -98,7 +109,7 @@ struct Reading {
     options: LogOptions,
     reader: Reader,
     lines: Lines,
-    /// Batches that were read in advance. An empty one is the end.
+    /// Batches that were read in advance. An empty batch marks the end.
     batches: VecDeque<Result<Vec<LogLine>, Error>>,
     /// Whether the container had exited before the log was read to its end.
     has_ended: bool,
@@ -185,7 +196,7 @@ impl Reading {
     }
 
     fn next(&mut self) -> Result<Option<LogLine>, Error> {
-        while let Some(record) = there(self.reader.next())? {
+        while let Some(record) = unless_removed(self.reader.next())? {
             if let Some(line) = self.lines.take(record) {
                 return Ok(Some(line));
             }
@@ -200,7 +211,7 @@ impl Reading {
         }
         let Self { container, options, reader, mut lines, .. } = *self;
         let follower = Follower::new(&container.log_dir(), reader);
-        let Some(follower) = there(follower.map(Some))? else {
+        let Some(follower) = unless_removed(follower.map(Some))? else {
             return Ok((StreamState::Done, lines.finish()));
         };
         let waiting = container.clone();
@@ -221,7 +232,7 @@ impl Following {
         let mut batch = Vec::new();
         let mut bytes = 0;
         let mut next = tokio::select! {
-            record = self.follower.next() => there(record.map(Some))?,
+            record = self.follower.next() => unless_removed(record.map(Some))?,
             // A container that cannot be waited for has no further output.
             _ended = &mut self.ended => return Ok((self.at_end(), batch)),
         };
@@ -236,7 +247,7 @@ impl Following {
             if batch.len() >= BATCH_LINES_MAX || bytes >= BATCH_BYTES_MAX {
                 break;
             }
-            next = there(self.follower.try_next())?;
+            next = unless_removed(self.follower.try_next())?;
         }
         Ok((StreamState::Following(self), batch))
     }
@@ -255,7 +266,7 @@ impl Following {
 }
 
 /// Treats a log that was removed with its container as ended.
-fn there<T>(read: std::io::Result<Option<T>>) -> Result<Option<T>, Error> {
+fn unless_removed<T>(read: std::io::Result<Option<T>>) -> Result<Option<T>, Error> {
     match read {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         read => read.map_err(|error| Error::fatal(&error)),

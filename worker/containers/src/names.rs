@@ -12,7 +12,8 @@ use types::container_spec::{DOMAIN_NAME, HostAddress};
 use types::network::NetworkTarget;
 use types::{Task, Text};
 
-/// Lines of `/etc/hosts`: those of the spec, then the container's hostname with its `own` addresses.
+/// Lines of `/etc/hosts`: those of the spec, then the container's hostname with its `own`
+/// addresses.
 pub(crate) fn hosts(
     task: &Task,
     hostname: &str,
@@ -65,7 +66,7 @@ fn host_gateway(task: &Task, sandbox: Option<&Sandbox>) -> Option<IpAddr> {
 
 fn is_on_host_network(task: &Task) -> bool {
     let mut networks = task.spec.networks.iter();
-    networks.any(|one| one.target == NetworkTarget::Host)
+    networks.any(|network| network.target == NetworkTarget::Host)
 }
 
 /// Content of `/etc/resolv.conf`: the embedded DNS server on user-defined networks, otherwise the
@@ -90,8 +91,8 @@ pub(crate) fn resolver(
     Some(Dns { nameservers: conf.servers, search: conf.search, options: conf.options })
 }
 
-/// Replaces the DNS settings of a running container whose networks have changed, unless one of its programs
-/// has written its own. Blocks.
+/// Replaces the DNS settings of a running container whose networks have changed, unless one of its
+/// programs has written its own. Blocks.
 pub(crate) fn update_resolver(
     path: &Path,
     task: &Task,
@@ -107,11 +108,12 @@ pub(crate) fn update_resolver(
         return Ok(());
     };
     let present = ResolvConf::parse(&std::fs::read_to_string(path)?).servers;
-    // Those of a container with other networks.
+    // The file is unchanged if it has the servers that the daemon writes with or without
+    // user-defined networks.
     let is_generated =
         present == [IpAddr::from(DNS_ADDRESS)] || Some(&present) == servers(None).as_ref();
     if is_generated && present != dns.nameservers {
-        // The container has mounted this file, so it cannot be another one.
+        // The container has mounted this file, so it must be changed in place.
         std::fs::write(path, dns.to_string())
     } else {
         Ok(())

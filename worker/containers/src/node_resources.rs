@@ -62,7 +62,7 @@ impl NodeResources {
             };
             let is_free = |name: &&String| {
                 let mut used = used.clone().filter_map(|names| names.get(kind)).flatten();
-                !used.any(|one| one == *name)
+                !used.any(|taken| taken == *name)
             };
             let number = usize::try_from(*number).unwrap_or(usize::MAX);
             let free: Vec<String> = names.iter().filter(is_free).take(number).cloned().collect();

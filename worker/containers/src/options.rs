@@ -28,7 +28,8 @@ pub struct Options {
     /// Parent cgroup of the containers, relative to the root of each hierarchy. Nodes on the same
     /// machine need different ones.
     pub cgroup_parent: String,
-    /// Host IDs of the containers' users. Without them, containers use the user namespace of the host.
+    /// Host IDs of the containers' users. Without them, containers use the user namespace of the
+    /// host.
     pub userns_remap: Option<IdRange>,
     /// Whether containers have SELinux labels, if the node supports them.
     pub selinux_enabled: bool,

@@ -11,6 +11,7 @@ use runtime::RuntimeSpec;
 use runtime::spec::{
     CapabilityChanges, CpuQuota, Namespace, Resources, Rlimit, SHM_SIZE_BYTES, Seccomp,
 };
+use template::task::{self, HostnameError, TaskNode, expand};
 use types::container_spec::{
     AppArmorMode, Capability, MountKind, Privileges, SeccompMode, SeccompOptions, Signal, Sysctl,
     Ulimit, Variable, WorkingDirectory,
@@ -23,8 +24,6 @@ use types::network::{NetworkAttachmentSpec, NetworkTarget};
 use types::resources::ResourceRequirements;
 use types::{ContainerSpec, Labels, Platform, Task, Text};
 use volume::VolumeRequest;
-
-use template::task::{self, HostnameError, TaskNode, expand};
 
 pub mod cdi;
 mod host;
@@ -95,8 +94,13 @@ pub(crate) fn plan(
     })
 }
 
-/// The complete pattern makes sure that a new option has an effect.
-fn runtime_spec(task: &Task, node: TaskNode<'_>, of: &ImageConfig) -> Result<RuntimeSpec, Error> {
+/// The specification for the runtime. The pattern names every field, so that a new option cannot be
+/// forgotten.
+fn runtime_spec(
+    task: &Task,
+    node: TaskNode<'_>,
+    image: &ImageConfig,
+) -> Result<RuntimeSpec, Error> {
     let ContainerSpec {
         command,
         args,
@@ -133,12 +137,13 @@ fn runtime_spec(task: &Task, node: TaskNode<'_>, of: &ImageConfig) -> Result<Run
     } = &task.spec.container;
     let network = network(task)?;
     Ok(RuntimeSpec {
-        args: self::args(command, args, of)?,
-        env: self::env(env, &of.env, task, node)?,
-        cwd: cwd(either(dir, &of.working_dir))?,
-        user: either(user, &of.user).to_owned(),
+        args: self::args(command, args, image)?,
+        env: self::env(env, &image.env, task, node)?,
+        cwd: cwd(either(dir, &image.working_dir))?,
+        user: either(user, &image.user).to_owned(),
         additional_groups: groups.clone(),
-        // The runtime's default is the start of the container's ID, or the node's name on its network.
+        // The runtime's default is the start of the container's ID, or the node's name on its
+        // network.
         hostname: task::hostname(task, node)?,
         docker_id: crate::container_id(task.id),
         readonly_rootfs: *read_only,
@@ -191,7 +196,8 @@ pub fn whole_command(spec: &ContainerSpec, image: &ImageConfig) -> Vec<String> {
 fn args(command: &[String], args: &[String], image: &ImageConfig) -> Result<Vec<String>, Error> {
     let (program, arguments) = self::command(command, args, image);
     let whole = [program, arguments].concat();
-    // An empty program only fails at the start: `docker create IMAGE ""` is common for copying files.
+    // An empty program only fails at the start: `docker create IMAGE ""` is common for copying
+    // files.
     if whole.is_empty() {
         return Err(Error::NoCommand);
     }
@@ -205,8 +211,8 @@ pub(crate) fn command<'a>(
     args: &'a [String],
     image: &'a ImageConfig,
 ) -> (&'a [String], &'a [String]) {
-    // A single empty string is how an image resets the entrypoint of its parent, and a container that of its
-    // image.
+    // A single empty string is how an image resets the entrypoint of its parent, and a container
+    // that of its image.
     let reset = |entrypoint: &'a [String]| match entrypoint {
         [only] if only.is_empty() => &[],
         entrypoint => entrypoint,
@@ -241,7 +247,7 @@ fn env(
         // An image can have a name twice, and the last one counts.
         match env.iter().rposition(is_same) {
             Some(at) => env[at] = entry,
-            // Kept although nothing is removed, because the runtime has its own defaults.
+            // A name without a value is kept too, so that it removes a default of the runtime.
             None => env.push(entry),
         }
     }
@@ -273,7 +279,8 @@ fn rlimit(ulimit: &Ulimit) -> Result<Rlimit, Error> {
     Ok(Rlimit { name: ulimit.name.to_string(), soft, hard })
 }
 
-/// The limits of a container without a service. Its reservation is for the kernel, not for a scheduler.
+/// The limits of a container without a service. Its reservation is for the kernel, not for a
+/// scheduler.
 pub(crate) fn local_resources(
     requested: &ResourceRequirements,
     cpu_period_us: Option<u64>,
@@ -351,14 +358,14 @@ fn network(task: &Task) -> Result<Namespace, Error> {
     for NetworkAttachmentSpec { target, .. } in &task.spec.networks {
         let is_available = match target {
             NetworkTarget::Host | NetworkTarget::None | NetworkTarget::Bridge => true,
-            NetworkTarget::Id(id) => given.iter().any(|one| one.network == *id),
+            NetworkTarget::Id(id) => given.iter().any(|attachment| attachment.network == *id),
             NetworkTarget::Unresolved(_) => false,
         };
         if !is_available {
             return Err(Error::Network(target.to_string()));
         }
     }
-    let mut targets = task.spec.networks.iter().map(|one| &one.target);
+    let mut targets = task.spec.networks.iter().map(|network| &network.target);
     if !targets.clone().any(|target| *target == NetworkTarget::Host) {
         Ok(Namespace::Own)
     } else if targets.all(|target| *target == NetworkTarget::Host) {

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// health check can contain the time.
 const CHANGE_PAUSE: Duration = Duration::from_secs(10);
 
-/// Empty without a problem.
+/// The present problem of a container. Its text is empty if there is none.
 #[derive(Default)]
 pub(crate) struct Problem {
     text: watch::Sender<String>,
@@ -24,8 +24,7 @@ impl Problem {
 
     /// Sets the problem, unless another one was set a short time ago. The caller repeats it.
     pub(crate) fn set(&self, text: String) {
-        // No code panics while it holds the lock.
-        let mut changed_at = { self.changed_at.lock() };
+        let mut changed_at = self.changed_at.lock();
         if *self.text.borrow() != text && changed_at.is_none_or(|at| at.elapsed() >= CHANGE_PAUSE) {
             *changed_at = Some(Instant::now());
             self.text.send_replace(text);

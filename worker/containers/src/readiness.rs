@@ -1,5 +1,5 @@
-//! Readiness of containers without a health check: they are ready once they listen on a port. Those with routes
-//! must do so in addition to their health check.
+//! Readiness of containers without a health check: they are ready once they listen on a port.
+//! Containers with routes must listen even if they have a health check.
 //!
 //! Otherwise, clients would reach tasks whose program has not opened its sockets yet.
 
@@ -18,8 +18,8 @@ use types::route::Route;
 use crate::problem::Problem;
 use crate::sockets;
 
-/// Maximum time until a container without routes listens. Afterward it counts as ready, because a port can be
-/// exposed without being used.
+/// Maximum time until a container without routes listens. Afterward it counts as ready, because a
+/// port can be exposed without being used.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum time between the first and the last port on which it listens.
@@ -58,8 +58,8 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    /// The published and routed ports of a task. If there are none, the ports that its image exposes to the
-    /// networks of the task.
+    /// The published and routed ports of a task. If there are none, the ports that its image
+    /// exposes to the networks of the task.
     pub(crate) fn new(task: &Task, endpoints: &EndpointTable, exposed: &[String]) -> Self {
         let service = endpoints.services.get(&task.service_id);
         let ingress = service.iter().flat_map(|service| &service.ports);
@@ -83,8 +83,9 @@ impl Ports {
         Self { ports, are_published, routed, listen_timeout: task.listen_timeout }
     }
 
-    /// Waits until a container with routes listens. A new version needs all of their ports, and fails with the
-    /// reason after its time. Otherwise one port is enough, so that a wrong route does not take down the others.
+    /// Waits until a container with routes listens. A new version needs all of their ports, and
+    /// fails when its listen timeout has passed. Otherwise one port is enough, so that a wrong
+    /// route does not take down the others.
     pub(crate) async fn until_routed(&self, pid: i32, problem: &Problem) -> Result<(), String> {
         let started = Instant::now();
         let mut sockets = Sockets::of(pid);
@@ -146,8 +147,8 @@ impl Ports {
         }
     }
 
-    /// Whether ports are published, but the container listens on none. Some programs only open a part
-    /// of them, and others on request.
+    /// Whether ports are published, but the container listens on none. Some programs only open a
+    /// part of them, and others on request.
     async fn must_listen(&self, sockets: &mut Sockets) -> bool {
         let count = self.ports.len();
         self.are_published && count > 0 && self.closed(sockets).await == count
@@ -190,8 +191,9 @@ impl Sockets {
         }
     }
 
-    /// Ports on which programs listen for other machines. The kernel searches all connections of the
-    /// node for them, which takes milliseconds. This is only repeated if the number of sockets differs.
+    /// Ports on which programs listen for other machines. The kernel searches all connections of
+    /// the node for them, which takes milliseconds. This is only repeated if the number of sockets
+    /// differs.
     async fn listening(&mut self) -> &BTreeSet<(Protocol, u16)> {
         let numbers = numbers_of_sockets(&self.net);
         let is_current = |(known, at): &(String, Instant)| {

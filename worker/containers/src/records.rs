@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use files::failed_to;
 use image::ImageId;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use types::container_spec::DnsConfig;
 use types::docker_names::{NODE_ID_LABEL, SERVICE_NAME_LABEL, TASK_NAME_LABEL};
@@ -29,7 +29,7 @@ pub(crate) struct Record {
     /// Names of its volumes.
     #[serde(default)]
     pub(crate) volumes: Vec<String>,
-    /// Stop signal, because the image may be removed.
+    /// The stop signal is stored, because the image that defines it may be removed.
     pub(crate) stop_signal: i32,
     pub(crate) labels: Labels,
     /// Whether the program may have started. A container lost before that can be created again.
@@ -129,8 +129,9 @@ impl Records {
             };
             if let Some(record) = records.get(task) {
                 records.insert(task, &record);
-                // If the container has exited in the meantime, its controller releases them.
-                records.reserved().insert(task, record.resources);
+                // If the container has exited in the meantime, its controller releases its
+                // resources.
+                records.reserved.lock().insert(task, record.resources);
             }
         }
         Ok(records)
@@ -140,37 +141,36 @@ impl Records {
     /// remove them: see [`crate::ContainerExecutor::image_in_use`].
     pub(crate) fn claim(&self, task: TaskId, images: Vec<ImageId>) {
         let slot = ServiceSlot::default();
-        self.claims().insert(task, Claim { images, slot });
+        self.claims.lock().insert(task, Claim { images, slot });
     }
 
     /// Tasks with a record.
     pub(crate) fn tasks(&self) -> Vec<TaskId> {
-        self.claims().keys().copied().collect()
+        self.claims.lock().keys().copied().collect()
     }
 
     /// The images of all containers, each starting with its own.
     pub(crate) fn images(&self) -> BTreeMap<TaskId, Vec<ImageId>> {
-        let claims = self.claims();
+        let claims = self.claims.lock();
         let images = claims.iter().map(|(task, claim)| (*task, claim.images.clone()));
         images.collect()
     }
 
     /// The image from which a container was created.
     pub(crate) fn image_of(&self, task: TaskId) -> Option<ImageId> {
-        self.claims().get(&task)?.images.first().copied()
+        self.claims.lock().get(&task)?.images.first().copied()
     }
 
     /// The slots of all containers.
     pub(crate) fn slots(&self) -> BTreeMap<TaskId, ServiceSlot> {
-        let claims = self.claims();
-        let slots = claims.iter();
-        slots.map(|(task, slot)| (*task, slot.slot.clone())).collect()
+        let claims = self.claims.lock();
+        claims.iter().map(|(task, claim)| (*task, claim.slot.clone())).collect()
     }
 
     fn insert(&self, task: TaskId, record: &Record) {
         let images = record.images();
         let slot = ServiceSlot::of(&record.labels);
-        self.claims().insert(task, Claim { images, slot });
+        self.claims.lock().insert(task, Claim { images, slot });
     }
 
     /// Reserves generic resources for a container that is about to be created.
@@ -180,7 +180,7 @@ impl Records {
         node: &NodeResources,
         requested: &GenericResources,
     ) -> Result<ReservedNames, String> {
-        let mut reserved = self.reserved();
+        let mut reserved = self.reserved.lock();
         reserved.remove(&task);
         let names = node.select(requested, reserved.values())?;
         reserved.insert(task, names.clone());
@@ -189,7 +189,7 @@ impl Records {
 
     /// Releases the generic resources of a container that has exited. Blocks.
     pub(crate) fn release(&self, task: TaskId) -> io::Result<()> {
-        self.reserved().remove(&task);
+        self.reserved.lock().remove(&task);
         let record = self.get(task);
         if let Some(record) = record.filter(|record| !record.resources.is_empty()) {
             // Otherwise the next daemon would reserve them again.
@@ -226,8 +226,8 @@ impl Records {
     /// Removes a record. Blocks.
     pub(crate) fn remove(&self, task: TaskId) -> io::Result<()> {
         files::remove(&self.path(task))?;
-        self.claims().remove(&task);
-        self.reserved().remove(&task);
+        self.claims.lock().remove(&task);
+        self.reserved.lock().remove(&task);
         Ok(())
     }
 
@@ -246,17 +246,7 @@ impl Records {
 
     /// Whether a container uses `image`, or is about to.
     pub(crate) fn uses(&self, image: &ImageId) -> bool {
-        self.claims().values().any(|claim| claim.images.contains(image))
-    }
-
-    fn claims(&self) -> MutexGuard<'_, BTreeMap<TaskId, Claim>> {
-        // No code panics while it holds the lock, and each change is atomic.
-        self.claims.lock()
-    }
-
-    fn reserved(&self) -> MutexGuard<'_, BTreeMap<TaskId, ReservedNames>> {
-        // No code panics while it holds the lock, and each change is atomic.
-        self.reserved.lock()
+        self.claims.lock().values().any(|claim| claim.images.contains(image))
     }
 
     fn path(&self, task: TaskId) -> PathBuf {

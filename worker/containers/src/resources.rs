@@ -1,8 +1,8 @@
 //! Everything that a container needs, on one page.
 //!
-//! The controller acquires the resources in the order of [`RESOURCES`] and creates the container. Everything
-//! afterwards happens in the opposite order: connecting the container, and releasing the resources after
-//! an error, after the exit and when the task is removed.
+//! The controller acquires the resources in the order of [`RESOURCES`] and creates the container.
+//! Everything afterwards happens in the opposite order: connecting the container, and releasing the
+//! resources after an error, after the exit and when the task is removed.
 
 use std::sync::Arc;
 
@@ -46,8 +46,9 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
 
 /// Something that a container needs.
 ///
-/// The daemon can crash at any point, and the next one begins again. Repeating a request therefore has no
-/// further effect, and a release includes what earlier daemons and failed requests have left.
+/// The daemon can crash at any point, and the next one begins again. Repeating a request therefore
+/// has no further effect, and a release includes what earlier daemons and failed requests have
+/// left.
 #[boxed::future]
 pub(crate) trait Resource: Sync {
     /// Acquires the resource for a container that is about to be created.
@@ -117,7 +118,8 @@ impl Preparation {
     /// Waits for `ready`, unless the task must stop.
     async fn unless_stopped<T>(&self, ready: impl Future<Output = T>) -> Result<T, Error> {
         tokio::select! {
-            // A repeated request succeeds after an early stop, if it does not have to wait.
+            // `ready` is polled first, so that a repeated request that need not wait also succeeds
+            // after an early stop.
             biased;
             ready = ready => Ok(ready),
             () = self.stopping.cancelled() => Err(Error::Fatal("the task was stopped".to_owned())),

@@ -9,7 +9,7 @@ use executor::Contents;
 use image::{ImageId, ImageStore};
 use image_transfer::{ImagePermissions, ImagePuller};
 use network_services::Networks;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use runtime::Runtime;
 use template::task::TaskNode;
 use tokio::sync::watch;
@@ -35,11 +35,11 @@ pub(crate) struct Shared {
     pub(crate) images: ImageStore,
     pub(crate) puller: Option<ImagePuller>,
     pub(crate) image_permissions: ImagePermissions,
-    /// Has seen the images in the last description.
+    /// Shows whether the images have changed since the last description of the node.
     pub(crate) described_images: Mutex<watch::Receiver<()>>,
     pub(crate) records: Records,
     pub(crate) volumes: VolumeStore,
-    /// Has seen the volumes in the last description.
+    /// Shows whether the volumes have changed since the last description of the node.
     pub(crate) described_volumes: Mutex<watch::Receiver<()>>,
     pub(crate) volume_tasks: VolumeTasks,
     pub(crate) health: HealthLogs,
@@ -54,6 +54,7 @@ pub(crate) struct Shared {
     pub(crate) log_driver: LogDriver,
     pub(crate) warnings: Vec<Finding>,
     pub(crate) events: Journal,
+    /// Secrets and configs from the managers.
     pub(crate) contents: Mutex<Contents>,
     /// Containers without a service.
     pub(crate) locals: Mutex<BTreeSet<TaskId>>,
@@ -64,31 +65,6 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Secrets and configs from the managers.
-    pub(crate) fn contents(&self) -> Contents {
-        self.lock_contents().clone()
-    }
-
-    pub(crate) fn lock_contents(&self) -> MutexGuard<'_, Contents> {
-        // No code panics while it holds the lock, and each change is atomic.
-        self.contents.lock()
-    }
-
-    pub(crate) fn lock_described_images(&self) -> MutexGuard<'_, watch::Receiver<()>> {
-        let images = self.described_images.lock();
-        images
-    }
-
-    pub(crate) fn lock_described_volumes(&self) -> MutexGuard<'_, watch::Receiver<()>> {
-        let volumes = self.described_volumes.lock();
-        volumes
-    }
-
-    pub(crate) fn locals(&self) -> MutexGuard<'_, BTreeSet<TaskId>> {
-        // No code panics while it holds the lock, and each change is atomic.
-        self.locals.lock()
-    }
-
     /// See [`crate::ContainerExecutor::event`].
     pub(crate) fn event(&self, task: &Task, image: Option<ImageId>, action: &str) -> Event {
         let image = image.or_else(|| self.records.image_of(task.id));

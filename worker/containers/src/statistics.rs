@@ -44,7 +44,7 @@ fn by_slot(
     for (id, usage) in usage {
         // A container without a record is being removed.
         let slot = id.parse().ok().and_then(|task: TaskId| slots.get(&task));
-        // Those without a service belong to no series.
+        // Containers without a service belong to no series.
         let Some(slot) = slot.filter(|slot| !slot.service.is_empty()) else {
             continue;
         };

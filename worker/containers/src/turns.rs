@@ -1,7 +1,7 @@
 //! Limits the number of containers that the node creates, starts and removes at the same time.
 //!
-//! Only work of the node itself counts. A task that waits for a registry, a volume, a port or a health
-//! check has no turn, so that others can start and restart meanwhile.
+//! Only work of the node itself counts. A task that waits for a registry, a volume, a port or a
+//! health check has no turn, so that others can start and restart meanwhile.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Turns per CPU: enough to keep the CPUs busy while some tasks wait for the kernel. More tasks slow
-/// each other down (100 containers on 2 CPUs: 0.7 s with 2, 1.1 s with 4, 1.5 s with 8).
+/// Turns per CPU: enough to keep the CPUs busy while some tasks wait for the kernel. More tasks
+/// slow each other down (100 containers on 2 CPUs: 0.7 s with 2, 1.1 s with 4, 1.5 s with 8).
 const TURNS_PER_CPU: usize = 2;
 
-/// Maximum duration of a turn, a multiple of what a container needs on a busy node. Longer work waits
-/// for something else, such as a file system that does not respond.
+/// Maximum duration of a turn, a multiple of what a container needs on a busy node. Longer work
+/// waits for something else, such as a file system that does not respond.
 const TURN_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) struct Turns {
     turns: Arc<Semaphore>,
-    /// Creations and removals that may ask for a turn. A start waits only for these, so the first of
-    /// many tasks runs before the last is created.
+    /// Creations and removals that may ask for a turn. A start waits only for these, so the first
+    /// of many tasks runs before the last is created.
     queue: Arc<Semaphore>,
 }
 

@@ -11,7 +11,8 @@ use tokio::sync::watch;
 use types::container_spec::MountKind;
 use types::{Task, TaskId, TaskState};
 
-/// How long the start of a task waits for the previous task of its slot before it is repeated.
+/// How long the start of a task waits for the previous task of its slot before it fails with a
+/// temporary error.
 const PREDECESSOR_TURN_MAX: Duration = Duration::from_secs(5);
 
 /// Tasks with named volumes.
@@ -23,7 +24,6 @@ impl VolumeTasks {
     pub(crate) fn add(&self, task: &watch::Sender<Arc<Task>>) {
         let id = task.borrow().id;
         if has_named_volumes(&task.borrow()) {
-            // No code panics while it holds the lock, and each change is atomic.
             let mut tasks = self.0.lock();
             tasks.retain(|_, task| task.has_changed().is_ok());
             tasks.insert(id, task.subscribe());
@@ -31,8 +31,8 @@ impl VolumeTasks {
     }
 
     /// Waits until the previous task in the slot of `task` has stopped. The managers replace a task
-    /// immediately if its node seems to be down. When the node returns, both tasks are on it, and two
-    /// databases must never use the same files.
+    /// immediately if its node seems to be down. When the node returns, both tasks are on it, and
+    /// two databases must never use the same files.
     pub(crate) async fn wait_for_predecessor(
         &self,
         task: &Task,

@@ -6,7 +6,8 @@ use types::TaskId;
 use crate::ContainerExecutor;
 
 impl ContainerExecutor {
-    /// Notes in the store of volumes which containers do not run, of those that this daemon has not started.
+    /// Notes in the store of volumes which containers do not run, of those that this daemon has not
+    /// started.
     pub async fn note_idle_volume_users(&self) -> Result<(), Error> {
         let failed = |error: runtime::Error| Error::temporary(&error);
         for task in self.volumes().unchecked_users() {
@@ -33,7 +34,7 @@ impl ContainerExecutor {
         let Some(container) = found.map_err(failed)? else {
             return Err(Error::Temporary(format!("container {task} is starting: try again")));
         };
-        // It would continue when the first of both ends.
+        // With two exports, the container would continue as soon as the first one ends.
         if container.is_held() {
             return Err(Error::Temporary(format!(
                 "container {task} is paused for another export: try again when that has ended"

@@ -17,16 +17,17 @@ use crate::{Error, LocalContainers, names};
 /// Maximum time between the exit of a program and the end of its container.
 const ENDING_MAX: Duration = Duration::from_secs(10);
 
-/// Settings of a stop, instead of those of the container.
+/// Settings of a stop that override those of the container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StopOptions {
     pub signal: Option<Signal>,
-    /// Time until it is killed.
+    /// Time after which the container is killed.
     pub grace: Option<Duration>,
 }
 
 impl LocalContainers {
-    /// Stops a container, and kills it after the grace period. Returns false if it neither runs nor restarts.
+    /// Stops a container, and kills it after the grace period. Returns false if it neither runs nor
+    /// restarts.
     pub async fn stop(&self, key: &str, options: StopOptions) -> Result<bool, Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
@@ -73,7 +74,7 @@ impl LocalContainers {
         };
         entry.insist(begin).await?;
         step();
-        // A start that has begun ends now.
+        // The new goal cancels a start that has begun.
         entry.until(|container| container.status.activity != Activity::Starting).await;
         let container = entry.get();
         let Some(found) = self.running_container(&container).await? else {
@@ -96,63 +97,62 @@ impl LocalContainers {
         Ok(true)
     }
 
-    /// Sends a signal to a running container. SIGKILL and the container's stop signal prevent that it starts
-    /// again.
+    /// Sends a signal to a running container. After SIGKILL or the container's stop signal, its
+    /// restart policy does not start it again.
     pub async fn kill(&self, key: &str, signal: Signal) -> Result<(), Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
         let killed = async move {
             let container = entry.get();
-            let is_end = signal == Signal::KILL || signal == container.stop_signal();
+            let is_final = signal == Signal::KILL || signal == container.stop_signal();
+            // The program can exit on its own at any point below, and its restart policy then plans
+            // another run. A final signal must prevent that run too, which only a stop does.
             let stop = async || {
-                let signal = Some(signal);
-                let grace = None;
-                let stopped = this.stop_entry(&entry, StopOptions { signal, grace });
-                stopped.await?;
+                this.stop_entry(&entry, StopOptions { signal: Some(signal), grace: None }).await?;
                 entry.confirm().await
             };
-            if is_end && container.state() == State::Restarting {
+            if is_final && container.state() == State::Restarting {
                 return stop().await;
             }
-            // The program can end on its own at any time, and its restart policy then continues.
-            let is_too_late = || is_end && entry.get().restart_count() > container.restart_count();
+            let has_restarted =
+                || is_final && entry.get().restart_count() > container.restart_count();
             let found = match this.running_container(&container).await? {
                 Some(found) => found,
-                None if is_too_late() => return stop().await,
+                None if has_restarted() => return stop().await,
                 None => return Err(container.conflict("is not running")),
             };
-            if is_end {
+            if is_final {
                 entry.is_killed.store(true, Ordering::Relaxed);
             }
             let number = signal.number();
             this.report_with(&container, "kill", |event| event.with("signal", number));
             match found.signal(number).await {
-                // Its restart policy may already want the next run.
-                Err(runtime::Error::Ended(_)) if is_end => return stop().await,
+                Err(runtime::Error::Ended(_)) if is_final => return stop().await,
                 Err(runtime::Error::Ended(_)) => return Err(container.conflict("is not running")),
                 sent => sent?,
             }
-            if is_end && container.status.is_paused {
+            if is_final && container.status.is_paused {
                 thaw(&entry, &found).await?;
             }
             if signal == Signal::KILL {
                 entry.ended(&container).await;
                 entry.confirm().await?;
             }
-            if is_too_late() { stop().await } else { Ok(()) }
+            if has_restarted() { stop().await } else { Ok(()) }
         };
         self.complete(killed).await
     }
 
     /// Stops or continues all processes of a running container.
-    pub async fn pause(&self, key: &str, is_paused: bool) -> Result<(), Error> {
+    pub async fn set_paused(&self, key: &str, is_paused: bool) -> Result<(), Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
         let paused = async move {
             let _busy = entry.busy.lock().await;
             let container = entry.get();
             let found = this.running_container(&container).await?;
-            // Either change would let it run during the export, or after it against the user's wish.
+            // During an export, continuing the container would let it write to the volume, and the
+            // end of the export would undo a pause by the user.
             if found.as_ref().is_some_and(|found| found.is_held()) {
                 return Err(container.conflict("is paused for the export of a volume"));
             }
@@ -163,7 +163,7 @@ impl LocalContainers {
                 _ => return Err(container.conflict("is not running")),
             }
             if let Some(found) = found {
-                found.pause(is_paused).await?;
+                found.set_paused(is_paused).await?;
             }
             entry.note(|container| container.status.is_paused = is_paused).await;
             this.report(&container, if is_paused { "pause" } else { "unpause" });
@@ -204,7 +204,7 @@ impl LocalContainers {
             this.report_with(&renamed, "rename", |event| event.with("oldName", old));
             register(&this.shared.executor, &renamed)?;
             this.rename_links(&before, &name).await?;
-            // Its name is also known on networks of the swarm.
+            // Networks of the swarm also know the container by its name.
             let adjusted = this.adjust(&renamed).await;
             // A container loses its networks a moment before its end is known.
             if adjusted.is_err()
@@ -225,19 +225,20 @@ impl LocalContainers {
         let (key, alias) = parts.ok_or_else(malformed)?;
         let this = self.clone();
         let entry = self.entry(key)?;
-        let alias = format!(":{alias}");
-        let missing = Error::Invalid(format!("container {key} has no link {}", &alias[1..]));
+        let missing = Error::Invalid(format!("container {key} has no link {alias}"));
+        let suffix = format!(":{alias}");
+        let alias = alias.to_owned();
         let unlinked = async move {
             let _busy = entry.busy.lock().await;
             let remove = |container: &mut LocalContainer| {
                 let links = &mut container.spec.links;
                 let before = links.len();
-                links.retain(|link| !link.ends_with(&alias));
+                links.retain(|link| !link.ends_with(&suffix));
                 if links.len() < before { Ok(()) } else { Err(missing) }
             };
             entry.save(remove).await?;
             let container = entry.get();
-            this.set_host(&container, &alias[1..], None).await;
+            this.set_host(&container, &alias, None).await;
             register(&this.shared.executor, &container)
         };
         self.complete(unlinked).await
@@ -259,7 +260,7 @@ impl LocalContainers {
 
 /// Continues a paused container, so that it receives a signal.
 async fn thaw(entry: &Entry, container: &Container) -> Result<(), Error> {
-    match container.pause(false).await {
+    match container.set_paused(false).await {
         // With cgroup version 2, SIGKILL also ends a paused container.
         Ok(()) | Err(runtime::Error::Ended(_)) => {}
         Err(error) => return Err(error.into()),

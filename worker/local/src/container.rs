@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use containers::container_id;
 use image::ImageId;
 use serde::{Deserialize, Serialize};
-use types::container_spec::Signal;
+use types::container_spec::{MountKind, Signal};
 use types::id::short_id;
 use types::local::{LocalSpec, RestartPolicy};
 use types::network::PublishedPort;
@@ -33,7 +34,7 @@ pub struct LocalContainer {
     /// Time of creation, in nanoseconds since 1970.
     pub created_at: u64,
     pub image: ImageId,
-    /// The images that its mounts have named at its creation.
+    /// The image of each image mount, as resolved when the container was created.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) mounted_images: BTreeMap<String, ImageId>,
     pub spec: LocalSpec,
@@ -41,7 +42,8 @@ pub struct LocalContainer {
     pub status: Status,
 }
 
-/// Present state and history of a container. Times are in nanoseconds since 1970, and 0 if it never happened.
+/// Present state and history of a container. Times are in nanoseconds since 1970, and 0 if it never
+/// happened.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -65,9 +67,10 @@ pub struct Status {
     pub added_networks: Vec<String>,
     #[serde(skip)]
     pub(crate) activity: Activity,
-    /// Number of runs since the daemon started, and the delay before the next one.
+    /// Number of runs since the daemon started.
     #[serde(skip)]
     pub(crate) runs: u64,
+    /// Delay before the next restart.
     #[serde(skip)]
     pub(crate) delay: Duration,
 }
@@ -87,10 +90,10 @@ pub struct Exit {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Goal {
-    /// It was never started.
+    /// The container was never started.
     #[default]
     Created,
-    /// It was started. Its restart policy decides about further runs.
+    /// The container was started. Its restart policy decides about further runs.
     Running,
     Stopped,
     Removed {
@@ -103,7 +106,7 @@ pub(crate) enum Goal {
 pub(crate) enum Activity {
     #[default]
     None,
-    /// An earlier daemon has started it, and it may have ended since.
+    /// An earlier daemon has started the container, and it may have ended since.
     Resuming,
     /// Its program will start as soon as everything is ready.
     Starting,
@@ -148,7 +151,8 @@ impl LocalContainer {
         let status = &mut container.status;
         if status.is_running && !matches!(status.goal, Goal::Removed { .. }) {
             status.activity = Activity::Resuming;
-            // That of the previous run, if the earlier daemon has ended during a start.
+            // If the earlier daemon has ended during a start, the file still has the exit of the
+            // previous run.
             status.exit = Exit::default();
         }
         Ok(container)
@@ -158,7 +162,8 @@ impl LocalContainer {
     pub(crate) fn write(&self, path: &Path, is_durable: bool) -> io::Result<()> {
         let mut text = serde_json::to_vec(self)?;
         text.resize(text.len() + PADDING_BYTES, b' ');
-        // After a crash of the machine, a container that is removed at its end has ended.
+        // A container with `auto_remove` does not outlive a crash of the machine, so its file need
+        // not be synced.
         if is_durable && !self.spec.auto_remove {
             files::replace(path, &text)
         } else {
@@ -166,8 +171,8 @@ impl LocalContainer {
         }
     }
 
-    /// Changes the status in an existing file, which needs no free space. It is not atomic, so only the bytes
-    /// from the first difference are written: the status is at the end. Blocks.
+    /// Changes the status in an existing file, which needs no free space. It is not atomic, so only
+    /// the bytes from the first difference are written: the status is at the end. Blocks.
     pub(crate) fn overwrite(&self, path: &Path) -> io::Result<()> {
         let mut file = std::fs::File::options().read(true).write(true).open(path)?;
         let mut old = Vec::new();
@@ -203,7 +208,7 @@ impl LocalContainer {
         let status = &self.status;
         match status.activity {
             Activity::Dead => State::Dead,
-            // An earlier daemon may have begun with it.
+            // An earlier daemon may have begun the removal.
             _ if matches!(status.goal, Goal::Removed { .. }) => State::Removing,
             Activity::Removing | Activity::Removed => State::Removing,
             Activity::Restarting => State::Restarting,
@@ -220,13 +225,14 @@ impl LocalContainer {
         self.status.is_running && self.status.activity != Activity::Starting
     }
 
-    /// Number of restarts since the last request of a user. As in Docker, the one that it waits for counts.
+    /// Number of restarts since the last request of a user. As in Docker, a restart whose delay has
+    /// not passed yet counts too.
     pub fn restart_count(&self) -> u32 {
         let is_waiting = self.status.activity == Activity::Restarting;
         self.status.restart_count.saturating_add(is_waiting.into())
     }
 
-    /// Whether it was removed after it was found.
+    /// Whether the container was removed after the caller has looked it up.
     pub fn is_removed(&self) -> bool {
         self.status.activity == Activity::Removed
     }
@@ -246,10 +252,10 @@ impl LocalContainer {
     pub fn task(&self) -> Task {
         let mut spec = self.spec.task.clone();
         for (index, mount) in self.spec.task.container.mounts.iter().enumerate() {
-            if mount.kind == types::container_spec::MountKind::Image
+            if mount.kind == MountKind::Image
                 && let Some(id) = self.mounted_images.get(&mount.source)
             {
-                std::sync::Arc::make_mut(&mut spec).container.mounts[index].source = id.to_string();
+                Arc::make_mut(&mut spec).container.mounts[index].source = id.to_string();
             }
         }
         Task {
@@ -280,7 +286,7 @@ impl LocalContainer {
             },
             desired_state: TaskState::Running,
             attachments: vec![],
-            // The node chooses them: see `ContainerNetworks`.
+            // The node chooses the ports: see `ContainerNetworks`.
             host_ports: vec![],
         }
     }

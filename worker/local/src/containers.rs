@@ -10,6 +10,7 @@ use files::failed_to;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use types::{Event, TaskId};
+use volume::HasRun;
 
 use crate::Error;
 use crate::container::{Goal, LocalContainer};
@@ -47,7 +48,8 @@ impl LocalContainers {
     /// Reads the containers in `dir`, which is created if missing. Those that run continue. Blocks.
     ///
     /// # Errors
-    /// If the directory cannot be read. A file that cannot be read is logged, and keeps its container.
+    /// If the directory cannot be read. A file that cannot be read is logged, and the files of its
+    /// container are kept.
     pub fn open(
         dir: &Path,
         executor: ContainerExecutor,
@@ -61,7 +63,7 @@ impl LocalContainers {
             let path = entry.map_err(failed_to("read", dir))?.path();
             let name = path.file_name().and_then(|name| name.to_str());
             let Some(name) = name.and_then(|name| name.strip_suffix(SUFFIX)) else {
-                // A crash has interrupted a change.
+                // This is the temporary file of a write that a crash has interrupted.
                 files::remove(&path).map_err(failed_to("remove", &path))?;
                 continue;
             };
@@ -75,7 +77,7 @@ impl LocalContainers {
             });
             match registered {
                 Ok(container) => {
-                    // One that is being removed needs no name.
+                    // A container that is being removed needs no name.
                     if !matches!(container.status.goal, Goal::Removed { .. }) {
                         index.names.insert(container.name.clone(), id);
                     }
@@ -101,7 +103,6 @@ impl LocalContainers {
     }
 
     pub(crate) fn index(&self) -> MutexGuard<'_, Index> {
-        // No code panics while it holds the lock, and each change is complete before a call that could.
         self.shared.index.lock()
     }
 
@@ -129,7 +130,8 @@ impl LocalContainers {
             let entry = index.entries.get(&id).cloned();
             return entry.ok_or_else(|| Error::Unknown(key.to_owned()));
         }
-        // Users only see Docker's ID, so that a mistyped name must not match the start of the other one.
+        // Only Docker's ID is matched by its start. Users never see the task ID, so a mistyped name
+        // must not select a container by it.
         let is_start = |long: &String| !key.is_empty() && long.starts_with(key);
         let matches = ids.iter().filter(|(_, long)| is_start(long));
         let found: Vec<&Arc<Entry>> = matches.filter_map(|(id, _)| index.entries.get(id)).collect();
@@ -207,7 +209,7 @@ pub(crate) fn register(
     container: &LocalContainer,
 ) -> Result<(), Error> {
     executor.networks().set_container(container.id, container.networks()?);
-    let has_run = container.status.started_at > 0;
+    let has_run = if container.status.started_at > 0 { HasRun::Possibly } else { HasRun::Never };
     executor.restore_local(&container.task(), container.image, has_run);
     Ok(())
 }

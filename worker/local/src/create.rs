@@ -1,11 +1,11 @@
 //! Creates containers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use background::blocking;
 use containers::container_id;
-use image::{Digest, ImageConfig};
+use image::{Digest, ImageConfig, ImageId};
 use types::bandwidth::Bandwidth;
 use types::container_spec::{Mount, MountKind, SelinuxContext, Signal, clean_path, plain_path};
 use types::id::OsRandom;
@@ -36,8 +36,8 @@ impl LocalContainers {
     /// Creates a container with its files and volumes. An empty name selects a random one.
     ///
     /// # Errors
-    /// If the image does not exist, the name is in use or a setting is invalid. Nothing remains then except
-    /// named volumes.
+    /// If the image does not exist, the name is in use or a setting is invalid. Nothing remains
+    /// then except named volumes.
     pub async fn create(&self, name: &str, spec: LocalSpec) -> Result<Created, Error> {
         let name = match name {
             "" => None,
@@ -62,9 +62,9 @@ impl LocalContainers {
         let (image, config) = found.await?;
         let verified = self.shared.executor.verify_local(&spec.task.container, image).await;
         verified.map_err(|error| Error::Invalid(error.to_string()))?;
-        let inherited = self.mounts_of(&spec.volumes_from).map_err(of_setting)?;
-        complete(id, &mut spec, &config, inherited);
-        self.resolve_sharing(&mut spec).map_err(of_setting)?;
+        let inherited = self.mounts_of(&spec.volumes_from).map_err(as_invalid_setting)?;
+        complete_spec(id, &mut spec, &config, inherited);
+        self.resolve_sharing(&mut spec).map_err(as_invalid_setting)?;
         self.resolve_links(&mut spec)?;
         self.shared.executor.networks().check_addresses(&spec)?;
         let mut container = LocalContainer::new(id, String::new(), image, spec);
@@ -81,20 +81,14 @@ impl LocalContainers {
         Ok(Created { id: container_id(id), name, warnings })
     }
 
-    /// The images of its mounts, which a container keeps when their tags move. A later step reports missing ones.
-    async fn mounted_images(
-        &self,
-        spec: &LocalSpec,
-    ) -> std::collections::BTreeMap<String, image::ImageId> {
-        let mounts = spec
-            .task
-            .container
-            .mounts
-            .iter()
-            .filter(|mount| mount.kind == types::container_spec::MountKind::Image);
+    /// Resolves the images of image mounts, so that the container keeps them when their tags move.
+    /// A later step reports missing images.
+    async fn mounted_images(&self, spec: &LocalSpec) -> BTreeMap<String, ImageId> {
+        let mounts =
+            spec.task.container.mounts.iter().filter(|mount| mount.kind == MountKind::Image);
         let names: Vec<String> = mounts.map(|mount| mount.source.clone()).collect();
         if names.is_empty() {
-            return [].into();
+            return BTreeMap::new();
         }
         let images = self.shared.executor.images().clone();
         let resolve = move |name: String| images.resolve(&name).ok().map(|id| (name, id));
@@ -116,15 +110,14 @@ impl LocalContainers {
     /// Creates everything on disk.
     async fn store(&self, container: LocalContainer) -> Result<(), Error> {
         let id = container.id;
-        let path = self.path(container.id);
+        let path = self.path(id);
         let task = Arc::new(container.task());
         let networks = container.networks()?;
         let options = own_options(&container);
         let image = container.image;
         let entry = Entry::new(path, container, Arc::clone(&self.shared.unwritten));
-        // Until it is complete, the next daemon removes it.
-        let with_volumes = true;
-        let incomplete = Goal::Removed { with_volumes };
+        // If this daemon ends before the container is complete, the next daemon removes it.
+        let incomplete = Goal::Removed { with_volumes: true };
         entry.draft(|container| container.status.goal = incomplete).await;
         step();
         let executor = &self.shared.executor;
@@ -181,9 +174,9 @@ impl LocalContainers {
                 .filter(|mount| mount.kind != MountKind::Tmpfs);
             for mut mount in others.cloned() {
                 mount.read_only |= is_read_only;
-                // Only the image of the other container fills it.
+                // Only the image of the other container fills an inherited volume.
                 mount.volume.no_copy = mount.kind == MountKind::Volume;
-                // As in Docker, the last container decides.
+                // As in Docker, the last container wins if several have a mount at the same path.
                 let target = plain_path(&mount.target);
                 mounts.retain(|earlier| plain_path(&earlier.target) != target);
                 mounts.push(mount);
@@ -193,8 +186,9 @@ impl LocalContainers {
     }
 }
 
-/// Makes a missing container an invalid setting. Clients take every missing object for the image, and pull it.
-fn of_setting(error: Error) -> Error {
+/// Reports a missing container as an invalid setting. Docker's clients assume that any missing
+/// object is the image, and would pull it.
+fn as_invalid_setting(error: Error) -> Error {
     match error {
         Error::Unknown(_) => Error::Invalid(error.to_string()),
         other => other,
@@ -273,8 +267,9 @@ fn has_parent(path: &str) -> bool {
     path.split('/').any(|part| part == "..")
 }
 
-/// Adds what the container gets from its image and from other containers, so that it does not change later.
-fn complete(id: TaskId, spec: &mut LocalSpec, image: &ImageConfig, inherited: Vec<Mount>) {
+/// Adds what the container gets from its image and from other containers, so that it does not
+/// change later.
+fn complete_spec(id: TaskId, spec: &mut LocalSpec, image: &ImageConfig, inherited: Vec<Mount>) {
     let reaches_node = spec.pid_mode == PidMode::Host || spec.ipc_mode == IpcMode::Host;
     let TaskSpec { container, .. } = Arc::make_mut(&mut spec.task);
     // The default label would deny the access to the node's namespaces.
@@ -289,7 +284,8 @@ fn complete(id: TaskId, spec: &mut LocalSpec, image: &ImageConfig, inherited: Ve
             mount.target = clean_path(&mount.target).into();
         }
     }
-    // A volume without a name only requires that there is one at this path.
+    // A volume without a name only requires some volume at its path, so an inherited one replaces
+    // it.
     container.mounts.retain(|own| {
         let is_inherited = |other: &Mount| plain_path(&other.target) == plain_path(&own.target);
         let is_anonymous = own.kind == MountKind::Volume && own.source.is_empty();
@@ -362,7 +358,7 @@ mod tests {
         let container = &mut Arc::make_mut(&mut spec.task).container;
         container.mounts = vec![mount("mine", "/data/"), mount("", "/new"), mount("", "/cache/")];
         let inherited = vec![mount("theirs", "/data"), mount("shared", "/cache")];
-        complete(TaskId::from_number(1), &mut spec, &image, inherited);
+        complete_spec(TaskId::from_number(1), &mut spec, &image, inherited);
         let mounts = &spec.task.container.mounts;
         let named: Vec<_> =
             mounts.iter().map(|mount| (&*mount.target, mount.source.len())).collect();

@@ -22,7 +22,7 @@ enum Writing {
     Required,
     /// The change also takes effect if it cannot be written. [`Entry::confirm`] tries again.
     Attempted,
-    /// It does not wait for the disk, so a power loss can leave an empty file.
+    /// The write does not wait for the disk, so a power loss can leave an empty file.
     Volatile,
     Skipped,
 }
@@ -32,9 +32,9 @@ enum Writing {
 pub(crate) struct Entry {
     path: PathBuf,
     state: watch::Sender<Arc<LocalContainer>>,
-    /// Locked while the state is written, so that the file contains the latest one. True while the file
-    /// lacks a change.
-    writing: tokio::sync::Mutex<bool>,
+    /// True while the file lacks a change. Locked during each change, so that the file ends up with
+    /// the latest state.
+    is_unwritten: tokio::sync::Mutex<bool>,
     /// Notified when the file lacks a change.
     unwritten: Arc<Notify>,
     /// Locked while the container starts or is removed.
@@ -54,7 +54,7 @@ impl Entry {
         Self {
             path,
             state: watch::Sender::new(Arc::new(container)),
-            writing: tokio::sync::Mutex::default(),
+            is_unwritten: tokio::sync::Mutex::default(),
             unwritten,
             busy: tokio::sync::Mutex::default(),
             attaching: Mutex::default(),
@@ -75,7 +75,7 @@ impl Entry {
 
     /// Waits until the state fulfills a condition.
     pub(crate) async fn until(&self, is_met: impl Fn(&LocalContainer) -> bool) {
-        // The sender is in this object.
+        // Waiting cannot fail, because `self` owns the sender.
         let _ = self.watch().wait_for(|container| is_met(container)).await;
     }
 
@@ -114,8 +114,9 @@ impl Entry {
         self.note_and_report(change, || {}).await;
     }
 
-    /// Like [`Self::note`]. Readers of the events of `report` see the new state, and no reader of that state
-    /// can report something earlier. `report` must not read this entry.
+    /// Like [`Self::note`], and calls `report` at the moment when the new state becomes visible. A
+    /// reader of the reported event thus sees the new state, and a reader of that state cannot
+    /// report an event before this one. `report` must not read this entry.
     pub(crate) async fn note_and_report(
         &self,
         change: impl FnOnce(&mut LocalContainer),
@@ -124,12 +125,12 @@ impl Entry {
         self.apply(change, Writing::Attempted, report).await;
     }
 
-    /// Like [`Self::note`] for a new container, which a power loss may take.
+    /// Like [`Self::note`] for a new container, which may be lost with the power.
     pub(crate) async fn draft(&self, change: impl FnOnce(&mut LocalContainer)) {
         self.apply(change, Writing::Volatile, || {}).await;
     }
 
-    /// Changes what the next daemon does not need.
+    /// Changes the container only in memory, for state that the next daemon does not need.
     pub(crate) async fn set(&self, change: impl FnOnce(&mut LocalContainer)) {
         self.apply(change, Writing::Skipped, || {}).await;
     }
@@ -154,7 +155,7 @@ impl Entry {
         writing: Writing,
         report: impl FnOnce(),
     ) -> Result<()> {
-        let mut is_unwritten = self.writing.lock().await;
+        let mut is_unwritten = self.is_unwritten.lock().await;
         let mut container = LocalContainer::clone(&self.get());
         change(&mut container)?;
         let container = Arc::new(container);
@@ -178,7 +179,7 @@ impl Entry {
 
     /// Makes sure that the next daemon knows all changes.
     pub(crate) async fn confirm(&self) -> Result<()> {
-        let mut is_unwritten = self.writing.lock().await;
+        let mut is_unwritten = self.is_unwritten.lock().await;
         let container = self.get();
         if *is_unwritten {
             let written = self.write(&container, Writing::Attempted).await;
@@ -198,7 +199,8 @@ impl Entry {
         let written = blocking(move || {
             let mut written = container.write(&path, writing != Writing::Volatile);
             if writing == Writing::Attempted {
-                // The first error has the reason.
+                // Overwriting needs no free space. If it fails too, the first error names the
+                // cause.
                 written = written.or_else(|error| container.overwrite(&path).or(Err(error)));
             }
             written.map_err(failed_to("write", path))
@@ -208,7 +210,7 @@ impl Entry {
 
     /// Removes the file of the container.
     pub(crate) async fn remove_file(&self) -> Result<()> {
-        let mut is_unwritten = self.writing.lock().await;
+        let mut is_unwritten = self.is_unwritten.lock().await;
         *is_unwritten = false;
         let path = self.path.clone();
         let is_durable = !self.get().spec.auto_remove;
@@ -222,7 +224,6 @@ impl Entry {
 
     /// Clients that wait for the next run.
     pub(crate) fn attaching(&self) -> MutexGuard<'_, Vec<oneshot::Sender<PreparedRun>>> {
-        // No code panics while it holds the lock, and each change is atomic.
         self.attaching.lock()
     }
 }

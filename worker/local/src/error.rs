@@ -71,7 +71,7 @@ pub enum Error {
 
 /// Exit code of a container that could not be created, as in Docker.
 const NOT_CREATED: i32 = 128;
-/// The runtime's code for the same.
+/// Exit code with which the runtime reports that it could not create a container.
 const RUNTIME_FAULT: i32 = 125;
 
 impl Error {

@@ -11,7 +11,8 @@ use crate::run::repeated;
 use crate::{Error, LocalContainers};
 
 impl LocalContainers {
-    /// Prepares a container for copies from and to it, whether it runs, has ended or was never started.
+    /// Prepares a container for copies from and to it, whether it runs, has ended or was never
+    /// started.
     pub async fn files(&self, container: Container) -> Result<ContainerFiles, Error> {
         let this = self.clone();
         let entry = self.entry(container.id())?;
@@ -25,7 +26,7 @@ impl LocalContainers {
             if stopped.is_running() {
                 return Ok(container.into());
             }
-            // Only once, because it waits for all copies to the container.
+            // A new container is prepared only once, because that waits for all copies to it.
             let is_prepared = entry.is_prepared.load(Ordering::Relaxed);
             let is_new = stopped.status.started_at == 0 && !is_prepared;
             let executor = &this.shared.executor;
@@ -37,8 +38,8 @@ impl LocalContainers {
         self.complete(opened).await
     }
 
-    /// Creates the requested working directory of a container that has never run. Docker does so at the
-    /// creation, but here that would cost each run a process.
+    /// Creates the requested working directory of a container that has never run. Docker does so at
+    /// the creation, but here that would cost each run a process.
     pub async fn make_working_dir(&self, container: &Container) -> Result<(), Error> {
         let entry = self.entry(container.id())?;
         let new = entry.get();

@@ -31,7 +31,7 @@ impl LocalContainers {
     }
 }
 
-/// Blocks.
+/// Changes the text of a file in place. Blocks.
 fn rewrite(path: &Path, change: impl FnOnce(&str) -> String) -> io::Result<()> {
     // Several linked containers can start at the same time.
     static REWRITING: Mutex<()> = Mutex::new(());
@@ -46,7 +46,8 @@ fn rewrite(path: &Path, change: impl FnOnce(&str) -> String) -> io::Result<()> {
     if changed == text {
         return Ok(());
     }
-    // The container has mounted this file, so it cannot be another one. Its programs must never find it empty.
+    // The container has mounted this file, so it must be changed in place. It is shortened last, so
+    // that programs never find it empty.
     let mut file = std::fs::File::options().write(true).open(path)?;
     file.write_all(changed.as_bytes())?;
     file.set_len(changed.len() as u64)

@@ -1,9 +1,9 @@
 //! Containers of this node without a service, with or without a swarm.
 //!
-//! [`LocalContainers`] stores what users have requested, one file for each container, and drives the same
-//! controllers as the agent. A container keeps its files when it ends, and can start again. Its task has no
-//! service (see [`Task::is_local`](types::Task::is_local)), so that everything below works as for other
-//! tasks.
+//! [`LocalContainers`] stores what users have requested, one file for each container, and drives
+//! the same controllers as the agent. A container keeps its files when it ends, and can start
+//! again. Its task has no service (see [`Task::is_local`](types::Task::is_local)), so that
+//! everything below works as for other tasks.
 //!
 //! | spawned task | ends |
 //! |---|---|
@@ -42,4 +42,5 @@ pub use containers::LocalContainers;
 pub use create::Created;
 pub use error::Error;
 pub use query::WaitCondition;
+pub use remove::RemoveOptions;
 pub use run::PreparedRun;

@@ -12,8 +12,8 @@ use crate::sharing::own_options;
 use crate::{Error, LocalContainers};
 
 impl LocalContainers {
-    /// Changes the restart policy and the resources of a container, also while it runs. Nothing has changed
-    /// after an error. `change` also receives the period of the CPU time.
+    /// Changes the restart policy and the resources of a container, also while it runs. Nothing has
+    /// changed after an error. `change` also receives the period of the CPU time.
     pub async fn update(
         &self,
         key: &str,
@@ -65,7 +65,7 @@ impl LocalContainers {
     ) -> Result<(), Error> {
         check_limits(&after.spec)?;
         for limit in self.discard_unsupported(after).await? {
-            // An earlier version has accepted it.
+            // Only a new limit is refused: an earlier version may have accepted an unsupported one.
             let mut earlier = before.spec.task.resources.clone();
             discard(limit, &mut earlier);
             if earlier == before.spec.task.resources {

@@ -1,7 +1,7 @@
 //! Links between containers.
 //!
-//! On all networks, DNS resolves the alias of a link. As in Docker, a link on the default bridge also belongs
-//! to one container whatever its name is, and appears in `/etc/hosts` and in variables.
+//! On all networks, DNS resolves the alias of a link. As in Docker, a link on the default bridge
+//! also follows its container when that is renamed, and appears in `/etc/hosts` and in variables.
 
 mod variables;
 
@@ -27,13 +27,14 @@ impl LocalContainer {
 }
 
 impl LocalContainers {
-    /// Checks that linked containers can be reached, and replaces their IDs by their names. On user-defined
-    /// networks, they can be created later.
+    /// Checks that linked containers can be reached, and replaces their IDs by their names. On
+    /// user-defined networks, the linked containers may be created later.
     pub(crate) fn resolve_links(&self, spec: &mut LocalSpec) -> Result<(), Error> {
         let own = ContainerNetworks::new(vec![], spec, &[])?;
         for link in &mut spec.links {
             let (key, alias) = split_link(link);
-            // A name such as `db` can be that of a later container, and the start of the ID of another one.
+            // A name such as `db` can mean a container that does not exist yet, although it also
+            // matches the start of an existing ID.
             let is_later = own.has_user_defined_network() && key.len() < SHORT_ID_LEN;
             if is_later && self.linked(key).is_none() {
                 *link = format!("{key}:{alias}");
@@ -67,17 +68,21 @@ impl LocalContainers {
         let mut names = BTreeMap::new();
         for entry in self.entries() {
             let owner = entry.get();
-            if !owner.has_links_on_default_bridge() {
-                continue;
-            }
-            for link in &owner.spec.links {
-                let (name, alias) = split_link(link);
-                if let Some(other) = self.linked(name) {
-                    names.insert(format!("{}/{alias}", owner.name), other);
-                }
+            for (alias, other) in self.bridge_links(&owner) {
+                names.insert(format!("{}/{alias}", owner.name), other);
             }
         }
         names
+    }
+
+    /// The alias and the target of each link that `owner` has on the default bridge. Links to
+    /// containers that no longer exist are left out.
+    fn bridge_links<'a>(&self, owner: &'a LocalContainer) -> Vec<(&'a str, Arc<LocalContainer>)> {
+        if !owner.has_links_on_default_bridge() {
+            return vec![];
+        }
+        let links = owner.spec.links.iter().map(|link| split_link(link));
+        links.filter_map(|(name, alias)| Some((alias, self.linked(name)?))).collect()
     }
 
     /// The container whose interfaces this one uses.
@@ -93,7 +98,8 @@ impl LocalContainers {
         owner
     }
 
-    /// The container with exactly this name: that of a removed one must not match the start of an ID.
+    /// The container with exactly this name. The name of a removed container must not match the
+    /// start of an ID.
     fn linked(&self, name: &str) -> Option<Arc<LocalContainer>> {
         self.get(name).ok().filter(|found| found.name == name)
     }
@@ -110,16 +116,10 @@ impl LocalContainers {
     /// The facts that the next run of a container learns about the linked containers that run.
     pub(crate) async fn link_settings(&self, container: &LocalContainer) -> LinkSettings {
         let mut settings = LinkSettings::default();
-        if !container.has_links_on_default_bridge() {
-            return settings;
-        }
+
         // A link for a user-defined network must not reveal the variables of the other container.
         let has_variables = container.networks().is_ok_and(|own| !own.has_user_defined_network());
-        for link in &container.spec.links {
-            let (name, alias) = split_link(link);
-            let Some(other) = self.linked(name) else {
-                continue;
-            };
+        for (alias, other) in self.bridge_links(container) {
             let Some(entry) = self.host_entry(alias, &other) else {
                 continue;
             };
@@ -140,15 +140,8 @@ impl LocalContainers {
     pub(crate) async fn announce_address(&self, started: &LocalContainer) {
         for entry in self.entries() {
             let container = entry.get();
-            if !container.has_links_on_default_bridge() {
-                continue;
-            }
-            for link in &container.spec.links {
-                let (name, alias) = split_link(link);
-                let is_started = |other: &Arc<LocalContainer>| {
-                    other.id == started.id || self.network_owner(other).id == started.id
-                };
-                if let Some(other) = self.linked(name).filter(is_started) {
+            for (alias, other) in self.bridge_links(&container) {
+                if other.id == started.id || self.network_owner(&other).id == started.id {
                     let line = self.host_entry(alias, &other);
                     self.set_host(&container, alias, line).await;
                 }
@@ -177,7 +170,8 @@ impl LocalContainers {
             {
                 continue;
             }
-            // Without its lock: two containers with links to each other can be renamed at the same time.
+            // `busy` is not locked: two containers with links to each other can be renamed at the
+            // same time, and would wait for each other.
             let rename = |container: &mut LocalContainer| {
                 for link in &mut container.spec.links {
                     if is_old(link) {

@@ -4,7 +4,7 @@ use types::id::RandomSource;
 
 use crate::Error;
 
-/// Number of random names before one gets a number.
+/// Number of random names that are tried before a number is appended.
 const ATTEMPTS_MAX: u32 = 8;
 
 /// Longest name, which is also a DNS label with a suffix and part of file names.

@@ -45,7 +45,8 @@ impl LocalContainer {
 }
 
 impl LocalContainers {
-    /// Connects a container to another network, also while it runs, and adds links to containers there.
+    /// Connects a container to another network, also while it runs, and adds links to containers
+    /// there.
     pub async fn connect(
         &self,
         key: &str,

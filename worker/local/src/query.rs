@@ -9,14 +9,14 @@ use types::filter::{Filter, Filters};
 use types::{Task, TaskId, Timestamp};
 
 use crate::container::{Exit, LocalContainer, State};
-use crate::{Error, LocalContainers};
+use crate::{Error, LocalContainers, RemoveOptions};
 
 /// An event that a client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitCondition {
-    /// It does not run now, or its present run ends.
+    /// The container does not run now, or its present run ends.
     NotRunning,
-    /// It ends after this request.
+    /// A run of the container ends after this request.
     NextExit,
     Removed,
 }
@@ -45,7 +45,8 @@ impl LocalContainers {
         self.list().iter().map(|container| container.task()).collect()
     }
 
-    /// Size of the files that a container has written, in bytes. Blocks while it reads all directories.
+    /// Size of the files that a container has written, in bytes. Blocks while it reads all
+    /// directories.
     pub fn size(&self, id: TaskId) -> u64 {
         let runtime = self.shared.executor.runtime();
         volume::directory_size(&runtime.files_dir(id.as_str()))
@@ -67,13 +68,14 @@ impl LocalContainers {
                 WaitCondition::Removed => false,
             }
         };
-        // The sender only ends with a removed container.
+        // Waiting only fails after the container was removed.
         let container = state.wait_for(is_met).await;
         Ok(container.map_or_else(|_| Exit::default(), |container| container.status.exit.clone()))
     }
 
-    /// Removes all containers that do not run and match the filters `label`, `label!` and `until`, with a time
-    /// or a duration until now. Returns their IDs, and the size of their files in bytes.
+    /// Removes all containers that do not run and match the filters `label`, `label!` and `until`,
+    /// with a time or a duration until now. Returns their IDs, and the size of their files in
+    /// bytes.
     pub async fn prune(
         &self,
         filters: &[Filter],
@@ -94,7 +96,7 @@ impl LocalContainers {
             let this = self.clone();
             let id = container.id;
             let size = blocking(move || this.size(id)).await;
-            match self.remove(container.id.as_str(), false, false).await {
+            match self.remove(container.id.as_str(), RemoveOptions::default()).await {
                 Ok(()) => {
                     removed.push(container.container_id());
                     reclaimed_bytes += size;

@@ -15,12 +15,21 @@ use crate::{Error, LocalContainers};
 /// Time for the end of a killed container.
 const END_MAX: Duration = Duration::from_secs(10);
 
+/// Settings of a removal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RemoveOptions {
+    /// Kills a running container, instead of refusing to remove it.
+    pub force: bool,
+    /// Also removes the container's anonymous volumes.
+    pub with_volumes: bool,
+}
+
 impl LocalContainers {
-    /// Removes a container with its files, and its unnamed volumes if requested. `force` kills it if it runs.
-    pub async fn remove(&self, key: &str, force: bool, with_volumes: bool) -> Result<(), Error> {
+    /// Removes a container with its files.
+    pub async fn remove(&self, key: &str, options: RemoveOptions) -> Result<(), Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
-        let removal = async move { this.remove_entry(&entry, force, with_volumes).await };
+        let removal = async move { this.remove_entry(&entry, options).await };
         self.complete(removal).await
     }
 
@@ -29,8 +38,9 @@ impl LocalContainers {
         let this = self.clone();
         let entry = Arc::clone(entry);
         self.spawn("removal of a container", async move {
-            match this.remove_entry(&entry, true, true).await {
-                // A user removes it.
+            let options = RemoveOptions { force: true, with_volumes: true };
+            match this.remove_entry(&entry, options).await {
+                // A user may already be removing the container.
                 Ok(()) | Err(Error::Removing(_)) => {}
                 Err(error) => {
                     let name = &entry.get().name;
@@ -48,23 +58,24 @@ impl LocalContainers {
     pub(crate) async fn remove_entry(
         &self,
         entry: &Arc<Entry>,
-        force: bool,
-        with_volumes: bool,
+        options: RemoveOptions,
     ) -> Result<(), Error> {
+        let RemoveOptions { force, with_volumes } = options;
         entry.resumed().await;
         let begin = |container: &mut LocalContainer| {
             if container.status.activity == Activity::Removing {
                 return Err(Error::Removing(container.name.clone()));
             }
-            let problem = match container.state() {
+            match container.state() {
                 State::Running | State::Restarting if !force => {
-                    "is running: stop the container before removing or force remove"
+                    let problem = "is running: stop the container before removing or force remove";
+                    return Err(container.conflict(problem));
                 }
-                State::Paused if !force => "is paused and must be unpaused first: or force remove",
-                _ => "",
-            };
-            if !problem.is_empty() {
-                return Err(container.conflict(problem));
+                State::Paused if !force => {
+                    let problem = "is paused and must be unpaused first: or force remove";
+                    return Err(container.conflict(problem));
+                }
+                _ => {}
             }
             container.status.goal = Goal::Removed { with_volumes };
             container.status.activity = Activity::Removing;
@@ -82,7 +93,7 @@ impl LocalContainers {
     }
 
     async fn remove_marked(&self, entry: &Arc<Entry>, with_volumes: bool) -> Result<(), Error> {
-        // A start that has begun ends now.
+        // The new goal cancels a start that has begun, which then unlocks `busy`.
         let _busy = entry.busy.lock().await;
         let container = entry.get();
         let executor = &self.shared.executor;
@@ -90,9 +101,10 @@ impl LocalContainers {
             && let Some(found) = executor.runtime().attach(container.id.as_str()).await?
         {
             if container.status.is_paused {
-                found.pause(false).await?;
+                found.set_paused(false).await?;
             }
-            // The exit code is recorded for clients that wait. An error means that it has just ended.
+            // The exit code is recorded for clients that wait. An error means that the container
+            // has just ended.
             drop(found.kill().await);
             let ended = entry.until(|container| !container.status.is_running);
             let _ = tokio::time::timeout(END_MAX, ended).await;
@@ -107,7 +119,7 @@ impl LocalContainers {
         entry.remove_file().await?;
         step();
         self.report(&container, "destroy");
-        // Clients that wait for its start.
+        // This disconnects the clients that wait for the next run.
         entry.attaching().clear();
         let mut index = self.index();
         index.entries.remove(&container.id);

@@ -16,7 +16,8 @@ use crate::entry::Entry;
 use crate::step::step;
 use crate::{Error, LocalContainers};
 
-/// Time for which a start waits for something temporary, such as a volume that another container fills.
+/// Time for which a start waits for something temporary, such as a volume that another container
+/// fills.
 const START_MAX: Duration = Duration::from_mins(1);
 const START_PAUSE: Duration = Duration::from_millis(200);
 /// Maximum time for which clients delay a program while they connect to it.
@@ -34,17 +35,16 @@ impl LocalContainers {
     pub async fn start(&self, key: &str) -> Result<bool, Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
-        let started = self.complete(async move { this.start_entry(&entry).await });
-        started.await
+        self.complete(async move { this.start_entry(&entry).await }).await
     }
 
-    /// Waits for the next start of a container, so that a client can connect to the program before it writes
-    /// anything. The receiver fails if the container is removed.
+    /// Waits for the next start of a container, so that a client can connect to the program before
+    /// it writes anything. The receiver fails if the container is removed.
     pub fn next_run(&self, key: &str) -> Result<oneshot::Receiver<PreparedRun>, Error> {
         let entry = self.entry(key)?;
         let (sender, receiver) = oneshot::channel();
         let mut attaching = entry.attaching();
-        // Those of clients that have disconnected.
+        // Forgets the clients that have disconnected.
         attaching.retain(|client| !client.is_closed());
         attaching.push(sender);
         Ok(receiver)
@@ -116,7 +116,8 @@ impl LocalContainers {
             let failed = |container: &mut LocalContainer| {
                 let status = &mut container.status;
                 status.is_running = false;
-                // The stop of a restart is no failure, so the result of the last run remains.
+                // A restart that a user has stopped is not a failure, so the result of the last run
+                // remains.
                 if restart_count == 0 || status.goal == Goal::Running {
                     status.exit = exit;
                 }
@@ -191,7 +192,7 @@ impl LocalContainers {
     ) -> Result<(), executor::Error> {
         repeated(|| controller.prepare()).await?;
         step();
-        // The next daemon must know them as soon as the program runs.
+        // The next daemon must know the published ports as soon as the program runs.
         let ports = controller.status().map(|status| status.ports);
         if let Some(ports) = ports.filter(|ports| !ports.is_empty()) {
             entry.note(|container| container.status.ports = ports).await;
@@ -201,13 +202,12 @@ impl LocalContainers {
         if !waiting.is_empty()
             && let Ok(Some(container)) = runtime.attach(entry.get().id.as_str()).await
         {
+            // Nothing is ever sent: the channel closes when all clients have dropped their senders.
             let (delay, mut connected) = mpsc::channel(1);
             for client in waiting {
+                let run = PreparedRun { container: container.clone(), _delay: delay.clone() };
                 // The client may have disconnected.
-                drop(
-                    client
-                        .send(PreparedRun { container: container.clone(), _delay: delay.clone() }),
-                );
+                drop(client.send(run));
             }
             drop(delay);
             let _ = tokio::time::timeout(ATTACH_MAX, connected.recv()).await;

@@ -23,7 +23,8 @@ impl LocalContainers {
         Ok(())
     }
 
-    /// Makes the namespace of a new container private by default, and refuses one that is private to another.
+    /// Makes the namespace of a new container private by default, and refuses one that is private
+    /// to another.
     fn resolve_ipc(&self, spec: &mut LocalSpec) -> Result<(), Error> {
         if spec.ipc_mode == IpcMode::Unset {
             spec.ipc_mode = IpcMode::Private;
@@ -90,10 +91,7 @@ impl LocalContainers {
     /// The runtime's handle of a running container.
     async fn running(&self, key: &str) -> Result<runtime::Container, Error> {
         let other = self.entry(key)?.get();
-        let runtime = self.shared.executor.runtime();
-        let found =
-            if other.is_running() { runtime.attach(other.id.as_str()).await? } else { None };
-        found.ok_or_else(|| Error::Conflict {
+        self.running_container(&other).await?.ok_or_else(|| Error::Conflict {
             name: other.name.clone(),
             problem: "is not running, but its namespaces are needed: start it first",
         })
@@ -118,7 +116,7 @@ pub(crate) fn own_options(container: &LocalContainer) -> LocalOptions {
         cpu_period_us,
         shell,
         console_size,
-        // The plan of the container has these.
+        // These reach the container through its task.
         task: _,
         volumes_from: _,
         // These can depend on other containers.
@@ -131,9 +129,9 @@ pub(crate) fn own_options(container: &LocalContainer) -> LocalOptions {
         publish_all: _,
         exposed_ports: _,
         links: _,
-        // The supervisor applies it.
+        // The supervisor applies the restart policy.
         restart: _,
-        // Only descriptions show it.
+        // Only descriptions show the requested fields.
         requested: _,
     } = &container.spec;
     LocalOptions {

@@ -1,4 +1,21 @@
 //! Waits for the ends of runs, and decides what follows: nothing, another run, or the removal.
+//!
+//! The file of a container stores the `Goal` of the last request, and whether a run has begun. The
+//! `Activity` of the daemon is only in memory. A container with a restart policy, for example:
+//!
+//! ```text
+//! event              goal      is_running   activity
+//! create             Created   false        None
+//! start              Running   true         Starting, then None
+//! the program exits  Running   false        Restarting, until the delay has passed
+//! the next run       Running   true         Starting, then None
+//! swarmd restarts    Running   true         Resuming, until it has found the container
+//! stop               Stopped   true         None
+//! the program exits  Stopped   false        None
+//! ```
+//!
+//! The goal is stored before the daemon acts on it, so the next daemon completes an interrupted
+//! stop or removal.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,7 +30,7 @@ use types::{Event, Timestamp};
 use crate::container::{Activity, Exit, Goal, LocalContainer, State};
 use crate::entry::Entry;
 use crate::sharing::own_options;
-use crate::{Error, LocalContainers, StopOptions, restart};
+use crate::{Error, LocalContainers, RemoveOptions, StopOptions, restart};
 
 /// Delay before another attempt to wait for a container whose state is unknown.
 const WAIT_PAUSE: Duration = Duration::from_secs(1);
@@ -25,8 +42,8 @@ const WRITE_PAUSE: Duration = Duration::from_secs(1);
 const LOST: i32 = 255;
 
 impl LocalContainers {
-    /// Continues with the containers of an earlier daemon: supervises those that run, and starts those that
-    /// their restart policy wants. Requires an async runtime.
+    /// Continues with the containers of an earlier daemon: supervises those that run, and starts
+    /// those that their restart policy wants. Requires an async runtime.
     pub fn resume(&self) {
         self.spawn("files of containers", self.clone().repeat_writes());
         for entry in self.entries() {
@@ -58,7 +75,7 @@ impl LocalContainers {
         let status = &container.status;
         let policy = container.spec.restart;
         if let Goal::Removed { with_volumes } = status.goal {
-            return self.remove_entry(entry, true, with_volumes).await;
+            return self.remove_entry(entry, RemoveOptions { force: true, with_volumes }).await;
         }
         if status.is_running {
             let adopted = self.adopt(entry).await;
@@ -146,7 +163,7 @@ impl LocalContainers {
         };
         let killed = |container: &mut LocalContainer| container.status.exit.is_oom_killed = true;
         let mut kills = found.oom_kills().await;
-        // The earlier daemon has reported these.
+        // The earlier daemon has already reported the kills up to now.
         if is_adopted && kills.take_new() {
             entry.set(killed).await;
         }
@@ -157,7 +174,8 @@ impl LocalContainers {
         }
     }
 
-    /// Records the end of a run, and does what follows. `code` is the exit code that the shim has sent.
+    /// Records the end of a run, and does what follows. `code` is the exit code that the shim has
+    /// sent.
     async fn end(&self, entry: &Arc<Entry>, code: Option<i32>) {
         let exit = self.exit_status(entry, code).await;
         let container = entry.get();

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use background::TaskGroup;
 use executor::Executor as _;
-use machine::{Machine, sh};
 use test_machine::{until, with_timeout};
 use types::TaskSpec;
 use types::container_spec::Signal;
 use types::local::{LocalSpec, NetworkMode, RestartCondition, RestartPolicy};
 
 use crate::container::{Goal, LocalContainer};
-use crate::{Error, LocalContainers, State, StopOptions, WaitCondition};
+use crate::{Error, LocalContainers, RemoveOptions, State, StopOptions, WaitCondition};
+use machine::{Machine, sh};
 
 mod ending;
 mod files;
@@ -23,6 +23,8 @@ mod limits;
 #[path = "../../containers/tests/tasks/machine.rs"]
 #[expect(dead_code, reason = "other tests use the rest")]
 mod machine;
+
+const FORCE_WITH_VOLUMES: RemoveOptions = RemoveOptions { force: true, with_volumes: true };
 
 /// A node with local containers.
 struct Node {
@@ -85,7 +87,7 @@ impl Node {
     /// Removes all containers.
     async fn clear(&self) {
         for container in self.local().list() {
-            let removed = self.local().remove(&container.name, true, true).await;
+            let removed = self.local().remove(&container.name, FORCE_WITH_VOLUMES).await;
             removed.unwrap();
         }
     }
@@ -137,7 +139,7 @@ async fn containers_keep_their_files_and_logs() {
         node.restart().await;
         assert_eq!(node.local().get("job").unwrap().state(), State::Exited);
     }
-    node.local().remove("job", false, false).await.unwrap();
+    node.local().remove("job", RemoveOptions::default()).await.unwrap();
     node.check_clean("removed");
 }
 
@@ -198,9 +200,9 @@ async fn restart_policies_survive_the_daemon() {
     let (removed, _) = local.prune(&[], types::Timestamp::now()).await.unwrap();
     assert_eq!(removed.len(), 3);
     for name in ["steady", "always"] {
-        let refused = local.remove(name, false, false).await.unwrap_err();
+        let refused = local.remove(name, RemoveOptions::default()).await.unwrap_err();
         assert!(refused.to_string().contains("stop the container before"), "{refused}");
-        local.remove(name, true, false).await.unwrap();
+        local.remove(name, RemoveOptions { force: true, with_volumes: false }).await.unwrap();
     }
     drop(local);
     node.check_clean("removed");
@@ -215,10 +217,10 @@ async fn prefix_that_also_matches_a_task_removes_nothing() {
     let task = tasks.find(|task| containers::container_id(task.id).starts_with(prefix));
     let controller = node.machine.controller(&task.unwrap());
     with_timeout(controller.prepare()).await.unwrap();
-    let removed = node.local().remove(prefix, true, true).await;
+    let removed = node.local().remove(prefix, FORCE_WITH_VOLUMES).await;
     assert!(matches!(removed, Err(Error::Ambiguous { .. })), "{removed:?}");
     with_timeout(controller.remove()).await.unwrap();
-    node.local().remove(prefix, true, true).await.unwrap();
+    node.local().remove(prefix, FORCE_WITH_VOLUMES).await.unwrap();
     node.check_clean("removed");
 }
 
@@ -242,12 +244,12 @@ async fn names_and_prefixes_select_one_container() {
     assert!(matches!(local.get("same"), Err(Error::Unknown(_))));
     // Users never see the ID of its task.
     let hidden = local.get(&ids[1]).unwrap().id;
-    let removed = local.remove(&hidden.as_str()[..20], true, true).await;
+    let removed = local.remove(&hidden.as_str()[..20], FORCE_WITH_VOLUMES).await;
     assert!(matches!(removed, Err(Error::Unknown(_))), "{removed:?}");
     // Sixteen digits are not enough for eighteen containers.
     let digits = (0..16).map(|digit| local.get(&format!("{digit:x}")));
     assert!(digits.into_iter().any(|found| matches!(found, Err(Error::Ambiguous { .. }))));
-    let removals = ids.iter().map(|id| local.remove(id, false, false));
+    let removals = ids.iter().map(|id| local.remove(id, RemoveOptions::default()));
     let removals = futures::future::join_all(removals).await;
     assert!(removals.iter().all(Result::is_ok), "{removals:?}");
     node.check_clean("removed");
@@ -279,6 +281,6 @@ async fn stop_that_cannot_be_recorded_fails_and_is_recorded_later() {
         stored.overwrite(&path).unwrap();
         assert_eq!(LocalContainer::read(&path).unwrap(), stored);
     }
-    local.remove("db", false, false).await.unwrap();
+    local.remove("db", RemoveOptions::default()).await.unwrap();
     node.check_clean("removed");
 }

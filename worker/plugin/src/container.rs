@@ -144,8 +144,8 @@ impl Containers {
     }
 }
 
-/// Some plugins keep their state in a directory that only Docker creates. They get `own` instead, unless that
-/// directory has existed at their first start.
+/// Some plugins keep their state in a directory that only Docker creates. They get `own` instead,
+/// unless that directory has existed at their first start.
 fn replace_docker_dir(
     spec: &mut RuntimeSpec,
     own: &std::path::Path,

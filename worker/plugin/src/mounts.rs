@@ -1,4 +1,5 @@
-//! The mount of the node through which the mounts of a plugin reach containers. All functions block.
+//! The mount of the node through which the mounts of a plugin reach containers. All functions
+//! block.
 
 use std::ffi::OsString;
 use std::fs::Permissions;
@@ -12,8 +13,8 @@ use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_chang
 
 const MOUNT_LIST: &str = "/proc/self/mounts";
 
-/// Makes `dir` a shared mount for a plugin that does not run. Mounts of its last run remain, except those whose
-/// FUSE server has ended with it: the plugin could not mount there again.
+/// Makes `dir` a shared mount for a plugin that does not run. Mounts of its last run remain, except
+/// those whose FUSE server has ended with it: the plugin could not mount there again.
 pub(crate) fn share(dir: &Path) -> Result<(), FileError> {
     let found = below(dir)?;
     let is_dead = |kind: &str| matches!(kind.split('.').next(), Some("fuse" | "fuseblk"));
@@ -74,7 +75,7 @@ fn select(list: &[u8], dir: &Path) -> Vec<(PathBuf, String)> {
         })
         .filter(|(path, _)| path.starts_with(dir))
         .collect();
-    mounts.sort_by(|a, b| b.0.cmp(&a.0));
+    mounts.sort_by(|(path, _), (other, _)| other.cmp(path));
     mounts
 }
 

@@ -7,7 +7,7 @@ use background::{TaskGroup, blocking};
 use docker_wire::plugin::{Config, Plugin, Privilege, Settings};
 use files::RemoveOnDrop;
 use image_transfer::{ImagePuller, RemotePlugin};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use registry::Credentials;
 use runtime::{ProgramSource, RuntimeOptions};
 use types::id::{OsRandom, RandomSource as _};
@@ -55,7 +55,8 @@ pub struct Installed {
     pub digest: String,
 }
 
-/// The plugins of a node. A `key` is a name, an ID, or a unique prefix of one. Clones share all state.
+/// The plugins of a node. A `key` is a name, an ID, or a unique prefix of one. Clones share all
+/// state.
 #[derive(Clone)]
 pub struct Plugins {
     shared: Arc<Shared>,
@@ -110,11 +111,13 @@ impl Plugins {
         });
     }
 
+    /// All plugins with their handles. Forgets the handles of removed plugins.
     fn all(&self) -> Vec<(Plugin, Handle)> {
         let mut all = vec![];
         self.shared.handles.lock().retain(|handle| {
-            let found = handle.plugin().map(|plugin| (plugin, handle.clone()));
-            found.map(|found| all.push(found)).is_some()
+            let Some(plugin) = handle.plugin() else { return false };
+            all.push((plugin, handle.clone()));
+            true
         });
         all
     }
@@ -197,7 +200,7 @@ impl Plugins {
         let puller = &self.shared.puller;
         let layers = Box::pin(puller.unpack_plugin(&found, credentials, dir.path())).await;
         let this = self.clone();
-        // It continues if the client leaves.
+        // The installation is completed even if the client disconnects.
         let added = blocking(move || {
             let _removed_after_an_error = dir;
             this.add(Record { plugin, layers: layers?, ..Record::default() })

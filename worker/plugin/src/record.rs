@@ -56,8 +56,8 @@ pub(crate) struct Directories {
 }
 
 impl Directories {
-    /// Opens them, and removes the files of interrupted operations. Creates nothing in `root`, so that a daemon
-    /// also starts on a full disk.
+    /// Opens the directories, and removes the files of interrupted operations. Creates nothing in
+    /// `root`, so that a daemon also starts on a full disk.
     pub(crate) fn open(root: &Path, run_dir: PathBuf) -> Result<Self, FileError> {
         let parent = root.parent().unwrap_or(root);
         let name = root.file_name();

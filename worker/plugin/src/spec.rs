@@ -31,7 +31,7 @@ pub(crate) fn plan(record: &Record, dirs: &Directories, hostname: String) -> Run
         args: [&config.entrypoint[..], &settings.args].concat(),
         env: settings.env.clone(),
         cwd: config.work_dir.clone(),
-        // Plugins identify their node by it.
+        // Plugins identify their node by the hostname.
         hostname,
         keeps_files: true,
         mounts: settings.mounts.iter().filter_map(mount).collect(),
@@ -88,7 +88,7 @@ fn mount(mount: &Mount) -> Option<RuntimeMount> {
         (!source.is_empty()).then(|| bind(source.into(), propagation, has(&["rbind"])))?
     } else {
         let mut options = mount.options.clone();
-        // The defaults of the runtime, which a file system does not know.
+        // The runtime applies these options itself, and a file system would reject them.
         options
             .retain(|option| !["ro", "rw", "nosuid", "nodev", "exec"].contains(&option.as_str()));
         MountSource::Filesystem { fs_type: mount.kind.clone(), source: source.clone(), options }

@@ -1,7 +1,14 @@
 //! Executes the commands for one plugin in order, and starts it again when it exits.
 //!
-//! A plugin is stored as enabled after its start, and as disabled before its stop. The next daemon makes the
-//! container match what is stored.
+//! A plugin is stored as enabled after its start, and as disabled before its stop. The next daemon
+//! makes the container match what is stored.
+//!
+//! ```text
+//! Disabled  --enable-->  Running  --exits-->  Waiting  --starts after a delay-->  Running
+//! Running or Waiting  --disable-->  Disabled  --remove-->  Removed
+//! ```
+//!
+//! A new daemon begins in `Waiting` for an enabled plugin, and adopts its container if that runs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +59,7 @@ impl Handle {
     /// Executes a command, which is completed even if the caller leaves.
     pub(crate) async fn execute(&self, key: &str, command: Command) -> Result<(), Error> {
         let (respond, response) = oneshot::channel();
-        // An error drops `respond`.
+        // If the supervisor has ended, this drops `respond`, and the next line reports the error.
         drop(self.commands.send((command, respond)).await);
         response.await.unwrap_or_else(|_| match self.plugin() {
             Some(_) => Err(Error::Stopping),
@@ -63,7 +70,7 @@ impl Handle {
 
 enum State {
     Disabled,
-    /// It starts at this time.
+    /// The plugin is enabled, and starts at this time.
     Waiting(Instant),
     Running {
         container: Container,
@@ -108,8 +115,7 @@ impl Supervisor {
             commands,
         };
         this.publish();
-        let commands = sender;
-        (this, Handle { plugin, commands })
+        (this, Handle { plugin, commands: sender })
     }
 
     /// Ends after the removal of the plugin.
@@ -162,7 +168,8 @@ impl Supervisor {
             state,
         });
         let shown = managed.is_some().then(|| Plugin { error, ..plugin.clone() });
-        // In this order, because another plugin can take the name after the second step.
+        // The store of volumes is updated first, because another plugin can take the name as soon
+        // as the removal is published.
         self.volumes.set_plugin(&plugin.name, managed);
         self.published.send_replace(shown);
     }
@@ -233,6 +240,11 @@ impl Supervisor {
         if !force && let Err(error) = self.volumes.disable_unused_plugin(&self.record.plugin.name) {
             return Err(self.conflict(&format!("is in use: {error}")));
         }
+        self.force_disable().await
+    }
+
+    /// Disables and stops the plugin, even if containers use its volumes.
+    async fn force_disable(&mut self) -> Result<(), Error> {
         let mut record = self.record.clone();
         record.plugin.enabled = false;
         self.save(record).await?;
@@ -248,7 +260,7 @@ impl Supervisor {
             )));
         }
         if self.record.plugin.enabled {
-            self.disable(true).await?;
+            self.force_disable().await?;
         }
         self.containers.remove(&self.record).await?;
         self.state = State::Removed;

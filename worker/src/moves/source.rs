@@ -18,8 +18,8 @@ use super::VolumeMoves;
 
 /// How long a request waits for its order, which the target can receive first.
 const ORDER_WAIT_MAX: Duration = Duration::from_secs(15);
-/// Size of a chunk in bytes, and the number of those that wait for the target. The allocator maps fresh pages
-/// for each buffer of 256 KiB, and those of gRPC grow to twice the size of a message.
+/// Size of a chunk in bytes, and the number of those that wait for the target. The allocator maps
+/// fresh pages for each buffer of 256 KiB, and those of gRPC grow to twice the size of a message.
 const CHUNK_BYTES: usize = 120 << 10;
 const CHUNKS_MAX: usize = 8;
 
@@ -34,12 +34,13 @@ impl VolumeTransfer for VolumeMoves {
     ) -> Result<Response<Responses<ReadVolumesResponse>>, Status> {
         let caller = request.extensions().get::<NodeId>().copied();
         let id = request.get_ref().move_id;
-        let order =
-            tokio::time::timeout(ORDER_WAIT_MAX, self.until(id, |order| order.is_some())).await;
-        let order =
-            order.ok().flatten().filter(|order| may_read(order, self.node, caller)).ok_or_else(
-                || Status::permission_denied("the source has no order for this move"),
-            )?;
+        let arrival = self.until(id, |order| order.is_some());
+        let order = tokio::time::timeout(ORDER_WAIT_MAX, arrival)
+            .await
+            .ok()
+            .flatten()
+            .filter(|order| may_read(order, self.node, caller))
+            .ok_or_else(|| Status::permission_denied("the source has no order for this move"))?;
         self.note_idle_users().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let outgoing = self
             .volumes
@@ -47,7 +48,8 @@ impl VolumeTransfer for VolumeMoves {
             .map_err(|error| Status::failed_precondition(chain(&error)))?;
         let (chunks, stream) = mpsc::channel(CHUNKS_MAX);
         let link = Link { moves: self.clone(), id, chunks, runtime: Handle::current() };
-        // It ends with the stream or the move. After a panic, the target notices that the stream is incomplete.
+        // The thread ends with the stream or the move. After a panic, the target notices that the
+        // stream is incomplete.
         let send = move || {
             let writer = ChunkWriter { link: &link, chunk: Vec::new() };
             if let Err(error) = outgoing.send(writer, || link.phase()) {
@@ -80,7 +82,8 @@ impl Link {
         order.map(|order| order.phase)
     }
 
-    /// Waits for the target only until the move is canceled, so that one that hangs cannot keep the volumes locked.
+    /// Waits for the target only until the move is canceled, so that a target that hangs cannot
+    /// keep the volumes locked.
     fn send(&self, chunk: Chunk) -> io::Result<()> {
         let is_sent = self.runtime.block_on(async {
             tokio::select! {

@@ -55,6 +55,7 @@ impl VolumeMoves {
                 }
             }
             drop(feed);
+            // The receiver sees the end of its input, and decides about the result.
             std::future::pending::<Infallible>().await
         };
         tokio::select! {

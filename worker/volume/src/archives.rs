@@ -29,7 +29,14 @@ pub struct Export {
 pub struct Import {
     store: VolumeStore,
     reservation: Reservation,
-    may_replace: bool,
+    if_not_empty: IfNotEmpty,
+}
+
+/// The behavior of an import whose volume already has files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfNotEmpty {
+    Fail,
+    Replace,
 }
 
 impl VolumeStore {
@@ -38,7 +45,8 @@ impl VolumeStore {
         let mut state = self.shared.lock();
         let volume = state.find(name)?.clone();
         volume.check_directory()?;
-        // The copy on the source of a move is complete.
+        // During a move, only the copy on the target can be incomplete. The source may export its
+        // copy.
         if volume.fence.is_some_and(|fence| fence.is_incoming) {
             state.check_not_moving(&volume)?;
         }
@@ -58,15 +66,15 @@ impl VolumeStore {
     /// Reserves a name for an import. Blocks.
     ///
     /// # Errors
-    /// If a container that may run uses the volume, or if it has files and `may_replace` is false.
-    pub fn begin_import(&self, name: &str, may_replace: bool) -> Result<Import, Error> {
+    /// If a container that may run uses the volume, or if it has files that may not be replaced.
+    pub fn begin_import(&self, name: &str, if_not_empty: IfNotEmpty) -> Result<Import, Error> {
         named(name).check()?;
         let reservation = {
             let mut state = self.shared.lock();
             state.check_idle(name)?;
             Reservation::new(&self.shared, &mut state, name, Purpose::Import)?
         };
-        let import = Import { store: self.clone(), reservation, may_replace };
+        let import = Import { store: self.clone(), reservation, if_not_empty };
         import.existing()?;
         Ok(import)
     }
@@ -78,7 +86,8 @@ impl Export {
         self.store.shared.lock().check_idle(&self.volume.name).is_err()
     }
 
-    /// Lets no further container start to use the volume, and returns those that the caller must pause.
+    /// Lets no further container start to use the volume, and returns those that the caller must
+    /// pause.
     pub fn begin_pause(&self) -> Vec<TaskId> {
         let name = &self.volume.name;
         let mut state = self.store.shared.lock();
@@ -137,7 +146,8 @@ impl Import {
         let (data, replaced) = directory.begin_import(name)?;
         let mut tar = TarReader::new(archive, ARCHIVE).with_all_holes().with_acls();
         archive::extract(&mut tar, Tree::exact(&data, &replaced, ARCHIVE)?, ARCHIVE)?;
-        // This also waits for the client: one that fails after the end of the archive has not confirmed it.
+        // This also waits for the end of the stream. A client that fails after the end of the
+        // archive has not confirmed the import.
         tar.require_only_padding()?;
         Ok(directory.sync_import(name)?)
     }
@@ -150,9 +160,9 @@ impl Import {
         let exists = existing.is_some();
         let volume = Volume {
             imported_at: Some(Timestamp::now().0),
-            // Its file is in the replaced directory.
+            // The file of the fence disappears with the replaced directory.
             fence: None,
-            ..existing.unwrap_or_else(|| Volume::new(named(name), false))
+            ..existing.unwrap_or_else(|| Volume::new(named(name)))
         };
         shared.directory.commit_import(&volume, exists)?;
         shared.lock().volumes.insert(name.clone(), volume.clone());
@@ -181,7 +191,7 @@ impl Import {
         volume.check_directory()?;
         let data = shared.directory.data(&volume);
         let mut entries = std::fs::read_dir(&data).map_err(failed_to("read", &data))?;
-        if !self.may_replace && entries.next().is_some() {
+        if self.if_not_empty == IfNotEmpty::Fail && entries.next().is_some() {
             return Err(Error::NotEmpty(volume.name));
         }
         Ok(Some(volume))

@@ -1,4 +1,14 @@
 //! Volumes of tasks: from the request of a container to its removal.
+//!
+//! ```text
+//! attach     registers the container as a user, creates missing volumes, returns the mounts
+//!            (the runtime creates the container, and fills empty volumes from its image)
+//! complete   makes the copied files durable; the program may now start
+//! unmount    after the program has exited: plugins unmount their volumes
+//! release    after the container was removed: removes its anonymous volumes
+//! ```
+//!
+//! After a restart of the daemon, `restore` registers the existing containers again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -58,14 +68,20 @@ impl VolumeRequest {
     }
 }
 
+/// Whether the program of an existing container can have written to its volumes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HasRun {
+    Never,
+    Possibly,
+}
+
 impl VolumeStore {
-    /// Registers a container of an earlier daemon. `has_run` tells whether its program may have changed the
-    /// volumes. Blocks.
-    pub fn restore(&self, task: TaskId, name: String, volumes: Vec<String>, has_run: bool) {
+    /// Registers a container of an earlier daemon. Blocks.
+    pub fn restore(&self, task: TaskId, name: String, volumes: Vec<String>, has_run: HasRun) {
         let user = User {
             name,
             volumes: volumes.into_iter().collect(),
-            has_container: has_run,
+            has_container: has_run == HasRun::Possibly,
             is_local: false,
             activity: Activity::Unchecked,
         };
@@ -88,7 +104,8 @@ impl VolumeStore {
         users.map(|(task, _)| *task).collect()
     }
 
-    /// Notes that one of the [`Self::unchecked_users`] does not run, unless it was started in the meantime.
+    /// Notes that one of the [`Self::unchecked_users`] does not run, unless it was started in the
+    /// meantime.
     pub fn note_idle(&self, task: TaskId) {
         if let Some(user) = self.shared.lock().users.get_mut(&task)
             && user.activity == Activity::Unchecked
@@ -97,8 +114,8 @@ impl VolumeStore {
         }
     }
 
-    /// Creates missing volumes of a task and prepares them for its container. No one can remove them
-    /// until [`Self::release`], which must also be called after an error.
+    /// Creates missing volumes of a task and prepares them for its container. No one can remove
+    /// them until [`Self::release`], which must also be called after an error.
     ///
     /// # Errors
     /// If a volume is not available. [`Error::is_temporary`] tells whether to try again.
@@ -155,7 +172,7 @@ impl VolumeStore {
         }
         let new =
             NewVolume { name, labels: request.options.labels.clone(), ..NewVolume::default() };
-        let volume = Volume { owner: Some(task), ..Volume::new(new, false) };
+        let volume = Volume { owner: Some(task), ..Volume::new(new) };
         let shared = Arc::clone(&self.shared);
         let data = blocking(move || -> Result<PathBuf, Error> {
             let _writing = shared.begin_write();
@@ -167,8 +184,8 @@ impl VolumeStore {
         Ok(request.mount(VolumeData::Directory(data.await?), options, copy))
     }
 
-    /// `of_plugins` contains the directories of the volumes that plugins have already mounted for this
-    /// task: they count requests, and each volume is unmounted once.
+    /// `of_plugins` contains the directories of the volumes that plugins have already mounted for
+    /// this task. Plugins count mount requests, and each volume is unmounted once.
     async fn prepare_named(
         &self,
         task: TaskId,
@@ -188,18 +205,19 @@ impl VolumeStore {
             let name = &volume.name;
             if !of_plugins.contains_key(name) {
                 if volume.mounted_for.contains(&task) {
-                    // An earlier daemon has requested this, but may not have received the response. If
-                    // the volume is not mounted, the plugin rejects the request.
+                    // An earlier daemon has requested the mount, but may not have received the
+                    // response. If the volume is not mounted, the plugin rejects the request.
                     let unmounted = self.shared.plugins.unmount(driver, name, task.as_str());
                     drop(unmounted.await);
                 }
-                // Recorded first, so that the next daemon unmounts it if this one crashes.
+                // The mount is recorded first, so that the next daemon unmounts the volume after a
+                // crash.
                 let shared = Arc::clone(&self.shared);
                 let mounted = name.clone();
                 blocking(move || shared.note_mounted(&mounted, task)).await?;
                 let plugins = &self.shared.plugins;
                 let mount = || plugins.mount(driver, name, task.as_str());
-                of_plugins.insert(name.clone(), plugins.remind(&volume, mount).await?);
+                of_plugins.insert(name.clone(), plugins.call_or_recreate(&volume, mount).await?);
             }
             let path = of_plugins[name].clone();
             return Ok(request.mount(VolumeData::Directory(path), &Labels::new(), copy));
@@ -250,8 +268,8 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// Unmounts the volumes of plugins after the container of a task has exited, so that other nodes
-    /// can mount them. Continues in the background.
+    /// Unmounts the volumes of plugins after the container of a task has exited, so that other
+    /// nodes can mount them. Continues in the background.
     pub fn unmount(&self, task: TaskId) {
         let mut state = self.shared.lock();
         if let Some(user) = state.users.get_mut(&task) {
@@ -275,8 +293,8 @@ impl VolumeStore {
         }
     }
 
-    /// Releases the volumes of a task whose container was removed, and removes those without a name.
-    /// Blocks.
+    /// Releases the volumes of a task whose container was removed, and removes those without a
+    /// name. Blocks.
     pub fn release(&self, task: TaskId) -> Result<(), Error> {
         self.unmount(task);
         let _writing = self.shared.begin_write();
@@ -322,7 +340,7 @@ impl Shared {
                 }
                 None => {}
             }
-            // Containers that are created from now on see this.
+            // From now on, other containers that want to copy to the volume must wait.
             state.copying.insert(volume.name.clone(), task);
             let mut users = state.users.values();
             !users.any(|user| user.has_container && user.volumes.contains(&volume.name))
@@ -374,7 +392,7 @@ impl Shared {
             }
         }
         blocking(move || match self.save(&volume.name) {
-            // It may have been removed in the meantime.
+            // The volume may have been removed in the meantime.
             Ok(()) | Err(Error::Unknown(_)) => {}
             Err(error) => {
                 tracing::warn!(volume = volume.name, %error, "failed to record an unmounted volume");

@@ -32,17 +32,19 @@ static REMOVED: AtomicU64 = AtomicU64::new(0);
 
 /// The directory of all volumes.
 #[derive(Debug)]
-pub(crate) struct Directory(PathBuf);
+pub(crate) struct Directory {
+    root: PathBuf,
+}
 
 impl Directory {
     /// Opens the directory and removes the remains of interrupted operations in the background.
     pub(crate) fn open(path: &Path) -> Result<Self, FileError> {
-        let directory = Self(path.to_owned());
+        let directory = Self { root: path.to_owned() };
         for path in [path, &path.join(TASKS), &path.join(TRASH)] {
             files::create_private_dir(path).map_err(failed_to("create", path))?;
         }
-        directory.discard(&directory.0.join(NEW))?;
-        directory.discard(&directory.0.join(IMPORTS))?;
+        directory.discard(&directory.root.join(NEW))?;
+        directory.discard(&directory.root.join(IMPORTS))?;
         directory.empty_trash();
         Ok(directory)
     }
@@ -51,24 +53,24 @@ impl Directory {
     pub(crate) fn data(&self, volume: &Volume) -> PathBuf {
         match volume.owner {
             Some(task) => self.of_task(task).join(&volume.name),
-            None => self.0.join(&volume.name).join(DATA),
+            None => self.root.join(&volume.name).join(DATA),
         }
     }
 
     fn of_task(&self, task: TaskId) -> PathBuf {
-        self.0.join(TASKS).join(task.as_str())
+        self.root.join(TASKS).join(task.as_str())
     }
 
     pub(crate) fn read(&self) -> Result<Vec<Volume>, Error> {
         let mut volumes = vec![];
-        for name in names(&self.0)? {
+        for name in names(&self.root)? {
             if !name.starts_with('.') {
                 let fence = self.read_fence(&name);
                 let volume = self.read_volume(name)?;
                 volumes.extend(volume.map(|volume| Volume { fence, ..volume }));
             }
         }
-        let tasks = self.0.join(TASKS);
+        let tasks = self.root.join(TASKS);
         for task in names(&tasks)? {
             let Ok(owner) = task.parse::<TaskId>() else {
                 continue;
@@ -85,10 +87,10 @@ impl Directory {
         Ok(volumes)
     }
 
-    /// Files are more important than labels: a volume with damaged metadata is still available if its
-    /// files are here. Otherwise its name stays in use.
+    /// Files are more important than labels: a volume with damaged metadata is still available if
+    /// its files are here. Otherwise its name stays in use.
     fn read_volume(&self, name: String) -> Result<Option<Volume>, Error> {
-        let path = self.0.join(&name).join(METADATA);
+        let path = self.root.join(&name).join(METADATA);
         let text = std::fs::read(&path);
         if text.as_ref().is_ok_and(|text| is_newer(text)) {
             return Err(Error::Newer(name));
@@ -98,7 +100,7 @@ impl Directory {
             Ok(volume) => Some(Volume { name, ..volume }),
             Err(error) => {
                 tracing::error!(volume = name, %error, "failed to read the properties of a volume");
-                let has_data = self.0.join(&name).join(DATA).is_dir();
+                let has_data = self.root.join(&name).join(DATA).is_dir();
                 has_data.then(|| plain(name))
             }
         })
@@ -106,8 +108,8 @@ impl Directory {
 
     /// Creates the directory of a volume.
     pub(crate) fn create(&self, volume: &Volume) -> Result<(), FileError> {
-        let new = self.0.join(NEW);
-        let place = self.0.join(&volume.name);
+        let new = self.root.join(NEW);
+        let place = self.root.join(&volume.name);
         let create = || -> io::Result<()> {
             files::create_private_dir(&new)?;
             if volume.has_directory() {
@@ -118,10 +120,10 @@ impl Directory {
                 files::replace(&new.join(MOVING), &serde_json::to_vec(fence)?)?;
             }
             std::fs::rename(&new, &place)?;
-            files::sync_dir(&self.0)
+            files::sync_dir(&self.root)
         };
         create().map_err(|error| {
-            // The first error has the reason.
+            // An error of the cleanup would hide the cause.
             drop(self.discard(&new));
             failed_to("create", &place)(error)
         })
@@ -129,7 +131,7 @@ impl Directory {
 
     /// Replaces the properties of a volume.
     pub(crate) fn save(&self, volume: &Volume) -> Result<(), FileError> {
-        let path = self.0.join(&volume.name).join(METADATA);
+        let path = self.root.join(&volume.name).join(METADATA);
         let text = serde_json::to_vec(volume).map_err(io::Error::from);
         let saved = text.and_then(|text| files::replace(&path, &text));
         saved.map_err(failed_to("write", &path))
@@ -137,8 +139,8 @@ impl Directory {
 
     /// Removes a volume durably. Its files are removed in the background.
     pub(crate) fn remove(&self, volume: &Volume) -> Result<(), FileError> {
-        self.discard(&self.0.join(&volume.name))?;
-        files::sync_dir(&self.0).map_err(failed_to("sync", &self.0))?;
+        self.discard(&self.root.join(&volume.name))?;
+        files::sync_dir(&self.root).map_err(failed_to("sync", &self.root))?;
         self.empty_trash();
         Ok(())
     }
@@ -161,8 +163,8 @@ impl Directory {
         Ok(())
     }
 
-    /// Prepares a volume for the files of an image. Returns whether they must be copied. `is_unused`
-    /// tells whether no container uses the volume.
+    /// Prepares a volume for the files of an image. Returns whether they must be copied.
+    /// `is_unused` tells whether no container uses the volume.
     pub(crate) fn begin_copy(&self, volume: &Volume, is_unused: bool) -> Result<bool, FileError> {
         let data = self.data(volume);
         let marker = self.marker(volume);
@@ -192,7 +194,7 @@ impl Directory {
             rustix::fs::syncfs(std::fs::File::open(&data)?)?;
             files::remove(&marker)?;
             // After a crash, a remaining marker would discard everything that was written later.
-            files::sync_dir(&self.0.join(&volume.name))
+            files::sync_dir(&self.root.join(&volume.name))
         };
         sync().map_err(failed_to("sync", &data))
     }
@@ -208,14 +210,14 @@ impl Directory {
     }
 
     fn marker(&self, volume: &Volume) -> PathBuf {
-        self.0.join(&volume.name).join(COPYING)
+        self.root.join(&volume.name).join(COPYING)
     }
 
     /// Moves a directory to the trash, if it exists.
     fn discard(&self, path: &Path) -> Result<(), FileError> {
         let number = REMOVED.fetch_add(1, Ordering::Relaxed);
         let name = format!("{}-{}-{number}", Timestamp::now().0, std::process::id());
-        match std::fs::rename(path, self.0.join(TRASH).join(name)) {
+        match std::fs::rename(path, self.root.join(TRASH).join(name)) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 Err(failed_to("remove", path)(error))
             }
@@ -225,7 +227,7 @@ impl Directory {
 
     /// Removes the files of removed volumes in the background: there can be millions.
     fn empty_trash(&self) {
-        let trash = self.0.join(TRASH);
+        let trash = self.root.join(TRASH);
         let remove = move || {
             for name in names(&trash).unwrap_or_default() {
                 let path = trash.join(name);
@@ -251,6 +253,7 @@ pub fn size(dir: &Path) -> u64 {
         for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
             // Does not follow links.
             if let Ok(metadata) = entry.metadata() {
+                // The kernel counts in blocks of 512 bytes, whatever the file system uses.
                 bytes += metadata.blocks() * 512;
                 if metadata.is_dir() {
                     dirs.push(entry.path());
@@ -270,9 +273,10 @@ fn is_newer(text: &[u8]) -> bool {
     serde_json::from_slice(text).is_ok_and(|stored: Versioned| stored.version > Some(VERSION))
 }
 
+/// A local volume without options and labels, whose time of creation is not known yet.
 fn plain(name: String) -> Volume {
     let new = NewVolume { name, ..NewVolume::default() };
-    Volume { created_at: 0, ..Volume::new(new, false) }
+    Volume { created_at: 0, ..Volume::new(new) }
 }
 
 /// Creates a directory that all users of a container can read, as Docker does.

@@ -11,8 +11,8 @@
 //! ```
 //!
 //! A volume appears and disappears by renaming its directory, so a crash leaves it complete or
-//! absent. Containers mount it in their own mount namespace, never on the host. Only plugins mount on
-//! the host.
+//! absent. Containers mount it in their own mount namespace, never on the host. Only plugins mount
+//! on the host.
 
 mod archives;
 mod attach;
@@ -27,8 +27,8 @@ mod shadow;
 mod store;
 mod volume;
 
-pub use archives::{Export, Import};
-pub use attach::VolumeRequest;
+pub use archives::{Export, IfNotEmpty, Import};
+pub use attach::{HasRun, VolumeRequest};
 pub use directory::size as directory_size;
 pub use error::Error;
 pub use moves::{Incoming, Outgoing};

@@ -68,12 +68,11 @@ async fn with_address(options: &str, host: &str) -> Result<String, String> {
     let address: IpAddr = match host.parse() {
         Ok(address) => address,
         Err(_) => {
-            let found = tokio::time::timeout(LOOKUP_MAX, tokio::net::lookup_host((host, 0)))
+            let mut found = tokio::time::timeout(LOOKUP_MAX, tokio::net::lookup_host((host, 0)))
                 .await
                 .map_err(|_| format!("no address found for {host:?} in time"))?
-                .map_err(|error| format!("no address found for {host:?}: {error}"));
-            let first = found?.next();
-            first.ok_or_else(|| format!("no address found for {host:?}"))?.ip()
+                .map_err(|error| format!("no address found for {host:?}: {error}"))?;
+            found.next().ok_or_else(|| format!("no address found for {host:?}"))?.ip()
         }
     };
     let others = options

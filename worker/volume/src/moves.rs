@@ -1,10 +1,22 @@
 //! The part of a node in moves of volumes: its progress, and what it does with its copy at the end.
 //!
-//! Each copy has a durable fence while the managers could declare the other one valid: that of the target from its
-//! creation, that of the source from before the last pass. [`VolumeStore::settle_move`] removes a fence, and
-//! an import that of a move which the managers have forgotten.
+//! The source sends the length of a [`Header`] in 4 bytes, the header, and then commands of one
+//! byte. Each pass contains the changes since the previous one.
 //!
-//! The source sends the length of a [`Header`] in 4 bytes, the header, and then commands of one byte.
+//! ```text
+//! phase      source                               target
+//! Copying    header                               creates the volumes, each with a fence
+//!            PASS, SYNC, ..., CAUGHT_UP           reports CaughtUp to the managers
+//! Stopping   sets its fences, waits for the tasks
+//!            LAST_PASS, fingerprints              compares them, and reports Verified
+//! Switched   renames its copy, removes the fence  removes the fence
+//! Canceled   removes the fence                    removes its copy
+//! ```
+//!
+//! The last two phases are the alternative decisions of the managers. A fence is a durable file
+//! that forbids containers to use a copy while the managers could still declare the other copy
+//! valid. [`VolumeStore::settle_move`] removes it. If the managers have forgotten the move, a user
+//! must remove the volume, or replace it with an import.
 
 mod incoming;
 mod outgoing;
@@ -16,7 +28,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use types::Labels;
 use types::volume::old_copy_name;
-use types::volume_move::MoveReport;
+use types::volume_move::{MovePhase, MoveReport};
 
 use crate::reservation::{Purpose, Reservation};
 use crate::store::{State, VolumeStore};
@@ -34,7 +46,8 @@ const LAST_PASS: u8 = 3;
 /// The copies must be on disk before the next command, so that stopped tasks do not wait for that.
 const SYNC: u8 = 4;
 
-/// How long a new task waits for the notice that makes an incoming copy valid, before it is repeated.
+/// How long a new task waits for the notice that makes an incoming copy valid, before its attempt
+/// fails with a temporary error.
 const ARRIVAL_MAX: Duration = Duration::from_secs(2);
 
 /// The volumes of a move, in the order of their names.
@@ -70,17 +83,18 @@ impl VolumeStore {
         self.shared.notify();
     }
 
-    /// The progress for the managers. Call this before [`Self::describe`], so that the volumes are not older.
+    /// The progress for the managers. Call this before [`Self::describe`], so that the described
+    /// volumes are not older than the progress.
     pub fn describe_moves(&self) -> Vec<MoveReport> {
         let state = self.shared.lock();
         state.moves.iter().flat_map(|moves| moves.values()).cloned().collect()
     }
 
-    /// Locks the copies on the source of a switched move that have no fence, because an import has replaced
-    /// them while this node was away. A local container keeps its volume.
+    /// Locks the copies on the source of a switched move that have no fence, because an import has
+    /// replaced them while this node was away. A local container keeps its volume.
     ///
     /// # Errors
-    /// A temporary one until their tasks have stopped.
+    /// A temporary error until their tasks have stopped.
     pub fn fence_replaced(&self, id: u64, names: &BTreeSet<String>) -> Result<(), Error> {
         let mut state = self.shared.lock();
         for name in names {
@@ -108,13 +122,14 @@ impl VolumeStore {
     /// Carries out the decision of the managers, as far as that has not happened yet. Blocks.
     ///
     /// # Errors
-    /// A temporary one until the transfer has ended.
+    /// A temporary error until the transfer has ended.
     pub fn settle_move(
         &self,
         id: u64,
         names: &BTreeSet<String>,
-        is_switched: bool,
+        decision: MovePhase,
     ) -> Result<(), Error> {
+        let is_switched = decision == MovePhase::Switched;
         let shared = &self.shared;
         let directory = &self.shared.directory;
         let _writing = shared.begin_write();
@@ -138,7 +153,7 @@ impl VolumeStore {
                 shared.lock().volumes.remove(&volume.name);
                 continue;
             }
-            // An earlier attempt may have renamed it.
+            // An earlier attempt may already have renamed the old copy.
             if !fence.is_incoming && is_switched && names.contains(&volume.name) {
                 let old = old_copy_name(&volume.name, id);
                 directory.rename(&volume.name, &old)?;
@@ -159,7 +174,8 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// Waits briefly while a requested volume arrives. The managers assign its task when they make it valid.
+    /// Waits briefly while a requested volume arrives. The managers assign its task when they make
+    /// it valid.
     pub(crate) async fn wait_for_arrival(&self, requests: &[VolumeRequest]) {
         let mut changed = self.watch();
         if !self.is_any_arriving(requests) {
@@ -185,7 +201,8 @@ impl VolumeStore {
         purpose: Purpose,
         check: impl Fn(&State, &str) -> Result<(), Error>,
     ) -> Result<Vec<Reservation>, Error> {
-        // The state is locked for each one, because dropping the earlier ones after an error locks it too.
+        // The state is locked separately for each volume, because dropping the earlier reservations
+        // after an error locks it too.
         let reserve = |name: &String| {
             let mut state = self.shared.lock();
             check(&state, name)?;

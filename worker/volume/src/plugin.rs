@@ -1,7 +1,7 @@
 //! Client of volume plugins: the protocol of Docker, HTTP with JSON on a Unix socket.
 //!
-//! A plugin can hang, disconnect or send anything. Each request therefore has limits for its time and
-//! the size of its response, and no other volume waits for it.
+//! A plugin can hang, disconnect or send anything. Each request therefore has limits for its time
+//! and the size of its response, and no other volume waits for it.
 
 mod discovery;
 mod managed;
@@ -58,7 +58,8 @@ impl Default for PluginOptions {
 #[derive(Debug)]
 pub(crate) struct Plugins {
     options: PluginOptions,
-    /// Mounted directories must not contain it.
+    /// The state directory of the node. A plugin's mount point must neither contain it nor lie in
+    /// it.
     state_dir: PathBuf,
     pub(crate) managed: Managed,
 }
@@ -73,7 +74,7 @@ struct VolumeCall<'a> {
     opts: Option<&'a Labels>,
 }
 
-/// With the keys of [`lenient`].
+/// The response to any request, with keys in lower case: see [`lenient`].
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Response {
@@ -102,40 +103,43 @@ impl Plugins {
         Self { options, state_dir, managed: Managed::default() }
     }
 
-    /// Creates a volume, unless the plugin has it: many refuse that, or order a second disk. Returns whether other nodes reach the same data.
+    /// Creates a volume, unless the plugin has it: many plugins refuse to create a volume twice, or
+    /// order a second disk. Returns whether other nodes reach the same data.
     pub(crate) async fn create(
         &self,
         driver: &str,
         name: &str,
         options: &Labels,
     ) -> Result<bool, Error> {
-        let doing = "create a volume";
-        let plugin = self.plugin(driver, doing).await?;
+        let operation = "create a volume";
+        let plugin = self.plugin(driver, operation).await?;
         let nothing = Labels::new();
-        let queried = self.options.query_max;
-        // The configuration of a managed plugin has its kind, so it need not know this request.
+        let query_max = self.options.query_max;
+        // A managed plugin declares its interfaces in its configuration, so it need not support
+        // `Plugin.Activate`.
         if plugin.managed.is_none() {
-            let activated = plugin.call("Plugin.Activate", &nothing, doing, queried).await?;
+            let activated = plugin.call("Plugin.Activate", &nothing, operation, query_max).await?;
             if !activated.implements.iter().any(|interface| interface == "VolumeDriver") {
-                return Err(plugin.failed(doing, "it is not a volume driver"));
+                return Err(plugin.failed(operation, "it is not a volume driver"));
             }
         }
         let call = VolumeCall { name, id: "", opts: Some(options) };
-        if !plugin.has_volume(name, queried).await? {
-            plugin.call("VolumeDriver.Create", &call, doing, self.options.change_max).await?;
+        if !plugin.has_volume(name, query_max).await? {
+            plugin.call("VolumeDriver.Create", &call, operation, self.options.change_max).await?;
         }
         // Old plugins do not have this request.
-        let capabilities = plugin.call("VolumeDriver.Capabilities", &nothing, doing, queried).await;
+        let capabilities =
+            plugin.call("VolumeDriver.Capabilities", &nothing, operation, query_max).await;
         Ok(capabilities.is_ok_and(|response| response.capabilities.scope == "global"))
     }
 
     /// Mounts a volume for a user. Returns the directory with its files.
     pub(crate) async fn mount(&self, driver: &str, name: &str, id: &str) -> Result<PathBuf, Error> {
-        let doing = "mount a volume";
-        let plugin = self.plugin(driver, doing).await?;
-        let response = self.change(&plugin, "VolumeDriver.Mount", name, id, doing).await?;
+        let operation = "mount a volume";
+        let plugin = self.plugin(driver, operation).await?;
+        let response = self.change(&plugin, "VolumeDriver.Mount", name, id, operation).await?;
         let path = PathBuf::from(response.mountpoint.unwrap_or_default());
-        let problem = |problem: &str| Err(plugin.failed(doing, &format!("{path:?} {problem}")));
+        let problem = |problem: &str| Err(plugin.failed(operation, &format!("{path:?} {problem}")));
         if !path.is_absolute()
             || path.components().any(|component| component == Component::ParentDir)
         {
@@ -153,10 +157,9 @@ impl Plugins {
 
     /// Ends the use of a volume.
     pub(crate) async fn unmount(&self, driver: &str, name: &str, id: &str) -> Result<(), Error> {
-        let doing = "unmount a volume";
-        let plugin = self.plugin(driver, doing).await?;
-        let response = self.change(&plugin, "VolumeDriver.Unmount", name, id, doing);
-        response.await.map(drop)
+        let operation = "unmount a volume";
+        let plugin = self.plugin(driver, operation).await?;
+        self.change(&plugin, "VolumeDriver.Unmount", name, id, operation).await.map(drop)
     }
 
     pub(crate) async fn remove(&self, driver: &str, name: &str) -> Result<(), Error> {
@@ -164,15 +167,14 @@ impl Plugins {
             // After `plugin rm --force`, only the name of the volume is left.
             return Ok(());
         }
-        let doing = "remove a volume";
-        let plugin = self.plugin(driver, doing).await?;
-        let response = self.change(&plugin, "VolumeDriver.Remove", name, "", doing);
-        response.await.map(drop)
+        let operation = "remove a volume";
+        let plugin = self.plugin(driver, operation).await?;
+        self.change(&plugin, "VolumeDriver.Remove", name, "", operation).await.map(drop)
     }
 
     /// Makes a request. If it fails because a managed plugin has forgotten the volume, as after its
     /// reinstallation, creates the volume with its options and repeats the request.
-    pub(crate) async fn remind<T, F: Future<Output = Result<T, Error>>>(
+    pub(crate) async fn call_or_recreate<T, F: Future<Output = Result<T, Error>>>(
         &self,
         volume: &Volume,
         request: impl Fn() -> F,
@@ -212,21 +214,25 @@ impl Plugins {
         method: &str,
         name: &str,
         id: &str,
-        doing: &'static str,
+        operation: &'static str,
     ) -> Result<Response, Error> {
         let call = VolumeCall { name, id, opts: None };
-        plugin.call(method, &call, doing, self.options.change_max).await
+        plugin.call(method, &call, operation, self.options.change_max).await
     }
 
     /// Finds a plugin. Waits for a managed one that is starting.
-    async fn plugin<'a>(&self, name: &'a str, doing: &'static str) -> Result<Plugin<'a>, Error> {
+    async fn plugin<'a>(
+        &self,
+        name: &'a str,
+        operation: &'static str,
+    ) -> Result<Plugin<'a>, Error> {
         let managed =
-            self.managed.ready(name).await.map_err(|reason| failed(name, doing, &reason))?;
+            self.managed.ready(name).await.map_err(|reason| failed(name, operation, &reason))?;
         let socket = match &managed {
             Some(managed) => Ok(managed.socket.clone()),
             None => discovery::socket(&self.options, name),
         };
-        let socket = socket.map_err(|reason| failed(name, doing, &reason))?;
+        let socket = socket.map_err(|reason| failed(name, operation, &reason))?;
         Ok(Plugin { name, socket, managed })
     }
 }
@@ -244,19 +250,22 @@ impl Plugin<'_> {
         &self,
         method: &str,
         request: &impl Serialize,
-        doing: &'static str,
+        operation: &'static str,
         limit: Duration,
     ) -> Result<Response, Error> {
         let body = serde_json::to_vec(request).expect("names and options become JSON");
-        let response =
-            self.within(limit, method, body).await.map_err(|reason| self.failed(doing, &reason))?;
+        let response = self
+            .within(limit, method, body)
+            .await
+            .map_err(|reason| self.failed(operation, &reason))?;
         match response.err.as_deref() {
             None | Some("") => Ok(response),
-            Some(reason) => Err(self.failed(doing, reason)),
+            Some(reason) => Err(self.failed(operation, reason)),
         }
     }
 
-    /// Fails only without a response. Any error of the plugin means that it does not have the volume.
+    /// Fails only without a response. Any error of the plugin means that it does not have the
+    /// volume.
     async fn has_volume(&self, name: &str, limit: Duration) -> Result<bool, Error> {
         let body = serde_json::json!({"Name": name}).to_string().into_bytes();
         let response = self
@@ -337,7 +346,8 @@ fn decode(body: &[u8]) -> serde_json::Result<Response> {
     }
 }
 
-/// Go's decoder, for which plugins are written, ignores the case of keys, and treats `null` like a missing value.
+/// Go's decoder, for which plugins are written, ignores the case of keys, and treats `null` like a
+/// missing value.
 fn lenient(value: Value) -> Value {
     match value {
         Value::Object(fields) => {

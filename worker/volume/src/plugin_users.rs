@@ -6,7 +6,7 @@ use crate::{Error, ManagedPlugin, PluginState};
 impl VolumeStore {
     /// Adds, changes or removes a managed plugin.
     pub fn set_plugin(&self, name: &str, plugin: Option<ManagedPlugin>) {
-        self.shared.plugins.managed.0.send_modify(|all| {
+        self.shared.plugins.managed.by_name.send_modify(|all| {
             all.remove(name);
             all.extend(plugin.map(|plugin| (name.to_owned(), plugin)));
         });
@@ -37,7 +37,7 @@ impl VolumeStore {
                 });
             }
         }
-        self.shared.plugins.managed.0.send_modify(|all| {
+        self.shared.plugins.managed.by_name.send_modify(|all| {
             if let Some(plugin) = all.get_mut(name) {
                 plugin.state = PluginState::Disabled;
             }

@@ -1,7 +1,8 @@
 //! A copy of a volume on the same disk, from which an archive is written while the containers run.
 //!
-//! The sender and the receiver of a move maintain it. Some passes run beside the containers, so that the last one, for
-//! which they are paused, only has to read the files that have changed since.
+//! The sender and the receiver of a move maintain the copy. Some passes run beside the containers,
+//! so that the last one, for which they are paused, only has to read the files that have changed
+//! since.
 
 use std::io::{self, BufReader, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ const QUICK_PASS: Duration = Duration::from_secs(1);
 const PASSES_MAX: u32 = 3;
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// Dropping it removes the copy.
+/// A copy of a volume, which is removed when this value is dropped.
 pub struct Shadow {
     store: VolumeStore,
     name: String,
@@ -30,7 +31,8 @@ pub struct Shadow {
 }
 
 impl Shadow {
-    /// `None` if less than a tenth of the disk would remain free. The caller must have reserved the volume.
+    /// `None` if less than a tenth of the disk would remain free. The caller must have reserved the
+    /// volume.
     pub(crate) fn create(store: &VolumeStore, volume: &Volume) -> Result<Option<Self>, Error> {
         let directory = &store.shared.directory;
         let source = directory.data(volume);
@@ -90,7 +92,8 @@ impl Shadow {
                 .map_err(failed_to("copy", source))?;
             let received = receiver.pass(&mut BufReader::with_capacity(BUFFER_BYTES, reader));
             match sending.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
-                // The other side only notices the end of the pipe.
+                // If one side fails, the other side only sees a closed pipe. This selects the
+                // original error.
                 Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
                     Err(failed_to("copy", source)(error).into())
                 }

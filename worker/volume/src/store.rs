@@ -84,12 +84,12 @@ pub(crate) struct User {
 /// Whether the program of a container can write to its volumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Activity {
-    /// This daemon has not started it. It may run.
+    /// This daemon has not started the container, which may or may not run.
     #[default]
     Unchecked,
-    /// It runs, or is about to.
+    /// The container runs, or is about to.
     Active,
-    /// It has to attach its volumes before it runs again.
+    /// The container has to attach its volumes before it runs again.
     Idle,
 }
 
@@ -153,13 +153,15 @@ impl State {
         }
     }
 
-    /// Whether a volume has the fence of a move that no one will decide, for example after the restore of a backup.
+    /// Whether a volume has the fence of a move that no one will decide, for example after the
+    /// restore of a backup.
     fn is_forgotten(&self, volume: &Volume) -> bool {
         let both = volume.fence.zip(self.moves.as_ref());
         both.is_some_and(|(fence, moves)| !moves.contains_key(&fence.id))
     }
 
-    /// Fails if a move can still make this copy the valid one. A user decides about a forgotten one.
+    /// Fails if a move can still make this copy the valid one. A user decides about the copy of a
+    /// forgotten move.
     pub(crate) fn check_not_moving(&self, volume: &Volume) -> Result<(), Error> {
         if self.is_forgotten(volume) {
             return Ok(());
@@ -170,7 +172,6 @@ impl State {
 
 impl Shared {
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        // No code panics while it holds the lock, and each change is atomic.
         self.state.lock()
     }
 
@@ -179,7 +180,8 @@ impl Shared {
         self.writing.lock()
     }
 
-    /// Waits for the selected unmounts, so that they do not reach their plugins after a later request.
+    /// Waits for the selected unmounts, so that they do not reach their plugins after a later
+    /// request.
     pub(crate) async fn finish_unmounts(&self, is_selected: impl Fn(&str, TaskId) -> bool) {
         let all = self.lock().unmounting.clone();
         for ((name, task), unmounting) in all {
@@ -301,7 +303,7 @@ impl VolumeStore {
             for name in names {
                 let mut new = NewVolume { name: name.clone(), ..NewVolume::default() };
                 new.driver.name.clone_from(&driver);
-                found.entry(name).or_insert(Volume::new(new, false));
+                found.entry(name).or_insert(Volume::new(new));
             }
         }
         let state = self.shared.lock();
@@ -335,8 +337,8 @@ impl VolumeStore {
         volume.has_directory().then(|| directory::size(&data))
     }
 
-    /// Creates a volume, or returns the existing one with the same driver and options. An empty name
-    /// selects a random one.
+    /// Creates a volume, or returns the existing one with the same driver and options. An empty
+    /// name selects a random one.
     pub async fn create(&self, mut new: NewVolume) -> Result<Volume, Error> {
         let is_new_name = new.name.is_empty();
         if is_new_name {
@@ -372,7 +374,7 @@ impl VolumeStore {
             }
         };
         let this = self.clone();
-        let volume = Volume::new(new, is_shared);
+        let volume = Volume { is_shared, ..Volume::new(new) };
         blocking(move || {
             let shared = &this.shared;
             let _writing = shared.begin_write();
@@ -411,10 +413,11 @@ impl VolumeStore {
         Ok(self.shared.summary(&state, &volume))
     }
 
-    /// Removes those of the volumes that are unused and have their files in this store. Returns their names,
-    /// and the number of bytes that became free.
+    /// Removes those of the volumes that are unused and have their files in this store. Returns
+    /// their names, and the number of bytes that became free.
     ///
-    /// Volumes of plugins and those with options stay, as in Docker: other machines may use their data.
+    /// Volumes of plugins and those with options stay, as in Docker: other machines may use their
+    /// data.
     pub async fn prune(&self, names: Vec<String>) -> Result<(Vec<String>, u64), Error> {
         let mut removed = vec![];
         let mut reclaimed_bytes = 0;
@@ -462,7 +465,7 @@ impl VolumeStore {
             self.shared.finish_unmounts(|other, _| other == name).await;
             let plugins = &self.shared.plugins;
             let remove = || plugins.remove(&volume.driver, name);
-            plugins.remind(&volume, remove).await?;
+            plugins.call_or_recreate(&volume, remove).await?;
         }
         let this = self.clone();
         blocking(move || {

@@ -73,7 +73,7 @@ pub(crate) struct Fence {
 }
 
 impl Volume {
-    pub(crate) fn new(new: NewVolume, is_shared: bool) -> Self {
+    pub(crate) fn new(new: NewVolume) -> Self {
         let driver = if new.driver.is_local() { LOCAL_DRIVER.to_owned() } else { new.driver.name };
         Self {
             version: FormatVersion,
@@ -82,7 +82,7 @@ impl Volume {
             options: new.driver.options,
             labels: new.labels,
             created_at: Timestamp::now().0,
-            is_shared,
+            is_shared: false,
             imported_at: None,
             mounted_for: BTreeSet::new(),
             owner: None,

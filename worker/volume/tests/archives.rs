@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, sym
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, FileType, Mode, XattrFlags, getxattr, makedev, mknodat, setxattr};
-use swarm_volume::{Error, NewVolume, PluginOptions, VolumeRequest, VolumeStore};
+use swarm_volume::{Error, IfNotEmpty, NewVolume, PluginOptions, VolumeRequest, VolumeStore};
 use types::TaskId;
 
 fn open(dir: &Path) -> VolumeStore {
@@ -44,8 +44,13 @@ fn export(store: &VolumeStore, name: &str) -> Vec<u8> {
     archive
 }
 
-fn import(store: &VolumeStore, name: &str, may_replace: bool, archive: &[u8]) -> Result<(), Error> {
-    store.begin_import(name, may_replace)?.read(archive).map(drop)
+fn import(
+    store: &VolumeStore,
+    name: &str,
+    if_not_empty: IfNotEmpty,
+    archive: &[u8],
+) -> Result<(), Error> {
+    store.begin_import(name, if_not_empty)?.read(archive).map(drop)
 }
 
 #[tokio::test]
@@ -60,7 +65,7 @@ async fn imported_volume_equals_the_exported_one() {
     std::fs::set_permissions(from.join("text"), Permissions::from_mode(0o4640)).unwrap();
     std::fs::set_permissions(&from, Permissions::from_mode(0o700)).unwrap();
     let archive = export(&store, "db");
-    import(&store, "copy", false, &archive).unwrap();
+    import(&store, "copy", IfNotEmpty::Fail, &archive).unwrap();
 
     let to = data(&store, "copy");
     let describe = |path: PathBuf| {
@@ -90,7 +95,7 @@ async fn attributes_owners_and_special_files_survive_an_archive() {
     for path in [from.clone(), from.join("text")] {
         setxattr(path, "user.kind", b"a\0b", XattrFlags::empty()).unwrap();
     }
-    import(&store, "copy", false, &export(&store, "db")).unwrap();
+    import(&store, "copy", IfNotEmpty::Fail, &export(&store, "db")).unwrap();
 
     let describe = |path: PathBuf| {
         let found = path.symlink_metadata().ok()?;
@@ -116,7 +121,7 @@ async fn names_of_attributes_are_escaped_as_by_gnu_tar() {
     }
     let archive = export(&store, "db");
     assert!(String::from_utf8_lossy(&archive).contains(".user.a%3Db=user.a=b\n"));
-    import(&store, "copy", false, &archive).unwrap();
+    import(&store, "copy", IfNotEmpty::Fail, &archive).unwrap();
     let to = data(&store, "copy").join("text");
     for name in names {
         let mut value = [0; 16];
@@ -131,7 +136,7 @@ async fn permissions_of_samba_and_lists_of_tar_are_kept() {
     let store = open(dir.path());
     let from = create(&store, "db", "rows").await.join("text");
     if setxattr(&from, "security.NTACL", b"4", XattrFlags::empty()).is_ok() {
-        import(&store, "copy", false, &export(&store, "db")).unwrap();
+        import(&store, "copy", IfNotEmpty::Fail, &export(&store, "db")).unwrap();
         assert_eq!(
             getxattr(data(&store, "copy").join("text"), "security.NTACL", &mut [0; 8]),
             Ok(1)
@@ -142,7 +147,7 @@ async fn permissions_of_samba_and_lists_of_tar_are_kept() {
         let mut archive = tar::Builder::new(vec![]);
         archive.append_pax_extensions([("SCHILY.acl.access", list.as_bytes())]).unwrap();
         archive.append_path_with_name(&from, "text").unwrap();
-        import(&store, user, false, &archive.into_inner().unwrap())
+        import(&store, user, IfNotEmpty::Fail, &archive.into_inner().unwrap())
     };
     with_list("33").unwrap();
     let list = getxattr(data(&store, "33").join("text"), "system.posix_acl_access", &mut [0; 64]);
@@ -158,7 +163,7 @@ async fn times_before_1970_survive_an_archive() {
     for millis in [250, 1000, 86_400_250] {
         let time = std::time::UNIX_EPOCH - std::time::Duration::from_millis(millis);
         file.set_modified(time).unwrap();
-        import(&store, "copy", true, &export(&store, "db")).unwrap();
+        import(&store, "copy", IfNotEmpty::Replace, &export(&store, "db")).unwrap();
         let copy = data(&store, "copy").join("text").metadata().unwrap();
         assert_eq!(copy.modified().unwrap(), time);
     }
@@ -187,10 +192,11 @@ async fn entries_replace_links_and_pipes_without_opening_them() {
         builder.into_inner().unwrap()
     };
     for kind in [tar::EntryType::Symlink, tar::EntryType::Fifo] {
-        import(&store, "db", true, &archive(kind)).unwrap();
+        import(&store, "db", IfNotEmpty::Replace, &archive(kind)).unwrap();
         assert_eq!(text(&store, "db"), "new", "{kind:?}");
     }
-    let refused = import(&store, "db", true, &archive(tar::EntryType::Link)).unwrap_err();
+    let refused =
+        import(&store, "db", IfNotEmpty::Replace, &archive(tar::EntryType::Link)).unwrap_err();
     let expected = "is a hard link to something that no earlier entry has created";
     assert!(refused.to_string().contains(expected), "{refused}");
     assert_eq!(std::fs::read(&outside).unwrap(), b"kept");
@@ -205,10 +211,10 @@ async fn import_replaces_files_only_on_request() {
     let extra = create(&store, "db", "new").await.join("extra");
     std::fs::write(&extra, "").unwrap();
     let archive = export(&store, "backup");
-    let refused = import(&store, "db", false, &archive);
+    let refused = import(&store, "db", IfNotEmpty::Fail, &archive);
     assert!(matches!(refused, Err(Error::NotEmpty(_))), "{refused:?}");
     assert_eq!(text(&store, "db"), "new");
-    import(&store, "db", true, &archive).unwrap();
+    import(&store, "db", IfNotEmpty::Replace, &archive).unwrap();
     assert_eq!(text(&open(dir.path()), "db"), "old");
     assert!(!extra.exists());
 }
@@ -222,7 +228,7 @@ async fn truncated_archive_changes_nothing() {
     let archive = export(&store, "backup");
     for length in (0..=archive.len() - 1024).step_by(256) {
         for name in ["db", "other"] {
-            import(&store, name, true, &archive[..length]).unwrap_err();
+            import(&store, name, IfNotEmpty::Replace, &archive[..length]).unwrap_err();
         }
         assert_eq!(text(&store, "db"), "new", "{length}");
         assert!(store.get("other").is_err(), "{length}");
@@ -243,11 +249,11 @@ async fn block_of_zeros_in_other_data_changes_nothing() {
         ([&archive[..], &zeros[..], b"x"].concat(), "more data follows"),
         (archive.repeat(2), "more data follows"),
     ] {
-        let refused = import(&store, "db", true, &file).unwrap_err();
+        let refused = import(&store, "db", IfNotEmpty::Replace, &file).unwrap_err();
         assert!(refused.to_string().contains(expected), "{refused}");
         assert_eq!(text(&store, "db"), "new");
     }
-    import(&store, "db", true, &[archive, zeros].concat()).unwrap();
+    import(&store, "db", IfNotEmpty::Replace, &[archive, zeros].concat()).unwrap();
     assert_eq!(text(&store, "db"), "old");
 }
 
@@ -257,7 +263,7 @@ async fn archive_of_an_empty_volume_is_accepted() {
     let store = open(dir.path());
     std::fs::remove_file(create(&store, "empty", "").await.join("text")).unwrap();
     let data = create(&store, "db", "rows").await;
-    import(&store, "db", true, &export(&store, "empty")).unwrap();
+    import(&store, "db", IfNotEmpty::Replace, &export(&store, "empty")).unwrap();
     assert_eq!(std::fs::read_dir(data).unwrap().count(), 0);
 }
 
@@ -287,9 +293,9 @@ async fn entries_stay_in_the_volume() {
         builder.append(&file, std::io::empty()).unwrap();
         builder.into_inner().unwrap()
     };
-    let refused = import(&store, "db", false, &archive(b"../../../../outside/file"));
+    let refused = import(&store, "db", IfNotEmpty::Fail, &archive(b"../../../../outside/file"));
     assert!(refused.unwrap_err().to_string().contains("leads out"));
-    import(&store, "db", false, &archive(b"link/file")).unwrap();
+    import(&store, "db", IfNotEmpty::Fail, &archive(b"link/file")).unwrap();
     assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
 }
 
@@ -303,13 +309,13 @@ async fn containers_and_imports_exclude_each_other() {
         name: "db".to_owned(),
         ..VolumeRequest::default()
     }];
-    let import = store.begin_import("db", false).unwrap();
+    let import = store.begin_import("db", IfNotEmpty::Fail).unwrap();
     let waiting = store.attach(task, "db.1", &requests).await.unwrap_err();
     assert!(waiting.is_temporary(), "{waiting}");
     drop(import);
     store.attach(task, "db.1", &requests).await.unwrap();
-    let refused = store.begin_import("db", true);
+    let refused = store.begin_import("db", IfNotEmpty::Replace);
     assert!(matches!(refused, Err(Error::InUse { .. })), "{refused:?}");
     store.unmount(task);
-    store.begin_import("db", true).unwrap();
+    store.begin_import("db", IfNotEmpty::Replace).unwrap();
 }

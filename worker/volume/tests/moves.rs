@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{BufReader, BufWriter};
 use std::path::{Path, PathBuf};
 
-use swarm_volume::{Error, NewVolume, PluginOptions, VolumeRequest, VolumeStore};
+use swarm_volume::{Error, IfNotEmpty, NewVolume, PluginOptions, VolumeRequest, VolumeStore};
 use types::TaskId;
 use types::volume::old_copy_name;
 use types::volume_move::{MovePhase, MoveStep};
@@ -77,7 +77,7 @@ async fn no_copy_is_usable_before_the_decision_also_after_restarts() {
         assert!(attach(&store, 2).await.unwrap_err().is_temporary());
         assert!(store.describe().is_empty());
         store.remove("db").await.unwrap_err();
-        store.begin_import("db", true).unwrap_err();
+        store.begin_import("db", IfNotEmpty::Replace).unwrap_err();
         assert!(store.prune(vec!["db".to_owned()]).await.unwrap().0.is_empty());
     }
 }
@@ -88,7 +88,7 @@ async fn switch_leaves_the_last_write_on_the_target_and_an_old_copy() {
     transfer(&source, &target);
     // Each node restarts before and after it has carried out the decision.
     for dir in [&dirs[0], &dirs[1], &dirs[0], &dirs[1]] {
-        open(dir.path()).settle_move(ID, &names(), true).unwrap();
+        open(dir.path()).settle_move(ID, &names(), MovePhase::Switched).unwrap();
     }
     let [source, target] = dirs.each_ref().map(|dir| open(dir.path()));
     attach(&target, 2).await.unwrap();
@@ -108,12 +108,12 @@ async fn interrupted_transfer_leaves_only_the_source() {
     outgoing.send(&mut sent, || Some(MovePhase::Stopping)).unwrap();
     for length in (0..sent.len()).step_by(29) {
         let incoming = target.begin_receive(ID, &names()).unwrap();
-        assert!(target.settle_move(ID, &names(), false).unwrap_err().is_temporary());
+        assert!(target.settle_move(ID, &names(), MovePhase::Canceled).unwrap_err().is_temporary());
         incoming.receive(&sent[..length]).unwrap_err();
-        target.settle_move(ID, &names(), false).unwrap();
+        target.settle_move(ID, &names(), MovePhase::Canceled).unwrap();
         assert!(target.list().is_empty(), "{length}");
     }
-    source.settle_move(ID, &names(), false).unwrap();
+    source.settle_move(ID, &names(), MovePhase::Canceled).unwrap();
     attach(&source, 2).await.unwrap();
     assert_eq!(std::fs::read(rows(&source, "db")).unwrap(), b"first");
 }
@@ -125,7 +125,7 @@ async fn canceled_move_keeps_a_volume_that_the_target_had() {
     target.create(own).await.unwrap();
     let refused = target.begin_receive(ID, &names());
     assert!(matches!(refused, Err(Error::Occupied(_))), "{refused:?}");
-    target.settle_move(ID, &names(), false).unwrap();
+    target.settle_move(ID, &names(), MovePhase::Canceled).unwrap();
     target.get("db").unwrap();
 }
 
@@ -157,7 +157,7 @@ async fn import_unlocks_the_copy_of_a_forgotten_move() {
     assert!(waiting.to_string().contains("--replace"), "{waiting}");
     let mut archive = vec![];
     source.begin_export("db").unwrap().write(None, &mut archive).unwrap();
-    let import = source.begin_import("db", true).unwrap();
+    let import = source.begin_import("db", IfNotEmpty::Replace).unwrap();
     import.read(archive.as_slice()).unwrap();
     for store in [source, open(dirs[0].path())] {
         attach(&store, 2).await.unwrap();
@@ -172,7 +172,7 @@ async fn copy_that_an_import_has_replaced_is_renamed_after_its_task() {
     assert!(waiting.is_temporary(), "{waiting}");
     source.unmount(TaskId::from_number(1));
     source.fence_replaced(ID, &names()).unwrap();
-    source.settle_move(ID, &names(), true).unwrap();
+    source.settle_move(ID, &names(), MovePhase::Switched).unwrap();
     assert!(source.get("db").is_err());
     let old = old_copy_name("db", ID);
     assert_eq!(std::fs::read(rows(&source, &old)).unwrap(), b"first");
@@ -182,9 +182,9 @@ async fn copy_that_an_import_has_replaced_is_renamed_after_its_task() {
 async fn new_volume_with_the_name_of_a_moved_one_stays() {
     let (_dirs, [source, target]) = nodes().await;
     transfer(&source, &target);
-    source.settle_move(ID, &names(), true).unwrap();
+    source.settle_move(ID, &names(), MovePhase::Switched).unwrap();
     attach(&source, 2).await.unwrap();
     source.fence_replaced(ID, &names()).unwrap();
-    source.settle_move(ID, &names(), true).unwrap();
+    source.settle_move(ID, &names(), MovePhase::Switched).unwrap();
     source.get("db").unwrap();
 }

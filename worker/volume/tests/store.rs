@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_volume::{Error, NewVolume, PluginOptions, VolumeRequest, VolumeStore};
+use swarm_volume::{Error, HasRun, NewVolume, PluginOptions, VolumeRequest, VolumeStore};
 use types::TaskId;
 use types::volume::{ANONYMOUS_LABEL, DriverConfig};
 
@@ -84,7 +84,7 @@ async fn volume_in_use_is_not_removed() {
 
     // The next daemon learns about the container from its record.
     let store = open(dir.path());
-    store.restore(task, "db.1".to_owned(), vec!["db".to_owned()], true);
+    store.restore(task, "db.1".to_owned(), vec!["db".to_owned()], HasRun::Possibly);
     store.retain(|known| known == task).unwrap();
     store.remove("db").await.unwrap_err();
     store.retain(|_| false).unwrap();
@@ -109,8 +109,8 @@ async fn only_one_container_copies_files_of_its_image() {
     assert!(!mounts[0].copy, "it has files now");
 }
 
-/// A container writes to an empty volume while the creation of another one, which copies the files of
-/// its image to it, fails.
+/// A container writes to an empty volume while the creation of another one, which copies the files
+/// of its image to it, fails.
 #[tokio::test]
 async fn interrupted_copy_keeps_files_of_programs() {
     for writes_first in [true, false] {
@@ -200,7 +200,7 @@ async fn pruning_keeps_volumes_that_other_machines_may_use() {
         let volume = NewVolume { driver, ..new(name) };
         store.create(volume).await.unwrap();
     }
-    store.restore(TaskId::from_number(1), "db.1".into(), vec!["used".into()], true);
+    store.restore(TaskId::from_number(1), "db.1".into(), vec!["used".into()], HasRun::Possibly);
     let (removed, _) = store.prune(names(&store)).await.unwrap();
     assert_eq!(removed, ["idle"]);
     assert_eq!(names(&store), ["bind", "nfs", "of-plugin", "used"]);

@@ -3,7 +3,6 @@
 use background::blocking;
 use containers::inspect::ContainerDocument;
 use image::{CommitChanges, ImageConfig, ImageId, ImageStore, Reference};
-use local::LocalContainers;
 use runtime::Container;
 use runtime::files::FileRequest;
 use types::container_spec::{Healthcheck, clean_path};
@@ -15,11 +14,11 @@ use crate::{Error, ErrorKind};
 /// A new image from a container.
 #[derive(Clone, Debug)]
 pub struct Commit {
-    /// Its name; can be empty.
+    /// Name of the image; can be empty.
     pub image: String,
     pub author: String,
     pub message: String,
-    /// Replaces that of the container.
+    /// Replaces the health check of the container.
     pub healthcheck: Option<Healthcheck>,
     /// Instructions of a Dockerfile that change its settings.
     pub changes: Vec<String>,
@@ -68,13 +67,17 @@ impl Containers {
         let committed = self
             .commits
             .spawn(async move {
+                // Pausing fails if the container has ended, or if a user has paused it.
                 let paused = match &local {
-                    Some(local) => pause(local, found.id(), true).await.then_some(local),
+                    Some(local) => {
+                        local.set_paused(found.id(), true).await.is_ok().then_some(local)
+                    }
                     None => None,
                 };
                 let committed = commit(&container, images, name, changes).await;
                 if let Some(local) = paused {
-                    pause(local, found.id(), false).await;
+                    // The container may have ended in the meantime.
+                    drop(local.set_paused(found.id(), false).await);
                 }
                 committed
             })
@@ -90,8 +93,8 @@ impl Containers {
     }
 }
 
-/// Creates an image from the files that a container has changed. The caller pauses the container, so that
-/// they match each other.
+/// Creates an image from the files that a container has changed. The caller pauses the container,
+/// so that the files are consistent.
 async fn commit(
     container: &Container,
     images: ImageStore,
@@ -103,14 +106,10 @@ async fn commit(
         transfer.take_output().map_err(|error| ErrorKind::Internal.error(error.to_string()))?;
     let committed = blocking(move || images.commit(layer, name, changes)).await;
     match (committed, transfer.finish().await) {
+        // If the layer ends early, the error of its writer names the cause.
         (Err(image::Error::Truncated { .. }), Err(error)) => Err(error.into()),
         (committed, _) => Ok(committed?),
     }
-}
-
-/// Pauses or continues a container. Returns false if it has ended, or if a user has paused it.
-async fn pause(local: &LocalContainers, id: &str, is_paused: bool) -> bool {
-    local.pause(id, is_paused).await.is_ok()
 }
 
 /// The defaults of an image, replaced by the settings of a container, as in Docker.
@@ -140,8 +139,8 @@ fn settings(mut config: ImageConfig, spec: &ContainerSpec) -> ImageConfig {
     config
 }
 
-/// Takes the settings that the description of a container has already merged with those of its image, and
-/// those that only matter to builds.
+/// Takes the settings that the description of a container has already merged with those of its
+/// image, and those that only matter to builds.
 fn add_described(config: &mut ImageConfig, container: ContainerDocument) {
     for (name, list) in [("OnBuild", &mut config.on_build), ("Shell", &mut config.shell)] {
         let requested = container.requested.get(name).cloned().unwrap_or_default();

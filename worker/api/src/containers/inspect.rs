@@ -27,7 +27,8 @@ impl Containers {
         described
     }
 
-    /// Describes the containers with the selected IDs, by ID. Those that no longer exist are missing.
+    /// Describes the containers with the selected IDs, by ID. Those that no longer exist are
+    /// missing.
     pub(super) async fn describe_each(
         &self,
         is_selected: impl Fn(&str) -> bool,
@@ -57,7 +58,8 @@ impl Containers {
         let image = local.as_ref().map(|local| local.image);
         let mut task = found.task;
         if let Some(local) = &local {
-            // As requested. The numbers that the node has chosen are in the network settings.
+            // The description shows the ports as the user has requested them. The numbers that the
+            // node has chosen are in the network settings.
             task.host_ports.clone_from(&local.spec.ports);
             task.spec.clone_from(&local.spec.task);
         }
@@ -123,7 +125,7 @@ fn describe_local(
         {
             endpoint.network_id = id.map_or_else(String::new, |id| id.to_string());
         }
-        // The networks `host` and `none` have no interface that would provide it.
+        // The networks `host` and `none` have no interface that would provide an endpoint ID.
         if let Some(id) = id
             && container.is_running()
             && endpoint.addresses.endpoint_id.is_empty()
@@ -146,7 +148,7 @@ fn describe_local(
     }
     ContainerDocument {
         created: Timestamp(container.created_at),
-        state: local_state(document.state, container),
+        state: state_of_local(document.state, container),
         restart_count: container.restart_count(),
         ..document
     }
@@ -184,12 +186,12 @@ fn end_health(state: &mut State) {
     }
 }
 
-fn local_state(state: State, container: &LocalContainer) -> State {
+fn state_of_local(state: State, container: &LocalContainer) -> State {
     let status = &container.status;
-    let found = container.state();
+    let local_state = container.state();
     let exit = if container.is_running() { local::Exit::default() } else { status.exit.clone() };
     State {
-        status: match found {
+        status: match local_state {
             local::State::Created => inspect::Status::Created,
             local::State::Running => inspect::Status::Running,
             local::State::Paused => inspect::Status::Paused,
@@ -199,10 +201,10 @@ fn local_state(state: State, container: &LocalContainer) -> State {
             local::State::Dead => inspect::Status::Dead,
         },
         // Docker counts the pause before a restart too.
-        running: container.is_running() || found == local::State::Restarting,
-        paused: found == local::State::Paused,
-        restarting: found == local::State::Restarting,
-        dead: found == local::State::Dead,
+        running: container.is_running() || local_state == local::State::Restarting,
+        paused: local_state == local::State::Paused,
+        restarting: local_state == local::State::Restarting,
+        dead: local_state == local::State::Dead,
         oom_killed: status.exit.is_oom_killed,
         exit_code: exit.code,
         error: exit.error,

@@ -1,6 +1,6 @@
 //! Creates, changes and removes local containers. Keys never select the container of a task here.
 
-use local::{Created, StopOptions};
+use local::{Created, RemoveOptions, StopOptions};
 use types::container_spec::Signal;
 use types::filter::Filter;
 use types::local::{LocalSpec, Requested, RestartPolicy};
@@ -11,12 +11,13 @@ use super::Containers;
 use crate::{Error, ErrorKind};
 
 impl Containers {
-    /// An empty name selects a random one.
+    /// Creates a container. An empty name selects a random one.
     pub async fn create(&self, name: &str, mut spec: LocalSpec) -> Result<Created, Error> {
         containers::inspect::keep_network_mode(&mut spec);
         let created = self.local()?.create(name, spec).await;
         created.map_err(|error| match error {
-            // Here, these components refuse the spec.
+            // During a creation, these errors of the executor and the volumes mean that the spec is
+            // invalid.
             local::Error::Executor(executor::Error::Fatal(problem)) => {
                 ErrorKind::Invalid.error(problem)
             }
@@ -27,12 +28,12 @@ impl Containers {
         })
     }
 
-    /// Returns false if it already runs.
+    /// Starts a container. Returns false if it already runs.
     pub async fn start(&self, key: &str) -> Result<bool, Error> {
         Ok(self.local()?.start(key).await?)
     }
 
-    /// Returns false if it does not run.
+    /// Stops a container. Returns false if it does not run.
     pub async fn stop(&self, key: &str, options: StopOptions) -> Result<bool, Error> {
         Ok(self.local()?.stop(key, options).await?)
     }
@@ -46,7 +47,7 @@ impl Containers {
     }
 
     pub async fn pause(&self, key: &str, is_paused: bool) -> Result<(), Error> {
-        Ok(self.local()?.pause(key, is_paused).await?)
+        Ok(self.local()?.set_paused(key, is_paused).await?)
     }
 
     pub async fn rename(&self, key: &str, name: &str) -> Result<(), Error> {
@@ -74,11 +75,11 @@ impl Containers {
     }
 
     pub async fn remove(&self, key: &str, force: bool, with_volumes: bool) -> Result<(), Error> {
-        Ok(self.local()?.remove(key, force, with_volumes).await?)
+        Ok(self.local()?.remove(key, RemoveOptions { force, with_volumes }).await?)
     }
 
-    /// Removes the stopped containers that match the filters. Returns their IDs and the number of bytes that
-    /// became free.
+    /// Removes the stopped containers that match the filters. Returns their IDs and the number of
+    /// bytes that became free.
     pub async fn prune(&self, filters: &[Filter]) -> Result<(Vec<String>, u64), Error> {
         let (ids, bytes) = self.local()?.prune(filters, Timestamp::now()).await?;
         let event = Event::local(Timestamp::now(), EventKind::Container, "prune", "");

@@ -27,7 +27,8 @@ pub struct ListOptions {
     /// Also lists the containers that do not run.
     pub all: bool,
     pub with_size: bool,
-    /// Adds the IDs of networks and the targets of mounts, which takes the descriptions of all containers.
+    /// Adds the IDs of networks and the targets of mounts, which takes the descriptions of all
+    /// containers.
     pub with_details: bool,
 }
 
@@ -44,7 +45,7 @@ impl Containers {
                 .list()
                 .iter()
                 .filter(|own| options.all || state(own.state()).is_running())
-                .map(|own| container(&local, own, options.with_size, &mut images))
+                .map(|own| of_local(&local, own, options.with_size, &mut images))
                 .collect();
             let tasks = tasks
                 .iter()
@@ -104,7 +105,7 @@ fn add_details(container: &mut Container, document: &ContainerDocument) {
 /// Configurations of images, which many containers share.
 struct Images {
     executor: ContainerExecutor,
-    /// With their sizes in bytes.
+    /// The configuration of each image, and its size in bytes.
     known: BTreeMap<ImageId, (ImageConfig, u64)>,
 }
 
@@ -113,14 +114,14 @@ impl Images {
         let store = self.executor.images();
         self.known.entry(id).or_insert_with(|| {
             let details = store.inspect(&id.to_string());
-            // Unknown after a forced removal.
+            // The image is unknown after a forced removal.
             details
                 .map_or_else(|_| Default::default(), |details| (details.config, details.size_bytes))
         })
     }
 
-    /// The name with which a container was created, as long as it refers to its image. Otherwise the ID
-    /// reveals that the container is outdated.
+    /// The name with which a container was created, as long as it refers to its image. Otherwise
+    /// the ID reveals that the container is outdated.
     fn name(&self, name: &str, id: ImageId) -> String {
         if self.executor.images().resolve(name).ok() == Some(id) {
             name.to_owned()
@@ -131,13 +132,13 @@ impl Images {
 
     /// The latest result of a running container's health check; empty without one.
     fn health(&mut self, task: TaskId, spec: &ContainerSpec, image: ImageId) -> String {
-        let config = &self.get(image).0.clone();
-        let health = self.executor.health(task, spec, config);
+        let (config, _) = self.get(image).clone();
+        let health = self.executor.health(task, spec, &config);
         health.map_or_else(String::new, |status| status.to_string())
     }
 }
 
-fn container(
+fn of_local(
     local: &LocalContainers,
     container: &Arc<LocalContainer>,
     with_size: bool,
@@ -151,7 +152,7 @@ fn container(
     let is_held = images.executor.runtime().is_held(container.id.as_str());
     let (config, image_bytes) = images.get(container.image);
     let size_bytes = if with_size { local.size(container.id) } else { 0 };
-    let networks = spec.networks.iter().map(|one| one.network.clone());
+    let networks = spec.networks.iter().map(|endpoint| endpoint.network.clone());
     let mode = match spec.network_mode {
         NetworkMode::Listed => spec.networks.is_empty().then_some(&NetworkMode::Bridge),
         _ => Some(&spec.network_mode),
@@ -241,8 +242,9 @@ fn networks_of_task(task: &Task, executor: &ContainerExecutor) -> Vec<String> {
         .iter()
         .map(|network| &network.target)
         .filter(|target| target.is_exclusive());
-    let attached =
-        attachments(task).into_iter().filter_map(|one| executor.networks().name(one.network));
+    let attached = attachments(task)
+        .into_iter()
+        .filter_map(|attachment| executor.networks().name(attachment.network));
     let mut names: Vec<String> = modes.map(ToString::to_string).chain(attached).collect();
     names.sort_unstable();
     names
@@ -265,7 +267,7 @@ fn ports(published: &[PublishedPort], exposed: &[String]) -> Vec<PublishedPort> 
     let mut known: BTreeSet<_> =
         published.iter().map(|port| (port.protocol, port.target_port)).collect();
     let mut ports = published.to_vec();
-    // Invalid ones have no effect.
+    // Invalid ports have no effect.
     let exposed = exposed
         .iter()
         .flat_map(|text| exposed_ports(text))

@@ -17,7 +17,8 @@ use crate::{Error, ErrorKind};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundContainer {
     pub id: TaskId,
-    /// The key is its ID or its name. Otherwise, other nodes can have containers that it also matches.
+    /// Whether the key is the container's complete ID or name. Otherwise, other nodes can have
+    /// containers that it also matches.
     pub is_exact: bool,
 }
 
@@ -94,7 +95,8 @@ impl Containers {
         names.unwrap_or_default()
     }
 
-    /// Finds a local container by a name or the start of its container ID, but not by its ID as a task.
+    /// Finds a local container by a name or the start of its container ID, but not by its ID as a
+    /// task.
     pub fn find_local(&self, key: &str) -> Result<Option<Arc<LocalContainer>>, Error> {
         let name = key.trim_start_matches('/');
         if name.contains('/') {
@@ -131,8 +133,8 @@ impl Containers {
         }
     }
 
-    /// Avoids reading all containers: usually a key is the ID that a router has found, and the node can have
-    /// a thousand tasks.
+    /// Finds a container by its complete ID, without reading all containers: usually a key is the
+    /// ID that a router has found, and the node can have a thousand tasks.
     async fn by_id(&self, key: &str) -> Option<NodeContainer> {
         let local = || {
             let found = self.local().ok()?.get(key).ok()?;
@@ -187,8 +189,8 @@ impl Containers {
     }
 }
 
-/// Selects a container by its names and IDs in Docker, or as a task. Also returns whether the key is
-/// exact.
+/// Selects a container by its names and IDs in Docker, or as a task. Also returns whether the key
+/// is exact.
 fn select<'a>(
     containers: &'a [NodeContainer],
     key: &str,

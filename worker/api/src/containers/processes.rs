@@ -1,6 +1,7 @@
 //! `ps` for the processes of a container.
 //!
-//! The node may have no such program, and one of the container must not be executed outside of it.
+//! The list is read from `/proc`: the node may have no `ps`, and the container's `ps` must not be
+//! executed outside of the container.
 
 mod columns;
 mod process;
@@ -72,8 +73,9 @@ impl Containers {
             .await
         };
         let read = timeout(READ_TIMEOUT, read).await;
-        let silent = |_| ErrorKind::TimedOut.error("the processes of the container do not respond");
-        read.map_err(silent)?
+        let timed_out =
+            |_| ErrorKind::TimedOut.error("the processes of the container do not respond");
+        read.map_err(timed_out)?
     }
 }
 
@@ -81,7 +83,7 @@ fn list(pids: &[i32], columns: &[&Column], machine: &Machine) -> ProcessList {
     let mut arguments_bytes = ARGUMENTS_BYTES_MAX;
     let mut processes = vec![];
     for pid in pids {
-        // It can exit at any time.
+        // A process can exit at any time.
         let Some(process) = Process::read(*pid, arguments_bytes) else {
             continue;
         };

@@ -7,7 +7,8 @@ use super::Containers;
 use crate::Error;
 
 impl Containers {
-    /// Sends a signal to a running container, also to that of a task. Waits for its end after SIGKILL.
+    /// Sends a signal to a running container, also to that of a task. Waits for its end after
+    /// SIGKILL.
     #[boxed::future]
     pub async fn kill_any(&self, key: &str, signal: Signal) -> Result<(), Error> {
         let found = self.any_container(key).await?;
@@ -37,8 +38,8 @@ impl Containers {
             return Ok(false);
         }
         let spec = &found.task.spec.container;
-        let own = self.describe(found.id(), false).await?.config.stop_signal;
-        let signal = options.signal.or(own.parse().ok()).unwrap_or(Signal::TERM).number();
+        let stop_signal = self.describe(found.id(), false).await?.config.stop_signal;
+        let signal = options.signal.or(stop_signal.parse().ok()).unwrap_or(Signal::TERM).number();
         let grace = options.grace.unwrap_or_else(|| spec.stop_grace());
         let executor = self.executor()?;
         let container = self.open(&found).await?;

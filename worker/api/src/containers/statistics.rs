@@ -35,7 +35,7 @@ struct Measurement {
 /// A running container, under the names that users know.
 #[derive(Clone, Debug)]
 struct Running {
-    /// The name of the runtime for it.
+    /// The container's ID in the runtime.
     id: String,
     /// ID and name in Docker.
     docker_id: String,
@@ -84,7 +84,8 @@ pub struct Usage {
     /// The parts of `cpu_nanos` in programs and in the kernel.
     pub cpu_user_nanos: u64,
     pub cpu_kernel_nanos: u64,
-    /// Periods of its CPU limit, those in which it has reached the limit, and the time that it has lost.
+    /// Periods of its CPU limit, those in which it has reached the limit, and the time that it has
+    /// lost.
     pub periods: u64,
     pub throttled_periods: u64,
     pub throttled_nanos: u64,
@@ -100,7 +101,8 @@ pub struct Usage {
 }
 
 impl Containers {
-    /// The requests through the proxy of this node, and the failed ones among them, if the query selects everything.
+    /// The requests through the proxy of this node, and the failed ones among them, if the query
+    /// selects everything.
     pub async fn routed_requests(
         &self,
         query: &StatisticsQuery,
@@ -112,6 +114,7 @@ impl Containers {
             for route in proxy.routes {
                 let (total, errors) = sums.entry(route.service).or_default();
                 *total += route.responses.iter().sum::<u64>();
+                // Responses are counted by their class, from 1xx to 5xx.
                 *errors += route.responses[4];
             }
         }
@@ -123,8 +126,7 @@ impl Containers {
         let keys = &query.keys;
         let tasks_only = query.tasks_only;
         let missing = |measurement: &Measurement| {
-            let mut keys = keys.iter();
-            keys.find(|key| select(&measurement.containers, key).is_empty())
+            keys.iter().find(|key| select(&measurement.containers, key).is_empty())
         };
         let mut first = self.latest(query.period()).await?.limited(tasks_only);
         if missing(&first).is_some() {
@@ -160,8 +162,8 @@ impl Containers {
         containers.filter(NodeContainer::is_running).map(named).collect()
     }
 
-    /// The latest measurement, or a new one for a client with this time between its responses. Each of
-    /// its responses is a different one.
+    /// Returns the latest measurement if it is younger than half of the client's `period`, and
+    /// otherwise measures again. A client thus never receives the same measurement twice.
     async fn latest(&self, period: Duration) -> Result<Measurement, Error> {
         let mut latest = self.measurements.0.lock().await;
         let is_current = |measurement: &&Measurement| measurement.started.elapsed() < period / 2;
@@ -197,11 +199,10 @@ fn select<'a>(containers: &'a [Running], key: &str) -> Vec<&'a Running> {
                 && (container.id.starts_with(key) || container.docker_id.starts_with(key))
         },
     ];
-    let found = |is_match: &&dyn Fn(&Running) -> bool| -> Vec<&'a Running> {
+    let matching = |is_match: &&dyn Fn(&Running) -> bool| -> Vec<&'a Running> {
         containers.iter().filter(|container| is_match(container)).collect()
     };
-    let mut found = matches.iter().map(found);
-    found.find(|found| !found.is_empty()).unwrap_or_default()
+    matches.iter().map(matching).find(|found| !found.is_empty()).unwrap_or_default()
 }
 
 /// CPUs and memory of this machine.

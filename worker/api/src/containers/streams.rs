@@ -40,7 +40,7 @@ impl Containers {
 
     /// Refuses a `USER[:GROUP]` that a running container does not have.
     pub async fn check_user(&self, key: &str, user: &str) -> Result<(), Error> {
-        // Numbers need no entry.
+        // Numeric IDs need no entry in the container's `/etc/passwd` or `/etc/group`.
         if user.bytes().all(|byte| byte.is_ascii_digit() || byte == b':') {
             return Ok(());
         }

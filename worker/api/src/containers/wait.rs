@@ -23,13 +23,15 @@ pub struct Exit {
 }
 
 impl Containers {
-    /// Waits for a local container. The first poll takes effect, so a start after it cannot be missed.
+    /// Waits for a local container. The first poll takes effect, so a start after it cannot be
+    /// missed.
     pub async fn wait_local(&self, key: &str, condition: WaitCondition) -> Result<Exit, Error> {
         let exit = self.local()?.wait(key, condition).await?;
         Ok(Exit { code: exit.code, error: exit.error })
     }
 
-    /// Waits while a container is removed, which loses its files before its name. Returns whether it is gone.
+    /// Waits for a removal that has begun, because a container loses its files before its name.
+    /// Returns whether the container is gone.
     pub(super) async fn await_removal(&self, id: TaskId) -> bool {
         if let Ok(found) = self.get_local(id.as_str())
             && found.state() == State::Removing

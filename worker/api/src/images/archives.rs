@@ -34,7 +34,8 @@ impl Images {
         on_thread(move || Ok(store.save_exact(&pinned, archive)?))
     }
 
-    /// Starts to load the images of an archive. Also returns `IMAGE: REASON` for each one that it skips.
+    /// Starts to load the images of an archive. Also returns `IMAGE: REASON` for each one that it
+    /// skips.
     pub fn load<R: Read + Send + 'static>(
         &self,
         archive: R,

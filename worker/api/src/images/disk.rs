@@ -11,7 +11,7 @@ impl Images {
         let images = self.store.layer_sizes();
         let mut layers = BTreeMap::new();
         for (layer, bytes) in images.values().flatten() {
-            layers.entry(*layer).or_insert((*bytes, 0)).1 += 1;
+            layers.entry(*layer).or_insert(Layer { bytes: *bytes, images: 0 }).images += 1;
         }
         LayerSizes { images, layers }
     }
@@ -20,20 +20,25 @@ impl Images {
 /// The sizes of the files of layers.
 pub struct LayerSizes {
     images: BTreeMap<ImageId, BTreeMap<Digest, u64>>,
-    /// Bytes and number of images.
-    layers: BTreeMap<Digest, (u64, usize)>,
+    layers: BTreeMap<Digest, Layer>,
+}
+
+struct Layer {
+    bytes: u64,
+    /// Number of images that have the layer.
+    images: usize,
 }
 
 impl LayerSizes {
     /// Bytes of all layers.
     pub fn total(&self) -> u64 {
-        self.layers.values().map(|(bytes, _)| bytes).sum()
+        self.layers.values().map(|layer| layer.bytes).sum()
     }
 
-    /// Bytes of an image that others have too.
+    /// Bytes of an image that other images have too.
     pub fn shared(&self, image: ImageId) -> u64 {
         let layers = self.images.get(&image).into_iter().flatten();
-        let shared = layers.filter(|(layer, _)| self.layers[layer].1 > 1);
+        let shared = layers.filter(|(layer, _)| self.layers[layer].images > 1);
         shared.map(|(_, bytes)| bytes).sum()
     }
 }

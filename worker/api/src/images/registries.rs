@@ -33,7 +33,7 @@ pub struct PushedImage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PushedLayer {
     pub digest: Digest,
-    /// In Docker's words.
+    /// The result, as Docker's clients print it.
     pub status: &'static str,
 }
 
@@ -153,7 +153,8 @@ impl Images {
         Ok(pushed.digest)
     }
 
-    /// Uploads images by their digests, and their list under the name. Returns the digest of the list.
+    /// Uploads images by their digests, and their list under the name. Returns the digest of the
+    /// list.
     #[boxed::future]
     pub async fn push_index(
         &self,

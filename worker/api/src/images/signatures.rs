@@ -42,7 +42,8 @@ impl Images {
         }
         let stored = self.with_store(move |store| {
             let id = match store.resolve(&name.canonical()) {
-                // The upload has created the manifest, so the signature is only of use in the registry.
+                // The upload has created the manifest, so the signature is only of use in the
+                // registry.
                 Err(image::Error::UnknownImage { .. }) if push => return Ok(()),
                 id => id?,
             };
@@ -54,7 +55,8 @@ impl Images {
         stored.await
     }
 
-    /// Finds a signature by one of the keys. With `is_remote`, it ignores the image on this machine.
+    /// Finds a signature by one of the keys. With `is_remote`, it ignores the image on this
+    /// machine.
     #[boxed::future]
     pub async fn verify(
         &self,

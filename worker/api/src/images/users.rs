@@ -10,11 +10,12 @@ use types::{Task, TaskId};
 
 use crate::Parts;
 
-/// Images used by containers, with the names of these. Called before the store is locked, because the
-/// implementation may need the store.
+/// Images used by containers, with the names of these containers. Called before the store is
+/// locked, because the implementation may need the store.
 pub(super) type InUse = Arc<dyn Fn() -> BTreeMap<ImageId, Vec<String>> + Send + Sync>;
 
-/// Returns the images of local containers and of all tasks that have not ended, from the agent's records.
+/// Returns the images of local containers and of all tasks that have not ended, from the agent's
+/// records.
 pub(super) fn images_in_use(parts: &Parts) -> InUse {
     let records = parts.records.clone();
     let images = parts.images.clone();
@@ -28,8 +29,8 @@ pub(super) fn images_in_use(parts: &Parts) -> InUse {
     })
 }
 
-/// The names of the users of each image. `claimed` has the images with which containers were created: their
-/// names may have been removed since, or refer to other images.
+/// The names of the users of each image. `claimed` has the images with which containers were
+/// created: their names may have been removed since, or refer to other images.
 fn users(
     tasks: &[Task],
     mut claimed: BTreeMap<TaskId, Vec<ImageId>>,

@@ -3,13 +3,14 @@
 use std::io::{Read, Write};
 
 use background::{blocking, on_thread};
+use volume::IfNotEmpty;
 
 use super::{Volumes, pause};
 use crate::{Error, ErrorKind};
 
 impl Volumes {
-    /// Writes the archive of a volume. With `pause`, its containers are paused for a moment, so that the
-    /// files match each other as after a loss of power.
+    /// Writes the archive of a volume. With `pause`, its containers are paused for a moment, so
+    /// that the files match each other as after a loss of power.
     pub async fn export<W: Write + Send + 'static>(
         &self,
         name: &str,
@@ -30,8 +31,8 @@ impl Volumes {
         exported.map_err(|error| ErrorKind::Internal.error(error.to_string()))?
     }
 
-    /// Creates a volume from an archive, which may be compressed, completely or not at all. Only `replace`
-    /// permits an existing one with files.
+    /// Creates a volume from an archive, which may be compressed, completely or not at all. Only
+    /// `replace` permits an existing one with files.
     pub async fn import<R: Read + Send + 'static>(
         &self,
         name: String,
@@ -40,7 +41,8 @@ impl Volumes {
     ) -> Result<(), Error> {
         self.note_idle_users().await?;
         let store = self.store.clone();
-        let import = blocking(move || store.begin_import(&name, replace)).await?;
+        let if_not_empty = if replace { IfNotEmpty::Replace } else { IfNotEmpty::Fail };
+        let import = blocking(move || store.begin_import(&name, if_not_empty)).await?;
         on_thread(move || -> Result<(), Error> {
             let archive = image::decompress(archive).map_err(|error| {
                 ErrorKind::Invalid.error(format!("could not read the archive: {error}"))

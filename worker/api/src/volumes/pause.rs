@@ -1,7 +1,8 @@
 //! Exports a volume whose containers must not write in the meantime.
 //!
-//! They are only paused for the last pass of a [`Shadow`], so the pause never waits for the client. Without room for
-//! that copy, they stay paused while the client reads, until it makes no progress.
+//! The containers are only paused for the last pass of a [`Shadow`], so the pause never waits for
+//! the client. Without room for that copy, they stay paused while the client reads, until it makes
+//! no progress.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const PASS_MAX: Duration = Duration::from_secs(60);
 const STALL_MAX: Duration = Duration::from_secs(20);
 const EXTEND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Notes each write.
+/// A writer that sets `has_advanced` with each write.
 struct Watched<W> {
     archive: W,
     has_advanced: Arc<AtomicBool>,
@@ -48,14 +49,16 @@ pub(super) async fn export<W: Write + Send + 'static>(
     })?;
     let write = move || {
         let written = export.write(Some(&shadow), archive);
-        // Its directory belongs to the reservation of the export.
+        // The copy must be removed before `export` is dropped, whose reservation protects its
+        // directory.
         drop(shadow);
         written
     };
     Ok(on_thread(write).await?)
 }
 
-/// A copy that only lacks the latest changes. `None` if the volume is not in use, or cannot be copied. Blocks.
+/// A copy that only lacks the latest changes. `None` if the volume is not in use, or cannot be
+/// copied. Blocks.
 fn caught_up(export: &Export) -> Option<Shadow> {
     let copy = || -> Result<_, volume::Error> {
         let mut shadow = if export.is_in_use() { export.shadow()? } else { None };
@@ -91,8 +94,9 @@ fn failure(reason: &str) -> Error {
     ))
 }
 
-/// Does the work while the containers are paused. They continue earlier if `has_advanced` stays false for `limit`. The
-/// result is `None` if one of them can have written to the volume before the work has ended.
+/// Does the work while the containers are paused. They continue earlier if `has_advanced` stays
+/// false for `limit`. The result is `None` if one of them can have written to the volume before the
+/// work has ended.
 async fn paused<T: Send + 'static>(
     export: &Export,
     parts: &ContainerParts,

@@ -9,7 +9,7 @@ use runtime::{Container, ExitStatus, Step};
 use trace::Span;
 use types::Timestamp;
 
-use super::{Inner, Observed, passing};
+use super::{Inner, Observed, temporary};
 use crate::records::Record;
 use crate::resources::Preparation;
 
@@ -37,10 +37,10 @@ impl Inner {
         let mut new = Preparation::new(shared, self.task(), self.local.clone(), stopping);
         let existing = match self.find().await? {
             None => None,
-            Some(container) => match container.phase().await.map_err(passing)? {
+            Some(container) => match container.phase().await.map_err(temporary)? {
                 // The previous daemon may have crashed before the container was connected.
                 Phase::Created => Some(container),
-                // It starts again with its files.
+                // A local container starts again with its files.
                 Phase::Exited if self.local.is_some() => None,
                 Phase::Exited if self.is_lost_unstarted(&container).await? => {
                     self.remove(Some(container)).await?;
@@ -110,8 +110,8 @@ impl Inner {
         self.connect(new, created).await
     }
 
-    /// Connects the created container. Its volumes are the first: until they are known to be in use, another
-    /// container could replace their files.
+    /// Connects the created container. Its volumes are connected first: until they are known to be
+    /// in use, another container could replace their files.
     async fn connect(&self, new: &mut Preparation, container: Container) -> Result<(), Error> {
         for resource in self.resources.iter().rev() {
             resource.connect(new, &container).await?;
@@ -126,10 +126,10 @@ impl Inner {
         Ok(())
     }
 
-    /// Whether the container was lost before its program could start, for example because the daemon
-    /// crashed while creating it.
+    /// Whether the container was lost before its program could start, for example because the
+    /// daemon crashed while creating it.
     async fn is_lost_unstarted(&self, container: &Container) -> Result<bool, Error> {
-        let exit = container.exit_status().map_err(passing)?;
+        let exit = container.exit_status().map_err(temporary)?;
         let fault = exit.and_then(|exit| exit.error);
         if fault.is_none_or(|fault| fault.step != Step::ShimDied) {
             return Ok(false);
@@ -149,11 +149,11 @@ impl Inner {
         released
     }
 
-    /// Removes the container, if there is one, and then releases everything. An error does not prevent
-    /// the release of the other resources.
+    /// Removes the container, if there is one, and then releases everything. An error does not
+    /// prevent the release of the other resources.
     pub(super) async fn remove(&self, container: Option<Container>) -> Result<(), Error> {
         if let Some(container) = container {
-            container.remove().await.map_err(passing)?;
+            container.remove().await.map_err(temporary)?;
             self.observed.lock().container = None;
             self.report("destroy", |event| event);
         }
@@ -171,9 +171,9 @@ pub(super) async fn end(container: &Container) -> Result<ExitStatus, Error> {
         Ok(()) | Err(runtime::Error::Ended(_)) => {}
         // A failed signal can mean that the container is exiting right now.
         Err(error) if error.fault().is_some() => {}
-        Err(error) => return Err(passing(error)),
+        Err(error) => return Err(temporary(error)),
     }
-    container.wait().await.map_err(passing)
+    container.wait().await.map_err(temporary)
 }
 
 /// The container could not be created, but another node may succeed.

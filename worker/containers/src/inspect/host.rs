@@ -26,7 +26,7 @@ impl Facts {
 
     fn network_mode(&self) -> String {
         let first = self.task.spec.networks.first();
-        match first.map(|one| &one.target) {
+        match first.map(|network| &network.target) {
             Some(target) if target.is_exclusive() => target.to_string(),
             Some(NetworkTarget::Bridge) => "bridge".to_owned(),
             Some(_) | None => "default".to_owned(),

@@ -24,7 +24,7 @@ impl Facts {
         let attachments = attachments(&self.task);
         let interfaces = self.sandbox.iter().flat_map(|sandbox| &sandbox.interfaces);
         for interface in interfaces {
-            // The others only lead out.
+            // An interface without a network only carries outbound traffic.
             let Some(id) = interface.network else {
                 continue;
             };
@@ -34,9 +34,9 @@ impl Facts {
             if id == DEFAULT_BRIDGE {
                 settings.bridge = addresses.clone();
             }
-            let attachment = attachments.iter().find(|one| one.network == id);
+            let attachment = attachments.iter().find(|attachment| attachment.network == id);
             let endpoint = EndpointSettings {
-                aliases: attachment.and_then(|one| some(&one.aliases)),
+                aliases: attachment.and_then(|attachment| some(&attachment.aliases)),
                 network_id: id.to_string(),
                 addresses,
                 ..EndpointSettings::default()

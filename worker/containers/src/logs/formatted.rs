@@ -1,5 +1,5 @@
-//! Reads existing logs directly into the format of a client. Batches of lines would cost an allocation for each
-//! line, which another thread frees.
+//! Reads existing logs directly into the format of a client. Batches of lines would cost an
+//! allocation for each line, which another thread frees.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ type Fill = Box<dyn FnOnce(&mut Vec<u8>) -> Result<Rest, Error> + Send>;
 struct Rest(Option<Fill>);
 
 impl Shared {
-    /// Returns the selected logs that exist now, in chunks that are not empty. An error is the last item.
+    /// Returns the selected logs that exist now, in chunks that are not empty. An error is the last
+    /// item.
     pub(crate) fn formatted_logs(
         self: &Arc<Self>,
         task: TaskId,

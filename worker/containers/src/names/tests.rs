@@ -19,7 +19,7 @@ fn interface(network: Option<NetworkId>, addresses: &[&str]) -> Interface {
             is_isolated: false,
         },
         mac: [2, 0x42, 10, 0, 1, 5],
-        addresses: addresses.iter().map(|one| one.parse().unwrap()).collect(),
+        addresses: addresses.iter().map(|address| address.parse().unwrap()).collect(),
         on_link: vec![],
         gateways: vec![],
         mesh_gateways: vec![],

@@ -1,7 +1,7 @@
 //! Devices of the Container Device Interface (CDI), such as GPUs.
 //!
-//! Vendors describe them in files on the node: device nodes, libraries, variables, and programs that
-//! prepare the container. Images cannot contain or select such descriptions.
+//! Vendors describe them in files on the node: device nodes, libraries, variables, and programs
+//! that prepare the container. Images cannot contain or select such descriptions.
 
 mod description;
 mod yaml;
@@ -53,7 +53,7 @@ pub(super) fn inject(
         let (kind, device) = name.split_once('=').unwrap_or((name, ""));
         let found = descriptions.iter().enumerate().rev().find_map(|(index, description)| {
             let mut devices = description.devices.iter();
-            let device = devices.find(|one| description.kind == kind && one.name == device)?;
+            let device = devices.find(|known| description.kind == kind && known.name == device)?;
             Some((index, description, device))
         });
         let Some((index, description, device)) = found else {
@@ -122,7 +122,7 @@ fn apply(spec: &mut RuntimeSpec, edits: &Edits) -> Result<(), Error> {
         add_node(spec, device, access);
     }
     for mount in &edits.mounts {
-        let has = |option: &str| mount.options.iter().any(|one| one == option);
+        let has = |option: &str| mount.options.iter().any(|given| given == option);
         // Several devices of a vendor use the same libraries.
         spec.mounts.retain(|known| known.target != mount.container_path);
         spec.mounts.push(RuntimeMount {

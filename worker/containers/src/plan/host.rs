@@ -20,8 +20,8 @@ use super::{Error, Plan, cdi};
 /// Directories below a directory of devices that are searched.
 const DEPTH_MAX: usize = 4;
 
-/// Completes the plan of a task. `reserved` contains the names of its generic resources, and `ids` the
-/// host IDs of its users. Blocks.
+/// Completes the plan of a task. `reserved` contains the names of its generic resources, and `ids`
+/// the host IDs of its users. Blocks.
 pub(crate) fn resolve(
     mut plan: Plan,
     task: &Task,
@@ -213,8 +213,8 @@ pub(crate) fn add_all_devices(spec: &mut RuntimeSpec) -> Result<(), Error> {
     Ok(())
 }
 
-/// The type of an entry, or of what is mounted on it: in an unprivileged container, devices are mounted on
-/// regular files.
+/// The type of an entry, or of what is mounted on it: in an unprivileged container, devices are
+/// mounted on regular files.
 fn file_type(entry: &std::fs::DirEntry) -> std::io::Result<std::fs::FileType> {
     match entry.file_type()? {
         kind if kind.is_file() => {

@@ -20,8 +20,8 @@ const JOURNALD: &str = "/run/systemd/journal/socket";
 /// Default name of a container in journald and syslog.
 const TAG_DEFAULT: &str = "{{.ID}}";
 
-/// Adds the destinations of the output to a plan. Returns what readers need to know. Blocks, because
-/// it resolves the name of a syslog server.
+/// Adds the destinations of the output to a plan. Returns what readers need to know. Blocks,
+/// because it resolves the name of a syslog server.
 pub(crate) fn log(
     plan: &mut Plan,
     task: &Task,
@@ -135,8 +135,8 @@ fn plan_receiver(
     }
 }
 
-/// Converts a name to upper case letters, digits and underscores. Journald ignores fields that start
-/// with an underscore.
+/// Converts a name to upper case letters, digits and underscores. Journald ignores fields that
+/// start with an underscore.
 fn journald_name(name: &str) -> Option<String> {
     let convert = |c: char| {
         if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' }

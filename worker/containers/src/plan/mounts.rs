@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use runtime::spec::{MountSource, Propagation, RuntimeMount};
+use template::task::{TaskNode, expand};
 use types::Task;
 use types::container_spec::{
     self, BindOptions, BindRecursive, MountKind, MountTarget, PathError, Propagation as Requested,
@@ -11,7 +12,6 @@ use types::container_spec::{
 };
 
 use super::Error;
-use template::task::{TaskNode, expand};
 
 /// Returns the mounts of the spec.
 pub(super) fn plan(
@@ -69,9 +69,9 @@ pub(super) fn check_sources(mounts: &[RuntimeMount]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Lets bind mounts that contain the directory of the daemon, or lie in it, follow the node, as in Docker. Otherwise
-/// they would keep the mounts of other containers, which could then not be removed. `mounts` are those that
-/// [`plan`] has made of `spec`.
+/// Lets bind mounts that contain the directory of the daemon, or lie in it, follow the node, as in
+/// Docker. Otherwise they would keep the mounts of other containers, which could then not be
+/// removed. `mounts` are those that [`plan`] has made of `spec`.
 pub(crate) fn follow_node(
     mounts: &mut [RuntimeMount],
     spec: &[container_spec::Mount],
@@ -85,7 +85,7 @@ pub(crate) fn follow_node(
         } = &mut mount.source
             && *propagation == Propagation::Private
             && (state_dir.starts_with(&*path) || state_dir.parent().is_some_and(|all| path.starts_with(all)))
-            // Later mounts would arrive writable.
+            // Later mounts of the node would be writable below a recursively read-only mount.
             && requested.bind.recursive != BindRecursive::Readonly
         {
             *propagation = Propagation::Slave;

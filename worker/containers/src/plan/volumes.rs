@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use template::task::{TaskNode, expand};
 use types::Task;
 use types::container_spec::{Mount, MountKind, clean_path, plain_path};
 use volume::VolumeRequest;
 
 use super::Error;
-use template::task::{TaskNode, expand};
 
 /// Maximum number of volumes that an image can declare.
 const DECLARED_MAX: usize = 100;

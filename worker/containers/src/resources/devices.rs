@@ -26,8 +26,7 @@ impl Resource for Devices {
         let names: Vec<String> = reserved.values().flatten().cloned().collect();
         new.record.resources = reserved;
         let plan = std::mem::take(&mut new.plan);
-        let mut local = new.local.iter();
-        let has_host_users = local.any(|container| container.without_user_namespace);
+        let has_host_users = new.local.as_ref().is_some_and(|local| local.without_user_namespace);
         let ids = shared.runtime.ids().filter(|_| !has_host_users);
         let resolved = blocking(move || plan::resolve(plan, &task, &names, ids));
         new.plan = resolved.await?;

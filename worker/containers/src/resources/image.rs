@@ -98,8 +98,8 @@ fn claim(
         let no_image = |_| Error::Fatal(format!("No such image: {}", mount.image));
         mounted_images.push(images.resolve(&mount.image).map_err(no_image)?);
     }
-    // Claimed before the layers are read: an earlier removal of the image is detected, and a later one
-    // is rejected.
+    // Claimed before the layers are read: an earlier removal of the image is detected, and a later
+    // one is rejected.
     let used = [&[image][..], &mounted_images].concat();
     used.iter().for_each(|image| images.touch(image));
     shared.records.claim(task.id, used);

@@ -1,13 +1,12 @@
 //! The networks of a container: its interfaces, published ports and names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use background::blocking;
 use executor::Error;
 use network::Sandbox;
 use network_services::{host_resolv_conf, reachable_resolv_conf};
-use parking_lot::MutexGuard;
 use runtime::Container;
 use trace::Span;
 use types::{Event, EventKind, NetworkId, Task, TaskId, Timestamp};
@@ -20,14 +19,15 @@ use crate::shared::Shared;
 pub(super) struct Networks;
 
 impl Shared {
-    /// Attaches a running container to the current networks of its task, and resolves their names in it.
+    /// Attaches a running container to the current networks of its task, and resolves their names
+    /// in it.
     pub(crate) async fn adjust_networks(
         &self,
         task: &Task,
         container: &Container,
     ) -> Result<(), Error> {
         let present = networks_of(self.networks.sandbox(task.id).as_ref());
-        self.reported().entry(task.id).or_insert(present);
+        self.reported_networks.lock().entry(task.id).or_insert(present);
         self.networks.adjust(task, container.pid()).await?;
         self.report_changes(task.id);
         let sandbox = self.networks.sandbox(task.id);
@@ -37,14 +37,10 @@ impl Shared {
         updated.await.map_err(|error| Error::temporary(&error))
     }
 
-    fn reported(&self) -> MutexGuard<'_, BTreeMap<TaskId, BTreeSet<NetworkId>>> {
-        let reported = self.reported_networks.lock();
-        reported
-    }
-
-    /// Reports each change once, although a user and the controller can adjust a container at the same time.
+    /// Reports each change once, although a user and the controller can adjust a container at the
+    /// same time.
     fn report_changes(&self, task: TaskId) {
-        if let Some(before) = self.reported().get_mut(&task) {
+        if let Some(before) = self.reported_networks.lock().get_mut(&task) {
             let after = networks_of(self.networks.sandbox(task).as_ref());
             report(self, task, &(&*before - &after), "disconnect");
             report(self, task, &(&after - &*before), "connect");
@@ -88,7 +84,7 @@ impl Resource for Networks {
 
     async fn disconnect(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
         let networks = networks_of(shared.networks.sandbox(task).as_ref());
-        shared.reported().remove(&task);
+        shared.reported_networks.lock().remove(&task);
         shared.networks.release(task).await?;
         report(shared, task, &networks, "disconnect");
         Ok(())

@@ -26,8 +26,10 @@ impl Resource for Secrets {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), executor::Error> {
         let shared = Arc::clone(&new.shared);
         let task = Arc::clone(&new.task);
-        let gathered =
-            blocking(move || gather(&task, shared.node(), &shared.contents(), &shared.runtime));
+        let gathered = blocking(move || {
+            let contents = shared.contents.lock().clone();
+            gather(&task, shared.node(), &contents, &shared.runtime)
+        });
         new.secrets = gathered.await?;
         Ok(())
     }

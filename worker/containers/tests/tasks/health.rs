@@ -86,7 +86,8 @@ async fn tasks_wait_for_a_later_one_to_become_healthy() {
         .map(|task| (machine.controller(&task), task))
         .collect();
     let mut problem = applications[0].0.problem();
-    let starting = { applications.iter_mut() }
+    let starting = applications
+        .iter_mut()
         .map(async |(controller, task)| drive(&**controller, task, TaskState::Running).await);
     let database = async {
         let seen = with_timeout(problem.wait_for(|problem| !problem.is_empty())).await;

@@ -64,10 +64,9 @@ async fn mounts_are_available_in_container() {
     let shared = machine.dir.path().join("shared");
     std::fs::create_dir(&shared).unwrap();
     std::fs::write(shared.join("in"), "from the machine\n").unwrap();
-    let bind = |target: &str, read_only| Mount {
+    let bind = |target: &str| Mount {
         source: shared.to_str().unwrap().to_owned(),
         target: target.into(),
-        read_only,
         ..Mount::default()
     };
     let script = "cat /data/in; echo hi > /data/out; touch /fixed/x 2>/dev/null || echo refused
@@ -76,8 +75,8 @@ async fn mounts_are_available_in_container() {
     let task = with(sh(1, script), |spec| {
         spec.container.read_only = true;
         spec.container.mounts = vec![
-            bind("/data", false),
-            bind("/fixed", true),
+            bind("/data"),
+            Mount { read_only: true, ..bind("/fixed") },
             Mount {
                 kind: MountKind::Tmpfs,
                 target: "/scratch".into(),

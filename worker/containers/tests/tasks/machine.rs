@@ -185,7 +185,8 @@ impl Machine {
         names
     }
 
-    /// Starts a plugin that mounts every volume at `mountpoint`. Returns the requests that it receives.
+    /// Starts a plugin that mounts every volume at `mountpoint`. Returns the requests that it
+    /// receives.
     pub(crate) fn start_plugin(&self, name: &str, mountpoint: &Path) -> Arc<Mutex<Vec<String>>> {
         let dir = self.dir.path().join("plugins");
         std::fs::create_dir_all(&dir).unwrap();
@@ -317,8 +318,8 @@ pub(crate) fn texts(lines: &[LogLine]) -> Vec<String> {
     lines.iter().map(text).collect()
 }
 
-/// The shim in `SWARM_BIN_DIR`. Without it, builds the shim from the same source, because cargo only
-/// provides programs of the same package to a test.
+/// The shim in `SWARM_BIN_DIR`. Without it, builds the shim from the same source, because cargo
+/// only provides programs of the same package to a test.
 fn shim() -> &'static Path {
     static SHIM: OnceLock<PathBuf> = OnceLock::new();
     SHIM.get_or_init(|| {

@@ -61,7 +61,7 @@ fn on_web(task: Task, addresses: &[&str]) -> Task {
     });
     task.attachments = vec![NetworkAttachment {
         network: web().id,
-        addresses: addresses.iter().map(|one| one.parse().unwrap()).collect(),
+        addresses: addresses.iter().map(|address| address.parse().unwrap()).collect(),
         aliases: vec![],
     }];
     task

@@ -42,9 +42,10 @@ impl Link<'_> {
         };
         let first = ports.first().map(|port| format!("PORT={}", url(*port)));
         let mut variables: Vec<String> = first.into_iter().collect();
-        for range in
-            ports.chunk_by(|one, next| one.0 == next.0 && one.1.checked_add(1) == Some(next.1))
-        {
+        let ranges = ports.chunk_by(|(protocol, number), (next_protocol, next_number)| {
+            protocol == next_protocol && number.checked_add(1) == Some(*next_number)
+        });
+        for range in ranges {
             for &port in range {
                 let key = name(port);
                 let (protocol, number) = port;

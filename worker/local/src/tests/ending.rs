@@ -7,7 +7,7 @@ use test_machine::{until, with_timeout};
 use types::container_spec::Signal;
 use types::local::{LocalSpec, RestartCondition, RestartPolicy};
 
-use super::{Node, spec, with};
+use super::{FORCE_WITH_VOLUMES, Node, spec, with};
 use crate::{Error, State, StopOptions};
 
 /// A container that fails and restarts forever.
@@ -90,7 +90,7 @@ async fn second_removal_has_the_text_of_docker() {
     let local = node.local();
     local.create("job", spec("exec sleep 1000")).await.unwrap();
     local.start("job").await.unwrap();
-    let remove = || local.remove("job", true, true);
+    let remove = || local.remove("job", FORCE_WITH_VOLUMES);
     let (first, second) = tokio::join!(remove(), remove());
     let error = first.and(second).unwrap_err().to_string();
     assert_eq!(error, "removal of container job is already in progress");

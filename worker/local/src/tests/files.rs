@@ -148,7 +148,7 @@ async fn empty_volumes_receive_the_files_of_their_own_image() {
     assert_eq!(node.output("heir").await, ["rows"]);
     assert_eq!(mode(), before);
     let inherited = local.get("heir").unwrap().spec.task.clone();
-    assert!({ inherited.container.mounts.iter() }.all(|mount| mount.volume.no_copy));
+    assert!(inherited.container.mounts.iter().all(|mount| mount.volume.no_copy));
 
     // The image has no such directory, but the layer of the container has its mount point.
     std::os::unix::fs::chown(node.volume_dir("empty"), Some(1000), None).unwrap();

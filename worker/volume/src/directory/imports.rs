@@ -11,10 +11,11 @@ use crate::volume::Volume;
 
 impl Directory {
     fn of_import(&self, name: &str) -> PathBuf {
-        self.0.join(IMPORTS).join(name)
+        self.root.join(IMPORTS).join(name)
     }
 
-    /// Creates the empty directories for the files of an import, and for those that later entries replace.
+    /// Creates the empty directories for the files of an import, and for those that later entries
+    /// replace.
     pub(crate) fn begin_import(&self, name: &str) -> Result<(PathBuf, PathBuf), FileError> {
         let staged = self.of_import(name);
         self.discard(&staged)?;
@@ -33,10 +34,11 @@ impl Directory {
         sync().map_err(failed_to("sync", &staged))
     }
 
-    /// Turns an import into a volume in one step. The directory of an existing one takes its place.
+    /// Turns an import into a volume in one step. An existing volume swaps its directory with the
+    /// import.
     pub(crate) fn commit_import(&self, volume: &Volume, exists: bool) -> Result<(), FileError> {
         let staged = self.of_import(&volume.name);
-        let place = self.0.join(&volume.name);
+        let place = self.root.join(&volume.name);
         let flags = if exists { RenameFlags::EXCHANGE } else { RenameFlags::empty() };
         let commit = || -> io::Result<()> {
             files::replace(&staged.join(METADATA), &serde_json::to_vec(volume)?)?;
@@ -47,7 +49,7 @@ impl Directory {
 
     /// Makes the names of all volumes durable.
     pub(crate) fn sync(&self) -> Result<(), FileError> {
-        files::sync_dir(&self.0).map_err(failed_to("sync", &self.0))
+        files::sync_dir(&self.root).map_err(failed_to("sync", &self.root))
     }
 
     /// Removes the files of a failed import, or those that an import has replaced.

@@ -9,9 +9,9 @@ use super::{COPYING, Directory, MOVING, REPLACED, USED};
 use crate::volume::Fence;
 
 impl Directory {
-    /// The fence of a volume. One that cannot be read belongs to no move, and therefore stays.
+    /// The fence of a volume. A fence that cannot be read belongs to no move, and therefore stays.
     pub(super) fn read_fence(&self, name: &str) -> Option<Fence> {
-        match std::fs::read(self.0.join(name).join(MOVING)) {
+        match std::fs::read(self.root.join(name).join(MOVING)) {
             Ok(text) => Some(serde_json::from_slice(&text).unwrap_or_default()),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(_) => Some(Fence::default()),
@@ -20,7 +20,7 @@ impl Directory {
 
     /// Stores the fence of a volume durably.
     pub(crate) fn set_fence(&self, name: &str, fence: Fence) -> Result<(), FileError> {
-        let path = self.0.join(name).join(MOVING);
+        let path = self.root.join(name).join(MOVING);
         let text = serde_json::to_vec(&fence).map_err(io::Error::from);
         let saved = text.and_then(|text| files::replace(&path, &text));
         saved.map_err(failed_to("write", &path))
@@ -28,7 +28,7 @@ impl Directory {
 
     /// Removes the fence of a volume durably, and what its move has left.
     pub(crate) fn remove_fence(&self, name: &str) -> Result<(), FileError> {
-        let place = self.0.join(name);
+        let place = self.root.join(name);
         self.discard(&place.join(REPLACED))?;
         let removed = files::remove(&place.join(MOVING)).and_then(|()| files::sync_dir(&place));
         removed.map_err(failed_to("unlock", &place))?;
@@ -36,29 +36,30 @@ impl Directory {
         Ok(())
     }
 
-    /// Creates the directory for those that later passes of a move remove.
+    /// Creates the directory that receives the directories which later passes of a move remove.
     pub(crate) fn create_replaced(&self, name: &str) -> Result<PathBuf, FileError> {
-        let path = self.0.join(name).join(REPLACED);
+        let path = self.root.join(name).join(REPLACED);
         files::create_private_dir(&path).map_err(failed_to("create", &path))?;
         Ok(path)
     }
 
-    /// Whether a volume has only a part of the files of an image, which its next container would discard.
+    /// Whether a volume has only a part of the files of an image, which its next container would
+    /// discard.
     pub(crate) fn has_partial_copy(&self, name: &str) -> bool {
-        std::fs::read(self.0.join(name).join(COPYING)).is_ok_and(|text| text != USED)
+        std::fs::read(self.root.join(name).join(COPYING)).is_ok_and(|text| text != USED)
     }
 
     /// Renames a volume. [`Self::sync`] makes this durable.
     pub(crate) fn rename(&self, name: &str, new: &str) -> Result<(), FileError> {
-        let place = self.0.join(name);
-        std::fs::rename(&place, self.0.join(new)).map_err(failed_to("rename", &place))
+        let place = self.root.join(name);
+        std::fs::rename(&place, self.root.join(new)).map_err(failed_to("rename", &place))
     }
 
     /// Free space for volumes, and the size of their file system, in bytes.
     pub(crate) fn space(&self) -> Result<(u64, u64), FileError> {
-        let found = rustix::fs::statvfs(&self.0)
+        let found = rustix::fs::statvfs(&self.root)
             .map_err(io::Error::from)
-            .map_err(failed_to("measure", &self.0))?;
+            .map_err(failed_to("measure", &self.root))?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
         Ok((bytes(found.f_bavail), bytes(found.f_blocks)))
     }

@@ -20,7 +20,8 @@ use crate::volume::{Fence, NewVolume, Volume};
 
 /// Maximum size of the header in bytes.
 const HEADER_BYTES_MAX: usize = 4 << 20;
-/// Space that must stay free besides a twentieth of the volumes, which grow while they are copied.
+/// Space that must stay free after a move. A twentieth of the size of the volumes is added, because
+/// they can grow while they are copied.
 const SPARE_BYTES: u64 = 16 << 20;
 
 /// The names of volumes that are being received.
@@ -32,8 +33,8 @@ pub struct Incoming {
 }
 
 impl VolumeStore {
-    /// Reserves the names of the volumes of a move on its target. An existing volume is never changed, not even
-    /// an earlier copy of this move: the managers may have made it the valid one.
+    /// Reserves the names of the volumes of a move on its target. An existing volume is never
+    /// changed, not even an earlier copy of this move: the managers may have made it the valid one.
     pub fn begin_receive(&self, id: u64, names: &BTreeSet<String>) -> Result<Incoming, Error> {
         let reservations =
             self.reserve_all(names, Purpose::Receive(id), |state, name| {
@@ -50,8 +51,8 @@ impl VolumeStore {
 }
 
 impl Incoming {
-    /// Receives the volumes. They are then verified and on disk, and wait for [`VolumeStore::settle_move`], also
-    /// after an error. Blocks.
+    /// Receives the volumes. They are then verified and on disk, and wait for
+    /// [`VolumeStore::settle_move`], also after an error. Blocks.
     pub fn receive(self, mut input: impl Read) -> Result<(), Error> {
         let header = read_header(&mut input, self.reservations.len()).map_err(Error::Transfer)?;
         self.check_space(header.bytes)?;
@@ -66,7 +67,7 @@ impl Incoming {
         let first = paths.first().cloned().unwrap_or_default();
         let disk = File::open(&first).map_err(failed_to("open", &first))?;
         let sync = || writeback::sync(&disk).map_err(failed_to("sync", &first));
-        let own = std::thread::scope(|scope| -> Result<Vec<[u8; 32]>, Error> {
+        let fingerprints = std::thread::scope(|scope| -> Result<Vec<[u8; 32]>, Error> {
             let (mut input, syncing) =
                 Writeback::start(scope, &disk, &mut input).map_err(Error::Transfer)?;
             self.apply(&mut input, &mut receivers, &sync)?;
@@ -74,12 +75,12 @@ impl Incoming {
             // The last sync runs during the verification.
             drop(input);
             let read = |path: &PathBuf| fingerprint(path).map_err(failed_to("verify", path));
-            let own = paths.iter().map(read).collect::<Result<_, _>>()?;
+            let fingerprints = paths.iter().map(read).collect::<Result<_, _>>()?;
             let synced = syncing.join().unwrap_or_else(|panic| resume_unwind(panic));
             synced.map_err(failed_to("sync", &first))?;
-            Ok(own)
+            Ok(fingerprints)
         })?;
-        for (reservation, own) in self.reservations.iter().zip(own) {
+        for (reservation, own) in self.reservations.iter().zip(fingerprints) {
             if own != read_array::<32>(&mut input)? {
                 return Err(Error::Differs(reservation.name.clone()));
             }
@@ -135,7 +136,7 @@ impl Incoming {
         let new = NewVolume { name: name.to_owned(), labels, ..NewVolume::default() };
         new.check()?;
         let fence = Fence { id: self.id, is_incoming: true };
-        let volume = Volume { fence: Some(fence), ..Volume::new(new, false) };
+        let volume = Volume { fence: Some(fence), ..Volume::new(new) };
         let _writing = shared.begin_write();
         // A creation can have begun before the reservation.
         if shared.lock().volumes.contains_key(name) {

@@ -21,7 +21,8 @@ const QUICK_PASS: Duration = Duration::from_secs(1);
 const PASSES_MAX: u32 = 3;
 /// Time after which another pass begins if the managers have not stopped the tasks.
 const PASS_PAUSE: Duration = Duration::from_secs(5);
-/// Time in which the containers must end. Otherwise the move fails, so that their services start again.
+/// Time in which the containers must end. Otherwise the move fails, so that their services start
+/// again.
 const STOP_MAX: Duration = Duration::from_secs(15 * 60);
 const POLL: Duration = Duration::from_millis(10);
 
@@ -54,7 +55,8 @@ impl VolumeStore {
 }
 
 impl Outgoing {
-    /// Sends the volumes. `phase` returns the present one of the move, or `None` if the target is gone. Blocks.
+    /// Sends the volumes. `phase` returns the present phase of the move, or `None` if the target is
+    /// gone. Blocks.
     pub fn send(
         self,
         mut out: impl Write,
@@ -149,7 +151,8 @@ impl Outgoing {
         let fence = Fence { id: self.id, is_incoming: false };
         let _writing = shared.begin_write();
         for Volume { name, .. } in &self.volumes {
-            // First in memory, so that a cancellation also removes a file whose sync has failed.
+            // The fence is set in memory first, so that a cancellation also removes a file whose
+            // sync has failed.
             if let Some(volume) = shared.lock().volumes.get_mut(name) {
                 volume.fence = Some(fence);
             }
@@ -164,7 +167,8 @@ impl Outgoing {
         self.volumes.iter().try_for_each(|volume| state.check_idle(&volume.name))
     }
 
-    /// The target would take a part of the files of an image for all of them.
+    /// Fails if copying the files of an image to a volume was interrupted. The target would
+    /// consider such a volume complete.
     fn check_complete(&self) -> Result<(), Error> {
         let directory = &self.store.shared.directory;
         match self.volumes.iter().find(|volume| directory.has_partial_copy(&volume.name)) {

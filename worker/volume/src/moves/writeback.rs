@@ -1,4 +1,5 @@
-//! Writes a copy to disk while it arrives. Linux would begin only after half a minute, or with gigabytes.
+//! Writes a copy to disk while it arrives. Linux would begin only after half a minute, or with
+//! gigabytes.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -8,7 +9,8 @@ use std::thread::{Builder, Scope, ScopedJoinHandle};
 /// Input after which a sync begins, in bytes. More frequent ones delay the creation of small files.
 const UNSYNCED_BYTES_MAX: usize = 32 << 20;
 
-/// Input that makes a thread sync a file system from time to time, and once more when it is dropped.
+/// Input that makes a thread sync a file system from time to time, and once more when it is
+/// dropped.
 pub(super) struct Writeback<R> {
     input: R,
     unsynced_bytes: usize,
@@ -16,7 +18,8 @@ pub(super) struct Writeback<R> {
 }
 
 impl<R> Writeback<R> {
-    /// Also returns the thread, which ends with the first error.
+    /// Wraps `input`, and starts the thread that syncs `disk`. The thread ends with its first
+    /// error.
     pub(super) fn start<'s>(
         scope: &'s Scope<'s, '_>,
         disk: &'s File,

@@ -1,4 +1,5 @@
-//! Finds the plugins of the machine, and the volumes that plugins have from Docker or from other nodes.
+//! Finds the plugins of the machine, and the volumes that plugins have from Docker or from other
+//! nodes.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -36,11 +37,12 @@ impl Plugins {
 
     /// The names of the volumes of each plugin.
     pub(crate) async fn volumes(&self) -> Vec<(String, Vec<String>)> {
-        let doing = "list its volumes";
+        let operation = "list its volumes";
         self.request_all(|driver| async move {
-            let plugin = self.plugin(&driver, doing).await?;
+            let plugin = self.plugin(&driver, operation).await?;
             let nothing = Labels::new();
-            let response = plugin.call("VolumeDriver.List", &nothing, doing, SEARCH_MAX).await?;
+            let response =
+                plugin.call("VolumeDriver.List", &nothing, operation, SEARCH_MAX).await?;
             let names = response.volumes.into_iter().map(|volume| volume.name);
             Ok(names.filter(|name| is_valid_volume_name(name)).collect())
         })

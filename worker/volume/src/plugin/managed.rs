@@ -1,6 +1,7 @@
 //! The plugins that run in containers of this node, as far as requests need to know them.
 //!
-//! Their names always have a tag, so a volume never changes between such a plugin and one of the machine.
+//! Their names always have a tag, so a volume never changes between such a plugin and one of the
+//! machine.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ const START_WAIT_MAX: Duration = Duration::from_secs(40);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ManagedPlugin {
     pub socket: PathBuf,
-    /// The directory in which it mounts volumes, in its container.
+    /// The directory in which the plugin mounts volumes, in its container.
     pub inner_dir: PathBuf,
     /// The same directory on the node, without links.
     pub outer_dir: PathBuf,
@@ -36,28 +37,30 @@ pub enum PluginState {
 
 /// The managed plugins by name.
 #[derive(Debug, Default)]
-pub(crate) struct Managed(pub(crate) watch::Sender<BTreeMap<String, ManagedPlugin>>);
+pub(crate) struct Managed {
+    pub(crate) by_name: watch::Sender<BTreeMap<String, ManagedPlugin>>,
+}
 
 impl Managed {
     /// The driver of a new volume. As in Docker, a managed plugin precedes one of the machine.
     pub(crate) fn driver(&self, requested: &str) -> String {
-        let name = plugin_name(requested).filter(|name| self.0.borrow().contains_key(name));
+        let name = plugin_name(requested).filter(|name| self.by_name.borrow().contains_key(name));
         name.unwrap_or_else(|| requested.to_owned())
     }
 
     /// Whether only a managed plugin can have this name, and none has it.
     pub(crate) fn is_missing(&self, driver: &str) -> bool {
-        !is_valid_volume_name(driver) && !self.0.borrow().contains_key(driver)
+        !is_valid_volume_name(driver) && !self.by_name.borrow().contains_key(driver)
     }
 
     pub(super) fn enabled(&self) -> Vec<String> {
-        let all = self.0.borrow();
+        let all = self.by_name.borrow();
         let enabled = all.iter().filter(|(_, plugin)| plugin.state != PluginState::Disabled);
         enabled.map(|(name, _)| name.clone()).collect()
     }
 
     pub(super) fn is_ready(&self, driver: &str) -> bool {
-        let all = self.0.borrow();
+        let all = self.by_name.borrow();
         all.get(driver).is_some_and(|plugin| plugin.state == PluginState::Ready)
     }
 
@@ -66,13 +69,13 @@ impl Managed {
         if is_valid_volume_name(driver) {
             return Ok(None);
         }
-        let mut plugins = self.0.subscribe();
+        let mut plugins = self.by_name.subscribe();
         let started = plugins.wait_for(|all| {
             let plugin = all.get(driver);
             plugin.is_none_or(|plugin| plugin.state != PluginState::Starting)
         });
         drop(timeout(START_WAIT_MAX, started).await);
-        let plugin = self.0.borrow().get(driver).cloned();
+        let plugin = self.by_name.borrow().get(driver).cloned();
         let problem = match plugin.as_ref().map(|plugin| &plugin.state) {
             Some(PluginState::Ready) => return Ok(plugin),
             Some(PluginState::Starting) => "it does not start: see `swarmctl plugin ls`",
@@ -130,7 +133,7 @@ mod tests {
         let managed = Managed::default();
         let set = |state| {
             let all = [("nas:latest".to_owned(), plugin(Path::new("/"), state))];
-            managed.0.send_replace(all.into());
+            managed.by_name.send_replace(all.into());
         };
         assert_eq!(managed.driver("nas"), "nas");
         assert_eq!(managed.ready("nas").await, Ok(None));

@@ -7,8 +7,15 @@ use tokio::net::UnixListener;
 
 use super::*;
 
-/// Sends `response` to every request, and continues to send it if `repeats` is set.
-fn plugins(response: &'static str, repeats: bool) -> (tempfile::TempDir, Plugins) {
+/// How often a plugin sends its response to a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sending {
+    Once,
+    Endlessly,
+}
+
+/// A plugin that sends `response` to every request.
+fn plugins(response: &'static str, sending: Sending) -> (tempfile::TempDir, Plugins) {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("test")).unwrap();
     let listener = UnixListener::bind(dir.path().join("test/test.sock")).unwrap();
@@ -20,7 +27,7 @@ fn plugins(response: &'static str, repeats: bool) -> (tempfile::TempDir, Plugins
                 if stream.write_all(response.as_bytes()).await.is_err() || response.is_empty() {
                     break;
                 }
-                if !repeats {
+                if sending == Sending::Once {
                     break;
                 }
             }
@@ -44,10 +51,10 @@ fn plugins(response: &'static str, repeats: bool) -> (tempfile::TempDir, Plugins
     (dir, plugins)
 }
 
-async fn mount(response: &'static str, repeats: bool) -> Result<PathBuf, String> {
+async fn mount(response: &'static str, sending: Sending) -> Result<PathBuf, String> {
     let local = tokio::task::LocalSet::new();
     let mount = async {
-        let (_dir, plugins) = plugins(response, repeats);
+        let (_dir, plugins) = plugins(response, sending);
         let mounted = plugins.mount("test", "db", "task").await;
         mounted.map_err(|error| error.to_string())
     };
@@ -62,7 +69,7 @@ macro_rules! response {
 
 #[tokio::test]
 async fn mountpoint_is_returned() {
-    let mounted = mount(response!("{\"Mountpoint\": \"/mnt/db\", \"Err\": null}"), false);
+    let mounted = mount(response!("{\"Mountpoint\": \"/mnt/db\", \"Err\": null}"), Sending::Once);
     assert_eq!(mounted.await, Ok("/mnt/db".into()));
 }
 
@@ -81,14 +88,14 @@ async fn invalid_responses_are_errors() {
         ("HTTP/1.1 404 Not Found\r\nContent-Length: 4\r\n\r\nlost", "404 Not Found: lost"),
         ("HTTP/1.1 500 X\r\nContent-Length: 2\r\n\r\n{}", "500"),
     ] {
-        let error = mount(response, false).await.unwrap_err();
+        let error = mount(response, Sending::Once).await.unwrap_err();
         assert!(error.contains(expected), "{response}: {error}");
     }
 }
 
 #[tokio::test]
 async fn endless_response_ends_at_the_limit() {
-    let error = mount(response!("{\"Err\": \"\n"), true).await.unwrap_err();
+    let error = mount(response!("{\"Err\": \"\n"), Sending::Endlessly).await.unwrap_err();
     assert!(error.contains("length limit exceeded"), "{error}");
 }
 

@@ -175,6 +175,8 @@ fn state(process: &Process) -> String {
 
 /// Name of a terminal by its device number.
 fn terminal(device: u32) -> String {
+    // This is the kernel's encoding of device numbers. Consoles and serial ports have the major
+    // number 4, and pseudo terminals 136 to 143.
     let major = (device >> 8) & 0xfff;
     let minor = (device & 0xff) | ((device >> 12) & 0xf_ff00);
     match major {
@@ -206,7 +208,7 @@ fn tenths(permille: u64) -> String {
 
 /// Time of the start today, otherwise the day or the year. In UTC.
 fn start(process: &Process, machine: &Machine) -> String {
-    // 2026-01-31T12:00:00Z
+    // Both texts have the form 2026-01-31T12:00:00Z.
     let start = started(process, machine).to_string();
     let now = machine.now.to_string();
     if start[..10] == now[..10] {

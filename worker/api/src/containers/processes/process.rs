@@ -22,11 +22,12 @@ pub(super) struct Process {
     pub(super) terminal: u32,
     /// Process group in the foreground of its terminal.
     pub(super) foreground: i32,
+    /// CPU time in programs and in the kernel.
     pub(super) cpu: u64,
     pub(super) priority: i64,
     pub(super) nice: i64,
     pub(super) threads: u64,
-    /// Since the boot.
+    /// Time of the start, since the boot.
     pub(super) started: u64,
     pub(super) virtual_bytes: u64,
     pub(super) resident_pages: u64,

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use executor::{Content, Contents, Data, Error, Executor as _, NodeNetworks as _};
 use image::ImportChanges;
-use machine::{Machine, drive, lines, sh, texts, with};
 use parking_lot::Mutex;
 use runtime::Container;
 use test_machine::{busybox, until};
@@ -22,6 +21,7 @@ use volume::VolumeSummary;
 use super::super::{ContainerController, Inner};
 use crate::resources::{Preparation, RESOURCES, Resource};
 use crate::shared::Shared;
+use machine::{Machine, drive, lines, sh, texts, with};
 
 #[path = "../../../tests/tasks/machine.rs"]
 #[expect(dead_code, reason = "other tests use the rest")]

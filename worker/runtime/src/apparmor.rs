@@ -3,10 +3,11 @@
 //! Installation loads the profile (`deploy/apparmor/swarmd-container`), because only
 //! `apparmor_parser` can compile it. Without the profile, containers run without AppArmor.
 
-use crate::error::{ErrorContext, Result, RuntimeError, Step};
-use crate::spec::RuntimeSpec;
 use rustix::fs::{CWD, Mode, OFlags, openat};
 use rustix::io::Errno;
+
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::spec::RuntimeSpec;
 
 /// Name of the profile.
 const PROFILE: &str = "swarmd-container";

@@ -1,8 +1,9 @@
 //! Capabilities: Docker's default set, and changes to it.
 
+use types::container_spec::Capability;
+
 use crate::error::{Result, RuntimeError, Step};
 use crate::spec::CapabilityChanges;
-use types::container_spec::Capability;
 
 /// A set of capabilities; bit N is the capability with number N.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +76,7 @@ impl CapabilitySet {
     }
 }
 
+/// Returns whether the names include `ALL`, and the set of the other ones.
 fn parse_all(names: &[String]) -> Result<(bool, CapabilitySet)> {
     let mut set = CapabilitySet::EMPTY;
     let mut all = false;

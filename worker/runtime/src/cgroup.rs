@@ -12,21 +12,23 @@ mod usage;
 mod v1;
 mod v2;
 
-pub use change::Unsupported;
-pub(crate) use hierarchy::{Hierarchies, View, unescape};
-pub use usage::{Limits, Usage};
+use std::io::{Read, Write};
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
+use std::time::Duration;
 
-use crate::error::{ErrorContext, Result, RuntimeError, Step};
-use crate::spec::Resources;
-use hierarchy::Version;
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, fstat, openat, unlinkat};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
-use std::io::{Read, Write};
-use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
-use std::time::Duration;
 use types::resources::MEMORY_LIMIT_MIN;
+
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::spec::Resources;
+use hierarchy::Version;
+
+pub use change::Unsupported;
+pub(crate) use hierarchy::{Hierarchies, View, unescape};
+pub use usage::{Limits, Usage};
 
 /// Time limit for the processes of a killed cgroup to exit.
 const KILL_MAX: Duration = Duration::from_secs(5);
@@ -61,7 +63,7 @@ impl Cgroup {
         match cgroup.fill(hierarchies, parent, id, resources) {
             Ok(()) => Ok(cgroup),
             Err(fault) => {
-                // The first error is the relevant one.
+                // An error of the cleanup would hide the cause.
                 let _ = cgroup.remove();
                 Err(fault)
             }
@@ -95,7 +97,8 @@ impl Cgroup {
         // As in Docker, limits that the kernel does not have are left out.
         self.set_limits(resources)?;
         if this_process::is_in_user_namespace() {
-            // Only the host may restrict devices. Containers cannot create any, and have only bound ones.
+            // Only the host may restrict devices. Containers cannot create any, and have only bound
+            // ones.
             return Ok(());
         }
         match self.version {
@@ -104,8 +107,8 @@ impl Cgroup {
         }
     }
 
-    /// Limits all containers together. Best effort: a machine without the controllers runs containers
-    /// all the same.
+    /// Limits all containers together. Best effort: a machine without the controllers runs
+    /// containers all the same.
     fn limit_parent(&self, controllers: &[String], parent: &OwnedFd) {
         let limits = reserve::node_limits();
         let has = |name: &str| controllers.iter().any(|known| known == name);
@@ -156,8 +159,8 @@ impl Cgroup {
         }
     }
 
-    /// Adds the calling process, which has one thread, unless it was created in the cgroup. Since Linux 6.0, this
-    /// avoids the waiting of [`Self::admit`].
+    /// Adds the calling process, which has one thread, unless it was created in the cgroup. Since
+    /// Linux 6.0, this avoids the waiting of [`Self::admit`].
     pub(crate) fn enter(&self) -> Result<()> {
         let mut members = self.members.iter().filter(|_| matches!(self.version, Version::V1));
         members.try_for_each(|member| member.write("tasks", 0, Step::EnterCgroup))
@@ -239,18 +242,18 @@ impl Cgroup {
             }
         }
         // Frozen processes cannot fork while they are searched.
-        self.freeze(true);
+        self.set_frozen(true);
         for pid in self.pids()? {
             if let Some(pid) = Pid::from_raw(pid) {
                 let _ = kill_process(pid, Signal::KILL);
             }
         }
-        self.freeze(false);
+        self.set_frozen(false);
         Ok(())
     }
 
     /// Stops or continues all processes, and waits until they have.
-    pub(crate) fn pause(&self, is_paused: bool) -> Result<()> {
+    pub(crate) fn set_paused(&self, is_paused: bool) -> Result<()> {
         for member in &self.members {
             let Some((file, value)) = self.version.freezer(&member.controllers, is_paused) else {
                 continue;
@@ -274,8 +277,9 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Best effort: killing also works without it, but less reliably.
-    fn freeze(&self, frozen: bool) {
+    /// Freezes or thaws the processes without waiting. Errors are ignored: killing also works
+    /// without the freezer, but less reliably.
+    fn set_frozen(&self, frozen: bool) {
         for member in &self.members {
             if let Some((file, value)) = self.version.freezer(&member.controllers, frozen) {
                 let _ = member.write(file, value, Step::Cgroup);
@@ -350,8 +354,8 @@ impl CgroupDir {
         }
     }
 
-    /// Sets the weight for block I/O of each mechanism that the kernel has: every disk uses one of them.
-    /// Returns whether there is one.
+    /// Sets the weight for block I/O of each mechanism that the kernel has: every disk uses one of
+    /// them. Returns whether there is one.
     fn write_weights(&self, weights: &[(&str, String)]) -> Result<bool> {
         let mut is_supported = false;
         for (file, weight) in weights {

@@ -6,7 +6,9 @@
 //! This is the second line of defense. The first is that a process closes every descriptor of the
 //! host before it resolves such a path.
 
-use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use std::fs::File;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
 use rustix::fs::{
     CWD, FileType, Mode, OFlags, ResolveFlags, fcntl_setfl, fstat, fstatfs, makedev, mkdirat,
     openat, openat2, readlinkat,
@@ -14,8 +16,8 @@ use rustix::fs::{
 use rustix::io::Errno;
 use rustix::path::Arg;
 use rustix::process::{fchdir, getcwd};
-use std::fs::File;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
 
 /// Attempts at one lookup. The kernel gives up on a path with `..` when a file is renamed or a file
 /// system is mounted anywhere at the same time.
@@ -59,8 +61,8 @@ impl ContainerRoot {
         self.create(path, leaf, ResolveFlags::empty()).map_err(|errno| fault(step, path, errno))
     }
 
-    /// Like [`Self::ensure`], for a mount of this kind. The kernel reports a directory on a file as an
-    /// invalid argument.
+    /// Like [`Self::ensure`], for a mount of this kind. The kernel reports a directory on a file as
+    /// an invalid argument.
     pub(crate) fn mount_point(&self, path: &str, mount: Leaf) -> Result<OwnedFd> {
         let at = self.ensure(Step::Mount, path, mount)?;
         let reason = match (mount, is_directory(&at).during(Step::Mount, path)?) {
@@ -194,8 +196,8 @@ impl ContainerRoot {
         Err(Errno::LOOP)
     }
 
-    /// Creates the first missing component of a path. If it is a link to a missing file, returns the
-    /// path that the link leads to instead.
+    /// Creates the first missing component of a path. If it is a link to a missing file, returns
+    /// the path that the link leads to instead.
     fn create_next(
         &self,
         path: &str,

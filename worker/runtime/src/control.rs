@@ -1,19 +1,32 @@
 //! Protocol between daemon and shim: one JSON value per line on the control socket.
 //!
 //! A connection can carry many requests. Each receives exactly one [`Reply`] in order, and that for
-//! [`Request::Wait`] arrives when the container exits. [`Request::Spawn`] and [`Request::Attach`] receive
-//! another one when the program exits. If the connection closes without a response, the shim has exited.
-//! The shim also sends one reply without a request, after the container was created or has failed, to the
-//! socket on its standard input.
+//! [`Request::Wait`] arrives when the container exits. [`Request::Spawn`] and [`Request::Attach`]
+//! receive another one when the program exits. If the connection closes without a response, the
+//! shim has exited. The shim also sends one reply without a request, after the container was
+//! created or has failed, to the socket on its standard input.
 //!
 //! A daemon can be newer or older than the shim of a running container: unknown fields are ignored,
 //! and unknown requests fail without other effects. [`PROTOCOL`] increases with every new request,
 //! and `worker/shim/tests/data` contains the earlier shims.
+//!
+//! A run of a container, where `>` is a request and `<` a reply:
+//!
+//! ```text
+//! < {"reply":"state","phase":"created","pid":4711}    on the shim's standard input
+//! > {"op":"start"}
+//! < {"reply":"done"}                                  after the program was executed
+//! > {"op":"stop","signal":15,"grace_ms":10000}
+//! > {"op":"wait"}
+//! < {"reply":"done"}                                  the signal was sent
+//! < {"reply":"exited","status":{"code":0,...}}
+//! ```
+
+use serde::{Deserialize, Serialize};
 
 use crate::error::RuntimeError;
 use crate::spec::ExecSpec;
 use crate::state::ExitStatus;
-use serde::{Deserialize, Serialize};
 
 /// Version of this protocol. Version 1 closed the connection after an unknown request.
 pub const PROTOCOL: u32 = 3;
@@ -62,25 +75,25 @@ pub enum Request {
         timeout_ms: u64,
     },
     /// Execute a program in the container whose streams come with this request: output, errors, and
-    /// input if it has one. With a terminal, a socket that receives its controlling end. Without any
-    /// descriptors, its output is discarded.
+    /// input if it has one. With a terminal, a socket that receives its controlling end. Without
+    /// any descriptors, its output is discarded.
     ///
-    /// Answered after it was executed, and with [`Reply::Executed`] after it has exited. The program
-    /// ends with the connection.
+    /// Answered after it was executed, and with [`Reply::Executed`] after it has exited. The
+    /// program ends with the connection.
     Spawn { program: ExecSpec },
     /// Send a signal to the process group of the program that this connection has spawned.
     SignalSpawned { signal: i32 },
-    /// Let the spawned program continue without this connection. The controlling end of its terminal
-    /// comes with this request.
+    /// Let the spawned program continue without this connection. The controlling end of its
+    /// terminal comes with this request.
     Detach,
     /// Copy the output of the container's own program to the pipes that come with this request, for
-    /// standard output and standard error. The third descriptor is a socket. It receives the terminal
-    /// of the program, or its standard input if that is open and `has_input` is set.
+    /// standard output and standard error. The third descriptor is a socket. It receives the
+    /// terminal of the program, or its standard input if that is open and `has_input` is set.
     ///
-    /// Answered with [`Reply::Attached`], and after the container has exited. Clients that are attached
-    /// before the start are those for which the program runs, like a command in a shell: it waits for them
-    /// to read its output, and by default its input ends with theirs. It never waits for others, which
-    /// receive [`Reply::Disconnected`] if a pipe is full.
+    /// Answered with [`Reply::Attached`], and after the container has exited. Clients that are
+    /// attached before the start are those for which the program runs, like a command in a shell:
+    /// it waits for them to read its output, and by default its input ends with theirs. It never
+    /// waits for others, which receive [`Reply::Disconnected`] if a pipe is full.
     Attach { has_input: bool },
     /// Return the current state.
     State,

@@ -1,7 +1,8 @@
 //! Errors of creating and running containers, which are passed between processes.
 
-use serde::{Deserialize, Serialize};
 use std::fmt;
+
+use serde::{Deserialize, Serialize};
 
 /// Operation that failed. Users see its description.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

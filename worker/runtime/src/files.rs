@@ -1,13 +1,23 @@
 //! Reads and writes the files of a container, in a process of its own.
 //!
-//! The shim program serves one request and ends. It enters the mount namespace of a running container, or
-//! mounts the files of another one in its own, so nothing is left when it is killed. All paths are
-//! resolved in the container's root, which the container can change at any time. Standard input and
-//! output transfer archives, standard error a [`FileError`].
+//! The shim program serves one request and ends. It enters the mount namespace of a running
+//! container, or mounts the files of another one in its own, so nothing is left when it is killed.
+//! All paths are resolved in the container's root, which the container can change at any time.
+//! Standard input and output transfer archives, standard error a [`FileError`].
 
 mod changes;
 mod describe;
 mod place;
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
+
+use archive::{Descriptors, Ids, Node, Packer, Replaced, TarReader, Tree};
+use rustix::fs::{Mode, OFlags, StatVfsMountFlags, fstat, fstatvfs};
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
 
 use crate::container_root::ContainerRoot;
 use crate::error::RuntimeError;
@@ -15,22 +25,16 @@ use crate::rootfs::stopped::Access;
 use crate::spec::{RuntimeMount, RuntimeSpec};
 use crate::user::{self, User};
 use crate::volume::VolumeMount;
-use archive::{Descriptors, Ids, Node, Packer, Replaced, TarReader, Tree};
 use changes::{Change, Comparison};
+use describe::LastLink;
 pub(crate) use place::lock_files;
 use place::{ContainerFiles, Stored};
-use rustix::fs::{Mode, OFlags, StatVfsMountFlags, fstat, fstatvfs};
-use rustix::io::Errno;
-use serde::{Deserialize, Serialize};
-use std::fs::File;
-use std::io::{self, Write};
-use std::os::fd::{AsFd, OwnedFd};
-use std::path::Path;
 
 /// An archive in error messages.
 const ARCHIVE: &str = "the archive";
 
-/// The variable with the [`FileMounts`] as JSON. They can contain passwords, and all users see arguments.
+/// The variable with the [`FileMounts`] as JSON. They can contain passwords, and all users see
+/// arguments.
 pub(crate) const MOUNTS_VARIABLE: &str = "SWARM_MOUNTS";
 
 /// The parts of the file system of a container that does not run, in addition to its layers.
@@ -47,7 +51,7 @@ pub struct FileMounts {
 pub enum FileRequest {
     /// Fill the empty volumes of a container that has not run yet.
     Fill,
-    /// The same, and create its mount points and its working directory.
+    /// Like [`Self::Fill`], and create the container's mount points and its working directory.
     Prepare { cwd: String },
     /// Return a [`FileDescription`] as JSON.
     Describe { path: String },
@@ -73,8 +77,8 @@ pub enum FileRequest {
     },
     /// Refuse a `USER[:GROUP]` that the container does not have.
     CheckUser { user: String },
-    /// Return a line for each file that differs from the image. Lines end with a NUL byte, and start with
-    /// `A`, `C` or `D`, as in Docker.
+    /// Return a line for each file that differs from the image. Lines end with a NUL byte, and
+    /// start with `A`, `C` or `D`, as in Docker.
     Changes,
     /// Return the archive of a layer with these files.
     Layer,
@@ -91,7 +95,8 @@ pub struct FileDescription {
     pub mode: u32,
     /// Nanoseconds since the epoch.
     pub modified_ns: i64,
-    /// Target of a symbolic link, or of the last one if they follow each other. Empty for other files.
+    /// Target of a symbolic link, or of the last one if they follow each other. Empty for other
+    /// files.
     pub link_target: String,
 }
 
@@ -106,7 +111,7 @@ pub enum FileError {
     Refused(String),
     #[error("{0}")]
     Failed(String),
-    /// Its shim did not store what is necessary.
+    /// The shim of the container did not store the description of its files.
     #[error("it was started by an earlier version of swarmd")]
     EarlierVersion,
 }
@@ -144,7 +149,8 @@ pub(crate) fn serve(request: &str) -> Result<()> {
         }
         FileRequest::Read { path, follow_link, name } => {
             let place = ContainerFiles::open(Access::Read)?;
-            let node = describe::find(&place.root, &path, follow_link)?;
+            let link = if follow_link { LastLink::Follow } else { LastLink::Keep };
+            let node = describe::find(&place.root, &path, link)?;
             if node.is_of_kernel()? {
                 let reason = "it belongs to the kernel: read it with `swarmctl exec`";
                 return Err(FileError::Refused(reason.to_owned()));
@@ -217,7 +223,7 @@ fn find_user(place: &ContainerFiles, name: &str) -> Result<User> {
 
 fn write(path: &str, keep_owners: bool, keep_kinds: bool, owner: &str) -> Result<()> {
     let place = ContainerFiles::open(Access::Write)?;
-    let directory = describe::find(&place.root, path, true)?;
+    let directory = describe::find(&place.root, path, LastLink::Follow)?;
     if !directory.is_directory() {
         let reason = "extraction point is not a directory";
         return Err(FileError::Refused(reason.to_owned()));
@@ -244,7 +250,7 @@ fn write(path: &str, keep_owners: bool, keep_kinds: bool, owner: &str) -> Result
     archive::extract(&mut tar, tree, ARCHIVE).map_err(refused)
 }
 
-/// Errors of the file system are not those of the archive.
+/// Converts an error of an extraction. Only an invalid archive is the fault of the request.
 fn refused(error: archive::Error) -> FileError {
     match &error {
         archive::Error::File { source, .. } | archive::Error::Read { source, .. } => {

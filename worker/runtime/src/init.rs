@@ -10,7 +10,17 @@ mod exec;
 mod pid1;
 mod privilege;
 
-pub(crate) use environment::hostname;
+use std::io::{ErrorKind, Write};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
+
+use rustix::fs::{CWD, Mode, OFlags, fchown, openat};
+use rustix::io::Errno;
+use rustix::process::{Gid, Uid, setsid, umask};
+use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout, stderr, stdin, stdout};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use serde::{Deserialize, Serialize};
+use types::container_spec::Sysctl;
 
 use crate::apparmor;
 use crate::cgroup::{Cgroup, Hierarchies};
@@ -24,16 +34,8 @@ use crate::state::ShimConfig;
 use crate::syscall;
 use crate::user::{self, User};
 use crate::user_namespace::{UserNamespace, host_id};
-use rustix::fs::{CWD, Mode, OFlags, fchown, openat};
-use rustix::io::Errno;
-use rustix::process::{Gid, Uid, setsid, umask};
-use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout, stderr, stdin, stdout};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use serde::{Deserialize, Serialize};
-use std::io::{ErrorKind, Write};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::Path;
-use types::container_spec::Sysctl;
+
+pub(crate) use environment::hostname;
 
 /// Messages to the shim of a process that is about to execute a program in the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +51,8 @@ pub(crate) enum Message {
     Failed(RuntimeError),
 }
 
-/// Sent by the shim after it has added the process to the cgroups.
+/// Sent by the shim to a process that enters a running container, after it has added the process to
+/// the cgroups.
 pub(crate) const ADMITTED: u8 = b'a';
 /// Sent by the shim to execute the program.
 pub(crate) const GO: u8 = b'g';
@@ -60,7 +63,7 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 32 << 10;
 /// State of the init process.
 pub(crate) struct Init<'a> {
     pub(crate) config: &'a ShimConfig,
-    pub(crate) private: &'a ContainerSecrets,
+    pub(crate) secrets: &'a ContainerSecrets,
     pub(crate) hierarchies: &'a Hierarchies,
     pub(crate) cgroup: &'a Cgroup,
     /// File systems of volumes, mounted by the shim.
@@ -103,7 +106,7 @@ impl Init<'_> {
         }
         syscall::die_with_parent().during(Step::Clone, "parent death signal")?;
         let output = [&self.stdout, &self.stderr];
-        let secrets = self.private.mounts.iter().map(|given| &given.mount);
+        let secrets = self.secrets.mounts.iter().map(|secret| &secret.mount);
         let namespaces = self.user_namespace.into_iter().flat_map(UserNamespace::descriptors);
         let kept = secrets.chain(self.file_systems).chain(namespaces);
         close_inherited(&self.channel, self.stdin.as_ref(), output, kept)?;
@@ -115,7 +118,7 @@ impl Init<'_> {
         let mut rootfs = rootfs::enter(
             self.config,
             self.hierarchies,
-            self.private,
+            self.secrets,
             self.file_systems,
             self.user_namespace,
         )?;
@@ -129,7 +132,7 @@ impl Init<'_> {
         rootfs.root.ensure(Step::Cwd, working_directory(spec), Leaf::Directory)?;
         let program = exec::Program::new(
             spec,
-            environment::complete(spec, &self.private.env, &hostname, &user.home),
+            environment::complete(spec, &self.secrets.env, &hostname, &user.home),
         )?;
         if !spec.shares_cgroups {
             privilege::new_cgroup_namespace()?;
@@ -211,9 +214,9 @@ fn report(channel: &OwnedFd, fault: RuntimeError) -> i32 {
     code
 }
 
-/// Connects the output and closes what else a copy of the shim has inherited, except the channel and
-/// the given mounts and namespaces. Comes before any lookup of a path that the container controls,
-/// because that path could lead through a descriptor of the host (CVE-2024-21626).
+/// Connects the output and closes what else a copy of the shim has inherited, except the channel
+/// and the given mounts and namespaces. Comes before any lookup of a path that the container
+/// controls, because that path could lead through a descriptor of the host (CVE-2024-21626).
 fn close_inherited<'a>(
     channel: &'a OwnedFd,
     input: Option<&OwnedFd>,
@@ -232,8 +235,8 @@ fn close_inherited<'a>(
     close().during(Step::Stdio, "inherited descriptors")
 }
 
-/// Last steps of every process in a container that need privileges on the host: owner of the output,
-/// limits.
+/// Last steps of every process in a container that need privileges on the host: owner of the
+/// output, limits.
 fn prepare_process(user: &User, config: &ShimConfig) -> Result<()> {
     let uid = Uid::from_raw(host_id(config.ids, user.uid)?);
     let gid = Gid::from_raw(host_id(config.ids, user.gid)?);
@@ -333,7 +336,8 @@ fn write_sysctls(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
 fn write_oom_score(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
     let score = spec.oom_score_adj.to_string();
     match write_proc(&rootfs.proc, "self/oom_score_adj", &score) {
-        // Only root of the host can go below the score of the node, which the container then inherits.
+        // Only root of the host can go below the score of the node, which the container then
+        // inherits.
         Err(error)
             if error.kind() == ErrorKind::PermissionDenied
                 && this_process::is_in_user_namespace() =>

@@ -33,6 +33,13 @@
 //!
 //! A container that starts again continues the highest file.
 //!
+//! For example, after two rotations with a limit of two files:
+//!
+//! ```text
+//! 0000000002   "swlog 1\n"  notice: size of file 1         stdout "GET /"  stderr "timeout" ...
+//! 0000000003   "swlog 1\n"  notice: size of files 1 and 2  stdout "GET /a" ...
+//! ```
+//!
 //! # Other destinations
 //!
 //! The shim also sends the records to log servers, so this works while the daemon is replaced. See

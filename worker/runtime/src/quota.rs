@@ -1,11 +1,12 @@
 //! Limits the size of the writable layer with a project quota.
 #![allow(unsafe_code, reason = "rustix has no interface for project quotas")]
 
-use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
 
 /// Attributes of a file, as `struct fsxattr`.
 #[derive(Default)]
@@ -97,8 +98,8 @@ fn join_project(file: &File, owner: &Path) -> std::io::Result<u32> {
     Ok(attributes.project)
 }
 
-/// The number of a directory's own project: that of its inode, which no other directory has at the same
-/// time.
+/// The number of a directory's own project: that of its inode, which no other directory has at the
+/// same time.
 fn project_of(dir: &Path) -> std::io::Result<u32> {
     let [a, b, c, d, ..] = std::fs::metadata(dir)?.ino().to_le_bytes();
     Ok(u32::from_le_bytes([a, b, c, d]))

@@ -6,8 +6,8 @@
 //! by descriptor, so the verified target is the one that is used.
 //!
 //! In a user namespace, the owners of the node's own files (layers, volumes, generated files) are
-//! mapped to the container's users. Bind mounts keep theirs: root of a container has no rights on the
-//! host.
+//! mapped to the container's users. Bind mounts keep theirs: root of a container has no rights on
+//! the host.
 
 mod attributes;
 mod content;
@@ -24,12 +24,13 @@ pub(crate) mod stopped;
 mod terminal;
 mod volume;
 
-pub use content::ContentFile;
-pub(crate) use content::content_mount;
-pub(crate) use etc::write as write_etc;
-pub use layer_mount::LayerMount;
-pub(crate) use terminal::{Terminal, open_terminal};
-pub(crate) use volume::mount_file_systems;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+use rustix::fs::{CWD, Mode, OFlags, openat};
+use rustix::mount::{MountAttrFlags, MountPropagationFlags, UnmountFlags, mount_change, unmount};
+use rustix::process::{chdir, pivot_root};
+use rustix::thread::UnshareFlags;
 
 use crate::cgroup::{Hierarchies, View};
 use crate::container_root::{ContainerRoot, Leaf};
@@ -38,17 +39,18 @@ use crate::secrets::{ContainerSecrets, MountTarget};
 use crate::selinux::{self, SelinuxLabels};
 use crate::spec::{MountSource, Propagation, RuntimeSpec};
 use crate::state::{ROOTFS_DIR, ShimConfig, UPPER_DIR, WORK_DIR};
-use crate::syscall;
+use crate::syscall::{self, Scope};
 use crate::user_namespace::{IdRange, UserNamespace, host_id};
-use attributes::{DetachedMount, Scope, write_protection};
+use attributes::{DetachedMount, write_protection};
 use mount::{Fresh, attach, attach_without_links, detached};
 use overlay::Upper;
-use rustix::fs::{CWD, Mode, OFlags, openat};
-use rustix::mount::{MountAttrFlags, MountPropagationFlags, UnmountFlags, mount_change, unmount};
-use rustix::process::{chdir, pivot_root};
-use rustix::thread::UnshareFlags;
-use std::os::fd::OwnedFd;
-use std::path::Path;
+
+pub use content::ContentFile;
+pub(crate) use content::content_mount;
+pub(crate) use etc::write as write_etc;
+pub use layer_mount::LayerMount;
+pub(crate) use terminal::{Terminal, open_terminal};
+pub(crate) use volume::mount_file_systems;
 
 /// The layer of [`check_user_namespace`].
 const LAYER_DIR: &str = "layer";
@@ -75,7 +77,7 @@ pub(crate) struct Rootfs {
 pub(crate) fn enter(
     config: &ShimConfig,
     hierarchies: &Hierarchies,
-    private: &ContainerSecrets,
+    secrets: &ContainerSecrets,
     file_systems: &[OwnedFd],
     namespace: Option<&UserNamespace>,
 ) -> Result<Rootfs> {
@@ -88,7 +90,7 @@ pub(crate) fn enter(
     let following = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
     mount_change("/", following).during(Step::PivotRoot, "make / a slave")?;
     let host = (!spec.hooks.is_empty()).then(|| hooks::Host::open(config)).transpose()?;
-    let volumes = { spec.volumes.iter() }.filter_map(|volume| volume.data.layers());
+    let volumes = spec.volumes.iter().filter_map(|volume| volume.data.layers());
     let layers = spec.layers.iter().chain(volumes.flatten());
     if let Some(labels) = labels {
         for layer in layers.clone() {
@@ -104,7 +106,7 @@ pub(crate) fn enter(
     let devices = device::open_for_binding(&spec.devices)?;
     let cgroups = hierarchies.views(&config.cgroup_parent, &config.id)?;
     let mut etc = open_etc(namespace, spec.readonly_rootfs)?;
-    let given = private_mounts(private)?;
+    let secrets = secret_mounts(secrets)?;
     overlay::mount(&spec.layers, Upper::of(spec), file_label)?;
     pivot()?;
     let root = ContainerRoot::of_current_process().during(Step::PivotRoot, "open /")?;
@@ -118,7 +120,7 @@ pub(crate) fn enter(
     etc::add_markers(&root, spec);
     let terminal = mount_kernel(&root, config, &kernel, &is_replaced)?;
     device::add_all(&root, config, &devices)?;
-    // A mount on `/etc` must not hide them.
+    // A mount on `/etc` must not hide the generated files.
     mounts.extend(etc);
     for volume in volumes {
         mounts.push(volume.into_mount()?);
@@ -129,7 +131,7 @@ pub(crate) fn enter(
         let at = root.mount_point(target, source.leaf)?;
         source.attach(&at).during(Step::Mount, target)?;
     }
-    for (target, source, leaf) in given {
+    for (target, source, leaf) in secrets {
         let at = root.mount_point(&target, leaf)?;
         attach(&source, &at).during(Step::Mount, &target)?;
     }
@@ -139,7 +141,8 @@ pub(crate) fn enter(
     Ok(Rootfs { root, proc: kernel.proc, terminal, cgroups })
 }
 
-/// Mounts a layer in `dir` whose files belong to a user namespace. The mounts end with this process.
+/// Mounts a layer in `dir` whose files belong to a user namespace. The mounts end with this
+/// process.
 pub(crate) fn check_user_namespace(dir: &Path, namespace: &UserNamespace) -> Result<()> {
     let prepare = || -> std::io::Result<()> {
         syscall::unshare(UnshareFlags::NEWNS)?;
@@ -179,10 +182,10 @@ pub(crate) fn protect(rootfs: &Rootfs, config: &ShimConfig) -> Result<()> {
     if spec.readonly_rootfs {
         mask::write_protect_root().during(Step::Mask, "/")?;
     }
-    let mut sources = spec.mounts.iter().map(|mount| &mount.source);
-    if sources
-        .any(|source| matches!(source, MountSource::Bind { propagation: Propagation::Shared, .. }))
-    {
+    let has_shared_mount = spec.mounts.iter().any(|mount| {
+        matches!(mount.source, MountSource::Bind { propagation: Propagation::Shared, .. })
+    });
+    if has_shared_mount {
         // As in Docker, for runtimes in the container. The root has no peer on the host.
         mount_change("/", MountPropagationFlags::SHARED).during(Step::Mount, "/")?;
     }
@@ -222,22 +225,22 @@ fn open_etc(
 
 /// Mounts for secrets, each with its target. Single files are cloned from their file system, which
 /// must be mounted for that: at a place that the container's root will cover.
-fn private_mounts(private: &ContainerSecrets) -> Result<Vec<(String, OwnedFd, Leaf)>> {
+fn secret_mounts(secrets: &ContainerSecrets) -> Result<Vec<(String, OwnedFd, Leaf)>> {
     let mut mounts = vec![];
-    for given in &private.mounts {
-        match &given.target {
+    for secret in &secrets.mounts {
+        match &secret.target {
             MountTarget::Directory(target) => {
-                let whole =
-                    rustix::io::fcntl_dupfd_cloexec(&given.mount, 3).during(Step::Mount, target)?;
+                let whole = rustix::io::fcntl_dupfd_cloexec(&secret.mount, 3)
+                    .during(Step::Mount, target)?;
                 mounts.push((target.clone(), whole, Leaf::Directory));
             }
             MountTarget::Files(files) => {
                 let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
                 let aside = openat(CWD, ROOTFS_DIR, flags, Mode::empty())
                     .during(Step::Mount, ROOTFS_DIR)?;
-                attach(&given.mount, &aside).during(Step::Mount, ROOTFS_DIR)?;
+                attach(&secret.mount, &aside).during(Step::Mount, ROOTFS_DIR)?;
                 for (path, target) in files {
-                    let file = detached(&given.mount, path).during(Step::Mount, target)?;
+                    let file = detached(&secret.mount, path).during(Step::Mount, target)?;
                     mounts.push((target.clone(), file, Leaf::File));
                 }
                 unmount(ROOTFS_DIR, UnmountFlags::DETACH).during(Step::Mount, ROOTFS_DIR)?;
@@ -258,8 +261,8 @@ fn pivot() -> Result<()> {
     pivot().during(Step::PivotRoot, ROOTFS_DIR)
 }
 
-/// The mounts of the kernel that are created before the root is changed. In a user namespace, a new procfs
-/// or sysfs requires a visible one.
+/// The mounts of the kernel that are created before the root is changed. In a user namespace, a new
+/// procfs or sysfs requires a visible one.
 struct KernelMounts {
     proc: OwnedFd,
     sys: Option<OwnedFd>,

@@ -52,7 +52,7 @@ struct Header {
 impl ContainerSecrets {
     /// Sends the secrets. Blocks until the receiver has read them.
     pub fn send(&self, mut socket: impl AsFd + Write) -> io::Result<()> {
-        let env_bytes = self.env.iter().map(|one| one.len() as u64 + 1).sum();
+        let env_bytes = self.env.iter().map(|variable| variable.len() as u64 + 1).sum();
         let targets = self.mounts.iter().map(|mount| mount.target.clone()).collect();
         let header = serde_json::to_vec(&Header { env_bytes, targets })?;
         let length = u32::try_from(header.len()).ok();
@@ -68,8 +68,8 @@ impl ContainerSecrets {
             return Err(io::ErrorKind::WriteZero.into());
         }
         socket.write_all(&header)?;
-        for one in &self.env {
-            socket.write_all(one.as_bytes())?;
+        for variable in &self.env {
+            socket.write_all(variable.as_bytes())?;
             socket.write_all(&[0])?;
         }
         Ok(())
@@ -97,9 +97,9 @@ impl ContainerSecrets {
         let mut bytes = Zeroizing::new(vec![0; length]);
         socket.read_exact(&mut bytes)?;
         let mut env = vec![];
-        for one in bytes.split(|byte| *byte == 0).filter(|one| !one.is_empty()) {
-            let text =
-                std::str::from_utf8(one).map_err(|_| invalid("a variable is not valid UTF-8"))?;
+        for variable in bytes.split(|byte| *byte == 0).filter(|variable| !variable.is_empty()) {
+            let text = std::str::from_utf8(variable)
+                .map_err(|_| invalid("a variable is not valid UTF-8"))?;
             env.push(Zeroizing::new(text.to_owned()));
         }
         let mounts =

@@ -1,23 +1,25 @@
 //! SELinux labels of containers.
 //!
 //! The policy of the node names the labels of processes and files in containers. Each container has
-//! two categories of its own, so its processes cannot access the files of other containers, whichever
-//! way they reach them.
+//! two categories of its own, so its processes cannot access the files of other containers,
+//! whichever way they reach them.
 
 mod policy;
 
-pub(crate) use policy::{Policy, is_enabled, level_of};
+use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
 
-use crate::error::{ErrorContext, Result, RuntimeError, Step};
-use crate::spec::Relabel;
 use rustix::fs::{
     CWD, Dir, FileType, Mode, OFlags, XattrFlags, fsetxattr, lgetxattr, lsetxattr, openat,
 };
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
-use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
-use std::os::unix::ffi::OsStrExt as _;
-use std::path::Path;
+
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::spec::Relabel;
+
+pub(crate) use policy::{Policy, is_enabled, level_of};
 
 /// Labels that the next program and its keys get.
 const ATTRIBUTES: [&str; 2] = ["/proc/self/attr/keycreate", "/proc/self/attr/exec"];
@@ -43,8 +45,8 @@ pub struct SelinuxLabels {
     pub layers: String,
 }
 
-/// Sets the labels of the program that this process or its child executes next. Must be called before
-/// this process enters the container, whose `/proc` can be manipulated (CVE-2019-16884).
+/// Sets the labels of the program that this process or its child executes next. Must be called
+/// before this process enters the container, whose `/proc` can be manipulated (CVE-2019-16884).
 pub(crate) fn confine_next_program(labels: Option<&SelinuxLabels>) -> Result<()> {
     let Some(process) = labels.and_then(|labels| labels.process.as_deref()) else {
         return Ok(());
@@ -100,8 +102,8 @@ pub(crate) fn relabel(
     relabel_tree(&canonical, label).during(Step::Mount, format!("relabel {}", source.display()))
 }
 
-/// Gives all containers access to a volume or a layer. Its files are relabeled only once: new ones get
-/// the label of their directory.
+/// Gives all containers access to a volume or a layer. Its files are relabeled only once: new ones
+/// get the label of their directory.
 pub(crate) fn share(path: &Path, label: &str) -> rustix::io::Result<()> {
     let mut present = vec![0; label.len() + 1];
     let length = match lgetxattr(path, ATTRIBUTE, &mut present) {
@@ -131,9 +133,9 @@ impl SelinuxLabels {
     }
 }
 
-/// Sets the label of a file or directory with everything below it, which comes first: the label of the
-/// directory means that all is done. Links are not followed, because containers may be changing the
-/// directory.
+/// Sets the label of a file, or of a directory with everything below it. The directory itself comes
+/// last, so that its label means that all is done. Links are not followed, because containers may
+/// be changing the directory.
 pub(crate) fn relabel_tree(path: &Path, label: &str) -> rustix::io::Result<()> {
     let set = |path: &[u8]| {
         let value = label.as_bytes();

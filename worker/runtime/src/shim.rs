@@ -3,6 +3,19 @@
 //!
 //! It has one thread and sleeps until an event occurs. The daemon may exit, crash or be replaced
 //! meanwhile; the container's directory contains everything for the next one.
+//!
+//! ```text
+//! daemon                    shim                         init process
+//! starts the shim           forks and detaches
+//! sends secrets and config  creates cgroups, clones      builds the file system,
+//!                                                        drops privileges, sends Ready
+//!                           writes state.json, binds shim.sock, replies State
+//! attaches networks
+//! Request::Start            sends GO                     executes the program
+//!                           replies Done, copies output
+//!                           writes exit.json             (has exited)
+//!                           replies Exited, removes the socket and the cgroups, exits
+//! ```
 
 mod attach;
 mod clients;
@@ -12,6 +25,15 @@ mod launch;
 mod output;
 mod supervise;
 
+use std::io::{BufRead as _, BufReader, Read as _, Write};
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::process::ExitCode;
+
+use rustix::io::FdFlags;
+use rustix::process::{chdir, setsid};
+use rustix::stdio::dup2_stdin;
+
 use crate::control::{Phase, Reply, line};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::files::{self, FileError};
@@ -19,16 +41,9 @@ use crate::rootfs;
 use crate::secrets::ContainerSecrets;
 use crate::state::{CONFIG_BYTES_MAX, SHIM_LOG_FILE, ShimConfig};
 use crate::syscall::{self, Forked};
-use crate::user_namespace::UserNamespace;
+use crate::user_namespace::{OwnNetwork, UserNamespace};
 use launch::Launched;
 pub(crate) use launch::make_upper;
-use rustix::io::FdFlags;
-use rustix::process::{chdir, setsid};
-use rustix::stdio::dup2_stdin;
-use std::io::{BufRead as _, BufReader, Read as _, Write};
-use std::os::fd::OwnedFd;
-use std::path::Path;
-use std::process::ExitCode;
 
 /// Signals read through a descriptor. All except the first are ignored, because terminals and
 /// service managers send signals meant for the daemon. Only the daemon stops a container.
@@ -48,7 +63,7 @@ const OOM_SCORE_ADJ: &str = "-999";
 /// The argument that has the shim program remove a directory instead of running a container.
 pub const REMOVE: &str = "--remove";
 
-/// Removes the directory of a container in a process of its own. See [`removal`].
+/// Removes the directory of a container in a process of its own.
 #[must_use]
 pub fn remove(dir: &Path) -> ExitCode {
     match ::files::remove_tree(dir) {
@@ -70,7 +85,7 @@ pub fn check_user_namespaces(dir: &Path, ids: &str) -> ExitCode {
     let checked = ids
         .parse()
         .map_err(|error: String| RuntimeError::refuse(Step::ReadSpec, ids, error))
-        .and_then(|ids| UserNamespace::create(ids, true))
+        .and_then(|ids| UserNamespace::create(ids, OwnNetwork::Yes))
         .and_then(|namespace| rootfs::check_user_namespace(dir, &namespace));
     match checked {
         Ok(()) => ExitCode::SUCCESS,
@@ -87,7 +102,7 @@ pub const FILES: &str = "--files";
 /// Reads or writes the files of the container in `dir`.
 #[must_use]
 pub fn serve_files(dir: &Path, request: &str) -> ExitCode {
-    // Rather this process than any other.
+    // If memory runs out, the kernel kills this process before any other.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let prepared =
         syscall::close_from(3).map_err(std::io::Error::from).and_then(|()| Ok(chdir(dir)?));
@@ -164,9 +179,9 @@ fn serve(socket: OwnedFd) -> Result<()> {
 /// Creates the container with the data from the daemon. Secrets are dropped after the container has
 /// received them.
 fn launch(socket: &std::fs::File) -> Result<(Launched, ShimConfig)> {
-    let private = ContainerSecrets::receive(socket).during(Step::ReadSpec, "secrets")?;
+    let secrets = ContainerSecrets::receive(socket).during(Step::ReadSpec, "secrets")?;
     let config = receive_config(socket)?;
-    let launched = launch::launch(&config, &private)?;
+    let launched = launch::launch(&config, &secrets)?;
     Ok((launched, config))
 }
 

@@ -10,18 +10,19 @@ mod device;
 mod exec;
 mod log;
 
-pub use device::{DeviceNode, DeviceRule, IoKind, IoLimit};
-pub use exec::{ExecSpec, TerminalSize};
-pub use log::{LogAddress, LogFormat, LogOptions, LogReceiver};
-
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
 pub use types::container_spec::{DeviceKind, Relabel, SelinuxContext};
 use types::container_spec::{MASKED_PATHS, READONLY_PATHS};
 use types::seccomp::SeccompProfile;
 
 use crate::volume::VolumeMount;
+
+pub use device::{DeviceNode, DeviceRule, IoKind, IoLimit};
+pub use exec::{ExecSpec, TerminalSize};
+pub use log::{LogAddress, LogFormat, LogOptions, LogReceiver};
 
 /// Complete specification of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,14 +42,16 @@ pub struct RuntimeSpec {
     pub additional_groups: Vec<String>,
     /// Hostname; with the network of the host, empty means the host's.
     pub hostname: String,
-    /// ID of the container in Docker's API, which its programs find where Docker has it. Empty for none.
+    /// ID of the container in Docker's API, which its programs find where Docker has it. Empty for
+    /// none.
     pub docker_id: String,
     /// Whether the root file system is read-only (mounts in it are not).
     pub readonly_rootfs: bool,
     /// Whether the writable layer survives a crash of the machine, so that the container can start
     /// again. This slows down its exit.
     pub keeps_files: bool,
-    /// Maximum size of the files that it writes, in bytes. Requires a file system with project quotas.
+    /// Maximum size of the files that it writes, in bytes. Requires a file system with project
+    /// quotas.
     pub storage_bytes: Option<u64>,
     /// Whether the writable layer becomes a layer of an image.
     pub makes_layer: bool,
@@ -76,7 +79,8 @@ pub struct RuntimeSpec {
     pub rlimits: Vec<Rlimit>,
     /// Limits of the whole container.
     pub resources: Resources,
-    /// Cgroup for its own one, relative to the root of each hierarchy. Empty for that of the runtime.
+    /// Parent of the container's cgroup, relative to the root of each hierarchy. Empty for that of
+    /// the runtime.
     pub cgroup_parent: String,
     /// Whether it has the user namespace of the host although the runtime has IDs for others.
     pub without_user_namespace: bool,
@@ -113,7 +117,8 @@ pub struct RuntimeSpec {
     pub terminal_size: Option<TerminalSize>,
     /// Whether standard input stays open for attached clients, instead of being the null device.
     pub open_stdin: bool,
-    /// Whether this input ends with that of a client. `None` means: if it has attached before the start.
+    /// Whether this input ends with that of a client. `None` means: if it has attached before the
+    /// start.
     pub stdin_once: Option<bool>,
     /// Device nodes in addition to the default ones.
     pub devices: Vec<DeviceNode>,
@@ -180,8 +185,8 @@ impl Default for RuntimeSpec {
     }
 }
 
-/// A program of the host that runs before the container's program. It receives the container's state
-/// as defined by the OCI runtime specification.
+/// A program of the host that runs before the container's program. It receives the container's
+/// state as defined by the OCI runtime specification.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hook {
     /// Absolute path on the host.

@@ -7,19 +7,22 @@
 //! | `exit.json`   | shim, or daemon if the shim died | [`ExitStatus`]                          |
 //! | `files.json`  | shim                   | [`StoredFiles`]                                   |
 //! | `cgroup`      | daemon                 | parent cgroup, unless it is that of the runtime   |
+//! | `held`        | daemon                 | empty; exists while the daemon holds a pause      |
 //! | `shim.sock`   | shim, mode 0600        | accepts [`crate::control::Request`]s              |
 //! | `shim.log`    | shim, only on a panic  | location of the panic                             |
 //! | `log/`        | shim                   | the container's logs, see [`crate::log`]          |
 //! | `upper/`, `work/`, `rootfs/`, `etc/` | shim | writable layer and generated files        |
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::selinux::SelinuxLabels;
 use crate::spec::{MountSource, RuntimeMount, RuntimeSpec};
 use crate::user_namespace::IdRange;
 use crate::volume::{VolumeData, VolumeMount};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::io::Read;
-use std::path::{Path, PathBuf};
 
 /// File that marks the directory of a container.
 pub const MADE_FILE: &str = "made";
@@ -80,8 +83,9 @@ pub struct StoredFiles {
     pub ids: Option<IdRange>,
     /// The layers of the image, the topmost first.
     pub layers: Vec<PathBuf>,
-    /// Only of a container that can start again, because the disk must not reveal the data of tasks. File
-    /// systems that are mounted for each container are left out: their options can contain passwords.
+    /// Volumes are only stored for a container that can start again, because the disk must not
+    /// reveal the data of tasks. File systems that are mounted for each container are left out:
+    /// their options can contain passwords.
     pub volumes: Vec<VolumeMount>,
     /// Its bind mounts.
     pub mounts: Vec<RuntimeMount>,

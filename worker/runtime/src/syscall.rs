@@ -1,9 +1,10 @@
 //! System calls without a safe interface in `std` or `rustix`.
 #![allow(unsafe_code, reason = "raw system calls are kept in this module")]
 
-use rustix::io::Errno;
 use std::ffi::{CStr, CString, c_void};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+
+use rustix::io::Errno;
 
 /// Mount attributes to change, as `struct mount_attr`.
 #[derive(Debug, Default, Clone, Copy)]
@@ -13,6 +14,14 @@ pub(crate) struct MountAttributes {
     pub(crate) clear: u64,
     pub(crate) propagation: u64,
     pub(crate) user_namespace: u64,
+}
+
+/// The mounts that a change of attributes applies to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Mount,
+    /// The mount and all mounts below it.
+    Tree,
 }
 
 /// An instruction of a classic BPF program, as `struct sock_filter`.
@@ -58,7 +67,8 @@ pub(crate) fn monotonic_ms() -> u64 {
     seconds.saturating_mul(1000).saturating_add(nanoseconds / 1_000_000)
 }
 
-/// Month, day, hour, minute and second of a time in the time zone of this machine. Months start at 0.
+/// Month, day, hour, minute and second of a time in the time zone of this machine. Months start at
+/// 0.
 pub(crate) fn local_time(seconds: u64) -> [i32; 5] {
     let time = libc::time_t::try_from(seconds).unwrap_or(0);
     // SAFETY: both pointers are valid, and an all-zero structure is a valid one. The C library reads
@@ -138,14 +148,14 @@ pub(crate) fn next_signal(signals: &[i32]) -> i32 {
     }
 }
 
-/// Changes the attributes of a mount, with `recursive` including all mounts below it.
+/// Changes the attributes of a mount, or of a tree of mounts.
 pub(crate) fn mount_setattr(
     mount: impl AsFd,
     attributes: MountAttributes,
-    recursive: bool,
+    scope: Scope,
 ) -> rustix::io::Result<()> {
     let mut flags = libc::AT_EMPTY_PATH;
-    if recursive {
+    if scope == Scope::Tree {
         flags |= libc::AT_RECURSIVE;
     }
     // SAFETY: the path is a C string, and the attributes are read for exactly their size.

@@ -3,10 +3,11 @@
 //! These files are untrusted: they are read with limits, and a number is always interpreted as a
 //! number (CVE-2024-40635, CVE-2026-46680, CVE-2026-47262).
 
+use std::io::{BufRead, BufReader, Read};
+
 use crate::container_root::ContainerRoot;
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::RuntimeSpec;
-use std::io::{BufRead, BufReader, Read};
 
 /// Highest user or group ID, as in Docker; higher ones become negative in some programs.
 pub(crate) const ID_MAX: u32 = i32::MAX as u32;
@@ -112,7 +113,7 @@ fn find_groups(
                 }
             }
             let is_member =
-                |member: &str| !member.is_empty() && members.split(',').any(|one| one == member);
+                |member: &str| !member.is_empty() && members.split(',').any(|name| name == member);
             if member.is_some_and(is_member) && member_of.len() <= GROUPS_MAX {
                 member_of.push(id);
             }

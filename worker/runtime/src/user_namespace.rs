@@ -1,14 +1,15 @@
 //! User namespaces: root of a container is an unprivileged user of the host.
 //!
-//! Each container has its own user namespace. All of them map the same range of host IDs, so files on
-//! disk keep their owners: the kernel converts these in idmapped mounts.
+//! Each container has its own user namespace. All of them map the same range of host IDs, so files
+//! on disk keep their owners: the kernel converts these in idmapped mounts.
 //!
 //! The init process prepares the container with the privileges of the host, and enters the user
 //! namespace last. Until then it creates files for the container's root.
 
-use crate::error::{ErrorContext, Result, RuntimeError, Step};
-use crate::syscall::{self, Forked, MountAttributes, mount_setattr};
-use crate::user::ID_MAX;
+use std::fmt;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::str::FromStr;
+
 use rustix::fs::{Mode, OFlags, open};
 use rustix::io::Errno;
 use rustix::mount::MountAttrFlags;
@@ -19,9 +20,10 @@ use rustix::thread::{
     move_into_thread_name_spaces,
 };
 use serde::{Deserialize, Serialize};
-use std::fmt;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::str::FromStr;
+
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::syscall::{self, Forked, MountAttributes, Scope, mount_setattr};
+use crate::user::ID_MAX;
 
 /// Host IDs of the users and groups in containers: ID 0 of a container is the first one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,15 +125,23 @@ pub fn host_id(ids: Option<IdRange>, id: u32) -> Result<u32> {
 /// The user namespace of a new container.
 pub(crate) struct UserNamespace {
     user: OwnedFd,
-    /// The container's own network namespace, which belongs to the user namespace: `ping` and similar
-    /// programs need capabilities in it.
+    /// The container's own network namespace, which belongs to the user namespace: `ping` and
+    /// similar programs need capabilities in it.
     network: Option<OwnedFd>,
     ids: IdRange,
 }
 
+/// Whether a new user namespace gets a network namespace that belongs to it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OwnNetwork {
+    Yes,
+    No,
+}
+
 impl UserNamespace {
     /// Creates a user namespace, with a network namespace if requested.
-    pub(crate) fn create(ids: IdRange, has_network: bool) -> Result<Self> {
+    pub(crate) fn create(ids: IdRange, network: OwnNetwork) -> Result<Self> {
+        let has_network = network == OwnNetwork::Yes;
         let create = || -> std::io::Result<Self> {
             // A namespace needs a process until its descriptor is open.
             let (end, ours) = pipe_with(PipeFlags::CLOEXEC)?;
@@ -172,8 +182,8 @@ impl UserNamespace {
         [&self.user].into_iter().chain(&self.network)
     }
 
-    /// Gives all files that this process creates from now on to the container's root. They could not
-    /// be created in an idmapped mount otherwise.
+    /// Gives all files that this process creates from now on to the container's root. They could
+    /// not be created in an idmapped mount otherwise.
     pub(crate) fn own_new_files(&self) -> Result<()> {
         own_new_files(self.ids)
     }
@@ -194,7 +204,7 @@ impl UserNamespace {
             user_namespace: u64::from(self.user.as_raw_fd().cast_unsigned()),
             ..MountAttributes::default()
         };
-        mount_setattr(mount, attributes, true)
+        mount_setattr(mount, attributes, Scope::Tree)
     }
 
     /// Like [`Self::map_owners`]. Without support of the file system, such as NFS, its owners are
@@ -206,9 +216,9 @@ impl UserNamespace {
         }
     }
 
-    /// Makes this process root of the user namespace, without any privileges on the host. Its mounts
-    /// are copied to a namespace that belongs to the container, which can neither remove them nor see
-    /// what they cover.
+    /// Makes this process root of the user namespace, without any privileges on the host. Its
+    /// mounts are copied to a namespace that belongs to the container, which can neither remove
+    /// them nor see what they cover.
     pub(crate) fn enter(&self) -> Result<()> {
         let enter = || -> rustix::io::Result<()> {
             move_into_link_name_space(self.user.as_fd(), Some(LinkNameSpaceType::User))?;

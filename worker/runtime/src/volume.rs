@@ -36,7 +36,8 @@ pub enum VolumeData {
     FileSystem(FileSystem),
     /// Read-only directories of an image, the topmost first.
     Image(Vec<PathBuf>),
-    /// Directories of an image, the topmost first, below a writable layer that only this container has.
+    /// Directories of an image, the topmost first, below a writable layer that only this container
+    /// has.
     Overlay {
         layers: Vec<PathBuf>,
         /// Has the empty directories `upper`, `work` and `rootfs`.

@@ -1,6 +1,7 @@
-//! The shim program: `swarm-shim DIRECTORY` runs a container, `swarm-shim --remove DIRECTORY` removes
-//! the files of one, `swarm-shim --files DIRECTORY REQUEST` reads or writes them, `swarm-shim
-//! --check-user-namespaces DIRECTORY START:COUNT` checks the kernel. Only the daemon starts it.
+//! The shim program: `swarm-shim DIRECTORY` runs a container, `swarm-shim --remove DIRECTORY`
+//! removes the files of one, `swarm-shim --files DIRECTORY REQUEST` reads or writes them,
+//! `swarm-shim --check-user-namespaces DIRECTORY START:COUNT` checks the kernel. Only the daemon
+//! starts it.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -38,7 +38,7 @@ impl Cgroup {
         name: &str,
         resources: &Resources,
     ) -> Result<BTreeSet<Unsupported>> {
-        // An earlier daemon may have crashed at this point.
+        // An earlier daemon may have crashed during a trial, and left its cgroup.
         if let Some(left) = Self::open(hierarchies, parent, name)? {
             left.remove()?;
         }
@@ -50,7 +50,8 @@ impl Cgroup {
         tried
     }
 
-    /// Replaces all limits except those for the access to devices. Returns those that have no effect.
+    /// Replaces all limits except those for the access to devices. Returns those that have no
+    /// effect.
     pub(crate) fn update(
         &self,
         hierarchies: &Hierarchies,
@@ -148,7 +149,8 @@ pub(super) fn cpusets(resources: &Resources) -> [(&'static str, &str); 2] {
     [("cpuset.cpus", &resources.cpuset_cpus), ("cpuset.mems", &resources.cpuset_mems)]
 }
 
-/// Whether a list such as `0-2,4` is valid and within one of the kernel, which joins adjacent ranges.
+/// Whether a list such as `0-2,4` is valid and within the list `all` of the kernel, which joins
+/// adjacent ranges.
 fn is_part_of(list: &str, all: &str) -> bool {
     let range = |text: &str| -> Option<RangeInclusive<u32>> {
         let (first, last) = text.split_once('-').unwrap_or((text, text));
@@ -158,7 +160,7 @@ fn is_part_of(list: &str, all: &str) -> bool {
         let mut all = all.split(',').filter_map(range);
         all.any(|whole| whole.contains(part.start()) && whole.contains(part.end()))
     };
-    list.is_empty() || { list.split(',') }.all(|part| range(part).is_some_and(is_available))
+    list.is_empty() || list.split(',').all(|part| range(part).is_some_and(is_available))
 }
 
 #[cfg(test)]

@@ -4,17 +4,19 @@
 //! mounts. The hierarchy is then mounted again as a detached mount, which only the holder of its
 //! descriptor can access.
 
-use super::{open_dir, read_file, write_file};
-use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use std::fmt;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::PathBuf;
+
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, mkdirat, openat, unlinkat};
 use rustix::io::Errno;
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, OpenTreeFlags, fsconfig_create, fsconfig_set_flag,
     fsmount, fsopen, open_tree,
 };
-use std::fmt;
-use std::os::fd::{AsFd, OwnedFd};
-use std::path::PathBuf;
+
+use super::{open_dir, read_file, write_file};
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
 
 /// Version 1 controllers in which containers have a cgroup. Some are only needed for visibility:
 /// Java ignores its limits without `cpuset`.
@@ -347,8 +349,8 @@ struct CgroupMount {
 
 /// The cgroup file systems in a `/proc/PID/mountinfo`. Format: proc(5).
 ///
-/// The options of a version 1 mount contain its controllers, but also others, such as `seclabel` with
-/// SELinux. Therefore only the controllers of `known` hierarchies count.
+/// The options of a version 1 mount contain its controllers, but also others, such as `seclabel`
+/// with SELinux. Therefore only the controllers of `known` hierarchies count.
 fn parse_mounts(mountinfo: &str, known: &[Vec<String>]) -> Vec<CgroupMount> {
     let parse_line = |line: &str| -> Option<CgroupMount> {
         let (mount, file_system) = line.split_once(" - ")?;

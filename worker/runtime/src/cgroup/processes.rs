@@ -33,7 +33,7 @@ impl Cgroup {
             loop {
                 let path = paths.get(next)?.clone();
                 next += 1;
-                // The container can remove it at any time.
+                // The container can remove a nested cgroup at any time.
                 let Ok(dir) = open_dir(&member.dir, &path) else {
                     continue;
                 };

@@ -4,8 +4,8 @@
 //! a memory leak does not stop the daemon, the shims or a login. A single container can use at most
 //! half of the PIDs, so that others can still start.
 
-/// Processes and threads of a container without a configured limit. Few programs need more: the default
-/// of Podman is 2,048, that of OpenShift 4,096.
+/// Processes and threads of a container without a configured limit. Few programs need more: the
+/// default of Podman is 2,048, that of OpenShift 4,096.
 const CONTAINER_PIDS_MAX: u64 = 16_384;
 
 const MIB: u64 = 1 << 20;

@@ -23,7 +23,7 @@ const V1_UNLIMITED: u64 = 1 << 62;
 pub struct Usage {
     /// CPU time of all its processes, including those that have exited.
     pub cpu: Duration,
-    /// The parts of it in programs and in the kernel.
+    /// The parts of `cpu` in programs and in the kernel.
     pub cpu_user: Duration,
     pub cpu_kernel: Duration,
     /// Number of periods of its CPU limit, and of those in which it has reached the limit.
@@ -218,8 +218,8 @@ impl Hierarchies {
     }
 }
 
-/// Reads control files of containers from the directories with their cgroups, on all processors: the
-/// kernel needs about 0.1 ms for each container.
+/// Reads control files of containers from the directories with their cgroups, on all processors:
+/// the kernel needs about 0.1 ms for each container.
 fn read_all<T: Default + Send>(
     directories: &[(OwnedFd, Vec<&Source<T>>)],
     ids: &[String],

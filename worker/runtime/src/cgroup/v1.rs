@@ -23,7 +23,7 @@ pub(super) fn defaults(resources: &Resources) -> Vec<(&'static str, &'static str
     let all = [
         (resources.cpu.is_some(), "cpu.cfs_quota_us", "-1"),
         (resources.cpu_shares.is_some(), "cpu.shares", "1024"),
-        // First, because it cannot be below the next one.
+        // The limit with swap is removed first, because it cannot be below the memory limit.
         (has_memory, "memory.memsw.limit_in_bytes", "-1"),
         (has_memory, "memory.limit_in_bytes", "-1"),
         (has_reservation, "memory.soft_limit_in_bytes", "-1"),
@@ -105,7 +105,8 @@ fn limit_memory(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsup
     if let Some(bytes) = resources.memory_bytes {
         let member = controller(cgroup, "memory")?;
         if member.write("memory.limit_in_bytes", bytes, Step::Cgroup).is_err() {
-            // It would exceed the present limit with swap. That one is set again below.
+            // The new limit may exceed the present limit with swap, which is therefore removed here
+            // and set again below.
             let _ = member.write("memory.memsw.limit_in_bytes", -1, Step::Cgroup);
             member.write("memory.limit_in_bytes", bytes, Step::Cgroup)?;
         }

@@ -41,7 +41,7 @@ pub(super) fn enable_controllers(
     resources: &Resources,
 ) -> Result<()> {
     let needs_cpuset = !resources.cpuset_cpus.is_empty() || !resources.cpuset_mems.is_empty();
-    // Also counts the input and output of containers without limits.
+    // The controller `io` also counts the input and output of containers without limits.
     let mut wanted = vec!["cpu", "memory", "pids", "io"];
     wanted.extend(needs_cpuset.then_some("cpuset"));
     let missing = hierarchy.enable_controllers(parent, &wanted)?;
@@ -144,7 +144,8 @@ fn limit_io(member: &CgroupDir, resources: &Resources) -> Result<BTreeSet<Unsupp
 
 /// Sets the weight for a device, or for all others. Returns whether the kernel supports it.
 fn write_weight(member: &CgroupDir, device: &str, weight: u64) -> Result<bool> {
-    // The scale of the BFQ scheduler is that of version 1.
+    // The BFQ scheduler takes the weight of version 1, from 10 to 1000. `io.weight` has a scale
+    // from 1 to 10000.
     let wide = 1 + (weight.clamp(10, 1000) - 10) * 9999 / 990;
     member.write_weights(&[
         ("io.bfq.weight", format!("{device}{weight}")),

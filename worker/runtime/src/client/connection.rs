@@ -1,13 +1,15 @@
 //! Connection to a shim.
 
-use crate::control::{REPLY_BYTES_MAX, Reply, Request, line};
-use crate::state::SOCKET_FILE;
-use rustix::fs::{CWD, Mode, OFlags, openat};
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::Path;
+
+use rustix::fs::{CWD, Mode, OFlags, openat};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Interest};
 use tokio::net::UnixStream;
+
+use crate::control::{REPLY_BYTES_MAX, Reply, Request, line};
+use crate::state::SOCKET_FILE;
 
 /// One connection to a shim.
 #[derive(Debug)]

@@ -1,5 +1,13 @@
 //! Handle to a container.
 
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use files::failed_to;
+
 use super::connection::{Connection, is_gone};
 use super::exec::{ExecProcess, NewStreams};
 use super::network::ContainerNetwork;
@@ -13,12 +21,6 @@ use crate::spec::{ExecSpec, Resources};
 use crate::state::{
     self, ContainerProcesses, ETC_DIR, EXIT_FILE, ExitStatus, LOG_DIR, STATE_FILE, UPPER_DIR,
 };
-use files::failed_to;
-use std::io::{self, ErrorKind};
-use std::os::fd::{AsFd as _, BorrowedFd};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
 
 /// How long a new shim may take to create its socket, after its daemon has crashed.
 const SHIM_START_MAX: Duration = Duration::from_secs(2);
@@ -121,10 +123,10 @@ impl Container {
         self.inner.dir.join(ETC_DIR)
     }
 
-    /// Stops or continues all processes, and waits until they have. A stopped container does not react to
-    /// signals.
-    pub async fn pause(&self, is_paused: bool) -> Result<(), Error> {
-        self.change_cgroup(move |cgroup| cgroup.pause(is_paused)).await
+    /// Stops or continues all processes, and waits until they have. A paused container does not
+    /// react to signals.
+    pub async fn set_paused(&self, is_paused: bool) -> Result<(), Error> {
+        self.change_cgroup(move |cgroup| cgroup.set_paused(is_paused)).await
     }
 
     /// Replaces the limits of a running container, except those for the access to devices. After an
@@ -174,15 +176,16 @@ impl Container {
 
     /// Continues the processes of a killed container, because stopped ones do not end.
     async fn end_pause(&self) {
-        // An error means that it has ended.
-        drop(self.pause(false).await);
+        // An error means that the container has ended.
+        drop(self.set_paused(false).await);
     }
 
     /// Sends a signal, kills the container after the grace period, and waits for its exit. The shim
     /// measures the time, so it also works if this process exits.
     pub async fn stop(&self, signal: i32, grace: Duration) -> Result<ExitStatus, Error> {
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        // Both at once: on a full disk, only clients that already wait receive the exit status.
+        // Both requests are sent at once: on a full disk, only clients that already wait receive
+        // the exit status.
         let requests = [Request::Stop { signal, grace_ms }, Request::Wait];
         let stop = async {
             let mut connection = Connection::open(&self.inner.dir).await?;
@@ -226,8 +229,8 @@ impl Container {
         self.spawn_with(program, ours, &theirs).await
     }
 
-    /// Executes a program in the running container, which continues without this process. Its output is
-    /// discarded.
+    /// Executes a program in the running container, which continues without this process. Its
+    /// output is discarded.
     pub async fn spawn_detached(&self, program: &ExecSpec) -> Result<(), Error> {
         let process = match program.terminal {
             Some(_) => self.spawn(program).await?,
@@ -253,12 +256,12 @@ impl Container {
         Ok(process)
     }
 
-    /// Connects this process to the container's own program, which ignores the input unless it has a
-    /// terminal or open standard input. If it has not started yet, it will wait for this process to read its
-    /// output, and its input will end with that of this process. Otherwise, a slow reader is disconnected.
+    /// Connects this process to the container's own program, which ignores the input unless it has
+    /// a terminal or open standard input. If it has not started yet, it will wait for this process
+    /// to read its output, and its input will end with that of this process. Otherwise, a slow
+    /// reader is disconnected.
     pub async fn attach(&self, has_input: bool) -> Result<ExecProcess, Error> {
-        let created = NewStreams::attached(has_input);
-        let (ours, theirs) = created.map_err(|error| self.io(error))?;
+        let (ours, theirs) = NewStreams::attached(has_input).map_err(|error| self.io(error))?;
         let theirs = theirs.each_ref().map(|end| end.as_fd());
         let request = Request::Attach { has_input };
         let (connection, response) = self.send_streams(&request, &theirs).await?;
@@ -312,8 +315,9 @@ impl Container {
         state::read(&self.inner.dir, EXIT_FILE).map_err(|fault| self.failed(fault))
     }
 
-    /// Waits for the exit of a container whose writable layer becomes a layer of an image, and returns the
-    /// layer's directory. It remains until [`Self::remove`], unless the caller moves it.
+    /// Waits for the exit of a container whose writable layer becomes a layer of an image, and
+    /// returns the layer's directory. It remains until [`Self::remove`], unless the caller moves
+    /// it.
     pub async fn finish_layer(&self) -> Result<(ExitStatus, PathBuf), Error> {
         let status = self.wait().await?;
         let inner = Arc::clone(&self.inner);
@@ -324,7 +328,6 @@ impl Container {
 
     /// Kills the container if necessary, and removes its cgroups, writable layer and logs.
     pub async fn remove(&self) -> Result<(), Error> {
-        let unreachable = |error: &io::Error| is_gone(error);
         match Connection::open(&self.inner.dir).await {
             Ok(mut connection) => {
                 match connection.call(Request::Signal { signal: libc::SIGKILL }).await {
@@ -338,7 +341,7 @@ impl Container {
                 }
                 connection.closed().await;
             }
-            Err(error) if unreachable(&error) => {}
+            Err(error) if is_gone(&error) => {}
             Err(error) => return Err(self.io(error)),
         }
         let inner = Arc::clone(&self.inner);

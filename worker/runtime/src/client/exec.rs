@@ -15,8 +15,8 @@ use crate::syscall;
 
 /// Largest part of the output in bytes.
 const OUTPUT_BYTES_MAX: usize = 32 << 10;
-/// Maximum output that is read after the program has exited: the largest size of two pipes. Background
-/// processes can continue to write.
+/// Maximum output that is read after the program has exited: the largest size of two pipes.
+/// Background processes can continue to write.
 const REST_BYTES_MAX: usize = 2 << 20;
 /// Maximum output that an attached client has not read yet, in bytes for each stream.
 const ATTACHED_BYTES_MAX: usize = 1 << 20;
@@ -27,7 +27,8 @@ const KILLED: i32 = 137;
 /// receives SIGHUP if this is dropped, or the container's own program.
 #[derive(Debug)]
 pub struct ExecProcess {
-    /// On the host. Unknown for the container's own program, and with shims of earlier versions.
+    /// PID on the host. Unknown for the container's own program, and with shims of earlier
+    /// versions.
     pub pid: Option<i32>,
     connection: Connection,
     input: Input,
@@ -65,7 +66,7 @@ pub(super) enum NewStreams {
         output: OwnedFd,
         errors: OwnedFd,
     },
-    /// Those of the container's own program.
+    /// The streams of the container's own program.
     Attached {
         input: UnixStream,
         has_input: bool,
@@ -97,12 +98,14 @@ impl NewStreams {
         Ok((ours, theirs))
     }
 
-    /// Creates streams for the container's own program. Also returns the ends for [`Request::Attach`].
+    /// Creates streams for the container's own program. Also returns the ends for
+    /// [`Request::Attach`].
     pub(super) fn attached(has_input: bool) -> io::Result<(Self, [OwnedFd; 3])> {
         let (output, their_output) = io::pipe()?;
         let (errors, their_errors) = io::pipe()?;
         for pipe in [&output, &errors] {
-            // The user may have too many pipes. The default size only tolerates fewer delays.
+            // This fails if the user has too many pipes. The default size also works, but a slow
+            // client is disconnected sooner.
             let _ = rustix::pipe::fcntl_setpipe_size(pipe, ATTACHED_BYTES_MAX);
         }
         let (input, their_input) = UnixStream::pair()?;
@@ -112,7 +115,8 @@ impl NewStreams {
         Ok((ours, theirs))
     }
 
-    /// Connects this process to the program. `attached_at_ns` is that of the container's own program.
+    /// Connects this process to the program. `attached_at_ns` is that of the container's own
+    /// program.
     pub(super) fn connect(
         self,
         connection: Connection,
@@ -187,8 +191,8 @@ impl ExecProcess {
         }
     }
 
-    /// Whether there is no further output. That of an executed program can stay open, because it can
-    /// leave background processes.
+    /// Whether there is no further output. That of an executed program can stay open, because it
+    /// can leave background processes.
     fn has_ended(&self) -> bool {
         let is_at_end =
             |stream: &Option<Stream>| stream.as_ref().is_none_or(|stream| stream.is_at_end);
@@ -217,8 +221,8 @@ impl ExecProcess {
         }))
     }
 
-    /// For the container's own program, the time in nanoseconds since the epoch since which this process
-    /// receives its output. The log has the earlier lines.
+    /// For the container's own program, the time in nanoseconds since the epoch since which this
+    /// process receives its output. The log has the earlier lines.
     pub fn attached_at_ns(&self) -> Option<u64> {
         self.attached_at_ns
     }
@@ -250,7 +254,8 @@ impl ExecProcess {
         Ok(terminal.map_or(Ok(()), |terminal| size.set(terminal))?)
     }
 
-    /// Sends a signal to the process group of an executed program, or to the container's own program.
+    /// Sends a signal to the process group of an executed program, or to the container's own
+    /// program.
     pub async fn signal(&mut self, signal: i32) -> io::Result<()> {
         let request = match self.attached_at_ns {
             None => Request::SignalSpawned { signal },
@@ -282,7 +287,7 @@ impl ExecProcess {
     }
 }
 
-/// The exit arrives as an event.
+/// Ignores that the shim has exited: [`ExecProcess::next`] reports that as an event.
 fn exited_is_ok(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if is_gone(&error) => Ok(()),

@@ -1,17 +1,19 @@
 //! Processes that read and write the files of containers.
 
-use super::Error;
-use super::container::Container;
-use crate::files::{FileDescription, FileError, FileMounts, FileRequest, MOUNTS_VARIABLE};
-use crate::shim;
-use files::failed_to;
 use std::fs::File;
 use std::io;
 use std::process::Stdio;
 use std::sync::Arc;
+
+use files::failed_to;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
 use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::Error;
+use super::container::Container;
+use crate::files::{FileDescription, FileError, FileMounts, FileRequest, MOUNTS_VARIABLE};
+use crate::shim;
 
 /// Maximum number of these processes.
 const PROCESSES_MAX: usize = 256;
@@ -33,7 +35,8 @@ pub struct FileTransfer {
 }
 
 impl Container {
-    /// Uses these mounts for requests for its files while it does not run, instead of those of its last run.
+    /// Uses these mounts for requests for its files while it does not run, instead of those of its
+    /// last run.
     #[must_use]
     pub fn with_mounts(mut self, mounts: FileMounts) -> Self {
         self.mounts = Some(Arc::new(mounts));
@@ -97,7 +100,8 @@ impl FileTransfer {
         Ok(input.into())
     }
 
-    /// The output of the process, for blocking reads. [`Self::finish`] returns whether it is complete.
+    /// The output of the process, for blocking reads. [`Self::finish`] returns whether it is
+    /// complete.
     pub fn take_output(&mut self) -> io::Result<File> {
         let output = self.process.stdout.take();
         Ok(output.ok_or(io::ErrorKind::NotConnected)?.into_owned_fd()?.into())

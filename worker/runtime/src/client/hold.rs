@@ -1,7 +1,15 @@
-//! Pauses that the daemon needs for a while, for example to read a volume. They never outlast it.
+//! Pauses that the daemon needs for a while, for example to read a volume. Such a pause never
+//! outlasts the daemon.
 //!
-//! A file in the directory of the container marks the pause, and the daemon touches it every second. If that stops,
-//! the shim removes the file and continues the container. Shims of earlier versions leave that to the next daemon.
+//! A file in the directory of the container marks the pause, and the daemon touches it every
+//! second. If that stops, the shim removes the file and continues the container. Shims of earlier
+//! versions leave that to the next daemon.
+//!
+//! ```text
+//! hold          creates the file, sends a request so that the shim notices it, freezes the cgroup
+//! extend_hold   touches the file; the shim compares its time every 10 seconds
+//! release       thaws the cgroup, removes the file
+//! ```
 
 use files::failed_to;
 
@@ -12,18 +20,19 @@ use crate::cgroup::Cgroup;
 use crate::state::HELD_FILE;
 
 impl Container {
-    /// Pauses the container until [`Self::release`], as long as the caller repeats [`Self::extend_hold`].
+    /// Pauses the container until [`Self::release`], as long as the caller repeats
+    /// [`Self::extend_hold`].
     pub async fn hold(&self) -> Result<(), Error> {
         // Not synced, because no container survives a crash of the machine.
         let marker = self.dir().join(HELD_FILE);
         std::fs::write(&marker, b"").map_err(failed_to("create", &marker))?;
         // This request makes the shim look for the marker.
         let paused = match self.phase().await {
-            Ok(_) => self.pause(true).await,
+            Ok(_) => self.set_paused(true).await,
             Err(error) => Err(error),
         };
         if paused.is_err() {
-            // Some processes may have stopped. The first error has the reason.
+            // Some processes may have stopped. An error of the release would hide the cause.
             drop(self.release().await);
         }
         paused
@@ -31,7 +40,7 @@ impl Container {
 
     /// Tells the shim that the daemon still needs the pause. Returns false if that has ended.
     pub fn extend_hold(&self) -> bool {
-        // Truncating sets its time.
+        // Truncating the empty file updates its modification time.
         let marker =
             std::fs::File::options().write(true).truncate(true).open(self.dir().join(HELD_FILE));
         marker.is_ok()
@@ -39,7 +48,7 @@ impl Container {
 
     /// Continues a container after [`Self::hold`].
     pub async fn release(&self) -> Result<(), Error> {
-        match self.pause(false).await {
+        match self.set_paused(false).await {
             Ok(()) | Err(Error::Ended(_)) => {}
             Err(error) => return Err(error),
         }
@@ -65,7 +74,7 @@ pub(super) fn release_left(shared: &Shared, id: &str) {
         return;
     }
     let released = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id)
-        .and_then(|cgroup| cgroup.map_or(Ok(()), |cgroup| cgroup.pause(false)));
+        .and_then(|cgroup| cgroup.map_or(Ok(()), |cgroup| cgroup.set_paused(false)));
     match released {
         // A marker that stays is removed by the next daemon.
         Ok(()) => drop(files::remove(&marker)),

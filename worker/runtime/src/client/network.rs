@@ -12,7 +12,7 @@ use super::shared::blocking;
 use crate::state::Process;
 use crate::syscall;
 
-/// The network namespace of a running container. Holding this does not keep it.
+/// The network namespace of a running container. This handle does not keep the namespace alive.
 #[derive(Debug)]
 pub struct ContainerNetwork {
     /// The init process of the container.
@@ -52,7 +52,7 @@ impl ContainerNetwork {
 
     /// Waits until the container has exited.
     pub async fn ended(&self) {
-        // It only fails when the runtime shuts down.
+        // Waiting only fails when the async runtime shuts down.
         let _ = self.init.readable().await;
     }
 }

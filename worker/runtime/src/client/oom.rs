@@ -10,8 +10,8 @@ use super::shared::blocking;
 use crate::cgroup::Cgroup;
 use crate::syscall;
 
-/// Time between a notification and the look at the counter. Cgroup version 1 notifies before the kill, and
-/// version 2 whenever the container touches its limit.
+/// Time between a notification and the look at the counter. Cgroup version 1 notifies before the
+/// kill, and version 2 whenever the container touches its limit.
 const SETTLE: Duration = Duration::from_millis(250);
 
 /// The processes of a container that the OOM killer ends.
@@ -42,7 +42,7 @@ impl Container {
         }
     }
 
-    /// Blocks.
+    /// The cgroup of the container; `None` after its end. Blocks.
     fn cgroup(&self) -> Option<Cgroup> {
         let shared = self.shared();
         let id = self.id();
@@ -57,7 +57,8 @@ impl OomKills {
         std::mem::replace(&mut self.taken, self.count) < self.count
     }
 
-    /// Waits for new kills. It never returns after the end of the container, whose exit status has the rest.
+    /// Waits for new kills. It never returns after the end of the container, whose exit status has
+    /// the rest.
     pub async fn next(&mut self) {
         while !self.take_new() {
             let Some(notifier) = &self.notifier else {

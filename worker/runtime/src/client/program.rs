@@ -1,11 +1,13 @@
 //! The shim program.
 
-use super::Error;
-use fd_socket::{ProgramSource, SealedProgram};
-use files::failed_to;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+
+use fd_socket::{ProgramSource, SealedProgram};
+use files::failed_to;
+
+use super::Error;
 
 /// Name of the shim's executable file.
 const FILE_NAME: &str = "swarm-shim";
@@ -37,8 +39,8 @@ impl ShimProgram {
         command
     }
 
-    /// Runs the program for something other than a container, and waits for its end. Returns its error
-    /// output if it fails.
+    /// Runs the program for something other than a container, and waits for its end. Returns its
+    /// error output if it fails.
     pub(super) fn run(&self, option: &str, dir: &Path, rest: &[String]) -> Result<(), String> {
         let output = self
             .command(option, dir)

@@ -1,5 +1,13 @@
 //! Cleans up after a shim that has died, and determines the container's exit status. Blocking.
 
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+use files::failed_to;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+
 use super::Error;
 use super::shared::Shared;
 use crate::cgroup::Cgroup;
@@ -7,12 +15,6 @@ use crate::error::{RuntimeError, Step};
 use crate::state::{
     self, ContainerProcesses, EXIT_FILE, ExitStatus, Process, SHIM_LOG_FILE, STATE_FILE,
 };
-use files::failed_to;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-use std::io;
-use std::os::fd::OwnedFd;
-use std::path::Path;
 
 /// Maximum length of the quoted shim log in bytes.
 const CRASH_REPORT_BYTES_MAX: usize = 2000;
@@ -63,12 +65,13 @@ pub(super) fn settle(shared: &Shared, id: &str, dir: &Path) -> Result<ExitStatus
     Ok(written.unwrap_or(status))
 }
 
-/// Waits until the shim of an exited container has ended, and removes what it has left except files.
+/// Waits until the shim of an exited container has ended, and removes what it has left except
+/// files.
 pub(super) fn finish(shared: &Shared, id: &str, dir: &Path) -> Result<(), Error> {
     if let Ok(Some(state)) = state::read::<ContainerProcesses>(dir, STATE_FILE)
         && let Some(shim) = open(state.shim)
     {
-        // Clients receive the exit status before it ends.
+        // Clients receive the exit status before the shim ends.
         ends_soon(&shim);
     }
     clear_processes(shared, id, dir).map_err(|fault| Error::Fault { id: id.to_owned(), fault })
@@ -105,7 +108,7 @@ fn open(process: Process) -> Option<OwnedFd> {
 /// Kills a process and waits for its exit.
 fn kill(process: Process) {
     if let Some(descriptor) = open(process) {
-        // It may exit in between. An unkillable process is reported by its cgroup.
+        // The process may exit in between. An unkillable process is reported by its cgroup.
         let _ = pidfd_send_signal(&descriptor, Signal::KILL);
         ends_soon(&descriptor);
     }

@@ -1,5 +1,19 @@
 //! Creates and finds containers.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::net::UnixStream as BlockingUnixStream;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+
+use fd_socket::ProgramSource;
+use files::failed_to;
+use parking_lot::Mutex;
+
 use super::connection::Connection;
 use super::container::Container;
 use super::program::ShimProgram;
@@ -21,19 +35,6 @@ use crate::state::{
     ShimConfig, UPPER_DIR, WORK_DIR,
 };
 use crate::user_namespace::IdRange;
-use fd_socket::ProgramSource;
-use files::failed_to;
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write as _;
-use std::os::fd::OwnedFd;
-use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::net::UnixStream as BlockingUnixStream;
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::Arc;
-
-use parking_lot::Mutex;
 
 /// Longest container ID, which names a directory and a cgroup.
 const ID_BYTES_MAX: usize = 64;
@@ -50,7 +51,8 @@ pub struct RuntimeOptions {
     /// Parent cgroup of the containers, relative to the root of each hierarchy. Nodes on the same
     /// machine need different ones.
     pub cgroup_parent: String,
-    /// Host IDs of the containers' users. Without them, containers use the user namespace of the host.
+    /// Host IDs of the containers' users. Without them, containers use the user namespace of the
+    /// host.
     pub userns_remap: Option<IdRange>,
     /// Whether containers have SELinux labels, if the node supports them.
     pub selinux_enabled: bool,
@@ -60,6 +62,14 @@ pub struct RuntimeOptions {
 #[derive(Debug, Clone)]
 pub struct Runtime {
     shared: Arc<Shared>,
+}
+
+/// The directory in which a container starts.
+#[derive(Debug, Clone, Copy)]
+enum ContainerDir {
+    New,
+    /// It has the files and logs of earlier runs, which remain after an error.
+    Reused,
 }
 
 impl Runtime {
@@ -107,7 +117,7 @@ impl Runtime {
             );
         }
         // A previous daemon may have crashed while containers were paused.
-        runtime.pause(false);
+        runtime.set_paused(false);
         Ok(runtime)
     }
 
@@ -146,25 +156,24 @@ impl Runtime {
         &self,
         id: &str,
         spec: &RuntimeSpec,
-        private: ContainerSecrets,
+        secrets: ContainerSecrets,
     ) -> Result<Container, Error> {
-        self.launch(id, spec, private, false).await
+        self.launch(id, spec, secrets, ContainerDir::New).await
     }
 
     /// Creates the files of a container that has not run yet. It counts as exited until
     /// [`Self::restart`]. Blocks.
     pub fn make_files(&self, id: &str, spec: &RuntimeSpec) -> Result<Container, Error> {
         check_names(id, spec)?;
-        let dir = self.shared.make_files(&self.shared.config(id, spec));
-        if let Err(error) = dir {
+        if let Err(error) = self.shared.make_files(&self.shared.config(id, spec)) {
             self.shared.trash.discard(&self.shared.dir(id));
             return Err(error);
         }
         Ok(Container::new(Arc::clone(&self.shared), id, 0))
     }
 
-    /// Checks the limits of a container without changing it. Returns those that have no effect on this
-    /// node. Blocks.
+    /// Checks the limits of a container without changing it. Returns those that have no effect on
+    /// this node. Blocks.
     pub fn try_limits(&self, id: &str, spec: &RuntimeSpec) -> Result<BTreeSet<Unsupported>, Error> {
         check_names(id, spec)?;
         let parent = match spec.cgroup_parent.as_str() {
@@ -177,15 +186,15 @@ impl Runtime {
             .map_err(|fault| Error::Fault { id: id.to_owned(), fault })
     }
 
-    /// Like [`Self::create_with`] for a container that has exited, with its files and logs. They also remain
-    /// after an error.
+    /// Like [`Self::create_with`] for a container that has exited, with its files and logs. They
+    /// also remain after an error.
     pub async fn restart(
         &self,
         id: &str,
         spec: &RuntimeSpec,
-        private: ContainerSecrets,
+        secrets: ContainerSecrets,
     ) -> Result<Container, Error> {
-        self.launch(id, spec, private, true).await
+        self.launch(id, spec, secrets, ContainerDir::Reused).await
     }
 
     /// Starts the shim of a container in a new directory, or in that of earlier runs.
@@ -193,8 +202,8 @@ impl Runtime {
         &self,
         id: &str,
         spec: &RuntimeSpec,
-        private: ContainerSecrets,
-        has_files: bool,
+        secrets: ContainerSecrets,
+        kind: ContainerDir,
     ) -> Result<Container, Error> {
         check_names(id, spec)?;
         let dir = self.shared.dir(id);
@@ -203,15 +212,17 @@ impl Runtime {
         let spec = spec.clone();
         let started = blocking(move || {
             let config = shared.config(&name, &spec);
-            let dir =
-                if has_files { shared.reuse_dir(&config)? } else { shared.make_dir(&config)? };
-            shared.start_shim(&dir, &private, &config)
+            let dir = match kind {
+                ContainerDir::New => shared.make_dir(&config)?,
+                ContainerDir::Reused => shared.reuse_dir(&config)?,
+            };
+            shared.start_shim(&dir, &secrets, &config)
         });
         let response = match started.await {
             Ok(socket) => first_response(socket).await,
             Err(Error::Exists(id)) => return Err(Error::Exists(id)),
             Err(error) => {
-                self.discard(id, dir, has_files).await;
+                self.discard(id, dir, kind).await;
                 return Err(error);
             }
         };
@@ -229,7 +240,7 @@ impl Runtime {
             ) => RuntimeError::refuse(Step::Shim, id, format!("unexpected response {other:?}")),
             Err(error) => RuntimeError::refuse(Step::Shim, id, reap::crash_report(&dir, &error)),
         };
-        self.discard(id, dir, has_files).await;
+        self.discard(id, dir, kind).await;
         Err(Error::Fault { id: id.to_owned(), fault })
     }
 
@@ -256,7 +267,7 @@ impl Runtime {
 
     /// Like [`Container::is_held`], without opening the container.
     pub fn is_held(&self, id: &str) -> bool {
-        is_valid_id(id) && super::hold::is_held(&self.shared, id)
+        is_valid_id(id) && hold::is_held(&self.shared, id)
     }
 
     /// The IDs of all containers with a directory, in any order.
@@ -275,8 +286,8 @@ impl Runtime {
         Ok(ids)
     }
 
-    /// Removes incomplete directories of a previous daemon, and continues the containers that it has held.
-    /// Must be called before containers are created. Blocks.
+    /// Removes incomplete directories of a previous daemon, and continues the containers that it
+    /// has held. Must be called before containers are created. Blocks.
     pub fn remove_unfinished(&self) -> Result<(), Error> {
         let state_dir = &self.shared.state_dir;
         let failed = || failed_to("list containers in", state_dir);
@@ -302,7 +313,7 @@ impl Runtime {
     }
 
     /// Pauses or resumes all containers. Best effort.
-    pub fn pause(&self, is_paused: bool) {
+    pub fn set_paused(&self, is_paused: bool) {
         let Shared { hierarchies, cgroup_parent, .. } = &*self.shared;
         if let Err(fault) = hierarchies.freeze_parent(cgroup_parent, is_paused) {
             tracing::warn!(%fault, is_paused, "failed to pause or resume the containers");
@@ -331,15 +342,12 @@ impl Runtime {
     }
 
     /// Removes a container that was not created, unless it has files of an earlier run.
-    async fn discard(&self, id: &str, dir: PathBuf, has_files: bool) {
+    async fn discard(&self, id: &str, dir: PathBuf, kind: ContainerDir) {
         let shared = Arc::clone(&self.shared);
         let name = id.to_owned();
-        let cleared = blocking(move || {
-            if has_files {
-                reap::settle(&shared, &name, &dir).map(drop)
-            } else {
-                reap::clear(&shared, &name, &dir)
-            }
+        let cleared = blocking(move || match kind {
+            ContainerDir::New => reap::clear(&shared, &name, &dir),
+            ContainerDir::Reused => reap::settle(&shared, &name, &dir).map(drop),
         })
         .await;
         if let Err(error) = cleared {
@@ -409,10 +417,11 @@ impl Shared {
             self.make_files(config)?;
         }
         reap::finish(self, &config.id, &dir)?;
-        // Overlayfs rejects that of a layer that was never synced.
+        // Overlayfs rejects the work directory of a volatile mount, so each run gets a new one.
         let work = dir.join(WORK_DIR);
         files::remove_tree(&work).map_err(failed_to("remove", &work))?;
-        // Without an exit status, the next daemon would search for the shim.
+        // The exit status is removed last. Without it, the next daemon would search for the old
+        // shim.
         for file in [SHIM_LOG_FILE, SOCKET_FILE, STATE_FILE, EXIT_FILE] {
             let path = dir.join(file);
             files::remove(&path).map_err(failed_to("remove", &path))?;
@@ -424,7 +433,7 @@ impl Shared {
     fn start_shim(
         &self,
         dir: &Path,
-        private: &ContainerSecrets,
+        secrets: &ContainerSecrets,
         config: &ShimConfig,
     ) -> Result<BlockingUnixStream, Error> {
         let failed = || failed_to("start the shim of", dir);
@@ -441,8 +450,9 @@ impl Shared {
         if !status.success() {
             return Err(failed()(std::io::Error::other(status.to_string())).into());
         }
-        // The log of a shim that has died is more informative.
-        let sent = private.send(&ours).and_then(|()| (&ours).write_all(&control::line(config)));
+        // An error is only logged. If the shim has died, the caller reports its log, which is more
+        // informative.
+        let sent = secrets.send(&ours).and_then(|()| (&ours).write_all(&control::line(config)));
         if let Err(error) = sent {
             tracing::debug!(dir = %dir.display(), %error, "failed to send the configuration to the shim");
         }

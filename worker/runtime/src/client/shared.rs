@@ -1,5 +1,11 @@
 //! State that the runtime shares with its containers.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
 use super::program::ShimProgram;
 use super::trash::Trash;
 use crate::cgroup::Hierarchies;
@@ -7,11 +13,6 @@ use crate::error::Result;
 use crate::selinux::Policy;
 use crate::state::CGROUP_FILE;
 use crate::user_namespace::IdRange;
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::sync::Arc;
-
-use parking_lot::Mutex;
 
 /// State of the runtime, which all containers use.
 #[derive(Debug)]
@@ -40,9 +41,7 @@ impl Shared {
 
     /// Notes that a container has another parent cgroup.
     pub(super) fn note_parent(&self, parent: String) {
-        // The set is complete after each change.
-        let parents = self.other_parents.lock();
-        parents.insert(parent);
+        self.other_parents.lock().insert(parent);
     }
 
     /// Reads a value for each container, by ID, from the parent cgroups of all of them.
@@ -63,7 +62,8 @@ impl Shared {
 
 /// Runs blocking work outside of async threads.
 pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    // The compiler would generate a hundred functions of the runtime for each closure.
+    // Without the box, the compiler would generate a hundred functions of the async runtime for
+    // each closure.
     let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
     match tokio::task::spawn_blocking(work).await {
         Ok(value) => value,

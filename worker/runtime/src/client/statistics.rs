@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use super::shared::Shared;
 use types::bandwidth::{RECEIVE_QUEUE, SEND_QUEUE};
 
+use super::shared::Shared;
 use crate::cgroup::{Limits, Usage};
 use crate::error::Result;
 use crate::state::{self, ContainerProcesses, STATE_FILE};
@@ -65,7 +65,8 @@ fn network(process: &Path) -> Option<u64> {
     namespace.ok().map(|file| file.ino())
 }
 
-/// Sums up the interfaces in `/proc/PID/net/dev`, except the loopback interface and the queues of limits.
+/// Sums up the interfaces in `/proc/PID/net/dev`, except the loopback interface and the queues of
+/// limits.
 fn traffic(interfaces: &str) -> Traffic {
     let mut sum = Traffic::default();
     for line in interfaces.lines() {

@@ -3,17 +3,20 @@
 //! A container determines the content of its directory, such as millions of files or a very deep
 //! tree. The directory is therefore moved to the trash first, which is fast, and then removed by
 //! the shim program, whose failure does not affect the daemon. Directories that cannot be removed
-//! remain in the trash and are logged; the next daemon tries again. The daemon itself only removes
-//! the few files of a container that has hardly written any.
+//! remain in the trash and are logged; the next daemon tries again. Most containers write hardly
+//! any files. The daemon removes such a small directory itself, which saves a process, and falls
+//! back to the shim program after an error.
 
-use super::Error;
-use super::program::ShimProgram;
-use files::failed_to;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
+
+use files::failed_to;
+
+use super::Error;
+use super::program::ShimProgram;
 
 /// Name of the trash in the directory of all containers. Container IDs never start with a dot.
 const DIR: &str = ".trash";
@@ -53,7 +56,8 @@ impl Trash {
         Ok(trash)
     }
 
-    /// Removes the directory of a container. Blocks until a large one is removed, with a time limit.
+    /// Removes the directory of a container. Blocks until a large one is removed, with a time
+    /// limit.
     pub(super) fn discard(&self, dir: &Path) {
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         // The ID may be reused before the directory is removed.
@@ -69,8 +73,8 @@ impl Trash {
         let _ = self.remove(vec![removed]).recv_timeout(WAIT_MAX);
     }
 
-    /// Removes directories in the background. The receiver is notified when that has finished, or if one
-    /// is small.
+    /// Removes directories in the background. The receiver is notified when that has finished, or
+    /// as soon as a directory in the trash turns out to be small.
     fn remove(&self, dirs: Vec<PathBuf>) -> mpsc::Receiver<()> {
         let (ended, end) = mpsc::sync_channel(1);
         let program = Arc::clone(&self.program);
@@ -78,7 +82,8 @@ impl Trash {
         let removal = move || {
             for dir in dirs {
                 if is_small(&dir) {
-                    // A directory outside of the trash still has the name of its container.
+                    // The caller need not wait for so little space. But it must wait for a
+                    // directory outside of the trash, which still occupies the ID of its container.
                     if dir.starts_with(&trash) {
                         let _ = ended.try_send(());
                     }

@@ -1,18 +1,20 @@
 //! Checks whether containers can have user namespaces.
 
+use std::path::Path;
+
+use files::failed_to;
+
 use super::Error;
 use super::program::ShimProgram;
 use super::trash::Trash;
 use crate::shim::CHECK_USER_NAMESPACES;
 use crate::user_namespace::IdRange;
-use files::failed_to;
-use std::path::Path;
 
 /// Directory for the check. Container IDs never start with a dot.
 const DIR: &str = ".user-namespace";
 
-/// Checks that the kernel and the file system of the containers support user namespaces, and that no
-/// user of the host controls their IDs. Blocks.
+/// Checks that the kernel and the file system of the containers support user namespaces, and that
+/// no user of the host controls their IDs. Blocks.
 pub(super) fn check(
     program: &ShimProgram,
     trash: &Trash,
@@ -31,7 +33,7 @@ pub(super) fn check(
         }
     }
     let dir = state_dir.join(DIR);
-    // A previous daemon may have crashed.
+    // A previous daemon may have crashed during the check.
     trash.discard(&dir);
     std::fs::create_dir(&dir).map_err(failed_to("create", &dir))?;
     let checked = program.run(CHECK_USER_NAMESPACES, &dir, &[ids.to_string()]);

@@ -1,19 +1,20 @@
 //! Compares the files of a container with those of its image.
 //!
-//! Only directories with a changed file are in the writable layer, so the others are not read. The layer
-//! itself is not compared: it can refer to files of the image under other names.
+//! Only directories with a changed file are in the writable layer, so the others are not read. The
+//! layer itself is not compared: it can refer to files of the image under other names.
+
+use std::io::{self, ErrorKind};
+use std::rc::Rc;
 
 use archive::{Descriptors, Node};
 use rustix::fs::{FileType, Stat, fgetxattr};
 use rustix::io::Errno;
-use std::io::{self, ErrorKind};
-use std::rc::Rc;
 
-/// Maximum number of directories in each other.
+/// Maximum depth of nested directories.
 const DEPTH_MAX: usize = 256;
 
-/// Files and directories on which the runtime mounts something in every container. It creates them, if
-/// they are missing, like the marker `/.dockerenv`.
+/// Files and directories on which the runtime mounts something in every container. It creates them,
+/// if they are missing, like the marker `/.dockerenv`.
 const MOUNT_POINTS: [&[u8]; 8] = [
     b"/.dockerenv",
     b"/dev",
@@ -101,7 +102,7 @@ impl<'a, 'b> Comparison<'a, 'b> {
         let Some(merged) = merged else {
             return match image {
                 Some(_) => self.change(Change::Deleted, path, None),
-                // It was created and deleted.
+                // The container has created the file and deleted it again.
                 None => Ok(()),
             };
         };
@@ -119,7 +120,7 @@ impl<'a, 'b> Comparison<'a, 'b> {
             let upper = upper.filter(|upper| upper.is_directory());
             let image = image.filter(|image| image.is_directory());
             self.directory(path, upper, &merged, image, depth + 1)?;
-            // Still there if nothing in it has changed.
+            // The directory is still on the stack if nothing in it has changed.
             self.parents.pop_if(|(parent, _)| *parent == path);
         }
         Ok(())
@@ -143,9 +144,10 @@ impl<'a, 'b> Comparison<'a, 'b> {
         if new.is_directory() {
             return Ok(false);
         }
-        let nanoseconds = (new_stat.st_mtime_nsec, old_stat.st_mtime_nsec);
+        let new_ns = new_stat.st_mtime_nsec;
+        let old_ns = old_stat.st_mtime_nsec;
         let has_same_time = new_stat.st_mtime == old_stat.st_mtime
-            && (nanoseconds.0 == nanoseconds.1 || nanoseconds.0 == 0 || nanoseconds.1 == 0);
+            && (new_ns == old_ns || new_ns == 0 || old_ns == 0);
         if !has_same_time || new_stat.st_size != old_stat.st_size {
             return Ok(true);
         }
@@ -181,8 +183,8 @@ fn is_mount_point(path: &[u8], node: &Node) -> bool {
     MOUNT_POINTS.contains(&path) && (node.is_directory() || node.stat().st_size == 0)
 }
 
-/// Whether the content of a directory of the writable layer does not come from the same directory of the
-/// image.
+/// Whether the content of a directory of the writable layer does not come from the same directory
+/// of the image.
 fn hides_image(directory: &Node) -> io::Result<bool> {
     let directory = directory.open_directory()?;
     Ok(attribute(&directory, archive::opaque_attribute())? == b"y"
@@ -191,7 +193,7 @@ fn hides_image(directory: &Node) -> io::Result<bool> {
 
 /// The value of an extended attribute; empty if there is none.
 fn attribute(file: impl std::os::fd::AsFd, name: &str) -> io::Result<Vec<u8>> {
-    // The longest one is a path.
+    // The longest value that is read here is a path.
     let mut value = vec![0; 4096];
     match fgetxattr(file, name, &mut value) {
         Ok(length) => {

@@ -1,17 +1,28 @@
 //! Finds and describes files of a container.
 
-use super::{FileDescription, FileError, Result, lookup_error};
-use crate::container_root::ContainerRoot;
 use archive::Node;
 use rustix::fs::{FileType, OFlags, readlinkat};
 use rustix::io::Errno;
 
+use super::{FileDescription, FileError, Result, lookup_error};
+use crate::container_root::ContainerRoot;
+
 /// Maximum number of links that follow each other, as in the kernel.
 const LINKS_MAX: usize = 40;
 
+/// The treatment of a symbolic link at the end of a path.
+#[derive(Clone, Copy)]
+pub(super) enum LastLink {
+    Follow,
+    Keep,
+}
+
 /// Finds a file. Links in the place of its parent directories are always followed.
-pub(super) fn find(root: &ContainerRoot, path: &str, follow_link: bool) -> Result<Node> {
-    let follow = if follow_link { OFlags::empty() } else { OFlags::NOFOLLOW };
+pub(super) fn find(root: &ContainerRoot, path: &str, link: LastLink) -> Result<Node> {
+    let follow = match link {
+        LastLink::Follow => OFlags::empty(),
+        LastLink::Keep => OFlags::NOFOLLOW,
+    };
     // The first slash is optional, as in Docker.
     let path = format!("/{path}");
     let found = root.open(path.as_str(), OFlags::PATH | follow);
@@ -19,7 +30,7 @@ pub(super) fn find(root: &ContainerRoot, path: &str, follow_link: bool) -> Resul
 }
 
 pub(super) fn describe(root: &ContainerRoot, path: &str) -> Result<FileDescription> {
-    let node = find(root, path, false)?;
+    let node = find(root, path, LastLink::Keep)?;
     let stat = node.stat();
     let seconds = stat.st_mtime.saturating_mul(1_000_000_000);
     Ok(FileDescription {
@@ -44,7 +55,7 @@ pub(super) fn name(path: &str) -> Option<&str> {
 fn target(root: &ContainerRoot, path: &str) -> Result<String> {
     let mut path = path.to_owned();
     for _ in 0..LINKS_MAX {
-        let node = match find(root, &path, false) {
+        let node = match find(root, &path, LastLink::Keep) {
             Err(FileError::NotFound) => return Ok(path),
             node => node?,
         };

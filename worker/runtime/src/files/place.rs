@@ -1,5 +1,14 @@
 //! The file system of a container, whether it runs or not.
 
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::path::Path;
+
+use archive::{Ids, Node};
+use rustix::fs::{CWD, FlockOperation, Mode, OFlags, flock, openat};
+use rustix::io::Errno;
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use rustix::thread::{ThreadNameSpaceType, move_into_thread_name_spaces};
+
 use super::{FileError, FileMounts, MOUNTS_VARIABLE, Result, ids_of};
 use crate::container_root::ContainerRoot;
 use crate::error::{ErrorContext, RuntimeError, Step};
@@ -8,20 +17,13 @@ use crate::state::{
     self, ContainerProcesses, EXIT_FILE, FILES_FILE, STATE_FILE, StoredFiles, UPPER_DIR,
 };
 use crate::user_namespace::{IdRange, own_new_files};
-use archive::{Ids, Node};
-use rustix::fs::{CWD, FlockOperation, Mode, OFlags, flock, openat};
-use rustix::io::Errno;
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
-use rustix::thread::{ThreadNameSpaceType, move_into_thread_name_spaces};
-use std::os::fd::{AsFd as _, OwnedFd};
-use std::path::Path;
 
 /// The root of a container with its mounts, as the container sees it.
 pub(super) struct ContainerFiles {
     pub(super) root: ContainerRoot,
     pub(super) ids: Ids,
     range: Option<IdRange>,
-    /// Exists while the files of a container change that does not run.
+    /// Exists while this process changes the files of a container that does not run.
     _copy: Option<StoppedCopy>,
 }
 
@@ -55,14 +57,14 @@ impl ContainerFiles {
         }
         let lock = || lock_files(Path::new("."), FlockOperation::LockExclusive);
         let lock = (access != Access::Read).then(lock).transpose()?;
-        // It may have started before.
+        // The container may have started while this process waited for the lock.
         if let Some(running) = Self::running()? {
             return Ok(running);
         }
         let files = Stored::read()?;
         let mounts = match std::env::var(MOUNTS_VARIABLE) {
             Ok(json) => serde_json::from_str(&json).map_err(std::io::Error::from)?,
-            // The daemon has seen the container running.
+            // The daemon has sent no mounts, so those of the last run apply.
             Err(_) => FileMounts {
                 volumes: files.volumes.clone(),
                 binds: files.mounts.clone(),
@@ -100,10 +102,11 @@ impl ContainerFiles {
             // If the container shares the user namespace of the node, its map is that of the node.
             let is_of_node = ids == std::fs::read_to_string("/proc/self/uid_map")?;
             let range = range(&ids).filter(|_| !is_of_node);
-            // The process had this ID all the time.
+            // If the init process still exists, its PID was not reused while these files were
+            // opened.
             Ok(init.exists().then_some((process, root, range)))
         };
-        // It can exit at any time.
+        // The container can exit at any time.
         let Ok(Some((process, root, range))) = open() else {
             return Ok(None);
         };

@@ -3,6 +3,15 @@
 //! The entering process drops all privileges before any process of the container can see it. In the
 //! container's PID namespace it only has a child that executes the program. A container that can
 //! trace processes therefore gains nothing (CVE-2016-9962).
+//!
+//! ```text
+//! shim                       entering process                 program's process
+//! clones, adds to cgroups    enters the namespaces, drops
+//!                            privileges, sends Ready
+//! sends ADMITTED             forks a child of the shim
+//!                            sends Program { pid }, exits     executes the program, which
+//!                                                             closes the socket
+//! ```
 
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -123,8 +132,8 @@ fn enter_namespaces(init: i32) -> rustix::io::Result<OwnedFd> {
     Ok(init)
 }
 
-/// Creates a terminal in the container, sends its controlling end through the socket that is connected
-/// as output, and connects the standard streams to the other end.
+/// Creates a terminal in the container, sends its controlling end through the socket that is
+/// connected as output, and connects the standard streams to the other end.
 fn connect_terminal(root: &ContainerRoot, size: TerminalSize) -> Result<()> {
     let terminals = root.open_terminals(Step::Stdio)?;
     let connect = || -> std::io::Result<()> {

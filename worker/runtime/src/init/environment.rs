@@ -2,16 +2,17 @@
 
 use std::collections::HashMap;
 
-use crate::spec::{Namespace, RuntimeSpec};
-use crate::state::ShimConfig;
 use types::id::short_id;
 use zeroize::Zeroizing;
+
+use crate::spec::{Namespace, RuntimeSpec};
+use crate::state::ShimConfig;
 
 /// Docker's default search path.
 pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Hostname of a container: the given one, else the host's if it shares its network or its name, else
-/// the start of its ID.
+/// Hostname of a container: the given one, else the host's if it shares its network or its name,
+/// else the start of its ID.
 pub(crate) fn hostname(config: &ShimConfig) -> String {
     if !config.spec.hostname.is_empty() {
         return config.spec.hostname.clone();
@@ -26,21 +27,22 @@ pub(crate) fn hostname(config: &ShimConfig) -> String {
     short_id(id).to_owned()
 }
 
-/// Adds missing `PATH`, `HOSTNAME` and `HOME` variables, and `TERM` with a terminal. Later duplicates take precedence.
+/// Adds missing `PATH`, `HOSTNAME` and `HOME` variables, and `TERM` with a terminal. Later
+/// duplicates take precedence.
 pub(super) fn complete(
     spec: &RuntimeSpec,
-    private: &[Zeroizing<String>],
+    secrets: &[Zeroizing<String>],
     hostname: &str,
     home: &str,
 ) -> Vec<String> {
     let defaults = [("PATH", PATH), ("HOSTNAME", hostname), ("HOME", home)]
         .map(|(name, value)| format!("{name}={value}"));
     let terminal = spec.tty.then(|| "TERM=xterm".to_owned());
-    let private = private.iter().map(|pair| &**pair);
+    let secrets = secrets.iter().map(|pair| &**pair);
     let mut env: Vec<Option<String>> = Vec::new();
     // An image can have very many variables.
     let mut positions = HashMap::new();
-    for pair in defaults.iter().chain(&terminal).chain(&spec.env).chain(private) {
+    for pair in defaults.iter().chain(&terminal).chain(&spec.env).chain(secrets) {
         // A name without a value removes the variable.
         let (name, variable) = match pair.split_once('=') {
             // As in Docker, an empty home is that of the user.

@@ -1,13 +1,15 @@
 //! Finds and executes the container's program.
 
+use std::ffi::{CStr, CString};
+
+use rustix::fs::OFlags;
+use rustix::io::Errno;
+use rustix::process::getcwd;
+
 use crate::container_root::{self, ContainerRoot};
 use crate::error::{Result, RuntimeError, Step};
 use crate::spec::RuntimeSpec;
 use crate::syscall;
-use rustix::fs::OFlags;
-use rustix::io::Errno;
-use rustix::process::getcwd;
-use std::ffi::{CStr, CString};
 
 /// A prepared program. All validation that does not need the file system is done.
 pub(super) struct Program {
@@ -62,10 +64,10 @@ impl Program {
 
 /// Refuses a path that leads out of the container.
 ///
-/// The program is then executed by its path, not by the descriptor from this lookup: the kernel would
-/// name the process after the descriptor, and scripts could not be executed. If the container changes
-/// the path in between, it still leads to nothing of the host, because this process holds no
-/// descriptor of the host and its own program is sealed.
+/// The program is then executed by its path, not by the descriptor from this lookup: the kernel
+/// would name the process after the descriptor, and scripts could not be executed. If the container
+/// changes the path in between, it still leads to nothing of the host, because this process holds
+/// no descriptor of the host and its own program is sealed.
 fn check(path: &CStr) -> rustix::io::Result<()> {
     let mut absolute = Vec::new();
     if !path.to_bytes().starts_with(b"/") {

@@ -1,12 +1,14 @@
 //! Minimal init for `--init`: runs the program as its child, reaps orphans and forwards signals.
 
+use std::os::fd::{AsRawFd, OwnedFd};
+
+use rustix::process::{WaitOptions, WaitStatus, wait};
+use types::container_spec::Signal;
+
 use super::exec::Program;
 use super::report;
 use crate::error::{ErrorContext, Result, Step};
 use crate::syscall::{self, Forked};
-use rustix::process::{WaitOptions, WaitStatus, wait};
-use std::os::fd::{AsRawFd, OwnedFd};
-use types::container_spec::Signal;
 
 /// Runs the program as a child of this process, and exits with its exit code.
 pub(super) fn run_as_child(

@@ -1,16 +1,17 @@
 //! Drops privileges before the container's program starts.
 
+use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit, setrlimit};
+use rustix::thread::{UnshareFlags, capabilities, set_no_new_privs};
+use this_process::is_in_user_namespace;
+use types::container_spec::UlimitName;
+
 use crate::capability::CapabilitySet;
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::seccomp;
 use crate::spec::{Rlimit, RuntimeSpec, Seccomp};
 use crate::syscall;
 use crate::user::User;
-use rustix::io::Errno;
-use rustix::process::{Resource, getrlimit, setrlimit};
-use rustix::thread::{UnshareFlags, capabilities, set_no_new_privs};
-use this_process::is_in_user_namespace;
-use types::container_spec::UlimitName;
 
 /// Upper limit for capabilities, which are bits of a 64-bit mask.
 const CAPABILITIES_MAX: u32 = 64;
@@ -21,8 +22,8 @@ pub(super) fn new_cgroup_namespace() -> Result<()> {
 }
 
 /// Open files of a process unless the specification says otherwise: soft and hard limit. Enough for
-/// servers that do not raise it themselves (nginx, RabbitMQ), and few enough for programs that close
-/// or count every possible descriptor.
+/// servers that do not raise it themselves (nginx, RabbitMQ), and few enough for programs that
+/// close or count every possible descriptor.
 const OPEN_FILES: (u64, u64) = (1 << 16, 1 << 20);
 
 /// Sets per-process limits. Must precede dropping capabilities, because raising a limit requires

@@ -1,18 +1,20 @@
 //! Compresses complete log files, and reads files with and without compression.
 
-use super::{compressed_name, file_name};
-use crate::syscall::{self, Forked};
+use std::fs::File;
+use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, WaitOptions, waitpid};
-use std::fs::File;
-use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};
-use std::os::fd::{AsFd as _, OwnedFd};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+
+use super::{compressed_name, file_name};
+use crate::syscall::{self, Forked};
 
 /// Name of the file that is being written.
 const UNFINISHED: &str = "unfinished.gz";
@@ -52,7 +54,8 @@ fn fork_compression(dir: &Path, number: u64) -> rustix::io::Result<OwnedFd> {
     let (ours, theirs) = pipe_with(PipeFlags::CLOEXEC)?;
     match syscall::fork()? {
         Forked::Parent(pid) => {
-            // The process that works is another one, which the shim reaps.
+            // The child exits at once. A grandchild compresses the file, and the shim reaps it
+            // later.
             waitpid(Pid::from_raw(pid), WaitOptions::empty())?;
             Ok(ours)
         }
@@ -149,7 +152,8 @@ impl Read for LogFile {
             Self::Compressed { content, offset } => {
                 let count = match content.read(buffer) {
                     Ok(count) => count,
-                    // Damaged by a power failure, which ends a file without compression too.
+                    // A power failure has damaged the file. As without compression, the damage ends
+                    // it.
                     Err(error)
                         if matches!(
                             error.kind(),

@@ -1,7 +1,9 @@
 //! Connections to log servers, and to the process that writes files.
 
-use super::tls::TlsSession;
-use crate::spec::LogAddress;
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::time::Duration;
+
 use rustix::event::{PollFd, PollFlags};
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use rustix::io::Errno;
@@ -9,9 +11,9 @@ use rustix::net::{
     AddressFamily, SendFlags, Shutdown, SocketAddrUnix, SocketFlags, SocketType, connect, shutdown,
     socket_with, sockopt,
 };
-use std::net::{SocketAddr, TcpStream};
-use std::os::fd::{AsFd as _, OwnedFd};
-use std::time::Duration;
+
+use super::tls::TlsSession;
+use crate::spec::LogAddress;
 
 /// Time after which a server that accepts nothing counts as not reachable.
 const STALLED: Duration = Duration::from_secs(10);
@@ -78,7 +80,8 @@ impl Connection {
         PollFd::new(&self.socket, event)
     }
 
-    /// Sends the start of a message, and returns its size. With TLS, that is always the whole message.
+    /// Sends the start of a message, and returns its size. With TLS, that is always the whole
+    /// message.
     pub(super) fn send(&mut self, message: &[u8]) -> rustix::io::Result<usize> {
         let sent = match self.tls.as_deref_mut() {
             None => rustix::net::send(&self.socket, message, SendFlags::NOSIGNAL)?,

@@ -1,14 +1,16 @@
 //! Follows a log.
 
-use super::reader::Reader;
-use super::record::Record;
-use rustix::fs::inotify;
-use rustix::io::Errno;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::Duration;
+
+use rustix::fs::inotify;
+use rustix::io::Errno;
 use tokio::io::unix::AsyncFd;
+
+use super::reader::Reader;
+use super::record::Record;
 
 /// Time between reads without notifications.
 const POLL: Duration = Duration::from_millis(200);

@@ -1,10 +1,11 @@
 //! Messages for journald and syslog servers.
 
+use types::Timestamp;
+use types::log_driver::SyslogFormat;
+
 use super::record::{Header, LineEnd, Stream};
 use crate::spec::{LogAddress, LogFormat, LogReceiver};
 use crate::syscall::local_time;
-use types::Timestamp;
-use types::log_driver::SyslogFormat;
 
 /// Severities of syslog, which journald calls priorities.
 const ERROR: u8 = 3;
@@ -46,6 +47,7 @@ impl Encoder {
             LogFormat::Syslog { version, facility, hostname, tag } => {
                 let tag = word(tag, APP_NAME_MAX);
                 let is_local = matches!(receiver.address, LogAddress::Unix(_));
+                // RFC 5424 limits the name of a machine to 255 characters.
                 let origin = match version {
                     // Servers on the same machine expect no name of the machine.
                     SyslogFormat::Rfc3164 if is_local => format!("{tag}[{pid}]: "),

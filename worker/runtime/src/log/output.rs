@@ -1,14 +1,16 @@
 //! The destinations of a container's output: files, and a log server.
 
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::path::PathBuf;
+
+use rustix::event::PollFd;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
+
 use super::record::Records;
 use super::sender::Sender;
 use super::writer::Writer;
 use crate::spec::LogOptions;
 use crate::syscall::{self, Forked};
-use rustix::event::PollFd;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
-use std::os::fd::{AsFd as _, OwnedFd};
-use std::path::PathBuf;
 
 /// Maximum size of a message to the process that writes files, in bytes.
 pub(super) const BATCH_BYTES_MAX: usize = 64 << 10;

@@ -1,11 +1,12 @@
 //! Reads records in order from a position, across log rotation.
 
-use super::compress::LogFile;
-use super::record::{HEADER_BYTES, Header, LineEnd, Record, Stream};
-use super::{MAGIC, file_numbers, tail};
 use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+
+use super::compress::LogFile;
+use super::record::{HEADER_BYTES, Header, LineEnd, Record, Stream};
+use super::{MAGIC, file_numbers, tail};
 
 /// Position between two records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,6 +73,7 @@ impl Reader {
             Start::Oldest => Ok(from(oldest)),
             Start::At(position) => Ok(from(position)),
             Start::Tail(lines) => {
+                // Reads ever larger parts of the end of the log, until one has enough lines.
                 let mut distance = tail::DISTANCE_MIN;
                 while let Some((file, offset)) = tail::before_end(dir, distance) {
                     if let (position, true) = from(Position { file, offset }).tail(lines)? {

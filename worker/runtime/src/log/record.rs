@@ -111,6 +111,7 @@ fn check(header: &[u8; HEADER_BYTES]) -> u16 {
     u16::from_le_bytes([(low % 255) as u8, (high % 255) as u8])
 }
 
+/// Encoded records, as they are in a file.
 #[derive(Debug, Default)]
 pub(crate) struct Records(Vec<u8>);
 

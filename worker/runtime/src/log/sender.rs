@@ -3,15 +3,17 @@
 //! While the server is slow, the container waits. In non-blocking mode, and while the server is not
 //! reachable, a limited number of records is kept and others are dropped.
 
+use std::os::fd::OwnedFd;
+
+use rustix::event::{PollFd, Timespec, poll};
+use rustix::io::Errno;
+
 use super::connection::Connection;
 use super::format::Encoder;
 use super::output::BATCH_BYTES_MAX;
 use super::record::{HEADER_BYTES, count, first, fitting};
 use crate::spec::{LogAddress, LogReceiver};
 use crate::syscall::monotonic_ms;
-use rustix::event::{PollFd, Timespec, poll};
-use rustix::io::Errno;
-use std::os::fd::OwnedFd;
 
 /// Size of waiting records in bytes from which on the container waits for the server.
 const BLOCKING_BYTES_MAX: usize = 64 << 10;
@@ -184,7 +186,7 @@ impl Sender {
         };
         match sent {
             Ok(count) => self.sent += count,
-            // It can never be sent.
+            // The message is too large, and can never be sent.
             Err(Errno::MSGSIZE) => {
                 self.dropped += 1;
                 self.sent = self.message.len();
@@ -209,8 +211,8 @@ impl Sender {
         is_known.then(|| std::mem::take(&mut self.dropped))
     }
 
-    /// Sends the remaining records while the server accepts some, but not longer than until `end_ms`.
-    /// Returns the number of dropped ones.
+    /// Sends the remaining records while the server accepts some, but not longer than until
+    /// `end_ms`. Returns the number of dropped ones.
     pub(super) fn flush(&mut self, end_ms: u64) -> u64 {
         let mut stalled_at_ms = 0;
         let mut unsent_before = None;

@@ -34,8 +34,8 @@ pub(super) fn before_end(dir: &Path, mut distance: u64) -> Option<(u64, u64)> {
     None
 }
 
-/// Output can look like a header. But one of the candidates within the length of a record is real, and a real
-/// header leads to the next one, so the last candidate that remains is real.
+/// Output can look like a header. But one of the candidates within the length of a record is real,
+/// and a real header leads to the next one, so the last candidate that remains is real.
 fn record_after(file: &File, offset: u64) -> Option<u64> {
     let mut magic = [0; MAGIC.len()];
     let mut bytes = vec![0; SEARCH_BYTES];

@@ -1,11 +1,12 @@
 //! Splitting lines, rotation, and reading incomplete or removed files.
 
+use std::io::Write;
+use std::path::Path;
+
 use super::compress::compress;
 use super::writer::Writer;
 use super::*;
 use crate::spec::LogOptions;
-use std::io::Write;
-use std::path::Path;
 
 /// Size of a file without lines.
 const START_BYTES: usize = MAGIC.len() + 16 + 8;

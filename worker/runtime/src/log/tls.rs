@@ -1,12 +1,13 @@
 //! TLS for connections to log servers. Never waits for the server.
 
-use rustix::event::PollFlags;
-use rustls::ClientConnection;
-use rustls::pki_types::ServerName;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
+
+use rustix::event::PollFlags;
+use rustls::ClientConnection;
+use rustls::pki_types::ServerName;
 use tls_client::{PemFile, TrustedCertificates, client_certificate};
 use types::log_driver::SyslogTls;
 

@@ -3,15 +3,16 @@
 //! Files that cannot be written, for example because the disk is full, never block a container: the
 //! output is counted and dropped, and a notice follows when writing works again.
 
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+
 use super::compress::Compressor;
 use super::reader::end_of_file;
 use super::record::{HEADER_BYTES, LineEnd, Records, Stream, first, fitting};
 use super::{MAGIC, compressed_name, file_name, file_numbers};
 use crate::spec::LogOptions;
-use std::fs::File;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
 
 /// Appends records to the files of a log directory.
 #[derive(Debug)]
@@ -31,8 +32,8 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Creates a writer that continues the logs of earlier runs. The first file is created with the first
-    /// record.
+    /// Creates a writer that continues the logs of earlier runs. The first file is created with the
+    /// first record.
     pub(crate) fn new(dir: PathBuf, options: &LogOptions) -> Self {
         let mut writer = Self {
             dir,
@@ -145,5 +146,5 @@ impl Writer {
     }
 }
 
-/// Size of a record without its text.
+// The size of a header is part of the format on disk.
 const _: () = assert!(HEADER_BYTES == 16, "the format says so");

@@ -1,37 +1,33 @@
 //! Changes the attributes of mounts, such as read-only, and their propagation.
 //!
-//! Since Linux 5.12, `mount_setattr` changes a detached mount with all mounts below it. Older kernels only
-//! have `mount`, which changes one attached mount at a path. There a [`DetachedMount`] remembers its
-//! changes, and applies them as soon as it is attached: to `self/fd/N` in a new procfs, so that the
-//! container controls no part of the path. The mounts below it are found in `self/mountinfo`.
+//! Since Linux 5.12, `mount_setattr` changes a detached mount with all mounts below it. Older
+//! kernels only have `mount`, which changes one attached mount at a path. There a [`DetachedMount`]
+//! remembers its changes, and applies them as soon as it is attached: to `self/fd/N` in a new
+//! procfs, so that the container controls no part of the path. The mounts below it are found in
+//! `self/mountinfo`.
 
-use super::mount::{Fresh, attach};
-use crate::cgroup::unescape;
-use crate::container_root::{ContainerRoot, Leaf};
-use crate::syscall::{MountAttributes, mount_setattr};
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::path::PathBuf;
+
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, StatxFlags, fstatvfs, openat2, statx};
 use rustix::io::Errno;
 use rustix::mount::{
     MountAttrFlags, MountFlags, MountPropagationFlags, mount_change, mount_remount,
 };
 use rustix::process::fchdir;
-use std::collections::BTreeMap;
-use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::path::PathBuf;
 
-/// Read-only, nosuid, nodev and noexec have the same bits in `statvfs`, `mount` and `mount_setattr`.
+use super::mount::{Fresh, attach};
+use crate::cgroup::unescape;
+use crate::container_root::{ContainerRoot, Leaf};
+use crate::syscall::{MountAttributes, Scope, mount_setattr};
+
+/// Read-only, nosuid, nodev and noexec have the same bits in `statvfs`, `mount` and
+/// `mount_setattr`.
 const RESTRICTIONS: u64 = 0xf;
 /// From `linux/statfs.h`.
 const ST_NOSYMFOLLOW: u64 = 0x2000;
-
-/// The mounts that a change applies to.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scope {
-    Mount,
-    /// The mount and all mounts below it.
-    Tree,
-}
 
 /// A mount that is ready to be attached.
 pub(super) struct DetachedMount {
@@ -51,7 +47,7 @@ impl DetachedMount {
         attributes: MountAttributes,
         scope: Scope,
     ) -> rustix::io::Result<()> {
-        match mount_setattr(&self.mount, attributes, scope == Scope::Tree) {
+        match mount_setattr(&self.mount, attributes, scope) {
             Err(Errno::NOSYS) => self.pending.push((attributes, scope)),
             changed => changed?,
         }
@@ -79,7 +75,7 @@ pub(super) fn write_protection() -> MountAttributes {
 
 /// Changes an attached mount, but none below it.
 pub(super) fn change_attached(mount: &OwnedFd, attributes: MountAttributes) -> io::Result<()> {
-    match mount_setattr(mount, attributes, false) {
+    match mount_setattr(mount, attributes, Scope::Mount) {
         Err(Errno::NOSYS) => change_by_path(mount, attributes, Scope::Mount),
         changed => Ok(changed?),
     }
@@ -120,8 +116,8 @@ fn restrict(mount: &OwnedFd, added: u64) -> rustix::io::Result<()> {
     mount_remount(path_in_proc(mount), flags, "")
 }
 
-/// Restricts the mounts below one. Fails if one is missing at its path although no other covers it,
-/// because a running container could hide a mount by renaming a directory.
+/// Restricts the mounts below `top`. Fails if a mount is missing at its path although no other
+/// covers it, because a running container could hide a mount by renaming a directory.
 fn restrict_below(top: u64, added: u64) -> io::Result<()> {
     let table = std::fs::read("self/mountinfo")?;
     let table: BTreeMap<_, _> =

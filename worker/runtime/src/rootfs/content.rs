@@ -15,10 +15,11 @@ use rustix::mount::{FsPickFlags, MountAttrFlags, fsconfig_reconfigure, fsconfig_
 
 use super::mount::Fresh;
 use crate::error::{ErrorContext, Result, Step};
-use crate::syscall::{MountAttributes, mount_setattr};
+use crate::syscall::{MountAttributes, Scope, mount_setattr};
 use crate::user_namespace::{IdRange, host_id};
 
-/// The largest page of all supported machines. A tmpfs counts whole pages, and allocates only those in use.
+/// The largest page of all supported machines. A tmpfs counts whole pages, and allocates only those
+/// in use.
 const PAGE_BYTES: usize = 64 << 10;
 
 /// How long other processes may keep a file open for writing, and the time between two checks.
@@ -45,8 +46,7 @@ pub(crate) fn content_mount(
 ) -> Result<OwnedFd> {
     let mount = make(files, label).during(Step::Mount, "secrets in memory")?;
     let root = host_id(ids, 0)?;
-    let owner = (Some(Uid::from_raw(root)), Some(Gid::from_raw(root)));
-    chownat(&mount, ".", owner.0, owner.1, AtFlags::empty())
+    chownat(&mount, ".", Some(Uid::from_raw(root)), Some(Gid::from_raw(root)), AtFlags::empty())
         .during(Step::Mount, "secrets in memory")?;
     for file in files {
         let owner = (host_id(ids, file.uid)?, host_id(ids, file.gid)?);
@@ -56,8 +56,8 @@ pub(crate) fn content_mount(
     Ok(mount)
 }
 
-/// The kernel refuses this while a file is open for writing. If another thread has forked during
-/// [`write`], its child has the file open until it executes its program.
+/// Makes the mount read-only. The kernel refuses this while a file is open for writing. If another
+/// thread has forked during [`write`], its child has the file open until it executes its program.
 fn make_read_only(mount: &OwnedFd, wait_max: Duration) -> rustix::io::Result<()> {
     let attributes = MountAttributes {
         set: u64::from(MountAttrFlags::MOUNT_ATTR_RDONLY.bits()),
@@ -65,7 +65,7 @@ fn make_read_only(mount: &OwnedFd, wait_max: Duration) -> rustix::io::Result<()>
     };
     let mut waited = Duration::ZERO;
     loop {
-        let changed = match mount_setattr(mount, attributes, false) {
+        let changed = match mount_setattr(mount, attributes, Scope::Mount) {
             Err(Errno::NOSYS) => make_file_system_read_only(mount),
             changed => changed,
         };

@@ -19,12 +19,13 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-pub(super) use self::draft::fill_empty;
+pub(super) use self::draft::{Syncing, fill_empty};
 
 const DIRECTORY: OFlags =
     OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// Maximum size of the names of all extended attributes of a file, and of a value (`XATTR_SIZE_MAX`).
+/// Maximum size of the names of all extended attributes of a file, and of a value
+/// (`XATTR_SIZE_MAX`).
 const XATTR_BYTES_MAX: usize = 64 << 10;
 
 /// A directory that is being copied.
@@ -60,7 +61,7 @@ fn copy_tree(from: &OwnedFd, to: &OwnedFd) -> io::Result<()> {
                     levels.extend(below);
                 }
             }
-            // Last, because new entries change the time of a directory.
+            // The attributes are copied last, because new entries change the time of a directory.
             None => {
                 copy_attributes(&level.from, &level.to)?;
                 levels.pop();
@@ -136,7 +137,7 @@ fn copy_attributes(from: impl AsFd, to: impl AsFd) -> io::Result<()> {
     let uid = Uid::from_raw(stat.st_uid);
     let gid = Gid::from_raw(stat.st_gid);
     fchown(&to, Some(uid), Some(gid))?;
-    // After the owner, whose change removes set-user-ID bits and file capabilities.
+    // The mode is set after the owner, whose change removes set-user-ID bits and file capabilities.
     fchmod(&to, Mode::from_raw_mode(stat.st_mode))?;
     copy_xattrs(&from, &to)?;
     futimens(&to, &times(&stat))?;
@@ -166,7 +167,7 @@ fn copy_xattrs(from: impl AsFd, to: impl AsFd) -> rustix::io::Result<()> {
     Ok(())
 }
 
-/// For files that cannot be opened.
+/// Copies the owner and the times of a link or a named pipe, which cannot be opened.
 fn copy_owner_and_times(dir: &OwnedFd, name: &CStr, stat: &Stat) -> rustix::io::Result<()> {
     let uid = Uid::from_raw(stat.st_uid);
     let gid = Gid::from_raw(stat.st_gid);

@@ -2,22 +2,24 @@
 //!
 //! A node in a user namespace cannot create devices. It binds its own ones instead, as runc does.
 
-use super::mount::{Fresh, attach, detached};
-use crate::container_root::{ContainerRoot, Leaf};
-use crate::error::{ErrorContext, Result, RuntimeError, Step};
-use crate::spec::{DeviceKind, DeviceNode};
-use crate::state::ShimConfig;
-use crate::user_namespace::{IdRange, host_id};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
 use rustix::fs::{
     AtFlags, FileType, Gid, Mode, Uid, chmodat, chownat, makedev, mkdirat, mknodat, symlinkat,
     unlinkat,
 };
 use rustix::io::Errno;
 use rustix::mount::MountAttrFlags;
-use std::os::fd::OwnedFd;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
 use this_process::is_in_user_namespace;
+
+use super::mount::{Fresh, attach, detached};
+use crate::container_root::{ContainerRoot, Leaf};
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::spec::{DeviceKind, DeviceNode};
+use crate::state::ShimConfig;
+use crate::user_namespace::{IdRange, host_id};
 
 /// Character devices with their numbers and mode 0666.
 const DEVICES: [(&str, u32, u32); 6] = [
@@ -57,7 +59,7 @@ pub(super) fn mount(root: &ContainerRoot, label: Option<&str>) -> Result<()> {
         };
         make().during(Step::Device, name)?;
     }
-    // Some kernels are built without it.
+    // Some kernels are built without `/proc/kcore`.
     let has_core = Path::new("/proc/kcore").exists();
     for (name, target) in LINKS.into_iter().filter(|(name, _)| *name != "core" || has_core) {
         symlinkat(target, &dev, name).during(Step::Device, name)?;
@@ -68,8 +70,8 @@ pub(super) fn mount(root: &ContainerRoot, label: Option<&str>) -> Result<()> {
     Ok(())
 }
 
-/// Clones the node's devices for a container, with their targets. Returns none if they can be created.
-/// Called before the root is changed.
+/// Clones the node's devices for a container, with their targets. Returns none if they can be
+/// created. Called before the root is changed.
 pub(super) fn open_for_binding(added: &[DeviceNode]) -> Result<Vec<(String, OwnedFd)>> {
     if !is_in_user_namespace() {
         return Ok(Vec::new());
@@ -146,7 +148,8 @@ fn add(root: &ContainerRoot, device: &DeviceNode, ids: Option<IdRange>) -> Resul
         }
         mknodat(&dir, name, kind, mode, makedev(device.major, device.minor))?;
         chownat(&dir, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
-        // The umask has reduced the mode. Nothing runs in the container that could replace the file.
+        // The umask has reduced the mode. Nothing runs in the container that could replace the
+        // file.
         chmodat(&dir, name, mode, AtFlags::empty())
     };
     make().during(Step::Device, &device.path)

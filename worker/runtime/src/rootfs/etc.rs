@@ -1,14 +1,16 @@
 //! Generated files in `/etc`: hostname, hosts and resolv.conf.
 
+use std::fmt::Write as _;
+use std::net::IpAddr;
+use std::os::unix::fs::OpenOptionsExt;
+
+use rustix::fs::{Mode, OFlags};
+
 use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, Step};
 use crate::selinux;
 use crate::spec::{Namespace, RuntimeSpec};
 use crate::state::ShimConfig;
-use rustix::fs::{Mode, OFlags};
-use std::fmt::Write as _;
-use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt;
 
 /// Paths of the files in the container, and in the container's directory.
 pub(super) const FILES: [(&str, &str); 3] = [
@@ -27,8 +29,8 @@ ff02::1\tip6-allnodes
 ff02::2\tip6-allrouters
 ";
 
-/// Adds the files by which programs recognize a container of Docker. An image can have something else at these
-/// paths, and the container also runs without them.
+/// Adds the files by which programs recognize a container of Docker. An image can have something
+/// else at these paths, and the container also runs without them.
 pub(super) fn add_markers(root: &ContainerRoot, spec: &RuntimeSpec) {
     if spec.docker_id.is_empty() {
         return;
@@ -70,8 +72,7 @@ pub(crate) fn write(config: &ShimConfig, hostname: &str) -> Result<()> {
     Ok(())
 }
 
-fn hosts(base: String, spec: &RuntimeSpec, hostname: &str) -> String {
-    let mut text = base;
+fn hosts(mut text: String, spec: &RuntimeSpec, hostname: &str) -> String {
     if !text.is_empty() && !text.ends_with('\n') {
         text.push('\n');
     }

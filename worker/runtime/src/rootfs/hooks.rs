@@ -1,7 +1,18 @@
-//! Runs programs of the host that prepare the container's file system, such as those of GPU vendors.
+//! Runs programs of the host that prepare the container's file system, such as those of GPU
+//! vendors.
 //!
 //! They correspond to the `createContainer` hooks of the OCI runtime specification: a hook sees the
 //! host's file system, with the container's one below `rootfs` in the container's directory.
+
+use std::ffi::CString;
+use std::io::{Read as _, Seek as _, Write as _};
+use std::os::fd::OwnedFd;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{CWD, MemfdFlags, Mode, OFlags, memfd_create, openat};
+use rustix::process::{Pid, PidfdFlags, WaitOptions, chroot, fchdir, getcwd, pidfd_open, waitpid};
+use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
+use rustix::thread::UnshareFlags;
 
 use super::mount::{attach, detached_tree};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
@@ -9,14 +20,6 @@ use crate::selinux;
 use crate::spec::Hook;
 use crate::state::{ROOTFS_DIR, ShimConfig};
 use crate::syscall::{self, Forked};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{CWD, MemfdFlags, Mode, OFlags, memfd_create, openat};
-use rustix::process::{Pid, PidfdFlags, WaitOptions, chroot, fchdir, getcwd, pidfd_open, waitpid};
-use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
-use rustix::thread::UnshareFlags;
-use std::ffi::CString;
-use std::io::{Read as _, Seek as _, Write as _};
-use std::os::fd::OwnedFd;
 
 /// Time limit for a hook without its own.
 const TIMEOUT_SECONDS: u32 = 30;

@@ -1,7 +1,14 @@
 //! Files of image layers for this process, at no path of the host.
 //!
-//! Builds copy files from and to images with it. The mount ends with its descriptor, also if the process
-//! is killed.
+//! Builds copy files from and to images with it. The mount ends with its descriptor, also if the
+//! process is killed.
+
+use std::io::Read;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, OFlags};
+use rustix::process::chdir;
 
 use super::mount::detached;
 use super::{ROOTFS_DIR, make_private, overlay};
@@ -9,11 +16,6 @@ use crate::container_root::ContainerRoot;
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::syscall;
 use crate::user::resolve;
-use rustix::fs::{CWD, OFlags};
-use rustix::process::chdir;
-use std::io::Read;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::{Path, PathBuf};
 
 /// A directory as root for paths that images and users control.
 #[derive(Debug)]
@@ -26,8 +28,8 @@ impl LayerMount {
         Ok(Self(root.during(Step::Overlay, path.display())?))
     }
 
-    /// Mounts layers, topmost first, without a writable one. `dir` is an empty directory, which is not needed
-    /// afterwards.
+    /// Mounts layers, topmost first, without a writable one. `dir` is an empty directory, which is
+    /// not needed afterwards.
     pub fn read_only(layers: &[PathBuf], dir: &Path) -> Result<Self> {
         match layers {
             [only] => Self::directory(only),
@@ -38,8 +40,8 @@ impl LayerMount {
         }
     }
 
-    /// Mounts layers with the writable one in `upper` below `dir`, which also has empty directories called
-    /// `work` and `rootfs`. A new layer must not refer to files of others.
+    /// Mounts layers with the writable one in `upper` below `dir`, which also has empty directories
+    /// called `work` and `rootfs`. A new layer must not refer to files of others.
     pub fn writable(layers: &[PathBuf], dir: &Path) -> Result<Self> {
         mounted(dir, || {
             overlay::mount(layers, overlay::Upper::Image, None)?;
@@ -78,7 +80,8 @@ fn mounted_root() -> Result<LayerMount> {
     Ok(LayerMount(ContainerRoot::of(root)))
 }
 
-/// Mounts something in a thread with its own mounts and working directory. Only what `mount` returns stays.
+/// Mounts something in a thread with its own mounts and working directory. Only what `mount`
+/// returns stays.
 fn mounted<T: Send>(dir: &Path, mount: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let work = || {
         syscall::unshare_thread_mounts().during(Step::Mount, "namespace")?;

@@ -3,13 +3,16 @@
 //! The covering mounts are created here and not taken from the container: an image that replaces
 //! `/dev/null` must not determine the content of a masked file (CVE-2025-31133).
 
-use super::attributes::{DetachedMount, Scope, change_attached, write_protection};
+use std::os::fd::OwnedFd;
+
+use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, openat};
+use rustix::mount::{MountAttrFlags, OpenTreeFlags, open_tree};
+
+use super::attributes::{DetachedMount, change_attached, write_protection};
 use super::mount::{Fresh, attach, detached_tree};
 use crate::container_root::{ContainerRoot, Leaf, is_directory};
 use crate::error::{ErrorContext, Result, Step};
-use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, openat};
-use rustix::mount::{MountAttrFlags, OpenTreeFlags, open_tree};
-use std::os::fd::OwnedFd;
+use crate::syscall::Scope;
 
 /// Makes paths appear empty. Missing ones are skipped. `*` stands for each directory in its place.
 pub(super) fn mask(root: &ContainerRoot, paths: &[String], label: Option<&str>) -> Result<()> {

@@ -1,20 +1,23 @@
 //! Creates detached mounts and attaches them by descriptor.
 
-use super::attributes::{DetachedMount, Scope, adding, change_attached, write_protection};
-use crate::cgroup::View;
-use crate::container_root::{ContainerRoot, Leaf, is_directory};
-use crate::error::{ErrorContext, Result, RuntimeError, Step};
-use crate::selinux::{self, SelinuxLabels};
-use crate::spec::{MountSource, Propagation, RuntimeMount};
-use crate::syscall::MountAttributes;
-use crate::user_namespace::{IdRange, host_id};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::path::Path;
+
 use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat, symlinkat};
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, OpenTreeFlags, fsconfig_create,
     fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, move_mount, open_tree,
 };
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::path::Path;
+
+use super::RESTRICTED;
+use super::attributes::{DetachedMount, adding, change_attached, write_protection};
+use crate::cgroup::View;
+use crate::container_root::{ContainerRoot, Leaf, is_directory};
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::selinux::{self, SelinuxLabels};
+use crate::spec::{MountSource, Propagation, RuntimeMount};
+use crate::syscall::{MountAttributes, Scope};
+use crate::user_namespace::{IdRange, host_id};
 
 /// A new instance of a file system.
 pub(super) struct Fresh<'a> {
@@ -117,7 +120,7 @@ pub(super) fn open(
             let mode = format!("{:o}", mode.unwrap_or(0o1777));
             let mut options = vec![("mode", mode.as_str())];
             options.extend(size.as_deref().map(|size| ("size", size)));
-            let attributes = restricted(mount.readonly);
+            let attributes = RESTRICTED | read_only(mount.readonly);
             let tmpfs = Fresh::new("tmpfs", attributes).with(&options);
             let made = tmpfs
                 .labeled(file_label)
@@ -136,8 +139,10 @@ pub(super) fn open(
         }
         MountSource::Filesystem { fs_type, source, options } => {
             let (attributes, options) = split_options(options, ids)?;
-            let mut pairs: Vec<(&str, &str)> =
-                options.iter().map(|one| one.split_once('=').unwrap_or((one, ""))).collect();
+            let mut pairs: Vec<(&str, &str)> = options
+                .iter()
+                .map(|option| option.split_once('=').unwrap_or((option, "")))
+                .collect();
             if !source.is_empty() {
                 pairs.push(("source", source));
             }
@@ -153,8 +158,8 @@ pub(super) fn open(
     }
 }
 
-/// Separates the attributes of a mount from the options of its file system, whose owners become those on
-/// the host.
+/// Separates the attributes of a mount from the options of its file system, whose owners become
+/// those on the host.
 fn split_options(
     options: &[String],
     ids: Option<IdRange>,
@@ -177,7 +182,7 @@ fn split_options(
             _ => rest.push(option.clone()),
         }
     }
-    // The kernel refuses both, and `mount` prefers this one.
+    // The kernel refuses `strictatime` together with `noatime`, and `mount` prefers `strictatime`.
     if attributes.contains(MountAttrFlags::MOUNT_ATTR_STRICTATIME) {
         attributes.remove(MountAttrFlags::MOUNT_ATTR_NOATIME);
     }
@@ -233,7 +238,8 @@ fn is_shared(path: &Path) -> std::io::Result<bool> {
     Ok(mount.is_some_and(|line| line.split(' ').any(|field| field.starts_with("shared:"))))
 }
 
-/// The root is the image, and `/proc` must remain the container's own.
+/// Checks the target of a mount. The root is the image, and `/proc` must remain the container's
+/// own.
 pub(super) fn check_target(target: &str) -> Result<()> {
     let refuse = |reason: &str| Err(RuntimeError::refuse(Step::Mount, target, reason));
     if !target.starts_with('/') {
@@ -256,7 +262,7 @@ pub(super) fn mount_cgroups(
     label: Option<&str>,
 ) -> Result<()> {
     const TARGET: &str = "/sys/fs/cgroup";
-    let attributes = adding(restricted(is_read_only));
+    let attributes = adding(RESTRICTED | read_only(is_read_only));
     let mut mounts = Vec::with_capacity(views.len());
     for view in views {
         let name = view.controllers.join(",");
@@ -273,7 +279,7 @@ pub(super) fn mount_cgroups(
         let at = root.ensure_without_links(Step::Mount, TARGET)?;
         return mount.attach(&at).during(Step::Mount, TARGET);
     }
-    let dir = Fresh::new("tmpfs", restricted(false))
+    let dir = Fresh::new("tmpfs", RESTRICTED)
         .with(&[("mode", "755")])
         .labeled(label)
         .mount_on(root, TARGET)?;
@@ -289,13 +295,6 @@ pub(super) fn mount_cgroups(
         place().during(Step::Mount, format!("{TARGET}/{name}"))?;
     }
     change_attached(&dir, attributes).during(Step::Mount, TARGET)
-}
-
-fn restricted(readonly: bool) -> MountAttrFlags {
-    MountAttrFlags::MOUNT_ATTR_NOSUID
-        | MountAttrFlags::MOUNT_ATTR_NODEV
-        | MountAttrFlags::MOUNT_ATTR_NOEXEC
-        | read_only(readonly)
 }
 
 fn read_only(readonly: bool) -> MountAttrFlags {

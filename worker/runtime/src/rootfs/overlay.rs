@@ -1,20 +1,22 @@
 //! Mounts the image layers with a writable layer.
 
-use super::mount::{attach, detached};
-use crate::error::{ErrorContext, Result, RuntimeError, Step};
-use crate::spec::RuntimeSpec;
-use crate::state::{ROOTFS_DIR, UPPER_DIR, WORK_DIR};
-use crate::user_namespace::UserNamespace;
-use rustix::fs::{CWD, Mode, OFlags, openat};
-use rustix::mount::{
-    FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, MoveMountFlags, fsconfig_create,
-    fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, mount as mount_with_data, move_mount,
-};
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, Mode, OFlags, openat};
+use rustix::mount::{
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, MoveMountFlags, fsconfig_create,
+    fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, mount as mount_with_data, move_mount,
+};
+
+use super::mount::{attach, detached};
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::spec::RuntimeSpec;
+use crate::state::{ROOTFS_DIR, UPPER_DIR, WORK_DIR};
+use crate::user_namespace::UserNamespace;
 
 /// Maximum number of overlayfs layers, from `fs/overlayfs/params.h`.
 const LAYERS_MAX: usize = 500;
@@ -27,11 +29,11 @@ const DATA_BYTES_MAX: usize = 4095;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Upper {
     None,
-    /// It is useless after a crash of the machine, so it is never synced.
+    /// The layer is useless after a crash of the machine, so it is never synced.
     Volatile,
     Durable,
-    /// Like [`Self::Volatile`], for a layer of an image. It contains all files that differ from those of the
-    /// lower layers, instead of references to them.
+    /// Like [`Self::Volatile`], for a layer of an image. It contains all files that differ from
+    /// those of the lower layers, instead of references to them.
     Image,
 }
 
@@ -69,12 +71,28 @@ const WITHOUT_REFERENCES: [(&str, &str); 2] = [("redirect_dir", "off"), ("metaco
 /// Mounts the layers, topmost first, on [`ROOTFS_DIR`] in the working directory, with [`UPPER_DIR`]
 /// as writable layer. All files get the SELinux label.
 pub(super) fn mount(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Result<()> {
-    mount_as(layers, upper, label)
+    if layers.is_empty() || layers.len() > LAYERS_MAX {
+        let reason = format!("{} layers: use 1 to {LAYERS_MAX}", layers.len());
+        return Err(RuntimeError::refuse(Step::Overlay, ROOTFS_DIR, reason));
+    }
+    if let Some(relative) = layers.iter().find(|layer| !layer.is_absolute()) {
+        let reason = "the layer is not an absolute path";
+        return Err(RuntimeError::refuse(Step::Overlay, relative.display(), reason));
+    }
+    // Older kernels log a warning for each unknown option, so `lowerdir+` is not tried there.
+    let release = rustix::system::uname();
+    if !takes_single_layers(&release.release().to_string_lossy()) {
+        return mount_at_once(layers, upper, label);
+    }
+    match mount_one_by_one(layers, upper, label) {
+        Err(fault) if fault.errno == Some(libc::EINVAL) => mount_at_once(layers, upper, label),
+        result => result,
+    }
 }
 
 /// Mounts at least two layers without a writable one on [`ROOTFS_DIR`].
 pub(super) fn mount_read_only(layers: &[PathBuf]) -> Result<()> {
-    mount_as(layers, Upper::None, None)
+    mount(layers, Upper::None, None)
 }
 
 /// Covers each layer with a mount of itself in which the files belong to the container's users.
@@ -93,26 +111,6 @@ pub(super) fn map_owners<'a>(
         cover().during(Step::Overlay, format!("owners of {}", layer.display()))?;
     }
     Ok(())
-}
-
-fn mount_as(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Result<()> {
-    if layers.is_empty() || layers.len() > LAYERS_MAX {
-        let reason = format!("{} layers: use 1 to {LAYERS_MAX}", layers.len());
-        return Err(RuntimeError::refuse(Step::Overlay, ROOTFS_DIR, reason));
-    }
-    if let Some(relative) = layers.iter().find(|layer| !layer.is_absolute()) {
-        let reason = "the layer is not an absolute path";
-        return Err(RuntimeError::refuse(Step::Overlay, relative.display(), reason));
-    }
-    // Older kernels log a warning for each unknown option, so it is not tried there.
-    let release = rustix::system::uname();
-    if !takes_single_layers(&release.release().to_string_lossy()) {
-        return mount_at_once(layers, upper, label);
-    }
-    match mount_one_by_one(layers, upper, label) {
-        Err(fault) if fault.errno == Some(libc::EINVAL) => mount_at_once(layers, upper, label),
-        result => result,
-    }
 }
 
 /// Whether a kernel release has the option `lowerdir+`, which Linux 6.7 introduced.

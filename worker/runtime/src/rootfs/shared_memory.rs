@@ -1,19 +1,21 @@
 //! The `/dev/shm` that containers with the same IPC namespace share.
 
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::path::Path;
+
+use rustix::fs::{CWD, Mode, OFlags, openat};
+use rustix::process::fchdir;
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
 use super::mount::{detached, detached_tree};
 use crate::container_root::ContainerRoot;
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::Namespace;
-use rustix::fs::{CWD, Mode, OFlags, openat};
-use rustix::process::fchdir;
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use std::os::fd::{AsFd as _, OwnedFd};
-use std::path::Path;
 
 const PATH: &str = "/dev/shm";
 
-/// Clones the mount that belongs to an IPC namespace; `None` for a new one. Called before the root is
-/// changed.
+/// Clones the mount that belongs to an IPC namespace; `None` for a new one. Called before the root
+/// is changed.
 pub(super) fn open(ipc: &Namespace) -> Result<Option<OwnedFd>> {
     match ipc {
         Namespace::Own => Ok(None),

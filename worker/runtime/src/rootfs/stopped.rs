@@ -1,7 +1,17 @@
 //! Mounts the files of a container that does not run, for a process that reads or writes them.
 //!
-//! All mounts are in a mount namespace of this process, and end with it. Its working directory is that of
-//! the container.
+//! All mounts are in a mount namespace of this process, and end with it. Its working directory is
+//! that of the container.
+
+use std::io::ErrorKind;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, Mode, OFlags, openat};
+use rustix::mount::{UnmountFlags, unmount};
+use rustix::process::{chdir, chroot, umask};
+use rustix::thread::UnshareFlags;
+use types::container_spec::plain_path;
 
 use super::overlay::Upper;
 use super::{ROOTFS_DIR, etc, make_private, mask, mount, overlay, volume};
@@ -11,19 +21,11 @@ use crate::files::FileMounts;
 use crate::quota;
 use crate::state::{StoredFiles, UPPER_DIR, WORK_DIR};
 use crate::syscall;
-use crate::user_namespace::UserNamespace;
+use crate::user_namespace::{OwnNetwork, UserNamespace};
 use crate::volume::VolumeMount;
-use rustix::fs::{CWD, Mode, OFlags, openat};
-use rustix::mount::{UnmountFlags, unmount};
-use rustix::process::{chdir, chroot, umask};
-use rustix::thread::UnshareFlags;
-use std::io::ErrorKind;
-use std::os::fd::{AsFd, OwnedFd};
-use std::path::{Path, PathBuf};
-use types::container_spec::plain_path;
 
-/// Directory with the mount point and the work directory of a writable view. A later container has its
-/// own.
+/// Directory with the mount point and the work directory of a writable view. A later container has
+/// its own.
 const COPY_DIR: &str = "copy";
 
 /// The purpose for which the files are mounted.
@@ -72,7 +74,7 @@ pub(crate) fn enter(
     given: &FileMounts,
     access: Access<'_>,
 ) -> Result<ContainerRoot> {
-    // That of the daemon would close new directories to the users of the container.
+    // With the umask of the daemon, the users of the container could not enter new directories.
     umask(Mode::from_raw_mode(0o022));
     let file_systems = volume::mount_file_systems(&given.volumes)?;
     let namespace = isolate(files, &given.volumes)?;
@@ -142,19 +144,20 @@ fn enter_layers(files: &StoredFiles, access: Access<'_>) -> Result<ContainerRoot
     enter().during(Step::PivotRoot, ROOTFS_DIR)
 }
 
-/// Unmounts the files after a writable view, and removes its directories. `home` is the container's.
+/// Unmounts the files after a writable view, and removes its directories. `home` is the
+/// container's.
 pub(crate) fn leave(home: impl AsFd) -> std::io::Result<()> {
     unmount("/", UnmountFlags::DETACH)?;
     files::remove_tree_at(home.as_fd(), COPY_DIR)
 }
 
-/// Separates the mounts of this process from those of the host, and gives the layers to the container's
-/// users.
+/// Separates the mounts of this process from those of the host, and gives the layers to the
+/// container's users.
 fn isolate(files: &StoredFiles, volumes: &[VolumeMount]) -> Result<Option<UserNamespace>> {
     syscall::unshare(UnshareFlags::NEWNS).during(Step::Mount, "namespace")?;
     make_private().during(Step::Mount, "make / private")?;
     make_dir(ROOTFS_DIR).during(Step::Mount, ROOTFS_DIR)?;
-    let namespace = files.ids.map(|ids| UserNamespace::create(ids, false)).transpose()?;
+    let namespace = files.ids.map(|ids| UserNamespace::create(ids, OwnNetwork::No)).transpose()?;
     if let Some(namespace) = &namespace {
         let volumes = volumes.iter().filter_map(|volume| volume.data.layers());
         overlay::map_owners(namespace, files.layers.iter().chain(volumes.flatten()))?;
@@ -168,8 +171,8 @@ fn all_layers(files: &StoredFiles) -> Result<Vec<PathBuf>> {
     Ok([&[upper], files.layers.as_slice()].concat())
 }
 
-/// Changes to a directory in which overlayfs finds the writable layer and an empty work directory. That of
-/// the container has a mark that it was not unmounted.
+/// Changes to a directory in which overlayfs finds the writable layer and an empty work directory.
+/// The container's own work directory can be marked as not cleanly unmounted.
 fn enter_copy_dir() -> std::io::Result<()> {
     // A previous process may have been killed.
     files::remove_tree(Path::new(COPY_DIR))?;
@@ -180,7 +183,7 @@ fn enter_copy_dir() -> std::io::Result<()> {
     let work = Path::new(WORK_DIR);
     let upper = Path::new(UPPER_DIR);
     if quota::is_limited(upper) {
-        // New files are made there first.
+        // Overlayfs creates new files in the work directory first, so it needs the same quota.
         quota::share(work, upper).map_err(std::io::Error::other)?;
     }
     make_dir(ROOTFS_DIR)

@@ -1,12 +1,14 @@
 //! The container's terminal.
 
+use std::os::fd::OwnedFd;
+
+use rustix::fs::{Mode, OFlags, fstat, minor, openat};
+
 use super::mount::{attach, detached_tree};
 use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::TerminalSize;
 use crate::syscall;
-use rustix::fs::{Mode, OFlags, fstat, minor, openat};
-use std::os::fd::OwnedFd;
 
 /// Both ends of a terminal.
 pub(crate) struct Terminal {
@@ -17,8 +19,8 @@ pub(crate) struct Terminal {
 }
 
 impl Terminal {
-    /// Creates a terminal on a devpts. Both ends are opened by descriptor, because an image or a volume
-    /// can replace their paths (CVE-2025-52565).
+    /// Creates a terminal on a devpts. Both ends are opened by descriptor, because an image or a
+    /// volume can replace their paths (CVE-2025-52565).
     pub(crate) fn open(pts: &OwnedFd) -> rustix::io::Result<Self> {
         let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let controller = openat(pts, "ptmx", flags, Mode::empty())?;

@@ -5,25 +5,27 @@
 //! still sees the host. Paths in a volume are resolved inside it: its content belongs to containers
 //! that may be running (CVE-2017-1002101, CVE-2021-25741).
 
-use super::attributes::{DetachedMount, Scope, write_protection};
-use super::copy::fill_empty;
-use super::mount::{Fresh, attach, check_target, detached_tree};
-use super::overlay;
-use crate::container_root::{ContainerRoot, Leaf, is_directory};
-use crate::error::{ErrorContext, Result, RuntimeError, Step};
-use crate::selinux::{self, SelinuxLabels};
-use crate::state::ROOTFS_DIR;
-use crate::syscall::{self, Forked, MountAttributes};
-use crate::user_namespace::UserNamespace;
-use crate::volume::{FileSystem, VolumeData, VolumeMount};
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
+
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Dir, OFlags, fstat, stat};
 use rustix::io::Errno;
 use rustix::mount::{MountAttrFlags, UnmountFlags, unmount};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
 use rustix::process::{Pid, WaitOptions, chdir, fchdir, waitpid};
-use std::os::fd::{AsFd, OwnedFd};
-use std::path::Path;
+
+use super::attributes::{DetachedMount, write_protection};
+use super::copy::{Syncing, fill_empty};
+use super::mount::{Fresh, attach, check_target, detached_tree};
+use super::overlay;
+use crate::container_root::{ContainerRoot, Leaf, is_directory};
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::selinux::{self, SelinuxLabels};
+use crate::state::ROOTFS_DIR;
+use crate::syscall::{self, Forked, MountAttributes, Scope};
+use crate::user_namespace::UserNamespace;
+use crate::volume::{FileSystem, VolumeData, VolumeMount};
 
 /// Time limit for mounting a file system. The server of a network file system may not respond.
 const MOUNT_MAX: Timespec = Timespec { tv_sec: 60, tv_nsec: 0 };
@@ -238,16 +240,17 @@ fn part(whole: &ContainerRoot, volume: &VolumeMount) -> Result<OwnedFd> {
     detached_tree(found).during(Step::Mount, target)
 }
 
-/// Fills empty volumes with the files of the image. The image must be the root of this process, with
-/// nothing mounted in it: otherwise a link in the image could lead to files of the kernel or of another
-/// volume.
+/// Fills empty volumes with the files of the image. The image must be the root of this process,
+/// with nothing mounted in it: otherwise a link in the image could lead to files of the kernel or
+/// of another volume.
 pub(super) fn fill(root: &ContainerRoot, volumes: &[OpenVolume<'_>]) -> Result<()> {
     for volume in volumes {
         let target = &volume.spec.target;
         if volume.spec.copy && volume.leaf == Leaf::Directory {
+            let syncing = if volume.is_external { Syncing::Required } else { Syncing::Skipped };
             match root.open(target.as_str(), OFlags::RDONLY | OFlags::DIRECTORY) {
                 Ok(files) if is_mount_point(root, &files) => {}
-                Ok(files) => fill_empty(&files, &volume.mount, volume.is_external)
+                Ok(files) => fill_empty(&files, &volume.mount, syncing)
                     .during(Step::Mount, format!("copy {target} of the image to its volume"))?,
                 Err(Errno::NOENT | Errno::NOTDIR) => {}
                 Err(errno) => return Err(RuntimeError::errno(Step::Mount, target, errno)),
@@ -257,8 +260,8 @@ pub(super) fn fill(root: &ContainerRoot, volumes: &[OpenVolume<'_>]) -> Result<(
     Ok(())
 }
 
-/// Whether a directory is like those that the runtime makes for mounts. It must not replace the owner that
-/// a user has given to an empty volume.
+/// Whether a directory is like those that the runtime makes for mounts. It must not replace the
+/// owner that a user has given to an empty volume.
 fn is_mount_point(root: &ContainerRoot, dir: &OwnedFd) -> bool {
     let check = || -> rustix::io::Result<bool> {
         let own = fstat(dir)?;

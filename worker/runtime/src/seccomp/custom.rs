@@ -20,8 +20,8 @@ use crate::syscall::FilterInstruction as Instruction;
 /// Maximum length of a filter, from linux/bpf_common.h.
 const INSTRUCTIONS_MAX: usize = 4096;
 
-/// First call of the x32 ABI, whose calls have other numbers than those of a profile's rules. No other
-/// architecture has such numbers.
+/// First call of the x32 ABI, whose calls have other numbers than those of a profile's rules. No
+/// other architecture has such numbers.
 const X32_CALLS: u32 = 0x4000_0000;
 
 // Operations, from linux/bpf_common.h.
@@ -54,7 +54,7 @@ pub(crate) fn compile(
         }
     }
     let otherwise = response(profile.default_action, profile.default_errno_ret);
-    // Programs replace calls that the kernel does not know, but not forbidden ones.
+    // Programs fall back to older calls after `ENOSYS`, but not after `EPERM`.
     let unknown = match profile.default_action {
         SeccompAction::Errno => ERRNO | libc::ENOSYS as u32,
         _ => otherwise,
@@ -118,7 +118,9 @@ fn has_compatibility(profile: &SeccompProfile) -> bool {
         ("SCMP_ARCH_X86_64", "SCMP_ARCH_X86")
     };
     let mut listed = profile.architectures.iter();
-    let mut mapped = { profile.arch_map.iter() }
+    let mut mapped = profile
+        .arch_map
+        .iter()
         .filter(|map| map.architecture == own)
         .flat_map(|map| &map.sub_architectures);
     listed.any(|name| name == compatible) || mapped.any(|name| name == compatible)

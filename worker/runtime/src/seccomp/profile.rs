@@ -12,7 +12,8 @@ pub(super) enum Class {
     /// Requires any of these capabilities.
     Needs(CapabilitySet),
     /// `socket` and `socketpair`: all address families except [`FAMILIES_REFUSED`]. `socketcall` of
-    /// 32-bit programs has the family in memory, which a filter cannot access: AppArmor rejects them there.
+    /// 32-bit programs has the family in memory, which a filter cannot access: AppArmor rejects
+    /// them there.
     Socket,
     /// `personality`: only values that do not weaken protections.
     Personality,

@@ -1,10 +1,12 @@
 //! The labels that the policy of the node defines for containers.
 
-use super::SelinuxLabels;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
+
 use types::container_spec::SelinuxContext;
+
+use super::SelinuxLabels;
 
 /// Number of categories in a policy.
 const CATEGORIES: u64 = 1024;

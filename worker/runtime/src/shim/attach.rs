@@ -13,7 +13,9 @@ use crate::syscall::{self, Forked};
 
 /// The connected clients. Each receives a copy of the output.
 #[derive(Default)]
-pub(super) struct AttachedClients(Vec<AttachedClient>);
+pub(super) struct AttachedClients {
+    all: Vec<AttachedClient>,
+}
 
 pub(super) struct AttachedClient {
     id: u64,
@@ -36,29 +38,29 @@ struct OutputCopy {
 
 impl AttachedClients {
     pub(super) fn add(&mut self, client: AttachedClient) -> Result<()> {
-        if self.0.len() >= ATTACHED_MAX {
+        if self.all.len() >= ATTACHED_MAX {
             let reason = format!("the limit of {ATTACHED_MAX} attached clients is reached");
             return Err(RuntimeError::refuse(Step::Stdio, "attach", reason));
         }
-        self.0.push(client);
+        self.all.push(client);
         Ok(())
     }
 
     pub(super) fn write(&mut self, stream: Stream, bytes: &[u8]) {
-        for client in &mut self.0 {
+        for client in &mut self.all {
             client.write(stream, bytes);
         }
     }
 
     /// Whether the program may continue to write.
     pub(super) fn has_room(&self) -> bool {
-        !self.0.iter().any(AttachedClient::has_rest)
+        !self.all.iter().any(AttachedClient::has_rest)
     }
 
     /// The events before which [`Self::advance`] has no effect.
     pub(super) fn events(&self) -> impl Iterator<Item = PollFd<'_>> {
         let inputs = self
-            .0
+            .all
             .iter()
             .filter(|client| client.ends_input)
             .map(|client| PollFd::new(&client.input, PollFlags::IN));
@@ -66,16 +68,16 @@ impl AttachedClients {
     }
 
     fn full_pipes(&self) -> impl Iterator<Item = PollFd<'_>> {
-        let copies = self.0.iter().flat_map(|client| [&client.output, &client.errors]);
+        let copies = self.all.iter().flat_map(|client| [&client.output, &client.errors]);
         let full = copies.filter(|copy| !copy.rest.is_empty());
         full.map(|copy| PollFd::new(&copy.pipe, PollFlags::OUT))
     }
 
-    /// Writes waiting output, and removes clients that are too slow or have disconnected. Returns whether
-    /// one of them has ended the program's input.
+    /// Writes waiting output, and removes clients that are too slow or have disconnected. Returns
+    /// whether one of them has ended the program's input.
     pub(super) fn advance(&mut self, clients: &mut Clients) -> bool {
         let mut has_ended_input = false;
-        self.0.retain_mut(|client| {
+        self.all.retain_mut(|client| {
             let is_behind = client.flush() && !client.is_awaited;
             if is_behind {
                 clients.response(client.id, &Reply::Disconnected);
@@ -90,22 +92,22 @@ impl AttachedClients {
         has_ended_input
     }
 
-    /// Writes the remaining output after the container has exited, and closes the pipes. Nothing waits for
-    /// clients that read slowly, so another process continues for them.
+    /// Writes the remaining output after the container has exited, and closes the pipes. Nothing
+    /// waits for clients that read slowly, so another process continues for them.
     pub(super) fn finish(&mut self) {
-        self.0.retain_mut(AttachedClient::flush);
-        if !self.0.is_empty()
+        self.all.retain_mut(AttachedClient::flush);
+        if !self.all.is_empty()
             && let Ok(Forked::Child) = syscall::fork()
         {
             self.finish_slowly();
             syscall::exit_now(0);
         }
-        self.0.clear();
+        self.all.clear();
     }
 
     fn finish_slowly(&mut self) {
         let own: Vec<BorrowedFd<'_>> = self
-            .0
+            .all
             .iter()
             .flat_map(|client| [&client.output.pipe, &client.errors.pipe, &client.input])
             .map(AsFd::as_fd)
@@ -114,19 +116,19 @@ impl AttachedClients {
         if syscall::close_all_but(&own).is_err() {
             return;
         }
-        while !self.0.is_empty() {
+        while !self.all.is_empty() {
             let mut full: Vec<_> = self.full_pipes().collect();
             if poll(&mut full, None).is_err_and(|errno| errno != Errno::INTR) {
                 return;
             }
-            self.0.retain_mut(AttachedClient::flush);
+            self.all.retain_mut(AttachedClient::flush);
         }
     }
 }
 
 impl AttachedClient {
-    /// Creates a client from the descriptors of [`Request::Attach`](crate::control::Request::Attach), and
-    /// sends it the program's input.
+    /// Creates a client from the descriptors of
+    /// [`Request::Attach`](crate::control::Request::Attach), and sends it the program's input.
     pub(super) fn new(
         id: u64,
         descriptors: Vec<OwnedFd>,
@@ -174,8 +176,7 @@ impl AttachedClient {
 impl OutputCopy {
     fn new(pipe: OwnedFd) -> Result<Self> {
         rustix::io::ioctl_fionbio(&pipe, true).during(Step::Stdio, "attach")?;
-        let rest = Vec::new();
-        Ok(Self { pipe, rest })
+        Ok(Self { pipe, rest: Vec::new() })
     }
 
     fn write(&mut self, mut bytes: &[u8]) {
@@ -184,7 +185,7 @@ impl OutputCopy {
                 Ok(count) => bytes = &bytes[count..],
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => break,
-                // The client has closed it.
+                // The client has closed the pipe.
                 Err(_) => return,
             }
         }

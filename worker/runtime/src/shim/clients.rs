@@ -1,13 +1,15 @@
 //! Connections of daemons to a shim.
 
-use crate::control::{REQUEST_BYTES_MAX, Reply, Request, line};
-use rustix::io::Errno;
 use std::io::{ErrorKind, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 
-/// Maximum number of connections; a daemon needs a few. Further ones wait. Those with the streams of
-/// programs have their own limits, so that they never delay the others.
+use rustix::io::Errno;
+
+use crate::control::{REQUEST_BYTES_MAX, Reply, Request, line};
+
+/// Maximum number of connections; a daemon needs a few. Further ones wait. Those with the streams
+/// of programs have their own limits, so that they never delay the others.
 const CLIENTS_MAX: usize = 64;
 
 #[derive(Default)]

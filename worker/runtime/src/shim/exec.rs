@@ -55,6 +55,7 @@ struct Exec {
     timed_out: bool,
 }
 
+/// The programs that were executed in the container and have not exited.
 #[derive(Default)]
 pub(super) struct Execs(Vec<Exec>);
 
@@ -67,7 +68,7 @@ impl Execs {
         args: Vec<String>,
         timeout_ms: u64,
     ) -> Result<()> {
-        self.check_limit(false, EXECS_MAX)?;
+        check_limit(self.0.iter().filter(|exec| !exec.is_spawned).count(), EXECS_MAX)?;
         let program = ExecSpec { args, ..ExecSpec::default() };
         let (pipe, streams) = discarding_streams()?;
         let exec = container.enter(client, &program, streams)?;
@@ -79,8 +80,8 @@ impl Execs {
         Ok(())
     }
 
-    /// Starts a program with the streams of the client, or without any. The client receives a response
-    /// when it was executed, and another one when it exits.
+    /// Starts a program with the streams of the client, or without any. The client receives a
+    /// response when it was executed, and another one when it exits.
     pub(super) fn spawn(
         &mut self,
         client: u64,
@@ -88,7 +89,7 @@ impl Execs {
         program: &ExecSpec,
         descriptors: Vec<OwnedFd>,
     ) -> Result<()> {
-        self.check_limit(true, SPAWNED_MAX)?;
+        check_limit(self.0.iter().filter(|exec| exec.is_spawned).count(), SPAWNED_MAX)?;
         let (pipe, streams) = match client_streams(program, descriptors)? {
             Some(streams) => (None, streams),
             None => {
@@ -99,15 +100,6 @@ impl Execs {
         let exec = container.enter(client, program, streams)?;
         self.0.push(Exec { is_spawned: true, pipe, ..exec });
         Ok(())
-    }
-
-    fn check_limit(&self, is_spawned: bool, max: usize) -> Result<()> {
-        let counted = self.0.iter().filter(|exec| exec.is_spawned == is_spawned);
-        if counted.count() < max {
-            return Ok(());
-        }
-        let reason = format!("the limit of {max} exec processes is reached");
-        Err(RuntimeError::refuse(Step::Exec, "exec process", reason))
     }
 
     /// The program that a client has spawned.
@@ -142,7 +134,7 @@ impl Execs {
             if exec.client.is_some_and(|id| !clients.is_connected(id)) {
                 exec.client = None;
                 exec.kill_at_ms = Some(now_ms + HANGUP_GRACE_MS);
-                // It may have exited.
+                // The program may have exited.
                 let _ = exec.signal(libc::SIGHUP);
             }
         }
@@ -168,7 +160,7 @@ impl Execs {
             exec.advance(clients);
             if !exec.timed_out && exec.kill_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
                 exec.timed_out = true;
-                // It may have exited.
+                // The program may have exited.
                 let _ = exec.signal(libc::SIGKILL);
             }
         }
@@ -216,8 +208,9 @@ impl Execs {
 }
 
 impl RunningContainer<'_> {
-    /// Creates a process in the cgroup of the container. With version 2, one that passes controllers to
-    /// nested cgroups admits no processes, so the program joins the init process in its cgroup.
+    /// Creates a process in the cgroup of the container. With version 2, one that passes
+    /// controllers to nested cgroups admits no processes, so the program joins the init process in
+    /// its cgroup.
     fn fork(&self) -> rustix::io::Result<Forked> {
         match syscall::clone3(0, self.cgroup.initial_cgroup()) {
             Err(Errno::BUSY) => {
@@ -265,6 +258,15 @@ impl RunningContainer<'_> {
             timed_out: false,
         })
     }
+}
+
+/// Refuses another program if `running` programs of its kind have reached their limit.
+fn check_limit(running: usize, max: usize) -> Result<()> {
+    if running < max {
+        return Ok(());
+    }
+    let reason = format!("the limit of {max} exec processes is reached");
+    Err(RuntimeError::refuse(Step::Exec, "exec process", reason))
 }
 
 /// Output that the shim reads, and the streams that write it.
@@ -320,8 +322,8 @@ impl Exec {
         }
     }
 
-    /// Starts the program when the entering process is ready, and notes when it is executed. This may
-    /// take long, because it resolves files of the container, and does not block the shim.
+    /// Starts the program when the entering process is ready, and notes when it is executed. This
+    /// may take long, because it resolves files of the container, and does not block the shim.
     fn advance(&mut self, clients: &mut Clients) {
         let Some(channel) = &self.channel else { return };
         match read_available_message(channel) {

@@ -1,8 +1,10 @@
-//! Ends a pause for which the daemon no longer cares, because it has ended or hangs. `client/hold.rs` is its part.
+//! Ends a pause that the daemon no longer extends, because it has exited or hangs. See
+//! `client/hold.rs` for the daemon's part.
+
+use std::time::SystemTime;
 
 use crate::cgroup::Cgroup;
 use crate::state::HELD_FILE;
-use std::time::SystemTime;
 
 /// The container continues if the marker has not changed between two checks with this distance.
 const CHECK_INTERVAL_MS: u64 = 10_000;
@@ -29,10 +31,11 @@ impl HoldWatch {
         let Some((before, _)) = self.seen.take_if(|(_, deadline_ms)| *deadline_ms <= now_ms) else {
             return;
         };
-        // The marker goes first, so that a slow daemon never takes running programs for paused.
+        // The marker is removed first, so that a slow daemon never considers running programs
+        // paused.
         if touched_at() == Some(before) && std::fs::remove_file(HELD_FILE).is_ok() {
             // The container may have ended.
-            let _ = cgroup.pause(false);
+            let _ = cgroup.set_paused(false);
         }
         self.look(now_ms);
     }

@@ -1,5 +1,19 @@
 //! Creates a container up to the execution of its program.
 
+use std::io::ErrorKind;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::os::unix::net::UnixListener;
+use std::path::Path;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{FlockOperation, Mode, OFlags, open};
+use rustix::io::Errno;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
+use rustix::pipe::{PipeFlags, pipe_with};
+use rustix::process::{Pid, WaitOptions, umask, waitpid};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
 use crate::cgroup::{Cgroup, Hierarchies};
 use crate::control::PROTOCOL;
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
@@ -15,20 +29,7 @@ use crate::state::{
     SOCKET_FILE, STATE_FILE, ShimConfig, StoredFiles, UPPER_DIR, WORK_DIR,
 };
 use crate::syscall::{self, Forked};
-use crate::user_namespace::{UserNamespace, host_id};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::FlockOperation;
-use rustix::fs::{Mode, OFlags, open};
-use rustix::io::Errno;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
-use rustix::pipe::{PipeFlags, pipe_with};
-use rustix::process::{Pid, WaitOptions, umask, waitpid};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use std::io::ErrorKind;
-use std::os::fd::{AsFd as _, OwnedFd};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
-use std::os::unix::net::UnixListener;
-use std::path::Path;
+use crate::user_namespace::{OwnNetwork, UserNamespace, host_id};
 
 /// A created container with the resources for supervising it.
 pub(super) struct Launched {
@@ -45,17 +46,17 @@ pub(super) struct Launched {
 
 /// Creates the container whose directory is the working directory. On errors only that directory
 /// remains.
-pub(super) fn launch(config: &ShimConfig, private: &ContainerSecrets) -> Result<Launched> {
-    umask(rustix::fs::Mode::from_raw_mode(0o022));
+pub(super) fn launch(config: &ShimConfig, secrets: &ContainerSecrets) -> Result<Launched> {
+    umask(Mode::from_raw_mode(0o022));
     make_dirs(config)?;
-    // Until the container is visible to processes that change its files.
+    // The lock keeps copies out of the writable layer until they can see that the container runs.
     let _files = lock_files(Path::new("."), FlockOperation::NonBlockingLockExclusive)?;
     rootfs::write_etc(config, &init::hostname(config))?;
     let hierarchies = Hierarchies::detect()?;
     let parent = &config.cgroup_parent;
     let id = &config.id;
     let cgroup = Cgroup::create(&hierarchies, parent, id, &config.spec.resources)?;
-    match launch_in(config, private, &hierarchies, &cgroup) {
+    match launch_in(config, secrets, &hierarchies, &cgroup) {
         Ok(Parts { pid, channel, stdin, stdout, stderr, listener }) => {
             Ok(Launched { pid, cgroup, channel, stdin, stdout, stderr, listener })
         }
@@ -79,12 +80,12 @@ struct Parts {
 
 fn launch_in(
     config: &ShimConfig,
-    private: &ContainerSecrets,
+    secrets: &ContainerSecrets,
     hierarchies: &Hierarchies,
     cgroup: &Cgroup,
 ) -> Result<Parts> {
-    let stdout = pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe")?;
-    let stderr = pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe")?;
+    let (stdout, their_stdout) = pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe")?;
+    let (stderr, their_stderr) = pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe")?;
     let file_systems = rootfs::mount_file_systems(&config.spec.volumes)?;
     let keeps_input = config.spec.open_stdin && !config.spec.tty;
     let (their_stdin, stdin) = keeps_input
@@ -95,29 +96,29 @@ fn launch_in(
     let (channel, theirs) =
         socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
             .during(Step::Shim, "channel")?;
-    let has_network = config.spec.network == Namespace::Own;
-    let user_namespace =
-        config.ids.map(|ids| UserNamespace::create(ids, has_network)).transpose()?;
+    let network =
+        if config.spec.network == Namespace::Own { OwnNetwork::Yes } else { OwnNetwork::No };
+    let user_namespace = config.ids.map(|ids| UserNamespace::create(ids, network)).transpose()?;
     let flags = new_namespaces(&config.spec, user_namespace.is_some());
     let clone = || syscall::clone3(flags, cgroup.initial_cgroup());
     let forked = clone_in(&config.spec.pid, clone).during(Step::Clone, "init process")?;
     let pid = match forked {
         Forked::Child => Init {
             config,
-            private,
+            secrets,
             cgroup,
             hierarchies,
             file_systems: &file_systems,
             user_namespace: user_namespace.as_ref(),
             channel: theirs,
             stdin: their_stdin,
-            stdout: stdout.1,
-            stderr: stderr.1,
+            stdout: their_stdout,
+            stderr: their_stderr,
         }
         .run(),
         Forked::Parent(pid) => pid,
     };
-    drop((theirs, their_stdin, stdout.1, stderr.1, user_namespace));
+    drop((theirs, their_stdin, their_stdout, their_stderr, user_namespace));
     let published = wait_ready(&channel, pid).and_then(|terminal| Ok((terminal, publish(pid)?)));
     match published {
         Ok((terminal, listener)) => Ok(Parts {
@@ -125,12 +126,12 @@ fn launch_in(
             channel,
             stdin,
             // The terminal receives all output.
-            stdout: terminal.unwrap_or(stdout.0),
-            stderr: stderr.0,
+            stdout: terminal.unwrap_or(stdout),
+            stderr,
             listener,
         }),
         Err(fault) => {
-            // It may have exited; in either case it is reaped.
+            // The init process may have exited; in either case it is reaped.
             let _ = syscall::kill(pid, libc::SIGKILL);
             let _ = Pid::from_raw(pid).map(|pid| waitpid(Some(pid), WaitOptions::empty()));
             Err(fault)
@@ -138,7 +139,8 @@ fn launch_in(
     }
 }
 
-/// Flags for the namespaces that the init process has for itself. A user namespace has its own network.
+/// Flags for the namespaces that the init process has for itself. A user namespace has its own
+/// network.
 fn new_namespaces(spec: &RuntimeSpec, has_user_namespace: bool) -> i32 {
     let has_network = spec.network == Namespace::Own && !has_user_namespace;
     let flags = [
@@ -152,8 +154,8 @@ fn new_namespaces(spec: &RuntimeSpec, has_user_namespace: bool) -> i32 {
     own.fold(0, |flags, (_, flag)| flags | flag)
 }
 
-/// Creates a process in a PID namespace, which only new processes enter. Later ones of the shim do not
-/// belong to it: they would end with the container that it is from.
+/// Creates a process in a PID namespace, which only new processes enter. The shim then returns to
+/// its own namespace: otherwise its later children would end with the other container.
 fn clone_in(
     namespace: &Namespace,
     clone: impl FnOnce() -> rustix::io::Result<Forked>,
@@ -203,8 +205,8 @@ pub(super) fn read_available_message(
     is_ready.then(|| read_message(channel))
 }
 
-/// Returns the next message of a process that is about to execute a program; `None` after it has closed
-/// the socket.
+/// Returns the next message of a process that is about to execute a program; `None` after it has
+/// closed the socket.
 pub(super) fn read_message(channel: &OwnedFd) -> rustix::io::Result<Option<Message>> {
     receive_message(channel, &mut Vec::new())
 }
@@ -241,7 +243,8 @@ fn publish(pid: i32) -> Result<UnixListener> {
     let process = |pid: i32| Process::of_pid(pid).during(Step::Shim, format!("process {pid}"));
     let state = ContainerProcesses { protocol: PROTOCOL, shim: process(own)?, init: process(pid)? };
     state::write(here, STATE_FILE, &state)?;
-    let before = umask(rustix::fs::Mode::from_raw_mode(0o177));
+    // The socket gets the mode 0600.
+    let before = umask(Mode::from_raw_mode(0o177));
     let listener = UnixListener::bind(SOCKET_FILE).during(Step::Shim, SOCKET_FILE);
     umask(before);
     let listener = listener?;
@@ -278,7 +281,7 @@ fn make_dirs(config: &ShimConfig) -> Result<()> {
     }
     make_upper(Path::new("."), config)?;
     if config.spec.storage_bytes.is_some() {
-        // New files are made there first.
+        // Overlayfs creates new files in the work directory first, so it needs the same quota.
         quota::share(Path::new(WORK_DIR), Path::new(UPPER_DIR))?;
     }
     Ok(())

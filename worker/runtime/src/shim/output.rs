@@ -1,10 +1,12 @@
 //! Copies the container's output from its pipes to its log and to attached clients.
 
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+use rustix::io::Errno;
+
 use super::attach::{AttachedClient, AttachedClients};
 use crate::log::{LineSplitter, OutputLog, Records, Stream};
 use crate::syscall;
-use rustix::io::Errno;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 /// Bytes per read, the default size of a pipe.
 const READ_BYTES: usize = 64 << 10;
@@ -83,8 +85,8 @@ impl Output {
         let size = self.pipe().map(rustix::pipe::fcntl_getpipe_size);
         // A terminal has no size, and holds less.
         let mut left = size.and_then(Result::ok).unwrap_or(LARGE_PIPE_BYTES);
-        // The pipe is not closed if the container has passed it to another one, which can continue to
-        // write.
+        // The pipe is not closed if the container has passed it to another one, which can continue
+        // to write.
         while let count @ 1.. = self.pump(buffers, log, attached)
             && left > count
         {

@@ -1,5 +1,14 @@
 //! Supervises a container from its creation to its exit.
 
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
+use rustix::process::{WaitOptions, WaitStatus, wait};
+use types::container_spec::Signal;
+
 use super::SIGNALS;
 use super::attach::{AttachedClient, AttachedClients};
 use super::clients::{ClientRequest, Clients};
@@ -15,13 +24,6 @@ use crate::log::{OutputLog, Stream};
 use crate::spec::Namespace;
 use crate::state::{self, EXIT_FILE, ExitStatus, LOG_DIR, SOCKET_FILE, ShimConfig};
 use crate::syscall;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::io::Errno;
-use rustix::process::{WaitOptions, WaitStatus, wait};
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::net::UnixListener;
-use std::path::{Path, PathBuf};
-use types::container_spec::Signal;
 
 /// Delay after a start or output until unused memory is returned to the system.
 const TRIM_AFTER_MS: u64 = 1000;
@@ -96,7 +98,7 @@ impl Supervisor {
         let now_ms = syscall::monotonic_ms();
         if is_due(self.kill_at_ms, now_ms) {
             self.kill_at_ms = None;
-            // It may have exited.
+            // The init process may have exited.
             let _ = syscall::kill(self.pid, libc::SIGKILL);
         }
         if is_due(self.trim_at_ms, now_ms) {
@@ -324,7 +326,7 @@ impl Supervisor {
     /// Records and reports the exit status, and cleans up.
     fn end(mut self, status: WaitStatus) -> Result<()> {
         if self.config.spec.pid != Namespace::Own {
-            // Otherwise the kernel has killed the other processes.
+            // The kernel only kills the other processes if the container has its own PID namespace.
             let _ = self.cgroup.kill();
         }
         for output in &mut self.outputs {
@@ -337,7 +339,8 @@ impl Supervisor {
             self.listen_to_init();
         }
         let status = self.exit_status(status);
-        // On a full disk it cannot be recorded, but still be reported to connected clients.
+        // On a full disk the status cannot be recorded, but it is still reported to connected
+        // clients.
         let written = state::write_first(Path::new("."), EXIT_FILE, &status);
         for client in std::mem::take(&mut self.starters) {
             let reply = match &status.error {

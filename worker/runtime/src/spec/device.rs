@@ -33,7 +33,8 @@ pub struct DeviceRule {
 /// Formats the rule as in version 1's `devices.allow`.
 impl std::fmt::Display for DeviceRule {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let number = |number: Option<u32>| number.map_or("*".to_owned(), |one| one.to_string());
+        let number =
+            |number: Option<u32>| number.map_or("*".to_owned(), |number| number.to_string());
         let kind = match self.kind {
             DeviceKind::Character => 'c',
             DeviceKind::Block => 'b',

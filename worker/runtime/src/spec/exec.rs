@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{CapabilityChanges, RuntimeSpec};
 
-/// A program for a running container. Its user, environment, directory and restrictions are those of
-/// the container's own program, except for these changes.
+/// A program for a running container. Its user, environment, directory and restrictions are those
+/// of the container's own program, except for these changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExecSpec {

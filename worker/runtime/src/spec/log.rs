@@ -1,8 +1,9 @@
 //! Destinations of the output of a container.
 
-use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
 use types::log_driver::{LogFiles, SyslogFormat, SyslogTls};
 
 /// Destinations of the output of a container.

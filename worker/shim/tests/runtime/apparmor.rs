@@ -1,9 +1,10 @@
 //! The AppArmor profile of containers. The host must have loaded it.
 
-use crate::harness::Host;
 use runtime::RuntimeSpec;
 use runtime::spec::CapabilityChanges;
 use test_machine::{TIMEOUT, skip, with_timeout};
+
+use crate::harness::Host;
 
 /// A host with the profile.
 fn host() -> Option<Host> {
@@ -71,8 +72,8 @@ async fn own_profile_confines_all_programs() {
     assert_eq!(executed.unwrap().output, expected);
 }
 
-/// The profile protects the host without the other defenses: the container has all capabilities, and
-/// nothing in `/proc` is masked or read-only.
+/// The profile protects the host without the other defenses: the container has all capabilities,
+/// and nothing in `/proc` is masked or read-only.
 #[tokio::test]
 async fn profile_protects_the_kernel() {
     let Some(host) = host() else { return };

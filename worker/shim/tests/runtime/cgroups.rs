@@ -1,12 +1,14 @@
 //! Containers with nested cgroups, and with other cgroup mounts: only version 2, and hidden as by
 //! `ip netns exec`. A test of mounts runs itself again in a mount namespace with them.
 
-use crate::harness::{Host, has_cgroup_v1, is_inside};
-use runtime::spec::{CapabilityChanges, Resources};
-use runtime::{RuntimeSpec, Step};
 use std::process::Command;
 use std::time::Duration;
+
+use runtime::spec::{CapabilityChanges, Resources};
+use runtime::{RuntimeSpec, Step};
 use test_machine::{until, with_timeout};
+
+use crate::harness::{Host, has_cgroup_v1, is_inside};
 
 #[tokio::test]
 async fn containers_run_with_cgroup_version_2_only() {
@@ -74,8 +76,8 @@ async fn hidden_cgroup_hierarchies_are_handled() {
     with_timeout(container.remove()).await.unwrap();
 }
 
-/// As in Docker in Docker and with systemd. With version 2, the kernel admits no process to a cgroup that
-/// passes controllers to its children.
+/// As in Docker in Docker and with systemd. With version 2, the kernel admits no process to a
+/// cgroup that passes controllers to its children.
 #[tokio::test]
 async fn programs_enter_a_container_with_nested_cgroups() {
     let Some(host) = Host::new() else { return };

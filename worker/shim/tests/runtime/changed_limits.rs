@@ -1,10 +1,12 @@
 //! Limits that change while a container runs, and those that a node does not support.
 
-use crate::harness::{Host, has_cgroup_v1};
+use std::os::unix::fs::MetadataExt as _;
+
 use runtime::spec::{CpuQuota, IoKind, IoLimit, Resources};
 use runtime::{RuntimeSpec, Unsupported};
-use std::os::unix::fs::MetadataExt as _;
 use test_machine::{skip, with_timeout};
+
+use crate::harness::{Host, has_cgroup_v1};
 
 /// Reads a control file of the container `c`, by its names in version 1 and version 2.
 fn read(host: &Host, [v1, v2]: [&str; 2]) -> String {

@@ -1,14 +1,16 @@
 //! Runs the same bundle with this runtime, crun and runc, and compares the view from inside.
 
-use crate::harness::Host;
+use std::path::Path;
+use std::process::Command;
+
 use runtime::RuntimeSpec;
 use runtime::spec::{
     CpuQuota, DeviceKind, DeviceNode, DeviceRule, IoKind, IoLimit, Resources, Rlimit, Seccomp,
 };
 use serde_json::{Value, json};
-use std::path::Path;
-use std::process::Command;
 use test_machine::{busybox, skip};
+
+use crate::harness::Host;
 
 /// Checks in sections `== name`. Known differences of crun are left out: it creates `/dev/core`
 /// without `/proc/kcore`, and leaves the tmpfs on `/sys/fs/cgroup` writable.

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use crate::harness::Host;
 use runtime::spec::{ExecSpec, MountSource, Resources, RuntimeMount, RuntimeSpec, TerminalSize};
 use runtime::state::{ContainerProcesses, STATE_FILE};
 use runtime::{Container, Error, ExecEvent, ExecProcess, ExecResult, Step};
 use test_machine::{TIMEOUT, until, with_timeout};
+
+use crate::harness::Host;
 
 async fn exec(container: &Container, script: &str) -> ExecResult {
     let args = ["sh", "-c", script].map(String::from);
@@ -289,7 +290,8 @@ async fn spawned_program_ends_with_its_connection_unless_it_is_detached() {
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let with_terminal =
         |script: &str| ExecSpec { terminal: Some(TerminalSize::default()), ..sh(script) };
-    // A program whose output is not read would block. The last `;` keeps its shell from being counted.
+    // A program whose output is not read would block. The last `;` keeps its shell from being
+    // counted.
     let busy = "seq 1 100000; exec sleep 992;";
     container.spawn_detached(&sh(busy)).await.unwrap();
     let detached = container.spawn_detached(&with_terminal(busy)).await;

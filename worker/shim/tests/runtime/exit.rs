@@ -1,11 +1,13 @@
 //! Start and end of containers: exit codes, signals, grace periods, invalid programs.
 
-use crate::harness::{Host, read_log};
+use std::time::{Duration, Instant};
+
 use runtime::control::Phase;
 use runtime::log::Stream;
 use runtime::{Error, Step};
-use std::time::{Duration, Instant};
 use test_machine::{until, with_timeout};
+
+use crate::harness::{Host, read_log};
 
 #[tokio::test]
 async fn exit_code_and_output_are_kept() {

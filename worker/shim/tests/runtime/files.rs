@@ -1,24 +1,33 @@
 //! Copies of files from and to containers, which can change every path meanwhile.
 
-use crate::harness::Host;
-use crate::volumes::{Racer, directory, is_empty, volume};
-use runtime::files::{FileError, FileRequest};
-use runtime::volume::{VolumeData, VolumeMount};
-use runtime::{Container, Error, RuntimeSpec};
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::symlink;
 use std::path::Path;
+
+use runtime::files::{FileError, FileRequest};
+use runtime::volume::{VolumeData, VolumeMount};
+use runtime::{Container, Error, RuntimeSpec};
 use test_machine::{TIMEOUT, until, with_timeout};
+
+use crate::harness::Host;
+use crate::volumes::{Racer, directory, is_empty, volume};
 
 fn read(path: &str) -> FileRequest {
     FileRequest::Read { path: path.to_owned(), follow_link: false, name: String::new() }
 }
 
-fn write(path: &str, keep_owners: bool) -> FileRequest {
+/// The owners of the files that a request writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Owners {
+    OfArchive,
+    Root,
+}
+
+fn write(path: &str, owners: Owners) -> FileRequest {
     FileRequest::Write {
         path: path.to_owned(),
-        keep_owners,
+        keep_owners: owners == Owners::OfArchive,
         keep_kinds: true,
         owner: String::new(),
     }
@@ -111,10 +120,10 @@ async fn files_are_those_that_the_container_sees() {
     assert_eq!((&*link.name, &*link.link_target), ("link", "/data/file"));
 
     let new = archive("sub/new", "new");
-    send(&container, &write("/data", false), &new).await.unwrap();
-    send(&container, &write("/dir", true), &archive("kept", "")).await.unwrap();
+    send(&container, &write("/data", Owners::Root), &new).await.unwrap();
+    send(&container, &write("/dir", Owners::OfArchive), &archive("kept", "")).await.unwrap();
     // Something is mounted on this file.
-    send(&container, &write("/etc", false), &archive("hostname", "changed")).await.unwrap();
+    send(&container, &write("/etc", Owners::Root), &archive("hostname", "changed")).await.unwrap();
     let script =
         "stat -c '%u %a %n' /data/sub/new /data/kept; cat /etc/hostname; ls -A /etc | grep -c copy";
     let expected = "0 755 /data/sub/new\n1000 4755 /data/kept\nchanged0\n";
@@ -130,7 +139,7 @@ async fn files_are_those_that_the_container_sees() {
         ("/data", &self::archive("sub", ""), "cannot overwrite a directory"),
         ("/data", &self::archive("../x", ""), "leads out of the archive"),
     ] {
-        let refused = refusal(send(&container, &write(path, false), archive).await);
+        let refused = refusal(send(&container, &write(path, Owners::Root), archive).await);
         assert!(refused.contains(expected), "{path}: {refused}");
     }
     with_timeout(container.remove()).await.unwrap();
@@ -156,7 +165,7 @@ async fn copies_stay_in_a_container_that_changes_paths() {
         let _racer = Racer::start(shared.join("a"), shared.join("b"));
         for _ in 0..50 {
             // A copy may fail because of the race, but must not use files of the host.
-            let _ = send(&container, &write("/shared/a", true), &new).await;
+            let _ = send(&container, &write("/shared/a", Owners::OfArchive), &new).await;
             let found = output(&container, &read("/shared/a/secret")).await;
             if let Ok(found) = found {
                 assert_eq!(entries(&found)["secret"].1, "own");
@@ -239,7 +248,7 @@ async fn files_of_exited_containers_remain_accessible() {
     let found = entries(&output(&container, &read("/data/.")).await.unwrap());
     assert_eq!(found["./file"].1, "data");
     for path in ["/", "/data"] {
-        send(&container, &write(path, false), &archive("new", path)).await.unwrap();
+        send(&container, &write(path, Owners::Root), &archive("new", path)).await.unwrap();
         let found = output(&container, &read(&format!("{path}/new"))).await.unwrap();
         assert_eq!(entries(&found)["new"], (0, path.to_owned()));
     }
@@ -256,7 +265,7 @@ async fn interrupted_copies_leave_the_previous_file() {
     sh(&container, "mkdir /dir; echo old > /dir/file").await;
     let size = 10 << 20;
     let archive = archive("file", &"x".repeat(size));
-    let mut transfer = container.transfer_files(&write("/dir", false)).unwrap();
+    let mut transfer = container.transfer_files(&write("/dir", Owners::Root)).unwrap();
     let mut input = transfer.take_input().unwrap();
     input.write_all(&archive[..size / 2]).unwrap();
     drop((input, transfer));

@@ -1,12 +1,13 @@
 //! An environment for containers: state directory, cgroups and image, removed at the end.
 
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use runtime::log::{LineEnd, Reader, Start, Stream};
 use runtime::spec::RuntimeSpec;
 use runtime::user_namespace::IdRange;
 use runtime::{Container, Error, ExitStatus, ProgramSource, Runtime, RuntimeOptions};
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
 use test_machine::{busybox, has_containers, leftovers, skip, with_timeout};
 
 /// Set while the tests run again with user namespaces.
@@ -213,11 +214,12 @@ pub(crate) fn read_log(dir: &Path, stream: Stream) -> String {
     String::from_utf8(text).expect("text")
 }
 
-/// A script that creates a socket with `socketcall`, like old 32-bit programs. Its exit code is the error
-/// number.
+/// A script that creates a socket with `socketcall`, like old 32-bit programs. Its exit code is the
+/// error number.
 #[cfg(target_arch = "x86_64")]
 pub(crate) fn socketcall(family: u32) -> String {
-    // An ELF header, a program header, and instructions that use the number of arguments as the family.
+    // An ELF header, a program header, and instructions that use the number of arguments as the
+    // family.
     const PROGRAM: &str = "\
         7f454c4601010100000000000000000002000300010000005480040834000000000000000000000034002000\
         01000000000000000100000000000000008004080080040871000000710000000500000000100000\

@@ -1,13 +1,15 @@
 //! Malicious images and volumes. Each attack has worked against some runtime.
 
-use crate::harness::Host;
-use runtime::spec::{CapabilityChanges, MountSource, Propagation, RuntimeMount};
-use runtime::{RuntimeSpec, Step};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use runtime::spec::{CapabilityChanges, MountSource, Propagation, RuntimeMount};
+use runtime::{RuntimeSpec, Step};
 use test_machine::{until, with_timeout};
+
+use crate::harness::Host;
 
 /// A layer with links on top of the image.
 fn layer(host: &Host, name: &str, links: &[(&str, &str)]) -> Vec<PathBuf> {
@@ -171,8 +173,8 @@ async fn numeric_users_are_numbers() {
     }
 }
 
-/// A `/etc` that leads out of the image is resolved inside it, for reading users and for mounting the
-/// generated files (the class of CVE-2026-41579).
+/// A `/etc` that leads out of the image is resolved inside it, for reading users and for mounting
+/// the generated files (the class of CVE-2026-41579).
 #[tokio::test]
 async fn symlinked_etc_stays_inside() {
     let Some(host) = Host::new() else { return };

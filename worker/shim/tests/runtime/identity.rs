@@ -1,8 +1,9 @@
 //! User IDs, capabilities and other privileges of containers.
 
-use crate::harness::Host;
 use runtime::spec::{CapabilityChanges, Rlimit, Seccomp};
 use runtime::{RuntimeSpec, Step};
+
+use crate::harness::Host;
 
 fn names(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| String::from(*name)).collect()

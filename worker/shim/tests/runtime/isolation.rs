@@ -1,24 +1,29 @@
 //! Isolation: a container sees its own namespaces and file system, and only the requested parts of
 //! the host.
 
-use crate::harness::{Host, is_inside};
+use std::path::Path;
+
 use runtime::Step;
 use runtime::spec::{
     Dns, HostEntry, MountSource, Namespace, Propagation, RuntimeMount, RuntimeSpec,
 };
-use std::path::Path;
 use test_machine::with_timeout;
 
-fn bind(source: &Path, target: &str, readonly: bool) -> RuntimeMount {
-    let path = source.to_owned();
+use crate::harness::{Host, is_inside};
+
+fn bind(source: &Path, target: &str) -> RuntimeMount {
     let source = MountSource::Bind {
-        path,
+        path: source.to_owned(),
         propagation: Propagation::Private,
         recursive: true,
         writable_below: false,
         relabel: Default::default(),
     };
-    RuntimeMount { target: target.into(), source, readonly }
+    RuntimeMount { target: target.into(), source, readonly: false }
+}
+
+fn read_only_bind(source: &Path, target: &str) -> RuntimeMount {
+    RuntimeMount { readonly: true, ..bind(source, target) }
 }
 
 fn tmpfs(target: &str, size_bytes: Option<u64>, mode: Option<u32>) -> RuntimeMount {
@@ -117,10 +122,10 @@ async fn tmpfs_and_bind_mounts_have_their_options() {
     std::fs::write(shared.join("file"), "of the machine").unwrap();
     let spec = RuntimeSpec {
         mounts: vec![
-            bind(&shared, "/data/deep", false),
+            bind(&shared, "/data/deep"),
             tmpfs("/data", Some(1 << 20), Some(0o750)),
-            bind(&shared, "/fixed", true),
-            bind(&shared.join("file"), "/etc/one", true),
+            read_only_bind(&shared, "/fixed"),
+            read_only_bind(&shared.join("file"), "/etc/one"),
         ],
         ..host.sh(
             "stat -c %a /data; df -k /data | tail -n 1 | sed 's/ \\+/ /g' | grep -o '^[^ ]* [0-9]*'; \
@@ -138,8 +143,8 @@ async fn tmpfs_and_bind_mounts_have_their_options() {
     assert_eq!(std::fs::read_to_string(shared.join("new")).unwrap(), "new\n");
     assert!(!shared.join("x").exists());
     for (mount, words) in [
-        (bind(Path::new("/nonexistent"), "/x", false), "/nonexistent"),
-        (bind(Path::new("relative"), "/x", false), "absolute"),
+        (bind(Path::new("/nonexistent"), "/x"), "/nonexistent"),
+        (bind(Path::new("relative"), "/x"), "absolute"),
         (tmpfs("/proc/x", None, None), "/proc"),
         (tmpfs("/", None, None), "root directory"),
         (tmpfs("/bin/sh/x", None, None), "Not a directory"),
@@ -166,7 +171,7 @@ async fn readonly_bind_includes_submounts() {
         .await;
     let source = format!("/proc/{}/root/srv", provider.pid());
     for (recursive, expected) in [(true, "Read-only"), (false, "")] {
-        let mut mount = bind(Path::new(&source), "/lent", true);
+        let mut mount = read_only_bind(Path::new(&source), "/lent");
         mount.source = MountSource::Bind {
             path: source.clone().into(),
             propagation: Propagation::Private,

@@ -1,11 +1,12 @@
 //! Resource limits of containers, with the host's cgroup version.
 
-use crate::harness::{Host, has_cgroup_v1};
 use runtime::spec::{CpuQuota, Resources};
 use runtime::{RuntimeSpec, Step};
 use rustix::process::Resource;
 use rustix::thread::CapabilitySet;
 use test_machine::{skip, with_timeout};
+
+use crate::harness::{Host, has_cgroup_v1};
 
 #[tokio::test]
 async fn memory_limit_is_reported_as_out_of_memory() {
@@ -153,8 +154,8 @@ async fn containers_leave_resources_for_the_host() {
     with_timeout(container.remove()).await.unwrap();
 }
 
-/// Java before 25 ignores all limits if one of these hierarchies is missing. With version 2 it needs
-/// the mount only.
+/// Java before 25 ignores all limits if one of these hierarchies is missing. With version 2 it
+/// needs the mount only.
 #[tokio::test]
 async fn java_detects_container_limits() {
     let Some(host) = Host::new() else { return };

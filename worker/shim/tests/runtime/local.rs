@@ -1,4 +1,5 @@
-//! Several runs, shared namespaces, pauses and new limits: only containers without a service use them.
+//! Several runs, shared namespaces, pauses and new limits: only containers without a service use
+//! them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -104,13 +105,13 @@ async fn container_pauses_and_gets_new_limits() {
     let container = host.start("c", &host.sh("while :; do echo x; sleep 0.01; done")).await;
     let lines = || read_log(&container.log_dir(), Stream::Stdout).len();
     until("output", async || lines() > 0).await;
-    with_timeout(container.pause(true)).await.unwrap();
+    with_timeout(container.set_paused(true)).await.unwrap();
     // The shim may still write what it has received.
     tokio::time::sleep(Duration::from_millis(200)).await;
     let before = lines();
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(lines(), before);
-    with_timeout(container.pause(false)).await.unwrap();
+    with_timeout(container.set_paused(false)).await.unwrap();
     until("more output", async || lines() > before).await;
 
     let limits =
@@ -124,7 +125,7 @@ async fn container_pauses_and_gets_new_limits() {
     let memory = read("memory.max").or_else(|| read("memory.limit_in_bytes"));
     assert_eq!(memory.unwrap(), format!("{}\n", 64 << 20));
     // A paused container can be removed.
-    with_timeout(container.pause(true)).await.unwrap();
+    with_timeout(container.set_paused(true)).await.unwrap();
     with_timeout(container.remove()).await.unwrap();
 }
 
@@ -243,9 +244,9 @@ async fn paused_container_continues_to_its_end() {
     let Some(host) = Host::new() else { return };
     for _ in 0..test_machine::short_or_long(10, 100) {
         let container = host.start("c", &host.sh("sleep 1000")).await;
-        with_timeout(container.pause(true)).await.unwrap();
+        with_timeout(container.set_paused(true)).await.unwrap();
         with_timeout(container.signal(libc::SIGKILL)).await.unwrap();
-        let continued = with_timeout(container.pause(false)).await;
+        let continued = with_timeout(container.set_paused(false)).await;
         assert!(matches!(continued, Ok(()) | Err(runtime::Error::Ended(_))), "{continued:?}");
         with_timeout(container.remove()).await.unwrap();
     }

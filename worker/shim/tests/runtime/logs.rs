@@ -1,17 +1,19 @@
 //! Log files, and log servers that are slow, restarted or never read.
 
-use crate::harness::{Host, read_log};
-use runtime::log::Stream;
-use runtime::spec::{LogAddress, LogFormat, LogOptions, LogReceiver};
-use runtime::state::{ContainerProcesses, STATE_FILE};
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Seek as _};
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
+
+use runtime::log::Stream;
+use runtime::spec::{LogAddress, LogFormat, LogOptions, LogReceiver};
+use runtime::state::{ContainerProcesses, STATE_FILE};
 use test_machine::{until, with_timeout};
 use types::log_driver::SyslogFormat;
+
+use crate::harness::{Host, read_log};
 
 /// Logs to a socket in the native protocol of journald, with a copy in files.
 fn journald(socket: &Path, fields: &[(&str, &str)]) -> LogOptions {
@@ -97,8 +99,8 @@ async fn journald_receives_fields_and_large_messages() {
 async fn slow_server_delays_the_container_but_not_the_shim() {
     const LINES: usize = 1500;
     let Some(host) = Host::new() else { return };
-    // Together, the lines are longer than the pipe, which grows to 1 MiB. Few long ones, because the
-    // test also runs on emulated machines.
+    // Together, the lines are longer than the pipe, which grows to 1 MiB. Few long ones, because
+    // the test also runs on emulated machines.
     let padding = "x".repeat(1000);
     let path = host.dir.path().join("journal");
     let socket = UnixDatagram::bind(&path).unwrap();

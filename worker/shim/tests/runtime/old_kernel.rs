@@ -1,12 +1,14 @@
 //! Linux 5.10, imitated by a seccomp filter that removes the system call `mount_setattr`.
 #![expect(unsafe_code, reason = "no safe library loads a seccomp filter")]
 
-use crate::harness::{Host, is_inside};
+use std::process::Command;
+
 use runtime::ContentFile;
 use runtime::spec::{MountSource, Propagation, RuntimeMount, RuntimeSpec};
 use rustix::fs::{Mode, OFlags, openat};
 use rustix::io::Errno;
-use std::process::Command;
+
+use crate::harness::{Host, is_inside};
 
 /// Applies to this thread, and to the threads and processes that it starts.
 fn remove_mount_setattr() {

@@ -1,7 +1,8 @@
 //! Machines with pages of 16 or 64 KiB.
 
-use crate::harness::Host;
 use runtime::ContentFile;
+
+use crate::harness::Host;
 
 #[test]
 fn secrets_fit_with_large_pages() {

@@ -1,11 +1,13 @@
 //! Removal of what a malicious container creates: deep trees, deep cgroups and busy files.
 
-use crate::harness::{Host, is_inside};
-use runtime::Runtime;
-use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat};
 use std::path::Path;
 use std::process::Command;
+
+use runtime::Runtime;
+use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat};
 use test_machine::{skip, until, with_timeout};
+
+use crate::harness::{Host, is_inside};
 
 /// Creates nested directories. The path to the last one exceeds all limits.
 fn nest(top: &Path, levels: usize) {

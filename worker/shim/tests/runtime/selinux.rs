@@ -1,11 +1,13 @@
 //! SELinux labels of processes and files. Requires a kernel with a policy.
 
-use crate::harness::Host;
+use std::path::Path;
+
 use runtime::spec::{MountSource, Propagation, Relabel, RuntimeMount, SelinuxContext};
 use runtime::volume::{VolumeData, VolumeMount};
 use runtime::{Container, Runtime, RuntimeOptions, RuntimeSpec};
-use std::path::Path;
 use test_machine::{TIMEOUT, skip, with_timeout};
+
+use crate::harness::Host;
 
 /// The label of a file without its NUL.
 fn label(path: impl AsRef<Path>) -> String {

@@ -1,17 +1,19 @@
 //! Recovery after the daemon, the shim, or both were killed.
 
-use crate::harness::{Host, is_inside, read_log};
-use runtime::control::{PROTOCOL, Phase};
-use runtime::log::{Follower, Reader, Start, Stream};
-use runtime::spec::ExecSpec;
-use runtime::state::{ContainerProcesses, Process, SOCKET_FILE};
-use runtime::{ProgramSource, Runtime, Step};
 use std::fs::Permissions;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
+
+use runtime::control::{PROTOCOL, Phase};
+use runtime::log::{Follower, Reader, Start, Stream};
+use runtime::spec::ExecSpec;
+use runtime::state::{ContainerProcesses, Process, SOCKET_FILE};
+use runtime::{ProgramSource, Runtime, Step};
 use test_machine::{until, with_timeout};
+
+use crate::harness::{Host, is_inside, read_log};
 
 fn state(host: &Host, id: &str) -> ContainerProcesses {
     let dir = host.options.state_dir.join(id);

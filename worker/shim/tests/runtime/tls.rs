@@ -1,12 +1,14 @@
 //! Syslog servers with TLS: verification on both sides, and restarts.
 
-use crate::harness::Host;
-use runtime::spec::{LogAddress, LogFormat, LogReceiver};
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::{SocketAddr, TcpListener};
+
+use runtime::spec::{LogAddress, LogFormat, LogReceiver};
 use test_machine::with_timeout;
 use test_registry::{Authority, Identity, Tls};
 use types::log_driver::{SyslogFormat, SyslogTls};
+
+use crate::harness::Host;
 
 /// Logs to a server with TLS.
 fn syslog_with_tls(address: SocketAddr, options: SyslogTls) -> Option<LogReceiver> {

@@ -1,13 +1,15 @@
-//! Containers in user namespaces: their users, the owners of files, and the defenses that other tests
-//! check.
+//! Containers in user namespaces: their users, the owners of files, and the defenses that other
+//! tests check.
 
-use crate::harness::{Host, WITH_USER_NAMESPACES, is_inside};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::process::Command;
+
 use runtime::spec::{CapabilityChanges, MountSource, Namespace, Propagation, RuntimeMount};
 use runtime::volume::{VolumeData, VolumeMount};
 use runtime::{Runtime, RuntimeSpec};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
-use std::process::Command;
 use test_machine::{TIMEOUT, with_timeout};
+
+use crate::harness::{Host, WITH_USER_NAMESPACES, is_inside};
 
 #[tokio::test]
 async fn root_is_an_unprivileged_user_of_the_host() {

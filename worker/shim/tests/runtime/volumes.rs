@@ -1,15 +1,17 @@
 //! Volumes in containers, and containers and images that try to escape through them.
 
-use crate::harness::Host;
-use runtime::secrets::{ContainerSecrets, MountTarget, SecretMount};
-use runtime::volume::{FileSystem, VolumeData, VolumeMount};
-use runtime::{ContentFile, RuntimeSpec};
-use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use runtime::secrets::{ContainerSecrets, MountTarget, SecretMount};
+use runtime::volume::{FileSystem, VolumeData, VolumeMount};
+use runtime::{ContentFile, RuntimeSpec};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use test_machine::with_timeout;
+
+use crate::harness::Host;
 
 pub(crate) fn volume(target: &str, data: VolumeData) -> VolumeMount {
     VolumeMount {
@@ -112,8 +114,8 @@ async fn volume_on_etc_does_not_hide_generated_files() {
     assert_eq!(host.run(&spec).await.stdout, "inside\n1\n1\n");
 }
 
-/// CVE-2017-1002101 and CVE-2021-25741 of Kubernetes: a container replaces the subpath of its volume
-/// with a link to the host.
+/// CVE-2017-1002101 and CVE-2021-25741 of Kubernetes: a container replaces the subpath of its
+/// volume with a link to the host.
 #[tokio::test]
 async fn subpath_cannot_leave_the_volume() {
     let Some(host) = Host::new() else { return };
@@ -197,7 +199,8 @@ async fn target_in_another_volume_stays_in_the_container() {
     assert!(!host.has_mounts());
 }
 
-/// The same for the working directory, which is created (CVE-2024-45310), and for secrets and configs.
+/// The same for the working directory, which is created (CVE-2024-45310), and for secrets and
+/// configs.
 #[tokio::test]
 async fn working_directory_and_secrets_in_a_volume_stay_in_the_container() {
     let Some(host) = Host::new() else { return };

@@ -4,8 +4,8 @@
 //!
 //! 1. Each container copies the files to a draft of its own, which does not count as content.
 //! 2. It renames the draft to [`COMPLETE`]. Only the first one succeeds.
-//! 3. Each container that finds this directory removes all drafts, so that none follows it, and then moves its
-//!    files to their places.
+//! 3. Each container that finds this directory removes all drafts, so that none follows it, and
+//!    then moves its files to their places.
 
 use std::ffi::{CStr, CString};
 use std::io;
@@ -25,18 +25,25 @@ const DISCARDED: &[u8] = b"-discarded";
 /// The directory with a complete copy.
 pub(super) const COMPLETE: &str = ".swarm-copied";
 
-/// Copies the attributes and the content of `image` to `volume`, unless it has any content. `must_sync` writes the
-/// copy to disk before others can use it.
-pub(crate) fn fill_empty(image: &OwnedFd, volume: &OwnedFd, must_sync: bool) -> io::Result<()> {
+/// Whether a copy is written to disk before other containers can use it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Syncing {
+    Required,
+    Skipped,
+}
+
+/// Copies the attributes and the content of `image` to `volume`, unless it has any content.
+pub(crate) fn fill_empty(image: &OwnedFd, volume: &OwnedFd, syncing: Syncing) -> io::Result<()> {
     let volume = openat(volume, c".", DIRECTORY, Mode::empty())?;
     if is_empty(&volume)? {
         if is_empty(image)? {
             return copy_attributes(image, &volume);
         }
-        if let Err(error) = write_draft(image, &volume, must_sync) {
+        if let Err(error) = write_draft(image, &volume, syncing) {
             // The drafts of containers that have crashed may fill the disk.
             let discarded = discard_drafts(&volume);
-            // Otherwise another container was faster.
+            // If the volume has content now, another container was faster, and the error is
+            // harmless.
             if is_empty(&volume)? {
                 return Err(error);
             }
@@ -46,7 +53,7 @@ pub(crate) fn fill_empty(image: &OwnedFd, volume: &OwnedFd, must_sync: bool) -> 
     publish(image, &volume)
 }
 
-fn write_draft(image: &OwnedFd, volume: &OwnedFd, must_sync: bool) -> io::Result<()> {
+fn write_draft(image: &OwnedFd, volume: &OwnedFd, syncing: Syncing) -> io::Result<()> {
     let name = loop {
         // Random numbers can need `/dev`, which is not mounted yet.
         let name = format!("{DRAFT}{}", Timestamp::now().0);
@@ -61,7 +68,7 @@ fn write_draft(image: &OwnedFd, volume: &OwnedFd, must_sync: bool) -> io::Result
     }
     let draft = openat(volume, &name, DIRECTORY, Mode::empty())?;
     copy_tree(image, &draft)?;
-    if must_sync {
+    if syncing == Syncing::Required {
         syncfs(&draft)?;
     }
     Ok(renameat(volume, &name, volume, COMPLETE)?)

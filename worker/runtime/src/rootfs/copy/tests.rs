@@ -40,7 +40,7 @@ fn attributes_and_links_are_preserved() {
     let capability = [1, 0, 0, 2, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     fsetxattr(&file, "security.capability", &capability, XattrFlags::empty()).unwrap();
 
-    fill_empty(&open(&image), &open(&volume), false).unwrap();
+    fill_empty(&open(&image), &open(&volume), Syncing::Skipped).unwrap();
     let root = volume.metadata().unwrap();
     assert_eq!((root.uid(), root.mode() & 0o7777), (999, 0o700));
     assert_eq!(root.mtime(), image.metadata().unwrap().mtime());
@@ -58,7 +58,7 @@ fn attributes_and_links_are_preserved() {
     assert!(!volume.join("null").exists(), "devices are left out");
 
     std::fs::remove_file(volume.join("link")).unwrap();
-    fill_empty(&open(&image), &open(&volume), false).unwrap();
+    fill_empty(&open(&image), &open(&volume), Syncing::Skipped).unwrap();
     assert!(!volume.join("link").is_symlink(), "a volume with files is not changed");
 }
 
@@ -102,7 +102,7 @@ fn interrupted_copies_are_completed_by_the_next_container() {
         let files = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
         write(&image, &files("a=image b=image"));
         write(&volume, &files(&left));
-        fill_empty(&open(&image), &open(&volume), false).unwrap();
+        fill_empty(&open(&image), &open(&volume), Syncing::Skipped).unwrap();
         assert_eq!(read(&volume), files(expected), "{left}");
     }
 }
@@ -119,7 +119,7 @@ fn containers_that_fill_a_volume_at_once_see_all_files() {
         let start = std::sync::Barrier::new(4);
         let container = |number: usize| {
             start.wait();
-            fill_empty(&open(&image), &open(&volume), false).unwrap();
+            fill_empty(&open(&image), &open(&volume), Syncing::Skipped).unwrap();
             let seen = read(&volume);
             assert!(files[4..].iter().all(|file| seen.contains(file)), "{seen:?}");
             std::fs::write(volume.join((10 + number).to_string()), "program").unwrap();

@@ -126,7 +126,8 @@ fn default_profile_matches_docker() {
         assert_eq!(run(&default, X86_64, number(name), first), by_default, "{name} {first:#x}");
         assert_eq!(run(&all, X86_64, number(name), first), with_all, "{name} {first:#x} with all");
     }
-    // 32-bit programs can create sockets with two different calls. Old C libraries only use `socketcall`.
+    // 32-bit programs can create sockets with two different calls. Old C libraries only use
+    // `socketcall`.
     for (name, first, response) in [
         ("socket", 2, ALLOW),
         ("socket", 38, EPERM),

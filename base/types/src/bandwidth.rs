@@ -9,7 +9,8 @@ use crate::{Labels, size};
 pub const RECEIVE_LABEL: &str = "swarm.network-receive-bps";
 pub const SEND_LABEL: &str = "swarm.network-send-bps";
 
-/// Interfaces in the container that hold the queues of the limits. They repeat the traffic of the others.
+/// Interfaces in the container that hold the queues of the limits. Their traffic is also counted on
+/// the other interfaces.
 pub const RECEIVE_QUEUE: &str = "sw-receive";
 pub const SEND_QUEUE: &str = "sw-send";
 
@@ -31,8 +32,8 @@ impl Bandwidth {
         Ok(Self { receive: rate(RECEIVE_LABEL)?, send: rate(SEND_LABEL)? })
     }
 
-    /// Checks the labels of a container. `shares_network` is whether it uses the interfaces of another one,
-    /// or of the node.
+    /// Checks the labels of a container. `shares_network` is whether it uses the interfaces of
+    /// another one, or of the node.
     pub fn check(labels: &Labels, shares_network: bool) -> Result<(), String> {
         if Self::of(labels)?.is_limited() && shares_network {
             Err(format!(

@@ -1,16 +1,21 @@
 //! Feature levels: managers and nodes of different versions in one cluster.
 //!
-//! Managers apply the same changes, so all of them must know every field. The level of the cluster rises
-//! when an object needs it for the first time, and only if all managers support it. Until then, the
-//! previous version can be installed again. The level never falls: a manager that does not support it
-//! must not apply any changes. Tasks only run on nodes that support all of their options.
+//! Managers apply the same changes, so all of them must know every field. The level of the cluster
+//! rises when an object needs it for the first time, and only if all managers support it. Until
+//! then, the previous version can be installed again. The level never falls: a manager that does
+//! not support it must not apply any changes. Tasks only run on nodes that support all of their
+//! options.
 //!
-//! Hints need no level, because a manager that loses them only behaves as its version always does: the
-//! default of `replace_after`, `is_unreachable`, `name`, `missing_volumes`, `volume_drivers` and `public_addresses` of a node,
-//! `imported_at` of its volumes, `timeout_factor`, `lost_volumes` and `lost_images` of the cluster,
-//! the `spelling` of a service, `credentials` and `removed` of the previous objects of a stack, the
-//! `deployment` and the history of both, the `rollout` of a service, `first_stable_version` of its trial, and `routes`
-//! and `listen_timeout` of a task.
+//! Hints need no level, because a manager that loses them only behaves as its version always does.
+//! These fields are hints:
+//!
+//! * Cluster: the default of `replace_after`, `timeout_factor`, `lost_volumes` and `lost_images`.
+//! * Node: `is_unreachable`, `name`, `missing_volumes`, `volume_drivers`, `public_addresses`, and
+//!   `imported_at` of its volumes.
+//! * Service: `spelling`, `deployment`, its history, `rollout`, and `first_stable_version` of its
+//!   trial.
+//! * Stack: `deployment`, its history, and `credentials` and `removed` of its previous objects.
+//! * Task: `routes` and `listen_timeout`.
 
 use crate::bandwidth::Bandwidth;
 use crate::cluster::REPLACE_AFTER_DEFAULT;
@@ -18,8 +23,8 @@ use crate::container_spec::{HostAddress, Mount, MountKind, Privileges};
 use crate::resources::{BlockIoKind, ResourceRequirements, Resources};
 use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 
-/// The highest feature level that this version supports. It increases once in every release that stores
-/// something new.
+/// The highest feature level that this version supports. It increases once in every release that
+/// stores something new.
 ///
 /// | level | features |
 /// |---|---|
@@ -40,13 +45,14 @@ pub const ROUTE_EXCHANGE_LEVEL: u32 = 9;
 /// The feature level of managers that accept a network whose configuration only the nodes have.
 pub const NODE_CONFIG_LEVEL: u32 = 9;
 
-/// The feature level that managers need to store the setting, and nodes to verify local images.
+/// The feature level that managers need to store `verify_local_images`, and nodes to apply it.
 pub const LOCAL_TRUST_LEVEL: u32 = 8;
 
 /// The feature level that managers and nodes need for routes.
 pub const ROUTE_LEVEL: u32 = 7;
 
-/// The feature level that managers need for trials, autoscaling and rebalancing, and nodes for the first two.
+/// The feature level that managers need for trials, autoscaling and rebalancing, and nodes for the
+/// first two.
 pub const RELEASE_LEVEL: u32 = 6;
 
 /// The feature level of a new cluster: the one of the previous release.
@@ -58,17 +64,19 @@ pub const SERVICE_LABELS_LEVEL: u32 = 3;
 /// The feature level that leaders need to order copies of images, and nodes to keep them.
 pub const IMAGE_COPIES_LEVEL: u32 = 5;
 
-/// The feature level that managers need to store the move of a volume, and nodes to take part in it.
+/// The feature level that managers need to store the move of a volume, and nodes to take part in
+/// it.
 pub const VOLUME_MOVE_LEVEL: u32 = 5;
 
-/// The feature level that nodes need to accept requests for their images, volumes and disks from managers.
+/// The feature level that nodes need to accept requests for their images, volumes and disks from
+/// managers.
 pub const MACHINE_REQUESTS_LEVEL: u32 = 5;
 
 /// The feature level that managers need to store jobs.
 pub const JOB_LEVEL: u32 = 4;
 
-/// The feature level that managers need to store tasks without a service, for local containers on networks of
-/// the swarm.
+/// The feature level that managers need to store tasks without a service, for local containers on
+/// networks of the swarm.
 pub const LOCAL_CONTAINER_LEVEL: u32 = 4;
 
 /// The feature level that managers need to store stacks.
@@ -83,7 +91,8 @@ pub const TRUST_LEVEL: u32 = 4;
 /// The feature level that managers need to store when replacements start.
 pub const REPLACE_AFTER_LEVEL: u32 = 4;
 
-/// The feature level that managers need to read snapshots in which tasks omit the spec of their service.
+/// The feature level that managers need to read snapshots in which tasks omit the spec of their
+/// service.
 pub const SHARED_SPEC_LEVEL: u32 = 4;
 
 /// The feature level of managers that follow the timeouts of their leader.
@@ -95,11 +104,12 @@ pub const TRACE_LEVEL: u32 = 2;
 /// The feature level that nodes need to change the addresses of a running task.
 pub const ADDRESS_CHANGE_LEVEL: u32 = 3;
 
-/// The feature level that nodes need to accept requests to their containers from managers, and leaders
-/// to permit them.
+/// The feature level that nodes need to accept requests to their containers from managers, and
+/// leaders to permit them.
 pub const CONTAINER_REQUESTS_LEVEL: u32 = 3;
 
-/// Whether the node supports this level. It reports its own one when it connects, before it is ready.
+/// Whether the node supports this level. It reports its own one when it connects, before it is
+/// ready.
 #[must_use]
 pub fn supports(node: &Node, level: u32) -> bool {
     let reported = node.description.as_ref();
@@ -121,13 +131,14 @@ pub fn unsupporting_manager<'a>(
 /// The feature level that managers need to store this spec without losing a part of it.
 #[must_use]
 pub fn required_level(spec: &ServiceSpec) -> u32 {
+    let settings = spec.settings();
     highest([
         (JOB_LEVEL, spec.mode.is_job()),
         (DEPENDENCY_LEVEL, !spec.depends_on.is_empty()),
-        (RELEASE_LEVEL, !spec.update_steps().is_empty()),
-        (RELEASE_LEVEL, spec.autoscale().is_some()),
-        (RELEASE_LEVEL, spec.rebalances()),
-        (ROUTE_LEVEL, spec.has_routes()),
+        (RELEASE_LEVEL, !settings.update_steps.is_empty()),
+        (RELEASE_LEVEL, settings.autoscale.is_some()),
+        (RELEASE_LEVEL, settings.rebalances),
+        (ROUTE_LEVEL, !settings.routes.is_empty()),
         (task_level(&spec.task), true),
     ])
 }
@@ -193,11 +204,13 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
     ])
 }
 
+/// The highest level of the features that are in use; 1 without any.
 fn highest(used: impl IntoIterator<Item = (u32, bool)>) -> u32 {
     let levels = used.into_iter().filter_map(|(level, is_used)| is_used.then_some(level));
     levels.max().unwrap_or(1)
 }
 
+/// Whether a task uses only the options of feature level 1.
 fn has_only_first_options(spec: &TaskSpec) -> bool {
     let container = &spec.container;
     let resources = &spec.resources;

@@ -8,24 +8,27 @@ use crate::image::{ImageName, Reference};
 use crate::node::{NODE_IMAGES_MAX, NodeImage, NodeState};
 use crate::{Node, NodeId, TaskSpec};
 
-/// Number of nodes that keep such an image.
+/// Number of nodes that keep an image without a registry.
 pub const COPIES: usize = 3;
 
-/// Maximum number of copies on a node. Its description must list them all, and the images that users add.
+/// Maximum number of copies on a node. Its description must list them all, and the images that
+/// users add.
 pub const NODE_COPIES_MAX: usize = NODE_IMAGES_MAX - 64;
 
 /// An image that a node must keep.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ImageCopy {
-    /// `REPOSITORY@DIGEST`. A copy has no tag, because it can be older than the image with this tag. Only
-    /// one for the move of a volume can have a tag, which the node lacks.
+    /// `REPOSITORY@DIGEST`. A copy has no tag, because it can be older than the image with this
+    /// tag. Only a copy for the move of a volume can have a tag, if the node has no image with that
+    /// tag.
     pub name: Reference,
     /// Nodes with the image, if this node lacks it or some of its signatures.
     pub sources: Vec<(NodeId, IpAddr)>,
 }
 
 impl TaskSpec {
-    /// The image, if it was pinned to a digest without a registry. Only a registry provides platforms.
+    /// The image, if it was pinned to a digest without a registry. Only a registry provides
+    /// platforms.
     #[must_use]
     pub fn image_without_registry(&self) -> Option<&Reference> {
         let Ok(ImageName::Reference(name)) = self.container.image.value() else {
@@ -75,7 +78,7 @@ impl<'a> Holders<'a> {
             return all;
         }
         for node in nodes {
-            for image in node.description.iter().flat_map(|own| &own.images) {
+            for image in node.description.iter().flat_map(|description| &description.images) {
                 for digest in &image.digests {
                     if let Some(holders) = all.get_mut(digest.as_str()) {
                         holders.0.insert(node.id, (node, image));
@@ -111,7 +114,8 @@ impl<'a> Holders<'a> {
     }
 }
 
-/// Whether two nodes can use each other's images. A node stores only the layers for its own platform.
+/// Whether two nodes can use each other's images. A node stores only the layers for its own
+/// platform.
 #[must_use]
 pub fn has_same_platform(node: &Node, other: &Node) -> bool {
     let both = node.description.as_ref().zip(other.description.as_ref());

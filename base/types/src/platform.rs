@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Operating system and architecture. In the placement of a service, an empty field matches any value.
+/// Operating system and architecture. In the placement of a service, an empty field matches any
+/// value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Platform {
@@ -84,7 +85,7 @@ impl Platform {
     }
 }
 
-/// The name of an architecture in Go, and its variant without another one.
+/// The name of an architecture in Go, and the variant that applies if none is given.
 fn normalized(architecture: &str) -> (String, u32) {
     let name = architecture.to_ascii_lowercase();
     let (name, baseline) = match name.as_str() {
@@ -102,7 +103,8 @@ fn normalized(architecture: &str) -> (String, u32) {
 /// indexes use `amd64` and `arm64`. Ignores case.
 #[must_use]
 pub fn same_architecture(a: &str, b: &str) -> bool {
-    normalized(a).0 == normalized(b).0
+    let [(a, _), (b, _)] = [a, b].map(normalized);
+    a == b
 }
 
 /// Added to the level of images that need no compatibility mode.

@@ -15,8 +15,8 @@ pub struct ResourceRequirements {
     pub limits: Limits,
     /// Resources that the scheduler reserves on the node.
     pub reservations: Resources,
-    /// Swap in bytes in addition to the memory limit; -1 means unlimited, `None` as much as the memory
-    /// limit.
+    /// Swap in bytes in addition to the memory limit; -1 means unlimited, `None` as much as the
+    /// memory limit.
     pub swap_bytes: Option<i64>,
     /// Tendency to swap, from 0 to 100; `None` means the node's.
     pub memory_swappiness: Option<u8>,
@@ -58,10 +58,9 @@ impl Resources {
     /// Whether these resources are sufficient for `requested`.
     pub fn cover(&self, requested: &Self) -> bool {
         let has = |kind| self.generic.0.get(kind).copied().unwrap_or(0);
-        self.nano_cpus >= requested.nano_cpus && self.memory_bytes >= requested.memory_bytes && {
-            requested.generic.0.iter()
-        }
-        .all(|(kind, amount)| has(kind) >= *amount)
+        self.nano_cpus >= requested.nano_cpus
+            && self.memory_bytes >= requested.memory_bytes
+            && requested.generic.0.iter().all(|(kind, amount)| has(kind) >= *amount)
     }
 
     pub fn add(&mut self, more: &Self) {
@@ -117,7 +116,7 @@ impl From<GenericResources> for Vec<GenericResource> {
 impl From<Vec<GenericResource>> for GenericResources {
     fn from(entries: Vec<GenericResource>) -> Self {
         let entries = entries.into_iter().map(|entry| entry.discrete_resource_spec);
-        Self(entries.map(|one| (one.kind, one.value)).collect())
+        Self(entries.map(|entry| (entry.kind, entry.value)).collect())
     }
 }
 

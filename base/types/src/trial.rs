@@ -1,4 +1,14 @@
-//! Trials: tasks with a new spec run beside all stable ones, and receive a share of the connections.
+//! Trials: tasks with a new spec run beside all stable ones, and receive a share of the
+//! connections.
+//!
+//! The spec version of a task determines its [`Side`]. With `stable_version` 7 and
+//! `withdrawn_version` 9:
+//!
+//! ```text
+//! versions up to 7   stable      they have the previous spec
+//! versions 8 and 9   withdrawn   candidates of a spec that is no longer tried
+//! versions from 10   candidate   they have the spec that is tried now
+//! ```
 
 mod http;
 
@@ -72,8 +82,8 @@ pub struct Trial {
     pub reached_at: Timestamp,
     /// Time of the last promotion after a pause. Earlier failures no longer count.
     pub resumed_at: Timestamp,
-    /// Tasks below this spec version were stable until the candidates of an earlier trial took over. They are
-    /// withdrawn.
+    /// Tasks below this spec version were stable until the candidates of an earlier trial took
+    /// over. They are withdrawn.
     #[serde(skip)]
     pub first_stable_version: Version,
     /// Tasks up to this spec version are stable.

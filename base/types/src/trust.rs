@@ -9,8 +9,8 @@ use crate::Text;
 use crate::image::{ImageName, Reference};
 use crate::text::Value;
 
-/// A public key whose signature permits the images in its scope. An image that is in the scope of no key
-/// needs no signature.
+/// A public key whose signature permits the images in its scope. An image that is in the scope of
+/// no key needs no signature.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TrustedKey {
@@ -86,10 +86,7 @@ impl FromStr for Scope {
             .map_err(|_| InvalidScope(text.to_owned()))?;
         let registry = below.domain().to_owned();
         Ok(match below.path().strip_suffix("/x/x") {
-            Some(path) => {
-                let path = path.to_owned();
-                Self::Repository { registry, path }
-            }
+            Some(path) => Self::Repository { registry, path: path.to_owned() },
             None => Self::Registry(registry),
         })
     }

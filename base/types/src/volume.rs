@@ -46,7 +46,8 @@ pub fn plugin_name(driver: &str) -> Option<String> {
 pub fn old_copy_name(volume: &str, id: u64) -> String {
     let room = VOLUME_NAME_BYTES_MAX - OLD_COPY_INFIX.len() - ID_DIGITS;
     let start = &volume[..volume.floor_char_boundary(room)];
-    // Long names with the same start must stay different.
+    // The part that was cut off is hashed into the ID, so that long names with the same start stay
+    // different.
     let cut = volume[start.len()..].bytes();
     let id = cut.fold(id, |id, byte| id.wrapping_mul(257).wrapping_add(byte.into()));
     format!("{start}{OLD_COPY_INFIX}{id:016x}")
@@ -64,8 +65,8 @@ pub fn is_old_copy_name(name: &str) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VolumeOptions {
-    /// Whether an empty volume stays empty. Otherwise it receives the files that the image has at the
-    /// target.
+    /// Whether an empty volume stays empty. Otherwise it receives the files that the image has at
+    /// the target.
     pub no_copy: bool,
     /// Labels of a new volume.
     pub labels: Labels,

@@ -32,7 +32,7 @@ pub(crate) struct Attach {
 
 impl Attach {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut containers = host.connect().await?.container(&self.task)?;
+        let containers = host.connect().await?.container(&self.task)?;
         let document = described(&containers).await?;
         // The daemon would wait for the next start.
         let problem = match document.state.status {

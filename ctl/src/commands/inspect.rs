@@ -5,7 +5,7 @@ use proto::control::GetTaskRequest;
 use serde_json::Value;
 use tonic::Code;
 use types::docker_names::SERVICE_NAME_LABEL;
-use types::{ConfigId, SecretId, Task};
+use types::{ConfigId, SecretId};
 
 use crate::commands::{content, image, network, node, service, volume};
 use crate::connection::connect::{Connection, Host};
@@ -72,7 +72,8 @@ async fn find(connection: &Connection, key: String, with_size: bool) -> Result<V
             // The name of a service also selects its only container.
             Ok(object) if *kind == Kind::Container && is_of_service(&object, &key) => {}
             Ok(object) => found.push((*kind, object)),
-            // Workers do not know the objects of the swarm, and remote managers not those of a node.
+            // Workers do not know the objects of the swarm, and remote managers not those of a
+            // node.
             Err(error) if error.is_missing() || error.needs_manager() => {}
             Err(Error::Usage(_)) if connection.is_remote() => {}
             Err(Error::Refused(status)) if status.code() == Code::FailedPrecondition => {
@@ -138,13 +139,7 @@ impl Kind {
             Self::Volume => volume::inspect::find(connection, key).await,
             Self::Service => service::inspect::find(connection, key).await,
             Self::Task => {
-                let task = connection
-                    .control()
-                    .get_task(GetTaskRequest { key })
-                    .await?
-                    .task
-                    .unwrap_or_default();
-                Ok(json(Task::try_from(task)?))
+                Ok(json(connection.control().get_task(GetTaskRequest { key }).await?.into_task()?))
             }
             Self::Node => node::inspect::find(connection, key).await,
             Self::Secret => content::find::<SecretId>(connection, &key).await,

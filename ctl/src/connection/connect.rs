@@ -45,7 +45,8 @@ const UNREAD_BYTES_MAX: u32 = 1 << 30;
 pub(crate) struct Host {
     transport: Transport,
     permits_stale: bool,
-    /// The node whose containers, images and volumes the command manages, if the user has selected one.
+    /// The node whose containers, images and volumes the command manages, if the user has selected
+    /// one.
     node: Option<String>,
 }
 
@@ -96,7 +97,7 @@ impl Host {
         self.node.as_deref()
     }
 
-    /// The flag that selects it, with its value.
+    /// The flag that selects this host, with its value.
     pub(crate) fn flag(&self) -> (&'static str, &str) {
         match &self.transport {
             Transport::Socket(host) if host == HOST_DEFAULT => ("--context", context::DEFAULT),
@@ -105,7 +106,7 @@ impl Host {
         }
     }
 
-    /// Whether its certificate only permits reading.
+    /// Whether the certificate of the context only permits reading.
     pub(crate) fn is_reader(&self) -> Result<bool, Error> {
         let Transport::Context(document) = &self.transport else {
             return Ok(false);
@@ -141,7 +142,7 @@ impl Host {
         let Some(node) = &self.node else {
             return Ok(connection);
         };
-        Box::pin(connection.check_reaches_nodes()).await?;
+        connection.check_reaches_nodes().await?;
         Ok(connection.on_node(node))
     }
 }
@@ -161,7 +162,8 @@ impl Interceptor for Traced {
     }
 }
 
-/// Selects the container or the node of a request. Without a header, it is the node that receives it.
+/// Selects the container or the node of a request. Without a header, it is the node that receives
+/// it.
 #[derive(Clone, Debug)]
 pub(crate) struct Target(Option<(&'static str, MetadataValue<Ascii>)>);
 
@@ -255,8 +257,8 @@ impl Connection {
         self.remote.is_some()
     }
 
-    /// Fails if the daemon would ignore the selection of a node, and change its own objects instead. Remote
-    /// managers of such a version deny the requests.
+    /// Fails if the daemon would ignore the selection of a node, and change its own objects
+    /// instead. Remote managers of such a version deny the requests.
     pub(crate) async fn check_reaches_nodes(&self) -> Result<(), Error> {
         if self.is_remote() {
             return Ok(());
@@ -295,8 +297,7 @@ impl Connection {
 
     /// Client for image builds on a node; `None` for the one that receives the requests.
     pub(crate) fn builds(&self, node: Option<&str>) -> Result<BuildsClient, Error> {
-        let target =
-            node.map(|node| Target::new(proto::NODE_KEY, node)).unwrap_or(Ok(Target(None)))?;
+        let target = node.map_or(Ok(Target(None)), |node| Target::new(proto::NODE_KEY, node))?;
         let client = BuildsClient::new(self.channel_to(target));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
@@ -371,7 +372,8 @@ impl Connection {
         rpc::Channel::new(InterceptedService::new(self.channel.clone(), target))
     }
 
-    /// The selected node, or the machine of the daemon. A context has several managers, so it has no default.
+    /// The selected node, or the machine of the daemon. A context has several managers, so it has
+    /// no default.
     fn machine(&self) -> Result<Target, Error> {
         match (&self.node, &self.remote) {
             (Some(node), _) => Target::new(proto::NODE_KEY, node),
@@ -425,8 +427,7 @@ where
 
 /// Connects to the socket of the daemon on this machine.
 pub(crate) async fn open_socket(path: &Path) -> Result<UnixStream, Error> {
-    let connected = UnixStream::connect(path).await;
-    connected.map_err(|error| explain(path, &error))
+    UnixStream::connect(path).await.map_err(|error| explain(path, &error))
 }
 
 fn explain(path: &Path, error: &std::io::Error) -> Error {

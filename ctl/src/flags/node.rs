@@ -14,8 +14,9 @@ use crate::output::natural;
 
 /// Maximum number of nodes that are queried at the same time.
 const AT_ONCE_MAX: usize = 32;
-/// Time limit for each node of a list, and the same if it must add up the sizes of files.
+/// Time limit for each node of a list.
 const RESPONSE_MAX: Duration = Duration::from_secs(10);
+/// Time limit for each node that must add up the sizes of files.
 const SIZES_MAX: Duration = Duration::from_secs(120);
 
 /// The flag of commands that manage one node.
@@ -47,14 +48,27 @@ pub(crate) struct NodesFlags {
     all_nodes: bool,
 }
 
+/// Whether nodes add up the sizes of files for a list, which takes longer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Sizes {
+    Omitted,
+    Computed,
+}
+
+impl Sizes {
+    pub(crate) fn computed_if(is_needed: bool) -> Self {
+        if is_needed { Self::Computed } else { Self::Omitted }
+    }
+}
+
 impl NodesFlags {
-    /// Reads the rows of each selected node, and prints them. Nodes that do not respond are errors after the
-    /// list of the others.
+    /// Reads the rows of each selected node, and prints them. Nodes that do not respond are errors
+    /// after the list of the others.
     pub(crate) async fn list(
         &self,
         host: &Host,
         mut columns: Vec<Column>,
-        with_sizes: bool,
+        sizes: Sizes,
         read: impl AsyncFn(&Connection) -> Result<Vec<Row>, Error>,
         print: impl FnOnce(&[Column], Vec<Row>) -> Result<(), Error>,
     ) -> Result<(), Error> {
@@ -63,9 +77,12 @@ impl NodesFlags {
             let rows = Box::pin(read(&connection)).await?;
             return print(&columns, rows);
         }
-        Box::pin(connection.check_reaches_nodes()).await?;
-        let nodes = Box::pin(nodes(&connection)).await?;
-        let limit = if with_sizes { SIZES_MAX } else { RESPONSE_MAX };
+        connection.check_reaches_nodes().await?;
+        let nodes = nodes(&connection).await?;
+        let limit = match sizes {
+            Sizes::Omitted => RESPONSE_MAX,
+            Sizes::Computed => SIZES_MAX,
+        };
         let results = nodes.iter().map(async |node| {
             let connection = connection.on_node(node.id.as_str());
             let rows = within(limit, Box::pin(read(&connection))).await;
@@ -94,16 +111,13 @@ async fn within(
 
 /// All nodes of the swarm.
 pub(crate) async fn nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
-    let control = connection.control();
-    let list = control.list_nodes(ListNodesRequest::default()).await?;
-    let views = list.nodes.into_iter();
-    let nodes = views.filter_map(|view| view.node).map(Node::try_from);
-    Ok(nodes.collect::<Result<Vec<_>, _>>()?)
+    let list = connection.control().list_nodes(ListNodesRequest::default()).await?;
+    Ok(list.into_views()?.into_iter().map(|view| view.node).collect())
 }
 
 /// The rows of all nodes in the order of their hostnames, and an error for each missing node.
 fn combine(mut results: Vec<(String, Result<Vec<Row>, Error>)>) -> (Vec<Row>, Vec<Error>) {
-    results.sort_by(|a, b| natural::order(&a.0, &b.0));
+    results.sort_by(|(a, _), (b, _)| natural::order(a, b));
     let mut rows = vec![];
     let mut errors = vec![];
     for (hostname, result) in results {

@@ -33,8 +33,8 @@ pub struct UpdateContent<Id> {
     pub spec: ContentSpec,
     /// New content, if any. That of a secret is sealed with [`ControlApi::seal_key`].
     pub data: Option<Vec<u8>>,
-    /// Services to update to the newest version, by name or ID. `None` selects all services that use
-    /// the secret or config.
+    /// Services to update to the newest version, by name or ID. `None` selects all services that
+    /// use the secret or config.
     pub services: Option<Vec<String>>,
 }
 
@@ -65,24 +65,27 @@ impl ControlApi {
 
     /// The key that encrypts secrets in the store. Creates the key if necessary.
     pub(crate) async fn store_key(&self) -> Result<StoreKey, Error> {
-        let mut tries = 0;
         loop {
             let stored = self.stored_cluster()?;
             if !stored.content_key.is_empty() {
                 return StoreKey::try_from(stored.content_key.bytes()).map_err(Error::Seal);
             }
-            let mut key = StoreKey::generate().map_err(Error::Seal)?;
-            let cluster = Cluster {
-                content_key: SecretBytes::new(std::mem::take(&mut *key)),
-                ..Cluster::clone(&*stored)
-            };
-            let action = Action::Update(Object::from(cluster));
-            match self.propose(vec![action]).await {
-                Ok(_) => {}
-                Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
-                Err(error) => return Err(error),
-            }
+            self.propose_with_retries(|| Ok((self.key_creation()?, ()))).await?;
         }
+    }
+
+    /// The action that gives the cluster its key for secrets, unless another request was faster.
+    fn key_creation(&self) -> Result<Vec<Action>, Error> {
+        let stored = self.stored_cluster()?;
+        if !stored.content_key.is_empty() {
+            return Ok(vec![]);
+        }
+        let mut key = StoreKey::generate().map_err(Error::Seal)?;
+        let cluster = Cluster {
+            content_key: SecretBytes::new(std::mem::take(&mut *key)),
+            ..Cluster::clone(&*stored)
+        };
+        Ok(vec![Action::Update(Object::from(cluster))])
     }
 
     pub(crate) async fn create_content<Id: ContentKind>(
@@ -161,7 +164,8 @@ impl ControlApi {
         })
     }
 
-    /// Checks an update. Returns the current object, and the services that the update is limited to.
+    /// Checks an update. Returns the current object, and the services that the update is limited
+    /// to.
     pub(crate) fn check_update<Id: ContentKind>(
         &self,
         update: &UpdateContent<Id>,
@@ -210,9 +214,9 @@ impl ControlApi {
         self.write_content(read, pending, services).await
     }
 
-    /// Writes an updated secret or config, and updates the services that use it to its newest version,
-    /// in as few transactions as possible. `services` limits them. Repeating an interrupted update
-    /// completes it.
+    /// Writes an updated secret or config, and updates the services that use it to its newest
+    /// version, in as few transactions as possible. `services` limits them. Repeating an
+    /// interrupted update completes it.
     async fn write_content<Id: ContentKind>(
         &self,
         read: &Content<Id>,
@@ -262,7 +266,7 @@ impl ControlApi {
 
 /// A secret or config for users, without its content.
 pub(crate) fn view<Id: ContentKind>(state: &State, key: &str) -> Result<Arc<Content<Id>>, Error> {
-    Id::find(state, key).map(|found| Arc::new(found.without_data()))
+    Id::find(state, key).map(|content| Arc::new(content.without_data()))
 }
 
 /// Selects secrets or configs, without their content.
@@ -329,8 +333,8 @@ struct Batch {
 }
 
 impl Batch {
-    /// Plans the pending change of the content, and as many updates of the selected services as fit in
-    /// the transaction.
+    /// Plans the pending change of the content, and as many updates of the selected services as fit
+    /// in the transaction.
     fn plan<Id: ContentKind>(
         state: &State,
         id: ContentId,
@@ -339,7 +343,7 @@ impl Batch {
         selected: Option<&BTreeSet<ServiceId>>,
     ) -> Self {
         let mut actions = vec![];
-        // The encoded size does not include field names and lengths.
+        // An eighth is left for the field names and lengths that the encoded sizes omit.
         let mut free_bytes = TRANSACTION_BYTES_MAX / 8 * 7;
         if let Some(changed) = pending {
             free_bytes = free_bytes.saturating_sub(Id::encoded_bytes(changed));
@@ -384,7 +388,8 @@ fn with_version(service: &Service, id: ContentId, version: u64) -> Option<Servic
     Some(Service { previous_spec: Some(previous), ..service.clone() })
 }
 
-/// The spec that works, if it uses this secret. Versions of configs are part of a deployment instead.
+/// The spec that works, if it uses this secret. Versions of configs are part of a deployment
+/// instead.
 fn rotating_fallback(service: &Service, id: ContentId) -> Option<&ServiceSpec> {
     let is_secret = matches!(id, ContentId::Secret(_));
     service.fallback().filter(|spec| is_secret && uses(&spec.task.container, id))

@@ -45,7 +45,8 @@ impl ControlApi {
         .await
     }
 
-    /// Whether the cluster must be raised to `needed`. Fails if a manager does not support this level.
+    /// Whether the cluster must be raised to `needed`. Fails if a manager does not support this
+    /// level.
     pub(crate) fn check_level(&self, needed: u32) -> Result<bool, Error> {
         if needed <= 1 || needed <= self.stored_cluster()?.feature_level {
             return Ok(false);
@@ -63,7 +64,7 @@ impl ControlApi {
     fn unsupporting_manager(&self, level: u32) -> Option<String> {
         let state = self.state();
         let own = self.status.self_id();
-        // What this manager has reported can still be from before its upgrade.
+        // This manager is left out, because its stored level can still be from before its upgrade.
         let others = state.nodes().filter(|node| node.id != own);
         let manager = unsupporting_manager(others.map(|node| -> &Node { node }), level);
         manager.map(Node::hostname)

@@ -1,5 +1,9 @@
 //! Resolves the images of services. The tag is pinned to a digest, so that all tasks run the same
 //! image, whatever happens to the tag.
+//!
+//! The registry has priority. If it does not provide the image, the digest comes from a node that
+//! has the tag, such as the node on which the user has built it. When a node has the image, the
+//! registry only gets a short time to answer.
 
 use std::time::Duration;
 
@@ -78,7 +82,8 @@ impl ControlApi {
         let started = tokio::time::Instant::now();
         let answer = tokio::select! {
             biased;
-            // Nodes have the image, possibly since a moment ago: it is used if there is no newer one.
+            // A node has the image, or reports it during the wait. The registry then only gets one
+            // short attempt to provide a newer one.
             _ = self.appears(|state| self.on_nodes(state, &name)) => {
                 let client = client.clone().with_single_attempt().with_connect_timeout(CONNECT_TIMEOUT_SHORT);
                 let query = Box::pin(in_registry(&client, &name, credentials));
@@ -117,7 +122,8 @@ impl ControlApi {
         found.map(|image| image.digest)
     }
 
-    /// Replaces an image ID by a name of the image, so that nodes without the image can download it.
+    /// Replaces an image ID by a name of the image, so that nodes without the image can download
+    /// it.
     async fn resolve_id(
         &self,
         spec: &mut ServiceSpec,
@@ -138,8 +144,9 @@ impl ControlApi {
         Ok(None)
     }
 
-    /// Finds an image that a node has. Nodes can have different images with the same tag, because they
-    /// keep that of their last task: this node comes first, because its user may just have built one.
+    /// Finds an image that a node has. Nodes can have different images with the same tag, because
+    /// they keep that of their last task: this node comes first, because its user may just have
+    /// built one.
     fn on_nodes(&self, state: &State, name: &Reference) -> Option<Resolved> {
         let canonical = name.clone().without_digest().canonical();
         let is_named = |image: &&NodeImage| match name.digest() {
@@ -156,8 +163,8 @@ impl ControlApi {
         Some(Resolved { digest: digest.to_owned(), platforms: vec![] })
     }
 
-    /// Waits while the description of this node has an earlier image for a tag than its store. Otherwise an
-    /// update right after a build would change nothing.
+    /// Waits while the description of this node has an earlier image for a tag than its store.
+    /// Otherwise an update right after a build would change nothing.
     async fn await_own_report(&self, name: &Reference) {
         let Some(own_images) = &self.own_images else {
             return;
@@ -172,7 +179,8 @@ impl ControlApi {
                 reported.is_some_and(|reported| own_images(name).as_ref() != Some(&reported.id));
             (!is_outdated).then_some(())
         });
-        // A node without a session reports nothing, and the earlier image is all that others can get.
+        // A node without a session reports nothing, and the earlier image is all that others can
+        // get.
         tokio::time::timeout(OWN_REPORT_TIMEOUT, is_current).await.ok();
     }
 
@@ -182,7 +190,7 @@ impl ControlApi {
         tokio::time::timeout(REPORT_TIMEOUT, reported).await.ok()
     }
 
-    /// Waits until the state contains something.
+    /// Waits until `find` returns a value for the state, and returns that value.
     pub(crate) async fn appears<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
         let mut watch = self.store.watch();
         loop {

@@ -99,7 +99,8 @@ impl ControlApi {
         spec: &mut ServiceSpec,
         image: &ImageOptions,
     ) -> Result<Vec<String>, Error> {
-        // Reports errors before it queries the registry.
+        // `new_service` repeats these checks on a newer state. Here they report errors before the
+        // slow query of the registry, and before the feature level is raised.
         resolve(&self.state(), &mut spec.clone())?;
         settings::check(&self.state(), None, &Service::new(ServiceId::MIN, spec.clone()))?;
         self.check_level(required_level(spec))?;
@@ -111,8 +112,8 @@ impl ControlApi {
             .collect())
     }
 
-    /// A service with this spec, which can refer to other objects by name. Reports errors early: the
-    /// store repeats the checks when it applies the transaction.
+    /// A service with this spec, which can refer to other objects by name. Reports errors early:
+    /// the store repeats the checks when it applies the transaction.
     pub(crate) fn new_service(
         &self,
         state: &State,
@@ -191,8 +192,8 @@ fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error> {
     dependencies::check(state, spec)
 }
 
-/// Returns the service without its registry credentials, which never leave the managers, and without the user of
-/// its deployment, which only the history shows.
+/// Returns the service without its registry credentials, which never leave the managers, and
+/// without the user of its deployment, which only the history shows.
 pub(crate) fn redacted(service: &Arc<Service>) -> Arc<Service> {
     let deployment = service.deployment.as_ref();
     let has_user = deployment.is_some_and(|deployment| !deployment.user.is_empty());

@@ -1,8 +1,9 @@
 //! Deploys, rolls back and removes stacks: all objects of an application, completely or not at all.
 //!
-//! A [`Draft`] applies each change to a copy of the state, where the next ones see its result. So the
-//! methods for single objects also validate those of a stack, which can refer to each other. The actions
-//! are then written against the versions that were read. After a concurrent change, a new draft starts.
+//! A [`Draft`] applies each change to a copy of the state, where the next ones see its result. So
+//! the methods for single objects also validate those of a stack, which can refer to each other.
+//! The actions are then written against the versions that were read. After a concurrent change, a
+//! new draft starts.
 //!
 //! All objects are written in one transaction. If that is too large, networks, secrets and configs
 //! are written earlier and removals later, which is safe because they start nothing.
@@ -35,7 +36,8 @@ use write::{Recording, Transactions};
 /// A deployment of a stack.
 #[derive(Clone, Debug, Default)]
 pub struct DeployStack {
-    /// The contents of its secrets are sealed with [`ControlApi::seal_key`] and bound to their names.
+    /// The contents of its secrets are sealed with [`ControlApi::seal_key`] and bound to their
+    /// names.
     pub spec: StackSpec,
     /// Whether to remove objects of the stack that the spec does not contain.
     pub prune: bool,
@@ -59,8 +61,8 @@ pub enum ResolveImages {
 }
 
 impl ControlApi {
-    /// Creates and updates the objects of a stack. Returns them in the order of the files. A dry run also
-    /// returns their fields and the effects on tasks.
+    /// Creates and updates the objects of a stack. Returns them in the order of the files. A dry
+    /// run also returns their fields and the effects on tasks.
     ///
     /// # Errors
     /// [`Error::Objects`] lists everything that is invalid. Nothing changed then.
@@ -78,13 +80,13 @@ impl ControlApi {
         }
         let changes = self
             .change_stack(&name, dry_run, Recording::AtOnce, |draft| deploy::plan(draft, &inputs));
-        let mut plan = changes.await?.0;
+        let (mut plan, _) = changes.await?;
         plan.warnings.splice(0..0, inputs.warnings);
         Ok(plan)
     }
 
-    /// Restores the objects of the deployment with the number `to`, or else of the latest one that worked, other
-    /// than the present one.
+    /// Restores the objects of the deployment with the number `to`, or else of the latest one that
+    /// worked, other than the present one.
     pub async fn roll_back_stack(
         &self,
         name: &str,
@@ -103,7 +105,8 @@ impl ControlApi {
     /// Removes all objects of a stack. Networks follow when no task uses them. `waits` returns
     /// after that.
     pub async fn remove_stack(&self, name: &str, waits: bool) -> Result<ChangePlan, Error> {
-        let removed = self.change_stack(name, false, Recording::AtOnce, |draft| {
+        let dry_run = false;
+        let removed = self.change_stack(name, dry_run, Recording::AtOnce, |draft| {
             draft.forget_previous();
             draft.remove_others(&Default::default());
             Ok(())
@@ -120,7 +123,8 @@ impl ControlApi {
         Ok(plan)
     }
 
-    /// Returns the changes, and the IDs of the objects.
+    /// Fills a draft with `plan` and writes it, again after a concurrent change. Returns the
+    /// changes, and the IDs of the objects.
     async fn change_stack(
         &self,
         name: &str,
@@ -153,7 +157,7 @@ impl ControlApi {
             self.permit_actions(&actions).await?;
             match self.write_stack(transactions).await {
                 Ok(()) => return Ok(changes.into_plan()),
-                // The draft was valid, so that the state has changed since.
+                // The draft was valid, so a refusal means that the state has changed since.
                 Err(error) if tries < STALE_RETRIES_MAX && !matches!(error, Error::Propose(_)) => {
                     tries += 1;
                     attempted = changes;

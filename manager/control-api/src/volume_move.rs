@@ -22,18 +22,24 @@ pub struct VolumeMoveView {
     pub to: String,
     /// Progress of the target.
     pub report: MoveReport,
-    /// Whether it is decided, and each node has confirmed that or is not connected.
+    /// Whether the move is decided, and each node has confirmed that or is not connected.
     pub has_ended: bool,
 }
 
 impl ControlApi {
-    /// Starts to move a volume, with those that its tasks need on the same node. Returns the ID of the move, or
-    /// that of one that already does this. An empty `from` selects the only node with the volume, and an empty
-    /// `to` the suitable node with the fewest tasks.
+    /// Starts to move a volume, together with the volumes that its tasks need on the same node.
+    /// Returns the ID of the new move, or of a running move that does the same. Without `from`, the
+    /// source is the only node with the volume. Without `to`, the target is the suitable node with
+    /// the fewest tasks.
     ///
     /// # Errors
     /// Fails if a node is not ready, or a task could not follow the volume.
-    pub async fn move_volume(&self, volume: &str, from: &str, to: &str) -> Result<u64, Error> {
+    pub async fn move_volume(
+        &self,
+        volume: &str,
+        from: Option<&str>,
+        to: Option<&str>,
+    ) -> Result<u64, Error> {
         if !is_valid_volume_name(volume) {
             let problem = format!(
                 "{volume:?} is not a valid volume name: only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed"
@@ -53,6 +59,7 @@ impl ControlApi {
         // A refused request must not raise the feature level.
         let planned = plan()?.id;
         if planned != id {
+            // A stored move already does what is requested.
             return Ok(planned);
         }
         self.require_level(VOLUME_MOVE_LEVEL).await?;
@@ -68,12 +75,14 @@ impl ControlApi {
         .await
     }
 
-    /// Cancels the move of a volume unless it has switched, and returns its ID. `from` can be empty.
+    /// Cancels the move of a volume unless it has switched, and returns its ID. `from` names the
+    /// source, and can be empty if only one volume with this name is moving.
     ///
     /// # Errors
     /// Fails if there is no such move.
     pub async fn cancel_volume_move(&self, volume: &str, from: &str) -> Result<u64, Error> {
-        let request = MoveRequest { volume, from: self.optional_node(from)?, to: None };
+        let from = self.optional_node(Some(from).filter(|key| !key.is_empty()))?;
+        let request = MoveRequest { volume, from, to: None };
         // A concurrent switch conflicts in the version of the cluster, so only one of both decides.
         self.change_cluster(|cluster| {
             let mut moves = cluster.volume_moves.iter();
@@ -95,7 +104,7 @@ impl ControlApi {
         let hostname =
             |id: NodeId| state.node(id).map_or_else(|| id.to_string(), |node| node.hostname());
         let description = state.node(moving.to).and_then(|node| node.description.as_ref());
-        let mut reports = description.into_iter().flat_map(|found| &found.volume_moves);
+        let mut reports = description.into_iter().flat_map(|description| &description.volume_moves);
         let mut pending = moving.pending.iter().filter_map(|id| state.node(*id));
         let is_awaited = pending.any(|node| {
             matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
@@ -117,15 +126,14 @@ impl ControlApi {
         Ok(scheduler::movable_volumes(&state, node))
     }
 
-    fn optional_node(&self, key: &str) -> Result<Option<NodeId>, Error> {
-        if key.is_empty() {
-            return Ok(None);
-        }
+    fn optional_node(&self, key: Option<&str>) -> Result<Option<NodeId>, Error> {
+        let Some(key) = key else { return Ok(None) };
         Ok(Some(key::node(&self.state(), key, self.status.self_id())?.id))
     }
 }
 
-/// The end of an error, if the last move of a volume cannot end because the node with its data is not ready.
+/// The end of an error, if the last move of a volume cannot end because the node with its data is
+/// not ready.
 fn absent_holder(state: &State, request: MoveRequest<'_>) -> Option<String> {
     state.volume_moves().iter().find_map(|moving| {
         let node = state.node(moving.holder())?;
@@ -168,7 +176,7 @@ mod tests {
         });
         fixture.act(Action::Update(cluster.into())).await;
         fixture.node_state(2, NodeState::Down).await;
-        let error = fixture.api.move_volume("db", "", "n3").await.unwrap_err();
+        let error = fixture.api.move_volume("db", None, Some("n3")).await.unwrap_err();
         let expected = "waits for node n2, which is down";
         assert!(error.to_string().ends_with(expected), "{error}");
     }

@@ -1,7 +1,7 @@
 //! Jobs: each slot runs a task until one has completed.
 //!
-//! A run has its own tasks. The next one waits until those of its predecessor have stopped, unless the
-//! schedule of the job allows both at the same time.
+//! A run has its own tasks. The next one waits until those of its predecessor have stopped, unless
+//! the schedule of the job allows both at the same time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,11 +15,11 @@ use crate::replicated::{fill, remove};
 use crate::service_context::{ServiceContext, SlotState};
 use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::{Slot, has_ended, has_ended_on_its_own};
-use crate::supervise::supervise;
+use crate::supervise::{Replacement, supervise};
 use crate::{restart, slot};
 
 /// Maximum number of tasks to create in a plan. The next plan follows at once.
-const TASKS_MADE_MAX: usize = 10_000;
+const NEW_TASKS_MAX: usize = 10_000;
 
 /// Maximum number of runs at the same time.
 const RUNS_MAX: u64 = 10;
@@ -71,8 +71,8 @@ pub(crate) fn plan(
     }
 }
 
-/// The status of a job whose next run starts now. `None` if the schedule does not permit it, because an
-/// earlier run is still active.
+/// The status of a job whose next run starts now. `None` if the schedule does not permit it,
+/// because an earlier run is still active.
 #[must_use]
 pub fn next_run(state: &State, service: &Service, now: Timestamp) -> Option<JobStatus> {
     let next = service.job_status?.next(now);
@@ -114,7 +114,7 @@ pub fn has_failed(state: &State, service: &Service) -> bool {
 
 fn is_active(state: &State, run: &Run<'_>, now: Timestamp) -> bool {
     let view = ServiceContext::new(state, &run.service, &run.tasks, now);
-    // The tasks of the run before remain until the orchestrator has seen this one.
+    // Tasks of the previous run remain until the orchestrator has planned the new run.
     let mut tasks = run.tasks.clone();
     tasks.retain(|task| task.job_iteration == run.service.job_iteration());
     let slots = slot::group(&tasks);
@@ -154,7 +154,7 @@ fn plan_replicated(
         if leave_earlier_runs(view, slot, plan) {
             leaving.insert(*key);
         } else if view.slot_state(slot) == SlotState::Live {
-            supervise(view, *key, slot, true, plan);
+            supervise(view, *key, slot, Replacement::Allowed, plan);
             active += u64::from(!has_settled(slot));
         }
     }
@@ -164,8 +164,8 @@ fn plan_replicated(
         is_vacant && !leaving.contains(key)
     });
     let room = usize::try_from(max_concurrent.saturating_sub(active)).unwrap_or(usize::MAX);
-    let next: Vec<SlotKey> = vacant.take(room.min(TASKS_MADE_MAX)).collect();
-    if next.len() == TASKS_MADE_MAX {
+    let next: Vec<SlotKey> = vacant.take(room.min(NEW_TASKS_MAX)).collect();
+    if next.len() == NEW_TASKS_MAX {
         // New tasks only trigger plans of their own slots.
         plan.wake(view.now);
     }
@@ -193,11 +193,11 @@ fn plan_global(
         }
         match eligibility(view, node) {
             Eligibility::Unfit => stop(view, &slot, plan),
-            Eligibility::Paused => supervise(view, key, &slot, false, plan),
+            Eligibility::Paused => supervise(view, key, &slot, Replacement::Forbidden, plan),
             Eligibility::Fit if view.slot_state(&slot) == SlotState::Vacant => {
                 fill(view, key, &slot, plan);
             }
-            Eligibility::Fit => supervise(view, key, &slot, true, plan),
+            Eligibility::Fit => supervise(view, key, &slot, Replacement::Allowed, plan),
         }
     }
     for slot in slots.values() {
@@ -205,8 +205,8 @@ fn plan_global(
     }
 }
 
-/// Stops the tasks of earlier runs, and leaves only those in the slot that delay their successors. Returns
-/// whether there were any to stop. Tasks that have ended remain as history.
+/// Stops the tasks of earlier runs, and leaves only those in the slot that delay their successors.
+/// Returns whether there were any to stop. Tasks that have ended remain as history.
 fn leave_earlier_runs(
     view: &ServiceContext<'_>,
     slot: &mut Slot<'_>,

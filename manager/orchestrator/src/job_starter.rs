@@ -1,7 +1,7 @@
 //! The control loop that starts the runs of scheduled jobs.
 //!
-//! The service contains the last time that was started or skipped, and the store rejects an update of
-//! another version. Therefore each time starts at most one run, whichever manager leads.
+//! The service contains the last time that was started or skipped, and the store rejects an update
+//! of another version. Therefore each time starts at most one run, whichever manager leads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,11 +75,13 @@ impl JobStarter {
 }
 
 enum Step {
+    /// A time of the schedule is due: store this status, which starts or skips its run.
     Store(JobStatus),
+    /// Nothing is due before this time.
     Wait(Option<Timestamp>),
 }
 
-/// Starts or skips the last time that is due. Earlier ones were missed.
+/// Starts or skips the latest time of the schedule that is due. Earlier due times count as missed.
 fn step(state: &State, service: &Service, now: Timestamp) -> Step {
     let (Some(schedule), Some(status)) = (&service.spec.schedule, service.job_status) else {
         return Step::Wait(None);

@@ -1,6 +1,7 @@
 //! Moves that the rebalancer has started: the old task stays until its replacement can take over.
 //!
-//! The rebalancer also gives them up. The replacement is then a superfluous task, which `supervise` removes.
+//! When the rebalancer gives up a move, the replacement is a superfluous task, which `supervise`
+//! removes.
 
 use types::{Task, TaskState};
 
@@ -9,7 +10,8 @@ use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::Slot;
 use crate::unreachable::needs_stand_in;
 
-/// Continues the move of a slot. Returns false if it has none, or if its task must be replaced anyway.
+/// Continues the move of a slot. Returns false if it has none, or if its task must be replaced
+/// anyway.
 pub(crate) fn plan(
     view: &ServiceContext<'_>,
     key: SlotKey,

@@ -15,7 +15,7 @@ use crate::batch;
 use crate::held::{self, Views};
 use crate::service_context::{ServiceContext, SlotState, is_misplaced, is_valid};
 use crate::service_plan::{ServicePlan, SlotKey, desire};
-use crate::supervise::supervise;
+use crate::supervise::{Replacement, supervise};
 use crate::update::RunningSince;
 use crate::work_queue::{Scope, WorkQueue};
 use crate::{global, job, replicated, slot, trial, update};
@@ -34,7 +34,8 @@ pub struct Orchestrator {
     moving: BTreeSet<ServiceId>,
     /// Services whose tasks wait for another one, by the lower-case name of the latter.
     dependents: BTreeMap<String, BTreeSet<ServiceId>>,
-    /// Services that were not planned since the state was read. Each plan takes some of them.
+    /// Services that were not planned since the last resync. Each plan takes some of them, up to
+    /// [`TASKS_PER_PLAN`] tasks.
     unchecked: BTreeSet<ServiceId>,
     /// Services of the last plan.
     planned: Vec<ServiceId>,
@@ -47,10 +48,11 @@ impl Planner for Orchestrator {
             Object::Service(service) => {
                 self.queue.mark_service(service.id);
                 self.mark_dependents(&service.spec.name);
-                for (side, is_current) in [(&change.old, false), (&change.new, true)] {
-                    if let Some(service) = side.as_ref().and_then(Object::as_service) {
-                        self.note_dependencies(service, is_current);
-                    }
+                if let Some(old) = change.old.as_ref().and_then(Object::as_service) {
+                    self.remove_dependent(old);
+                }
+                if let Some(new) = change.new.as_ref().and_then(Object::as_service) {
+                    self.add_dependent(new);
                 }
                 if change.new.is_some() && service.rebalancing.is_active() {
                     self.moving.insert(service.id);
@@ -100,7 +102,7 @@ impl Planner for Orchestrator {
         self.unchecked.extend(state.services_of_tasks());
         for service in state.services() {
             self.unchecked.insert(service.id);
-            self.note_dependencies(service, true);
+            self.add_dependent(service);
             if service.rebalancing.is_active() {
                 self.moving.insert(service.id);
             }
@@ -129,7 +131,7 @@ impl Planner for Orchestrator {
         self.planned = due.keys().copied().collect();
         let sizes = due.iter().map(|(id, scope)| match scope {
             Scope::Slots(keys) => keys.len(),
-            Scope::Service => size(state, *id),
+            Scope::Service => plan_size(state, *id),
         });
         let mut plan = without_delaying_raft(sizes.sum(), || self.plan_due(due, context));
         if !self.unchecked.is_empty() {
@@ -154,7 +156,7 @@ impl Orchestrator {
                     Scope::Slots(keys)
                 }
                 (service, _) => {
-                    without_delaying_raft(size(state, id), || match service {
+                    without_delaying_raft(plan_size(state, id), || match service {
                         Some(service) => self.reconcile(state, service, now, &mut service_plan),
                         None => remove_tasks(state, id, &mut service_plan),
                     });
@@ -184,7 +186,7 @@ impl Orchestrator {
         for (id, key) in std::mem::take(&mut self.advanced) {
             if state.service(id).is_some_and(|service| service.is_changing()) {
                 self.queue.mark_service(id);
-            } else if has_several(state, id, key) {
+            } else if has_several_tasks(state, id, key) {
                 // A task on a drained node can stop now.
                 self.queue.mark_slot(id, key);
             }
@@ -204,6 +206,7 @@ impl Orchestrator {
         if let Some(trial) = service.trial {
             return trial::plan(&view, trial, &tasks, &self.running_since, plan);
         }
+        // During a pause, new tasks get the spec that works, if that spec can still run.
         let working_side = (service.is_paused() && service.fallback().is_some())
             .then(|| update::usable_previous(state, service).ok())
             .flatten()
@@ -227,20 +230,24 @@ impl Orchestrator {
         }
     }
 
-    /// Adds the service to those that wait for its dependencies, or removes it.
-    fn note_dependencies(&mut self, service: &Service, is_dependent: bool) {
-        if service.spec.depends_on.is_empty() {
-            return;
-        }
+    /// Registers a service as a dependent of each service for which it waits.
+    fn add_dependent(&mut self, service: &Service) {
         for dependency in &service.spec.depends_on {
             let name = dependency.service.to_lowercase();
-            if is_dependent {
-                self.dependents.entry(name).or_default().insert(service.id);
-            } else if let Some(dependents) = self.dependents.get_mut(&name) {
+            self.dependents.entry(name).or_default().insert(service.id);
+        }
+    }
+
+    fn remove_dependent(&mut self, service: &Service) {
+        for dependency in &service.spec.depends_on {
+            let name = dependency.service.to_lowercase();
+            if let Some(dependents) = self.dependents.get_mut(&name) {
                 dependents.remove(&service.id);
+                if dependents.is_empty() {
+                    self.dependents.remove(&name);
+                }
             }
         }
-        self.dependents.retain(|_, dependents| !dependents.is_empty());
     }
 
     fn mark_dependents(&mut self, name: &str) {
@@ -265,7 +272,7 @@ impl Orchestrator {
         let ended = !before.is_terminal() && after.is_terminal();
         let continues_move = self.moving.contains(&new.service_id) || is_misplaced(new);
         if ended || continues_move || old.desired_state != new.desired_state {
-            self.queue.mark_slot(slot_key.0, slot_key.1);
+            self.queue.mark_slot(new.service_id, SlotKey::of(new));
         } else if old.status.err != new.status.err {
             self.advanced.insert(slot_key);
         }
@@ -334,13 +341,13 @@ fn supervise_slots(
         return false;
     }
     for (key, slot) in &slots {
-        supervise(&view, *key, slot, true, plan);
+        supervise(&view, *key, slot, Replacement::Allowed, plan);
     }
     true
 }
 
 /// Number of tasks that a plan of the complete service reads or creates.
-fn size(state: &State, id: ServiceId) -> usize {
+fn plan_size(state: &State, id: ServiceId) -> usize {
     let replicas = match state.service(id).map(|service| service.spec.mode) {
         Some(ServiceMode::Replicated { replicas }) => usize::try_from(replicas).unwrap_or(0),
         Some(_) | None => 0,
@@ -349,7 +356,7 @@ fn size(state: &State, id: ServiceId) -> usize {
 }
 
 /// True if a slot of a replicated service has several active tasks.
-fn has_several(state: &State, id: ServiceId, key: SlotKey) -> bool {
+fn has_several_tasks(state: &State, id: ServiceId, key: SlotKey) -> bool {
     let SlotKey::Number(number) = key else {
         return false;
     };

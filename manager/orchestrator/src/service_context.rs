@@ -16,6 +16,7 @@ pub(crate) struct ServiceContext<'s> {
     pub(crate) state: &'s State,
     pub(crate) service: &'s Service,
     pub(crate) revision: Revision,
+    /// The side of the service that is known to work.
     pub(crate) working: Working,
     pub(crate) now: Timestamp,
     /// The reason why updates and first starts wait for another service.
@@ -27,8 +28,8 @@ pub(crate) struct ServiceContext<'s> {
 pub(crate) enum SlotState {
     /// It contains an active task.
     Live,
-    /// Its last task ended on its own, and the restart policy does not allow a replacement. The slot
-    /// counts as filled.
+    /// Its last task ended on its own, and the restart policy does not allow a replacement. The
+    /// slot counts as filled.
     Dead,
     /// It contains only previous tasks.
     Vacant,
@@ -59,8 +60,9 @@ impl<'s> ServiceContext<'s> {
         TaskTemplate::of_service(self.service, feature_level)
     }
 
-    /// The spec for the replacement of a task. An outdated task is replaced with its own spec, because only
-    /// the update may use the new one. A version that has failed gives way to the one that works.
+    /// The spec for the replacement of a task. An outdated task is replaced with its own spec,
+    /// because only the update may use the new spec. But a task of a version that has failed is
+    /// replaced with the version that works.
     pub(crate) fn template_like(&self, task: &Task) -> TaskTemplate {
         let gives_way = self.working == Working::Spec
             && (self.service.is_paused() || has_ended_badly(task))
@@ -76,11 +78,13 @@ impl<'s> ServiceContext<'s> {
         self.state.node(task.node_id?).map(|node| &**node)
     }
 
+    /// True if the task is outdated: the spec of the service requires its replacement.
     pub(crate) fn is_dirty(&self, task: &Task) -> bool {
         self.revision.is_dirty(task, || self.node_of(task))
     }
 
-    /// True if the task is of another version, and does not only lack a restart, a new secret or the ingress network.
+    /// True if the task is of another version, and does not only lack a restart, a new secret or
+    /// the ingress network.
     pub(crate) fn is_foreign(&self, task: &Task) -> bool {
         self.is_dirty(task)
             && !task.spec.is_only_behind(&self.service.spec.task)
@@ -92,7 +96,8 @@ impl<'s> ServiceContext<'s> {
         task.status.state == TaskState::Running && self.can_continue(task)
     }
 
-    /// True if the task's node is drained, down or removed, or lost its daemon before the task started.
+    /// True if the task's node is drained, down or removed, or lost its daemon before the task
+    /// started.
     pub(crate) fn has_lost_node(&self, task: &Task) -> bool {
         let keeps = |node: &Node| {
             let is_started = task.status.state >= TaskState::Starting;
@@ -115,8 +120,8 @@ impl<'s> ServiceContext<'s> {
             && !is_misplaced(task)
     }
 
-    /// True if the task still serves on a drained node until its replacement runs. Services whose update
-    /// order is stop-first may not tolerate two tasks at a time.
+    /// True if the task still serves on a drained node until its replacement runs. Services whose
+    /// update order is stop-first may not tolerate two tasks at a time.
     pub(crate) fn is_draining(&self, task: &Task) -> bool {
         let is_drained = |node: &Node| {
             node.status.state != NodeState::Down && node.spec.availability == Availability::Drain
@@ -163,7 +168,7 @@ impl<'s> ServiceContext<'s> {
     }
 
     /// Whether restarts wait for another service, regardless of a trial of this one.
-    pub(crate) fn restart_obstacle(&self) -> bool {
+    pub(crate) fn has_restart_obstacle(&self) -> bool {
         let mut followed = self
             .service
             .spec
@@ -175,7 +180,8 @@ impl<'s> ServiceContext<'s> {
             || followed.any(|other| self.state.trial_before(other).is_some())
     }
 
-    /// Stops a task. One that waits for another service leaves no history, so that its successor waits too.
+    /// Stops a task. A task that still waits for another service is removed instead: in the history
+    /// it would count as a first start, and its successor would not wait.
     pub(crate) fn cancel(&self, slot: &Slot<'_>, task: &Task) -> Action {
         if self.awaits_dependency(slot) && !has_ended_on_its_own(task) {
             desire(task, TaskState::Remove)
@@ -223,8 +229,8 @@ impl<'s> ServiceContext<'s> {
         self.update_config().order == UpdateOrder::StartFirst
     }
 
-    /// Whether this old task runs until its successor does. A restart or a new secret is not proven to work, so it
-    /// follows the order of updates also during a rollback.
+    /// Whether this old task runs until its successor does. A restart or a new secret is not proven
+    /// to work, so it follows the order of updates also during a rollback.
     pub(crate) fn awaits_successor(&self, old: &Task) -> bool {
         let spec = &self.service.spec;
         self.starts_new_first()

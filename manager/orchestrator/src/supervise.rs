@@ -1,4 +1,16 @@
 //! Maintains a filled slot: replaces tasks that ended or lost their node, and starts delayed ones.
+//!
+//! A slot can have several active tasks. One of them is kept (`best`), and the others stop as soon
+//! as they are superfluous. A task that must wait is created with the desired state READY, so that
+//! its node already prepares it:
+//!
+//! ```text
+//! web.1  task a FAILED           a is shut down; b is created as READY
+//!        restart delay is over   b gets the desired state RUNNING
+//! ```
+//!
+//! Tasks on drained nodes (`drain`), on unreachable nodes (`unreachable`) and in a move of the
+//! rebalancer (`moving`) have their own rules.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -12,19 +24,26 @@ use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::{Slot, has_ended, has_ended_on_its_own};
 use crate::{drain, moving, restart, unreachable};
 
-/// Time that a replacement waits for its predecessor to stop, starting after the restart delay. The same
-/// as in Swarm. It is longer if the predecessor may take longer.
+/// Time that a replacement waits for its predecessor to stop, starting after the restart delay. The
+/// same as in Swarm. It is longer if the predecessor may take longer.
 const PREDECESSOR_WAIT_MIN: Duration = Duration::from_secs(60);
 /// Time in which a node kills a container after its grace period, and reports that.
 const KILL_MAX: Duration = Duration::from_secs(15);
 
-/// Plans a slot that is not being updated. `may_replace` is false if no new task may be created,
-/// which is the case on paused nodes of a global service.
+/// Whether a task that has ended or lost its node gets a replacement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Replacement {
+    Allowed,
+    /// The slot belongs to a paused or disconnected node of a global service.
+    Forbidden,
+}
+
+/// Plans a slot that is not being updated.
 pub(crate) fn supervise(
     view: &ServiceContext<'_>,
     key: SlotKey,
     slot: &Slot<'_>,
-    may_replace: bool,
+    replacement: Replacement,
     plan: &mut ServicePlan<'_>,
 ) {
     if moving::plan(view, key, slot, plan) {
@@ -33,8 +52,9 @@ pub(crate) fn supervise(
     let (draining, live): (Vec<_>, Vec<_>) = slot.live().partition(|task| view.is_draining(task));
     let needs_stand_in = |task: &&Task| unreachable::needs_stand_in(view, task);
     let (absent, live): (Vec<_>, Vec<_>) = live.into_iter().partition(needs_stand_in);
-    // An outdated task that does not run is no replacement for a current one. Nor is another version needed beside
-    // a task of the one that works, even if that still lacks a new secret.
+    // Two kinds of tasks are useless. The first is an outdated task that does not run yet, beside a
+    // current task on an unreachable node. The second is a task of another version, beside a
+    // running task of the version that works, even if the latter lacks a new secret.
     let current = absent.iter().rfind(|task| !view.is_dirty(task));
     let works = |task: &&Task| view.runs(task) && !view.is_foreign(task);
     let is_served = view.working == Working::Spec && live.iter().any(works);
@@ -55,7 +75,7 @@ pub(crate) fn supervise(
     for other in live.iter().filter(|task| task.id != kept.id) {
         let is_needed = serves_until(view, other, kept);
         if is_needed && has_ended_on_its_own(other) {
-            actions.extend(replace(view, key, slot, other, may_replace, plan));
+            actions.extend(replace(view, key, slot, other, replacement, plan));
         } else if is_superfluous(view, other, kept) {
             actions.push(desire(other, end_of(view, other, kept)));
         } else if is_needed && other.desired_state == TaskState::Ready {
@@ -72,7 +92,7 @@ pub(crate) fn supervise(
         actions.extend(drain::finish(view, key, slot, old, kept, plan));
     }
     if !view.can_continue(kept) {
-        actions.extend(replace(view, key, slot, kept, may_replace, plan));
+        actions.extend(replace(view, key, slot, kept, replacement, plan));
     } else if kept.desired_state == TaskState::Ready {
         actions.extend(release(view, key, slot, kept, plan));
     }
@@ -90,7 +110,8 @@ fn best<'s>(view: &ServiceContext<'_>, live: &[&'s Task]) -> Option<&'s Task> {
     best.map(|(_, task)| *task)
 }
 
-/// Whether `old` has the version that works, and must serve the slot because its successor does not run yet.
+/// Whether `old` has the version that works, and must serve the slot because its successor does not
+/// run yet.
 fn serves_until(view: &ServiceContext<'_>, old: &Task, successor: &Task) -> bool {
     let working = view.service.fallback();
     view.starts_new_first()
@@ -101,8 +122,8 @@ fn serves_until(view: &ServiceContext<'_>, old: &Task, successor: &Task) -> bool
         && working.is_some_and(|spec| old.spec.is_same_work(&spec.task))
 }
 
-/// The desired state of a superfluous task. One that stood in for the kept task is removed, because restarts
-/// are counted from consecutive tasks.
+/// The desired state of a superfluous task. One that stood in for the kept task is removed, because
+/// restarts are counted from consecutive tasks.
 fn end_of(view: &ServiceContext<'_>, other: &Task, kept: &Task) -> TaskState {
     let is_later = (other.meta.created_at, other.id) > (kept.meta.created_at, kept.id);
     if is_later && view.is_dirty(other) == view.is_dirty(kept) {
@@ -135,7 +156,7 @@ fn replace(
     key: SlotKey,
     slot: &Slot<'_>,
     task: &Task,
-    may_replace: bool,
+    replacement: Replacement,
     plan: &mut ServicePlan<'_>,
 ) -> Vec<Action> {
     let on_its_own = has_ended_on_its_own(task);
@@ -149,7 +170,7 @@ fn replace(
         }
     }
     let mut actions = vec![view.cancel(slot, task)];
-    if !may_replace || (on_its_own && !restart::is_allowed(slot, task)) {
+    if replacement == Replacement::Forbidden || (on_its_own && !restart::is_allowed(slot, task)) {
         return actions;
     }
     let waits = if on_its_own {
@@ -167,8 +188,9 @@ fn replace(
     actions
 }
 
-/// Starts a prepared task after its restart delay, when its predecessor has stopped and, for a first
-/// start, the services on which it depends are up. A change of these services triggers the next plan.
+/// Starts a prepared task after its restart delay, when its predecessor has stopped and, for a
+/// first start, the services on which it depends are up. A change of these services triggers the
+/// next plan.
 fn release(
     view: &ServiceContext<'_>,
     key: SlotKey,
@@ -191,7 +213,7 @@ fn release(
     (!view.awaits_dependency(slot)).then(|| desire(task, TaskState::Running))
 }
 
-/// Time after which a canceled task does not respond, for example because its node hangs.
+/// Time after which a canceled task is considered unresponsive, for example because its node hangs.
 fn time_to_stop(task: &Task) -> Duration {
     let container = &task.spec.container;
     let delay = container.stop_delay.unwrap_or_default();

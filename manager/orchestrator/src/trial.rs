@@ -1,12 +1,26 @@
 //! Trials: keeps the stable tasks and the candidates of each slot running, and advances the steps.
 //!
-//! Each side is planned like a service of its own, so failed, drained and lost tasks are replaced on their side.
+//! Stable tasks have the previous spec, and candidates the new one. A candidate shares its slot
+//! with a stable task. Each side is planned like a service of its own, so failed, drained and lost
+//! tasks are replaced on their side. For four replicas and the steps `25%:10m,50%`:
+//!
+//! ```text
+//! Starting  1 candidate starts beside the 4 stable tasks
+//! Running   it receives 25% of the connections for 10 minutes
+//! Starting  a second candidate starts; the share is still 25%
+//! Waiting   both receive 50% until a user promotes the service
+//! Passed    they replace the stable tasks of their slots; a rolling update does the rest
+//! ```
+//!
+//! Failed candidates or too many errors pause the trial or roll it back, as the failure action
+//! says.
 
 mod steps;
 
 use std::collections::BTreeMap;
 
 use types::deployment::Rollout;
+use types::service::labels::Settings;
 use types::trial::{Side, Trial, TrialState, Verdict};
 use types::update::{UpdateOrder, UpdateState, UpdateStatus};
 use types::{Service, Task, TaskState, Timestamp, Version};
@@ -42,7 +56,8 @@ pub(crate) fn plan(
         return end(view, trial, &slot::group(&stable), &candidates, plan);
     }
     if trial.first_stable_version != Version::default() {
-        // Once the former stable tasks are stopping, the present ones can use their spec versions.
+        // The candidates of an earlier trial have taken over. Once the former stable tasks are
+        // stopping, their spec versions no longer need to be set apart.
         plan.service = plan.groups.is_empty().then(|| Service {
             trial: Some(Trial { first_stable_version: Version::default(), ..trial }),
             ..view.service.clone()
@@ -51,7 +66,7 @@ pub(crate) fn plan(
     }
     let replicas = view.service.spec.mode.replicas().unwrap_or_default();
     let keys = plan_stable(view, trial, &stable, running_since, plan);
-    let steps = view.service.spec.update_steps();
+    let Settings { update_steps: steps, max_error_rate, .. } = view.service.spec.settings();
     let wanted = steps::candidates(trial, &steps, replicas);
     let candidates = fill_candidates(view, trial, keys, wanted, candidates, plan);
     keep_candidates(view, &candidates, running_since, plan);
@@ -65,10 +80,13 @@ pub(crate) fn plan(
         completed_at: Timestamp::default(),
         message,
     };
-    if react_to_failures(view, trial, wanted, &candidates, &status(String::new()), plan) {
+    // The error rate only counts while the candidates have the share of the step.
+    let limit = max_error_rate.filter(|_| trial.has_reached_step());
+    let verdict = limit.map(|limit| trial.requests.verdict(limit));
+    if react_to_failures(view, trial, wanted, &candidates, verdict, &status(String::new()), plan) {
         return;
     }
-    let candidates = count(view, wanted, &candidates);
+    let candidates = summarize(view, wanted, max_error_rate, &candidates);
     let next = steps::next(trial, &steps, &candidates, view.now);
     if let Some(at) = steps::end(next, &steps).filter(|at| *at > view.now) {
         plan.wake(at);
@@ -87,6 +105,7 @@ fn react_to_failures(
     trial: Trial,
     wanted: usize,
     candidates: &Slots<'_>,
+    verdict: Option<Verdict>,
     status: &UpdateStatus,
     plan: &mut ServicePlan<'_>,
 ) -> bool {
@@ -95,16 +114,10 @@ fn react_to_failures(
         && update::exceeds_ratio(view.update_config(), failed.len(), wanted)
     {
         update::fail(view, status, first, plan);
-    } else if verdict(view, trial) == Some(Verdict::Bad) {
-        let (new, stable) = trial.requests.error_rates();
-        let cause = format!(
-            "{} {new:.1}% of {} requests to new tasks (stable: {stable:.1}%)",
-            update::ERROR_RATE_CAUSE,
-            trial.requests.candidate
-        );
-        update::fail_because(view, status, &cause, plan);
+    } else if verdict == Some(Verdict::Bad) {
+        update::fail_because(view, status, &update::error_rate_cause(trial.requests), plan);
     } else if let Some(task) = candidates.values().find_map(|slot| given_up(view, trial, slot)) {
-        // No step could end without it.
+        // A step only ends when all of its candidates run, which can no longer happen.
         let message =
             format!("update paused, because task {} has ended and will not be restarted", task.id);
         update::set_status(
@@ -113,17 +126,12 @@ fn react_to_failures(
             plan,
         );
     }
-    // Unless it was rolled back.
+    // A failure that has not rolled the trial back pauses it, and takes the candidates out of
+    // service.
     if let Some(service) = plan.service.as_mut().filter(|service| service.open_trial().is_some()) {
         service.trial = Some(Trial { state: TrialState::Paused, share: 0, ..trial });
     }
     plan.service.is_some()
-}
-
-/// The verdict on the candidates of the present step, if their error rate is limited.
-fn verdict(view: &ServiceContext<'_>, trial: Trial) -> Option<Verdict> {
-    let limit = view.service.spec.max_error_rate().filter(|_| trial.has_reached_step())?;
-    Some(trial.requests.verdict(limit))
 }
 
 /// Keeps all replicas running with the stable spec. Returns their slots.
@@ -144,7 +152,8 @@ fn plan_stable(
     filled.into_keys().collect()
 }
 
-/// Keeps the candidates running. One that lacks a restart or a new secret serves its share until its successor runs.
+/// Keeps the candidates running. A candidate that lacks a restart or a new secret serves its share
+/// until its successor runs.
 fn keep_candidates(
     view: &ServiceContext<'_>,
     slots: &Slots<'_>,
@@ -162,7 +171,8 @@ fn keep_candidates(
     Views::single(&view, running_since).keep(&live, plan);
 }
 
-/// Starts a candidate in the lowest of these slots, and removes the others. Returns the slots that need one.
+/// Gives `wanted` of the slots in `keys` a candidate, the lowest slots first, and removes all other
+/// candidates. Returns the selected slots.
 fn fill_candidates<'s>(
     view: &ServiceContext<'_>,
     trial: Trial,
@@ -189,19 +199,20 @@ fn fill_candidates<'s>(
     kept
 }
 
-/// Whether the end of a task says something about its spec, and no promotion has accepted it.
-fn counts(trial: Trial, task: &Task) -> bool {
+/// Whether the end of a candidate counts against its spec. It does not if the container was lost
+/// with its machine, or if a user has resumed the trial since.
+fn end_counts(trial: Trial, task: &Task) -> bool {
     task.status.applied_at >= trial.resumed_at && !task.was_lost()
 }
 
 /// The last candidate of a slot, if its restart policy allows no other.
 fn given_up<'s>(view: &ServiceContext<'_>, trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
-    slot.newest().filter(|task| view.slot_state(slot) == SlotState::Dead && counts(trial, task))
+    slot.newest().filter(|task| view.slot_state(slot) == SlotState::Dead && end_counts(trial, task))
 }
 
 fn failure<'s>(trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
     let mut tasks = slot.tasks.iter().copied();
-    tasks.find(|task| has_ended_badly(task) && counts(trial, task))
+    tasks.find(|task| has_ended_badly(task) && end_counts(trial, task))
 }
 
 fn runs(view: &ServiceContext<'_>, slot: &Slot<'_>) -> bool {
@@ -210,7 +221,13 @@ fn runs(view: &ServiceContext<'_>, slot: &Slot<'_>) -> bool {
     })
 }
 
-fn count(view: &ServiceContext<'_>, wanted: usize, slots: &Slots<'_>) -> Candidates {
+/// Describes the candidates in these slots for the decision about the step.
+fn summarize(
+    view: &ServiceContext<'_>,
+    wanted: usize,
+    max_error_rate: Option<f64>,
+    slots: &Slots<'_>,
+) -> Candidates {
     let missing: Vec<_> = slots.values().filter(|slot| !runs(view, slot)).collect();
     let mut newest = missing.iter().filter_map(|slot| slot.newest());
     let obstacle = match newest.find(|task| !task.status.err.is_empty()) {
@@ -222,13 +239,14 @@ fn count(view: &ServiceContext<'_>, wanted: usize, slots: &Slots<'_>) -> Candida
     };
     Candidates {
         wanted,
-        are_judged: view.service.spec.max_error_rate().is_some(),
+        are_judged: max_error_rate.is_some(),
         are_running: slots.len() == wanted && missing.is_empty(),
         obstacle,
     }
 }
 
-/// Leaves one task in each slot, and then clears the trial. Before that, all tasks would receive connections.
+/// Ends a closed trial in two plans: the first stops the superfluous task of each slot, and the
+/// second clears the trial. In the other order, both sides would receive connections in between.
 fn end(
     view: &ServiceContext<'_>,
     trial: Trial,

@@ -5,8 +5,17 @@
 //! derived from the tasks: those created with the current spec since the start of the update are
 //! part of it. The first plan only stores the start of the update, so that it precedes all of its
 //! tasks.
+//!
+//! ```text
+//! parallelism 1, order stop-first:
+//! plan 1   stores the status "updating"
+//! plan 2   web.1: stops the old task, and creates a new one that waits for it
+//! plan 3   web.1 runs, and the delay is over: the same for web.2
+//! plan 4   the last new task has run for the monitoring period: stores "completed"
+//! ```
 
 mod failure;
+mod message;
 mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,16 +25,14 @@ use types::deployment::{Effect, Event, Outcome, Rollout, Working};
 use types::update::{FailureAction, UpdateState, UpdateStatus};
 use types::{Service, Task, TaskState, Timestamp};
 
-pub(crate) use self::failure::{ERROR_RATE_CAUSE, fail, fail_because, usable_previous};
+pub(crate) use self::failure::{fail, fail_because, usable_previous};
+pub(crate) use self::message::error_rate_cause;
 pub(crate) use self::progress::{RunningSince, exceeds_ratio, has_failed, monitored_at};
 use self::progress::{Turn, UpdateProgress};
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::Slot;
-use crate::supervise::supervise;
-
-/// Separates the status message from the task for which the update waits.
-const WAITING: &str = "; waiting for ";
+use crate::supervise::{Replacement, supervise};
 
 /// Plans the filled slots of a service that is not paused, and the status of its update.
 pub(crate) fn plan(
@@ -42,13 +49,14 @@ pub(crate) fn plan(
         if begins.contains(key) {
             replace(view, *key, slot, plan);
         } else if !postponed.contains(key) {
-            supervise(view, *key, slot, true, plan);
+            supervise(view, *key, slot, Replacement::Allowed, plan);
         }
     }
 }
 
-/// The slots whose old task must not stop yet. When the order changes from start-first to stop-first, more slots can
-/// have a new task that is still starting than the new parallelism allows to be down.
+/// The slots whose old task must not stop yet. When the order changes from start-first to
+/// stop-first, more slots can have a new task that is still starting than the new parallelism
+/// allows to be down.
 pub(crate) fn postponed_stops(
     view: &ServiceContext<'_>,
     filled: &BTreeMap<SlotKey, Slot<'_>>,
@@ -64,7 +72,7 @@ pub(crate) fn postponed_stops(
         if !slot.live().any(|task| view.runs(task)) {
             down += usize::from(slot.tasks.iter().any(|task| view.is_dirty(task)));
         } else if slot.live().any(is_starting)
-            && (slot.live()).all(|task| is_starting(task) || view.runs(task) && view.is_dirty(task))
+            && slot.live().all(|task| is_starting(task) || view.runs(task) && view.is_dirty(task))
         {
             overlapping.push(*key);
         }
@@ -73,7 +81,8 @@ pub(crate) fn postponed_stops(
     overlapping.into_iter().skip(room).collect()
 }
 
-/// The slots to update now. `None` if the update has just failed, which decides about the next tasks.
+/// The slots to update now. `None` if the update has just failed: no slot is planned then, because
+/// the failure action decides which spec the next tasks get.
 fn next_slots(
     view: &ServiceContext<'_>,
     filled: &BTreeMap<SlotKey, Slot<'_>>,
@@ -139,7 +148,8 @@ fn needs_update(
 ) -> bool {
     let is_new = view.service.update_status.is_none();
     if is_new && view.service.fallback().is_some() {
-        // It is tried again, or gets its first tasks.
+        // A deployment that is tried again, or that gets its first tasks, must be monitored even if
+        // no task is outdated.
         let runs = |slot: &Slot<'_>| slot.live().any(|task| view.runs(task));
         let is_empty = filled.is_empty() && view.service.spec.mode.replicas() > Some(0);
         if is_empty || !filled.values().all(runs) {
@@ -148,7 +158,8 @@ fn needs_update(
     }
     view.revision.has_others() && {
         let progress = UpdateProgress::new(view, filled, running_since);
-        // Slots of an update that was replaced by another one without changes must still be completed.
+        // Slots of an update that was replaced by another one without changes must still be
+        // completed.
         !progress.stale.is_empty() || is_new && progress.overlaps
     }
 }
@@ -200,7 +211,8 @@ pub(crate) fn open(
     plan.service = Some(service);
 }
 
-/// The first version may be too young for a result. Once it runs, it is still the best one to keep, unless it has failed.
+/// Whether a task of the first version of the service runs. That version may be too young to have a
+/// result, but it is still the best one to return to, unless it has failed.
 fn first_version_runs(view: &ServiceContext<'_>, slots: &BTreeMap<SlotKey, Slot<'_>>) -> bool {
     let service = view.service;
     let runs = |previous: &types::ServiceSpec| {
@@ -213,7 +225,8 @@ fn first_version_runs(view: &ServiceContext<'_>, slots: &BTreeMap<SlotKey, Slot<
         && service.previous_spec.as_ref().is_some_and(runs)
 }
 
-/// Stores that the new version has all visitors, so that the next deployment does not return to the one before.
+/// Stores that the new version has all visitors, so that the next deployment does not return to the
+/// one before.
 fn note_takeover(service: &Service, plan: &mut ServicePlan<'_>) {
     let rollout = service.rollout();
     if !rollout.has_taken_over {
@@ -225,7 +238,8 @@ fn note_takeover(service: &Service, plan: &mut ServicePlan<'_>) {
     }
 }
 
-/// Whether a new version has replaced all tasks of the old one, and some of its own await a restart or a new secret.
+/// Whether a new version has replaced all tasks of the old one, and some of its own await a restart
+/// or a new secret.
 fn only_restarts_remain(view: &ServiceContext<'_>, filled: &BTreeMap<SlotKey, Slot<'_>>) -> bool {
     let new = &view.service.spec.task;
     let is_other_version =
@@ -250,21 +264,15 @@ fn complete(
     plan: &mut ServicePlan<'_>,
 ) {
     let (state, message) = if view.is_rolling_back() {
-        (UpdateState::RollbackCompleted, "rollback completed")
+        (UpdateState::RollbackCompleted, message::rollback_completed(&status.message))
     } else {
-        (UpdateState::Completed, "update completed")
-    };
-    // Failed tasks stay visible, but nothing else shows an error rate.
-    let message = match status.message.split_once(ERROR_RATE_CAUSE) {
-        Some((_, rates)) if view.is_rolling_back() => {
-            format!("{message} {ERROR_RATE_CAUSE}{rates}")
-        }
-        _ => message.to_owned(),
+        (UpdateState::Completed, "update completed".to_owned())
     };
     let status =
         UpdateStatus { state, completed_at: view.now, message, started_at: status.started_at };
     let mut service = view.service.clone().with_status(Some(status));
-    // Otherwise the update has proven nothing, and `Results` watches the tasks.
+    // An update that ignores failures, or without a task that has worked, proves nothing about its
+    // spec. `Results` then watches the tasks.
     if view.update_config().failure_action != FailureAction::Continue
         && progress.has_worked()
         && view.service.phase().effect(Event::Success) == Effect::Succeed
@@ -284,12 +292,11 @@ fn report_waiting(
     progress: &UpdateProgress<'_>,
     plan: &mut ServicePlan<'_>,
 ) {
-    let base = status.message.split(WAITING).next().unwrap_or_default();
-    let message = match (progress.waiting, view.update_obstacle()) {
-        (Some(task), _) => format!("{base}{WAITING}{}: {}", task.name(), task.status.err),
-        (None, Some(reason)) => format!("{base}; {reason}"),
-        (None, None) => base.to_owned(),
+    let reason = match progress.waiting {
+        Some(task) => Some(format!("waiting for {}: {}", task.name(), task.status.err)),
+        None => view.update_obstacle(),
     };
+    let message = message::with_waiting(&status.message, reason.as_deref());
     if message != status.message {
         set_status(view, UpdateStatus { message, ..status.clone() }, plan);
     }

@@ -1,7 +1,7 @@
 //! The version reaper: a control loop that removes unused versions of secrets and configs.
 //!
-//! The newest version is always kept. Others are kept while a service references them, now or in the
-//! history of the service or its stack, or while an active task uses them.
+//! The newest version is always kept. Others are kept while a service references them, now or in
+//! the history of the service or its stack, or while an active task uses them.
 
 use std::collections::BTreeSet;
 
@@ -56,6 +56,7 @@ fn actions(state: &State) -> Vec<Action> {
     secrets.chain(configs).map(Action::Update).collect()
 }
 
+/// Secrets and configs, each with the number of a version that must be kept.
 type Needed = BTreeSet<(ContentId, u64)>;
 
 fn needed(state: &State) -> Needed {

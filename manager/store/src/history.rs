@@ -1,7 +1,8 @@
 //! The earlier deployments of services and stacks.
 //!
-//! A transaction only contains the present deployment. Each manager moves the one before it into the history when it
-//! applies the transaction, so that the size of a write does not depend on the history.
+//! A transaction only contains the present deployment. Each manager moves the one before it into
+//! the history when it applies the transaction, so that the size of a write does not depend on the
+//! history.
 
 use types::deployment::{DEPLOYMENTS_MAX, Deployment, Outcome, Working};
 use types::image::{ImageName, Reference};
@@ -28,8 +29,8 @@ impl State {
 
     /// The service after a user has asked for an earlier spec.
     ///
-    /// If that is the deployment before the one in progress, the changes that both sides have received since then
-    /// stay. A version that has not passed its trial gets another one.
+    /// If that is the deployment before the one in progress, the changes that both sides have
+    /// received since then stay. A version that has not passed its trial gets another one.
     pub fn rolled_back(&self, service: &Service, earlier: ServiceSpec, now: Timestamp) -> Service {
         let history: Vec<_> = self
             .history(ObjectId::Service(service.id))
@@ -47,7 +48,9 @@ impl State {
             origin = Some(previous_number).filter(|number| *number > 0);
             service.rolled_back(working.clone(), now)
         } else {
-            // A rollback that was undone says nothing against its version. The previous spec can have newer secrets.
+            // The history shows whether this version has worked. A rollback to it that did not
+            // succeed is no evidence against it. The previous spec can have newer secrets than its
+            // entries.
             let of_version = history.iter().filter(|(_, spec)| {
                 spec.is_same_release(&earlier)
                     || is_previous && spec.task.is_only_behind(&earlier.task)
@@ -95,8 +98,8 @@ impl State {
 
     /// The images of all specs that a service or stack has or can return to, with repetitions.
     pub fn kept_images(&self) -> impl Iterator<Item = &Text<ImageName>> {
-        let of_services = self.services().flat_map(|one| self.images_of_service(one));
-        of_services.chain(self.stacks().flat_map(|one| self.images_of_stack(one)))
+        let of_services = self.services().flat_map(|service| self.images_of_service(service));
+        of_services.chain(self.stacks().flat_map(|stack| self.images_of_stack(stack)))
     }
 
     /// The image of a service, and those of all specs to which it can return.
@@ -109,7 +112,8 @@ impl State {
         images.chain(self.earlier_images(ObjectId::Service(service.id)))
     }
 
-    /// The images of all deployments to which a stack can return. Their services may no longer exist.
+    /// The images of all deployments to which a stack can return. Their services may no longer
+    /// exist.
     pub fn images_of_stack<'a>(
         &'a self,
         stack: &'a Stack,
@@ -138,7 +142,8 @@ impl State {
             _ => return,
         };
         let Some(present) = present else {
-            // The stack is being removed, or an earlier version has written the object. The numbers start again.
+            // The stack is being removed, or an earlier version has written the object. The numbers
+            // start again.
             self.forget_history(new.id());
             return;
         };
@@ -185,6 +190,7 @@ fn shorten(history: &mut Vec<Earlier>, bytes_max: usize) {
     while history.len() > 2 && (history.len() >= DEPLOYMENTS_MAX || bytes(history) > bytes_max) {
         let mut outcomes = history.iter().map(|earlier| earlier.outcome);
         let worked = outcomes.rposition(|outcome| outcome == Outcome::Succeeded);
+        // The second entry goes instead of the first if the first is the only one that worked.
         history.remove(usize::from(worked == Some(0)));
     }
 }
@@ -208,7 +214,8 @@ mod tests {
         state.apply(Version { index }, &transaction).unwrap();
     }
 
-    /// A service after this number of deployments, each with its own image and a variable of this size.
+    /// A service after this number of deployments, each with its own image and a variable of this
+    /// size.
     fn deployed(count: u64, bytes: usize, outcome: impl Fn(u64) -> Outcome) -> State {
         let mut state = State::default();
         for number in 1..=count {

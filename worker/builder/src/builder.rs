@@ -52,7 +52,8 @@ impl Builder {
     /// Builds an image for each platform. Dropping the future cancels the build.
     ///
     /// # Errors
-    /// If the Dockerfile is invalid, a step fails, or the disk is nearly full. No image is created then.
+    /// If the Dockerfile is invalid, a step fails, or the disk is nearly full. No image is created
+    /// then.
     pub async fn build(&self, request: BuildRequest, client: &dyn Client) -> Result<Built, Error> {
         let built = tokio::select! {
             biased;
@@ -73,7 +74,8 @@ impl Builder {
         self.resources.usage()
     }
 
-    /// Removes all of the cache that no build uses. Returns the number of bytes that became free. Blocks.
+    /// Removes all of the cache that no build uses. Returns the number of bytes that became free.
+    /// Blocks.
     pub fn prune(&self) -> Result<u64, Error> {
         self.prune_except(KeptCache::default())
     }
@@ -129,7 +131,7 @@ async fn build_platforms(
             let problem = "an archive as the context needs a single platform: unpack it";
             return Err(Error::Refused(problem.to_owned()));
         }
-        // These come first, so that the names only change if all platforms succeed.
+        // The other platforms come first, so that the names only change if all platforms succeed.
         for platform in &request.other_platforms {
             let request = BuildRequest {
                 platform: Some(platform.clone()),
@@ -251,6 +253,7 @@ fn epoch(plan: &Plan) -> Result<Option<Timestamp>, Error> {
     let text = plan.epoch.as_ref().filter(|text| !text.is_empty());
     let parse = |text: &String| {
         let seconds = text.parse::<u64>().ok();
+        // The limit, in the year 2242, keeps the time within the range of a `Timestamp`.
         let seconds = seconds.filter(|seconds| *seconds < 1 << 33);
         seconds.map(Timestamp::from_secs).ok_or_else(|| {
             Error::Refused(format!("{EPOCH}={text} is not a number of seconds since 1970"))

@@ -37,7 +37,8 @@ const FILES: &str = "files";
 /// Files in a temporary directory.
 pub(crate) struct Fetched {
     files: PathBuf,
-    /// Latest time of a file in seconds since the epoch, so that the same source has the same layer.
+    /// Latest time of a file in seconds since the epoch, so that the same source has the same
+    /// layer.
     latest: Option<i64>,
     work: RemoveOnDrop,
 }
@@ -52,7 +53,7 @@ impl Fetched {
         Ok(Self { files, latest: None, work })
     }
 
-    /// Blocks.
+    /// Stores the files as a layer. Blocks.
     pub(crate) fn into_layer(self, resources: &BuildResources) -> Result<LayerPin, Error> {
         self.complete(resources)?;
         Ok(resources.images().add_layer(&self.files)?)
@@ -183,7 +184,8 @@ fn basic(login: &str) -> Zeroizing<String> {
     Zeroizing::new(format!("Basic {}", BASE64_STANDARD.encode(login)))
 }
 
-/// Parses `Wed, 21 Oct 2015 07:28:00 GMT`.
+/// Parses `Wed, 21 Oct 2015 07:28:00 GMT`. The weekday is ignored, whereas `httpdate` rejects a
+/// date with a wrong or unabbreviated one.
 fn http_time(text: &str) -> Option<Timestamp> {
     const MONTHS: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];

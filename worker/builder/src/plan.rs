@@ -39,13 +39,13 @@ pub(crate) struct Plan {
 /// The next state of planning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Planned {
-    /// Repeat it with these images, too. Each has the lines that need it.
+    /// Planning must be repeated with these further images. Each has the lines that need it.
     Needs(Vec<(ImageRequest, Lines)>),
     Complete(Box<Plan>),
 }
 
-/// Plans the steps for the target. `images` are the known base images. `warnings` are also complete after an
-/// error.
+/// Plans the steps for the target. `images` are the known base images. `warnings` are also complete
+/// after an error.
 ///
 /// # Errors
 /// If an instruction that the target needs is invalid.

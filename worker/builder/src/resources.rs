@@ -68,7 +68,7 @@ impl BuildResources {
         for directory in [&work, &directory.join("contexts")] {
             files::create_private_dir(directory).map_err(failed)?;
         }
-        // Those of a daemon that has crashed.
+        // A daemon that has crashed leaves its layers in progress behind.
         remove_entries(&work).map_err(failed)?;
         let resources = Arc::new(Self {
             cache: StepCache::open(directory, images),
@@ -105,7 +105,7 @@ impl BuildResources {
         Ok(RemoveOnDrop::new(made.keep()))
     }
 
-    /// Blocks.
+    /// The size of the cache. Blocks.
     pub(crate) fn usage(&self) -> CacheUsage {
         let contexts = self.contexts();
         let caches = self.directory.join(CACHES);
@@ -115,19 +115,19 @@ impl BuildResources {
         }
     }
 
-    /// Removes what no build uses until there is enough space, starting with what is cheapest to get again.
-    /// Blocks.
+    /// Removes what no build uses until there is enough space, starting with what is cheapest to
+    /// get again. Blocks.
     pub(crate) fn reclaim(&self, is_enough: &dyn Fn() -> bool) -> Result<(), Error> {
         if is_enough() {
             return Ok(());
         }
         context::remove_unused(&self.contexts())?;
-        // Without space for the list of results, the mounts are removed too.
+        // The cache mounts are also removed if the disk is too full to save the list of results.
         let steps = self.cache.reclaim(&|_| is_enough());
         self.caches.reclaim(&|_| is_enough()).and(steps)
     }
 
-    /// Blocks.
+    /// Removes the parts of the cache that no build uses, except `kept`. Blocks.
     pub(crate) fn prune(&self, kept: KeptCache) -> Result<(), Error> {
         let fits = |bytes: &dyn Fn() -> u64| kept.bytes.is_some_and(|max| bytes() <= max);
         let is_recent = |used| kept.used_since.is_some_and(|since| used >= since);
@@ -142,8 +142,8 @@ impl BuildResources {
         self.caches.reclaim(&|used| is_recent(used) || fits(&all)).and(steps)
     }
 
-    /// Returns when the disk is nearly full even without the cache. A build must not use the rest, which
-    /// services and the daemon need.
+    /// Returns when the disk is nearly full even without the cache. A build must not use the rest,
+    /// which services and the daemon need.
     pub(crate) async fn full_disk(self: &Arc<Self>) -> Error {
         loop {
             if shortage(&self.directory).is_some() {
@@ -165,7 +165,8 @@ impl BuildResources {
     }
 }
 
-/// Reads or creates the salt. If it cannot be written, steps with secrets run again after a restart.
+/// Reads or creates the salt. If it cannot be written, steps with secrets run again after a
+/// restart.
 fn salt(path: &Path) -> Vec<u8> {
     let new: [u8; 16] = OsRandom.bytes();
     let stored = std::fs::read(path).ok().filter(|salt| salt.len() == new.len());

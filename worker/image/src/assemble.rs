@@ -1,7 +1,7 @@
 //! Images from layers that this node has created.
 //!
-//! A layer of a build takes the files over as they are. Its archive only exists as a digest until another
-//! node or a registry needs it, so a build writes each file once.
+//! A layer of a build takes the files over as they are. Its archive only exists as a digest until
+//! another node or a registry needs it, so a build writes each file once.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,7 +21,8 @@ use crate::store::taggable;
 use crate::store_dir::{Pins, StoreDir};
 use crate::{Error, ImageStore, Options};
 
-/// Removes the oldest parts of the cache of builds until the argument is true.
+/// Removes the oldest parts of the build cache until its argument, a check for enough space,
+/// returns true.
 pub(crate) type ReclaimCache = dyn Fn(&dyn Fn() -> bool) + Send + Sync;
 
 /// Everything in the configuration of an image.
@@ -31,12 +32,12 @@ pub struct ImageParts {
     pub author: String,
     pub created: Timestamp,
     pub config: ImageConfig,
-    /// Starting with the lowest one.
+    /// Digests of the uncompressed layers, starting with the lowest one.
     pub layers: Vec<Digest>,
     pub history: Vec<History>,
 }
 
-/// A layer that is not removed while this exists, whether an image has it or not. Clones share it.
+/// Protects a layer from removal, whether an image has it or not, until the last clone is dropped.
 #[derive(Clone)]
 pub struct LayerPin {
     digest: Digest,
@@ -63,8 +64,8 @@ impl ImageStore {
         is_here.then(|| LayerPin { digest, _pins: Arc::new(pins) })
     }
 
-    /// Adds a layer. Its files are in the format of overlayfs, on the file system of the store, and moved to
-    /// it. The same files always have the same digest.
+    /// Adds a layer. Its files are in the format of overlayfs, on the file system of the store, and
+    /// moved to it. The same files always have the same digest.
     ///
     /// # Errors
     /// If the file system returns an error. The directory may be incomplete then.
@@ -103,11 +104,12 @@ impl ImageStore {
         let listed: BTreeSet<&Digest> =
             state.database.images.values().flat_map(|image| &image.layers).collect();
         let layers = state.database.layers.iter();
-        let others = layers.filter(|(layer, _)| !listed.contains(layer));
-        others.map(|(_, record)| record.disk_bytes()).sum()
+        let unlisted = layers.filter(|(layer, _)| !listed.contains(layer));
+        unlisted.map(|(_, record)| record.disk_bytes()).sum()
     }
 
-    /// Sets what [`Self::reclaim`] calls before it removes an image. Only the first call has an effect.
+    /// Sets the function with which [`Self::reclaim`] shrinks the build cache before it removes an
+    /// image. Only the first call has an effect.
     pub fn set_cache(&self, reclaim: impl Fn(&dyn Fn() -> bool) + Send + Sync + 'static) {
         drop(self.cache.set(Box::new(reclaim)));
     }
@@ -168,8 +170,8 @@ impl ImageStore {
     /// Creates an image from existing layers.
     ///
     /// # Errors
-    /// If a name contains a digest, a layer is missing, there are too many, or the file system returns an
-    /// error. The store is unchanged then.
+    /// If a name contains a digest, a layer is missing, there are too many, or the file system
+    /// returns an error. The store is unchanged then.
     pub fn assemble(&self, parts: ImageParts, names: Vec<Reference>) -> Result<ImageId, Error> {
         let names = names.into_iter().map(taggable).collect::<Result<Vec<_>, _>>()?;
         let layers_max = self.options.limits.layers_max;
@@ -216,8 +218,8 @@ impl ImageStore {
 }
 
 impl StoreDir {
-    /// The archive of a layer, which is created if only its digest is known. Blocks as long as reading the
-    /// files takes.
+    /// The archive of a layer, which is created if only its digest is known. Blocks as long as
+    /// reading the files takes.
     pub(crate) fn archive(&self, layer: Digest, record: &ArchiveRecord) -> Result<PathBuf, Error> {
         let path = self.layer(layer).join(crate::staging::ARCHIVE);
         if path.is_file() || !record.is_on_demand {

@@ -6,6 +6,7 @@ use oci::manifest::{Document, Manifest};
 use crate::Error;
 use crate::config::ConfigDocument;
 
+/// The JSON documents of an image, unparsed, because their digests depend on each byte.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Documents {
     /// The manifest, after the indexes that refer to it.
@@ -43,7 +44,8 @@ pub(crate) fn manifest(documents: &Documents) -> Result<Manifest, Error> {
                 expected = Some(index.manifests.iter().map(|entry| entry.digest).collect());
             }
             Document::Manifest(manifest) => {
-                // The image would get the digests of further documents, and with them their signatures.
+                // The image would get the digests of further documents, and with them their
+                // signatures.
                 if position + 1 < documents.manifests.len() {
                     return Err(unrelated("the last document"));
                 }

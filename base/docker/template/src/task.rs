@@ -1,8 +1,9 @@
 //! Placeholders in a task's spec, such as `{{.Service.Name}}`.
 //!
-//! Only fields are supported, and `index` for labels whose names contain dots; no other functions or
-//! conditions. An unknown field is an error rather than an empty text, so that a mistyped one shows.
-//! Nodes and managers use the same code, because a container's host name is also a DNS record.
+//! Only fields are supported, and `index` for labels whose names contain dots; no other functions
+//! or conditions. An unknown field is an error rather than an empty text, so that a mistyped one
+//! shows. Nodes and managers use the same code, because a container's host name is also a DNS
+//! record.
 
 use types::id::short_id;
 use types::{Platform, Task};
@@ -83,7 +84,7 @@ pub fn value(field: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String
         ".Node.Platform.OS" => task_node.platform.os.clone(),
         ".Node.Platform.Architecture" => task_node.platform.architecture.clone(),
         ".Task.ID" => task.id.to_string(),
-        // With the id, as SwarmKit's naming has it; listings show it without.
+        // The name includes the ID of the task, as in SwarmKit, whereas listings omit it.
         ".Task.Name" => task.container_name(),
         ".Task.Slot" if task.slot == 0 => node_id(),
         ".Task.Slot" => task.slot.to_string(),

@@ -1,4 +1,5 @@
-//! Leaves out the fields without a value that Docker leaves out, where the types of specs have all fields.
+//! Leaves out the fields without a value that Docker leaves out, where the types of specs have all
+//! fields.
 //!
 //! Clients compare such objects with their requests, and take each additional field for a change.
 
@@ -8,7 +9,7 @@ use types::resources::ResourceRequirements;
 use types::update::UpdateConfig;
 use types::volume::VolumeOptions;
 
-/// Whether it is the value that Go gives a field that is not set, or an empty object.
+/// Whether a value is the one that Go gives a field that is not set, or an empty object.
 pub(crate) fn is_blank(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -20,8 +21,8 @@ pub(crate) fn is_blank(value: &Value) -> bool {
     }
 }
 
-/// Removes the blank fields of the object at a JSON pointer. Those in `kept` only count as blank if they are
-/// `null`.
+/// Removes the blank fields of the object at a JSON pointer. Those in `kept` only count as blank if
+/// they are `null`.
 pub(crate) fn omit_blank(value: &mut Value, pointer: &str, kept: &[&str]) {
     if let Some(Value::Object(fields)) = value.pointer_mut(pointer) {
         fields.retain(|name, field| {
@@ -72,7 +73,8 @@ pub(crate) fn update_config<S: Serializer>(
         let ratio = config.max_failure_ratio.to_string().parse();
         shown["MaxFailureRatio"] = ratio.map_or_else(|_| json!(0), Value::Number);
     }
-    // Without them, an update would get the defaults.
+    // These three stay even if they are zero, because an update without them would get the
+    // defaults.
     omit_blank(&mut shown, "", &["Parallelism", "Monitor", "MaxFailureRatio"]);
     shown.serialize(serializer)
 }

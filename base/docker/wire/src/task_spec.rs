@@ -98,7 +98,8 @@ impl TaskSpec {
     }
 }
 
-/// The requested resources, with the stored ones that clients of our version of the API do not know.
+/// The requested resources, with the stored ones that clients of our version of the API do not
+/// know.
 fn updated(mut new: ResourceRequirements, stored: ResourceRequirements) -> ResourceRequirements {
     let ResourceRequirements {
         limits: _,
@@ -133,8 +134,10 @@ impl From<&StoredSpec> for TaskSpec {
 
 impl From<Placement> for StoredPlacement {
     fn from(placement: Placement) -> Self {
-        let preferences =
-            placement.preferences.into_iter().map(|one| one.spread.spread_descriptor.into());
+        let preferences = placement
+            .preferences
+            .into_iter()
+            .map(|preference| preference.spread.spread_descriptor.into());
         Self {
             constraints: placement.constraints.into_iter().map(Into::into).collect(),
             preferences: preferences.collect(),

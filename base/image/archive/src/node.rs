@@ -9,8 +9,8 @@ use rustix::path::Arg;
 
 /// Memory limit for the names of a directory.
 pub(crate) const NAMES_BYTES_MAX: usize = 64 << 20;
-/// Procfs, sysfs, both versions of cgroups, devpts, mqueue, debugfs, tracefs, securityfs and bpf, from
-/// `linux/magic.h`.
+/// Procfs, sysfs, both versions of cgroups, devpts, mqueue, debugfs, tracefs, securityfs and bpf,
+/// from `linux/magic.h`.
 const KERNEL_FILE_SYSTEMS: [u64; 10] = [
     0x9fa0,
     0x6265_6572,
@@ -24,8 +24,8 @@ const KERNEL_FILE_SYSTEMS: [u64; 10] = [
     0xcafe_4a11,
 ];
 
-/// The open files of this process. They can be opened again without their names, which other programs
-/// can change. Also works after this process has entered a container.
+/// The open files of this process. They can be opened again without their names, which other
+/// programs can change. Also works after this process has entered a container.
 #[derive(Debug)]
 pub struct Descriptors(OwnedFd);
 
@@ -71,7 +71,8 @@ impl Node {
         self.kind() == FileType::Directory
     }
 
-    /// Opens a regular file for reading. Others are an error, because opening a device can have effects.
+    /// Opens a regular file for reading. Fails for other types, because opening a device can have
+    /// effects.
     pub fn open_file(&self, descriptors: &Descriptors) -> io::Result<File> {
         if self.kind() != FileType::RegularFile {
             return Err(io::ErrorKind::InvalidInput.into());
@@ -100,7 +101,8 @@ impl Node {
         }
     }
 
-    /// Whether it belongs to a file system with state of the kernel, whose files have no end or block.
+    /// Whether the file belongs to a file system with state of the kernel, where reading can block
+    /// or never end.
     pub fn is_of_kernel(&self) -> io::Result<bool> {
         Ok(KERNEL_FILE_SYSTEMS.contains(&self.file_system()?))
     }
@@ -110,7 +112,8 @@ impl Node {
         Ok(u64::try_from(fstatfs(self)?.f_type).unwrap_or_default())
     }
 
-    /// The next names in a directory, in a fixed order. There can be more if they exceed `bytes_max`.
+    /// The next names in a directory, in a fixed order. There can be more if they exceed
+    /// `bytes_max`.
     pub(crate) fn next_names(dir: &mut Dir, bytes_max: usize) -> io::Result<Vec<Vec<u8>>> {
         let mut names = Vec::new();
         let mut bytes = 0;

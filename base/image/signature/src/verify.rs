@@ -14,7 +14,8 @@ pub struct Verified {
     pub digest: Digest,
 }
 
-/// The reason why an image has no valid signature. The texts follow its name. The greater one says more.
+/// The reason why an image has no valid signature. The texts follow the name of the image. Of two
+/// reasons, the greater one is more specific.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Unverified {
     #[error("is not signed")]
@@ -25,7 +26,8 @@ pub enum Unverified {
 
 /// Finds a signature of one of the keys for one of the digests of an image.
 ///
-/// The name in a signature is not compared, as in cosign: images keep their signatures in other registries.
+/// The name in a signature is not compared, as in cosign: images keep their signatures in other
+/// registries.
 pub fn verify(
     digests: &[Digest],
     signatures: &[Signature],

@@ -1,8 +1,8 @@
 //! Verifies the certificates of servers.
 //!
-//! rustls refuses two kinds of certificates that users of registries often have, and that Go accepts:
-//! CA certificates, which `openssl req -x509` creates, and certificates that are themselves trusted,
-//! although their issuer is not.
+//! rustls refuses two kinds of certificates that users of registries often have, and that Go
+//! accepts: CA certificates, which `openssl req -x509` creates, and certificates that are
+//! themselves trusted, although their issuer is not.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use x509_parser::prelude::{ASN1Time, X509Certificate, X509Version};
 /// Certificates of CAs and of single servers.
 #[derive(Clone, Debug)]
 pub struct TrustedCertificates {
-    /// Those that can issue other certificates.
+    /// The certificates that can issue other certificates.
     authorities: RootCertStore,
     all: Vec<CertificateDer<'static>>,
 }
@@ -86,7 +86,7 @@ fn has_issued(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -
 #[derive(Debug)]
 pub(crate) struct Verifier {
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
-    /// Without it, any certificate is accepted, also one that rustls cannot read.
+    /// With `None`, any certificate is accepted, even one that rustls cannot read.
     pub(crate) trusted: Option<Arc<TrustedCertificates>>,
 }
 
@@ -161,8 +161,8 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Replaces errors about the kind of a certificate, such as `CaUsedAsEndEntity`, by the reason why it
-/// is not trusted.
+/// Replaces errors about the kind of a certificate, such as `CaUsedAsEndEntity`, by the reason why
+/// it is not trusted.
 fn explain(error: Error, certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Error {
     if error == CertificateError::BadSignature.into() {
         // A trusted CA has the name of the issuer, but another key: an older one of the same user.

@@ -47,8 +47,8 @@ impl TaskGroup {
         self.spawn_boxed(name, Box::pin(task));
     }
 
-    /// The task is boxed because the compiler would generate two hundred functions of the runtime for
-    /// each task.
+    /// The task is boxed because the compiler would generate two hundred functions of the runtime
+    /// for each task.
     fn spawn_boxed(&self, name: &'static str, task: BoxFuture<'static, Result<(), String>>) {
         let kill = self.kill.clone();
         let failure = self.failure.clone();
@@ -97,7 +97,7 @@ impl TaskGroup {
         }
     }
 
-    /// Ends all tasks, the last ones after `timeout` wherever they are.
+    /// Requests all tasks to end, and drops those that still run after `timeout`.
     pub async fn stop(&self, timeout: Duration) {
         self.stop.cancel();
         self.tasks.close();

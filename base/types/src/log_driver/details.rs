@@ -37,10 +37,11 @@ impl DetailSelector {
         })
     }
 
-    /// Whether a label or variable is selected. The expression can match any part of its name, as in
-    /// Docker.
+    /// Whether a label or variable is selected. The expression can match any part of its name, as
+    /// in Docker.
     pub fn selects(&self, name: &str) -> bool {
         let matches = |pattern: &Regex| pattern.is_match(name);
-        self.names.iter().any(|one| one == name) || self.pattern.as_ref().is_some_and(matches)
+        self.names.iter().any(|selected| selected == name)
+            || self.pattern.as_ref().is_some_and(matches)
     }
 }

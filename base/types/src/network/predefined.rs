@@ -1,9 +1,10 @@
-//! The networks that exist on every node. Nodes and managers know them by name; only users see their IDs.
+//! The networks that exist on every node. Nodes and managers know them by name; only users see
+//! their IDs.
 
 use crate::NetworkId;
 use crate::id::{ID_LEN, SHORT_ID_LEN};
 
-/// Their names, with the digit that their ID repeats.
+/// The names of the predefined networks, each with the digit that its ID repeats.
 const NETWORKS: [(&str, char); 3] = [("bridge", '0'), ("host", '1'), ("none", '2')];
 
 /// The ID of the predefined network with this name.

@@ -1,4 +1,8 @@
 //! The two sides of a service: which of them works, and which changes belong to both.
+//!
+//! During a deployment, one side is the spec and the other one the previous spec. A new image is a
+//! version, and only concerns the spec. A new scale, route or version of a secret is shared, so
+//! that a rollback does not undo it.
 
 use std::sync::Arc;
 
@@ -12,7 +16,8 @@ use crate::update::UpdateState;
 use crate::{Task, TaskSpec};
 
 impl Service {
-    /// The state of its deployment. If an earlier version has stored the service, it follows from the status.
+    /// The state of its deployment. If an earlier version has stored the service, it follows from
+    /// the status.
     #[must_use]
     pub fn rollout(&self) -> Rollout {
         if let Some(stored) = self.rollout {
@@ -79,7 +84,8 @@ impl Service {
         }
     }
 
-    /// Its routes for which a task has another port or protocol, with those of the task.
+    /// The routes of the service for which a task has another port or protocol, each with the port
+    /// and protocol of the task.
     #[must_use]
     pub fn other_routes(&self, task: &Task) -> Vec<Route> {
         if task.spec_version == self.spec_version || !self.spec.labels.contains_key(ROUTE) {
@@ -94,7 +100,7 @@ impl Service {
         let routes = self.spec.routes();
         let known = |route: &Route| own().find(|own| own.has_name_of(route));
         let other = |route: &Route| {
-            // A further name for the same port.
+            // A route that the task does not know can be a further name for a port that it knows.
             let mut siblings = routes.iter().filter(|other| other.has_target_of(route));
             let own = known(route).or_else(|| siblings.find_map(known))?;
             (!own.has_target_of(route)).then(|| route.clone().with_target_of(own))
@@ -117,7 +123,8 @@ impl Service {
             let mut deployed = working.task.later_secrets(&old.task);
             deployed.any(|(id, _)| old.task.later_secrets(&new.task).any(|(other, _)| other == id))
         });
-        // A first route or port replaces tasks, like a restart. During a deployment, both sides need it.
+        // A first route or port replaces tasks, like a restart. During a deployment, both sides
+        // need it.
         let is_version = match self.fallback() {
             Some(_) => with_secrets.is_other_version(new),
             None => with_secrets.needs_other_tasks(new),
@@ -157,7 +164,8 @@ impl ServiceSpec {
         unforced.is_same_work(&self.task) && !has_other_target(&self.routes(), &other.routes())
     }
 
-    /// Applies the differences between `old` and `new` that are neither a version nor settings of its deployment.
+    /// Applies the differences between `old` and `new` that are neither a version nor settings of
+    /// its deployment.
     pub(super) fn share(&mut self, old: &Self, new: &Self) {
         fn follow<T: Clone + PartialEq>(own: &mut T, old: &T, new: &T) {
             if old != new {
@@ -184,14 +192,16 @@ impl ServiceSpec {
         }
     }
 
-    /// Each side keeps its own ports and protocols.
+    /// Applies the differences between `old` and `new` to the routes of this spec. Each side keeps
+    /// its own ports and protocols.
     fn share_routes(&mut self, old: &[Route], new: &[Route]) {
         let own = self.routes();
         let is_changed = |route: &Route| find(old, route) != find(new, route);
         let kept = own.iter().filter(|route| !is_changed(route));
         let mut routes: Vec<Route> = kept.cloned().collect();
         for route in new.iter().filter(|route| is_changed(route)) {
-            // A further name for a port of the other side leads to the corresponding one of this side.
+            // A further name for a port of the other side leads to the corresponding one of this
+            // side.
             let mut siblings = old.iter().filter(|other| other.has_target_of(route));
             let like = find(&own, route).or_else(|| siblings.find_map(|other| find(&own, other)));
             for other in routes.iter_mut().filter(|other| other.host == route.host) {

@@ -1,5 +1,5 @@
-//! Secrets and configs that do not come from a file of this machine: they become files that containers
-//! mount.
+//! Secrets and configs that do not come from a file of this machine: they become files that
+//! containers mount.
 
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown};
@@ -9,13 +9,12 @@ use compose::{Container, ContainerFile};
 use types::container_spec::{Mount, MountKind};
 
 use crate::error::Error;
+use crate::home;
 
 /// The directory for the files of a project. Containers need them when they start again.
 fn directory(project: &str) -> Result<PathBuf, Error> {
-    let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
     let problem = || Error::Failed("cannot store secrets in ~/.swarm: HOME is not set".to_owned());
-    let home = PathBuf::from(home.ok_or_else(problem)?);
-    Ok(home.join(".swarm/compose").join(project))
+    Ok(home::swarm_dir().ok_or_else(problem)?.join("compose").join(project))
 }
 
 /// Writes the contents of a container, and mounts them.
@@ -42,7 +41,8 @@ pub(super) fn write(project: &str, container: &mut Container) -> Result<(), Erro
     Ok(())
 }
 
-/// Writes a content under a name that depends on it, so that a change replaces the containers that use it.
+/// Writes a content under a name that depends on it, so that a change replaces the containers that
+/// use it.
 fn store(directory: &Path, file: &ContainerFile) -> std::io::Result<PathBuf> {
     let target = &file.target;
     let owner = format!("{} {} {:o} ", target.uid, target.gid, target.mode);

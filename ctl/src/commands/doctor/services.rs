@@ -15,20 +15,20 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output::natural;
 
-/// Returns the problems of each service under its name, and those of volumes under that of their node.
-/// `known` has all tasks, if the caller has read them.
+/// Returns the problems of each service under its name, and those of volumes under that of their
+/// node. `known` has all tasks, if the caller has read them.
 pub(super) async fn check(
     connection: &Connection,
     nodes: &[Node],
     known: Option<&[Task]>,
 ) -> Result<Vec<OfNode>, Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let list = control.list_services(ListServicesRequest::default()).await?;
     let mut findings = vec![];
     let mut services = vec![];
     let mut users = vec![];
-    for view in list.services {
-        let service = Service::try_from(view.service.unwrap_or_default())?;
+    for view in list.into_views()? {
+        let service = view.service;
         let counts = [view.running_tasks, view.desired_tasks];
         let of_tasks = match &view.job {
             Some(job) => failed_job(&service, job),
@@ -53,7 +53,7 @@ pub(super) async fn check(
         services.push(service);
     }
     findings.extend(images::check(&services, nodes));
-    findings.sort_by(|a, b| natural::order(&a.0, &b.0));
+    findings.sort_by(|(a, _), (b, _)| natural::order(a, b));
     for node in nodes {
         let found = volumes::check(node, nodes, &users).into_iter();
         findings.extend(found.map(|finding| (node.hostname(), finding)));
@@ -74,12 +74,11 @@ async fn tasks(
     }
     let request =
         ListTasksRequest { services: vec![service.id.to_string()], ..ListTasksRequest::default() };
-    let tasks = match control.list_tasks(request).await {
-        Ok(list) => list.tasks.into_iter().map(Task::try_from),
-        Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
-        Err(status) => return Err(status.into()),
-    };
-    Ok(Some(tasks.collect::<Result<Vec<_>, _>>()?))
+    match control.list_tasks(request).await {
+        Ok(list) => Ok(Some(list.into_tasks()?)),
+        Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
+        Err(status) => Err(status.into()),
+    }
 }
 
 /// Tasks that start without an error are only a warning, because every deployment has them.
@@ -88,7 +87,8 @@ fn missing_tasks(service: &Service, [running, desired]: [u64; 2], tasks: &[Task]
     let count = format!("{running} of {desired} tasks run");
     let list = format!("see `swarmctl service ps --no-trunc {name}`");
     let slots = empty_slots(tasks);
-    // While a task waits for its restart, the error is in its predecessor. Earlier ones can be long solved.
+    // While a task waits for its restart, the error is in its predecessor. Earlier ones can be long
+    // solved.
     let mut recent = slots.iter().flat_map(|slot| slot.iter().rev().take(2));
     if let Some(task) = recent.find(|task| !task.status.err.is_empty()) {
         let remedy = if task.status.state == TaskState::Failed {
@@ -165,7 +165,7 @@ fn ignored_share(service: &Service, nodes: &[Node]) -> Option<Finding> {
     Some(Finding::error("update", problem, remedy))
 }
 
-/// The user who starts a job without a schedule sees its result.
+/// Only reports jobs with a schedule. The user who starts another job sees its result.
 fn failed_job(service: &Service, job: &JobView) -> Option<Finding> {
     let name = &service.spec.name;
     (job.has_failed && service.spec.schedule.is_some()).then(|| {

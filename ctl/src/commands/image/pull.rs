@@ -43,7 +43,7 @@ impl Pull {
         let image = reference(&self.image)?;
         let json = user_credentials(&image);
         let connection = host.connect().await?;
-        let mut images = connection.images()?;
+        let images = connection.images()?;
         let mut names = vec![image.clone().with_default_tag()];
         if self.all_tags {
             if image.tag().is_some() || image.digest().is_some() {

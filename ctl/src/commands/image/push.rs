@@ -53,7 +53,7 @@ impl Push {
         let key = self.sign_by.as_deref().map(signing_keys::private).transpose()?;
         let credentials = user_credentials(&image);
         let connection = host.connect().await?;
-        let mut images = connection.images()?;
+        let images = connection.images()?;
         if !self.all_tags {
             let image = image.with_default_tag();
             self.platform.check_image(&connection, &image.to_string()).await?;

@@ -11,6 +11,7 @@ use types::FormatVersion;
 use types::image::Reference;
 
 use crate::error::Error;
+use crate::home;
 
 /// Images for several platforms that get one name.
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -25,7 +26,7 @@ pub(super) struct Entry {
     /// The complete name by which the image was found.
     pub(super) image: String,
     pub(super) descriptor: Descriptor,
-    /// Replaces that of the descriptor, which lacks the fields for Windows.
+    /// Replaces the platform of the descriptor, which lacks the fields for Windows.
     pub(super) platform: Platform,
     /// The exact text, on which the digest depends.
     pub(super) manifest: String,
@@ -122,8 +123,7 @@ impl Entry {
 }
 
 fn dir() -> Option<PathBuf> {
-    let home = std::env::var_os("HOME").filter(|home| !home.is_empty())?;
-    Some(PathBuf::from(home).join(".swarm/manifests"))
+    Some(home::swarm_dir()?.join("manifests"))
 }
 
 /// Names of images have slashes, and can be longer than those of files.

@@ -9,7 +9,7 @@ use types::id::short_id;
 use types::{Network, filter};
 
 use super::scope;
-use super::scopes::{Scopes, network};
+use super::scopes::Scopes;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::{Filters, checked};
@@ -51,12 +51,12 @@ pub(crate) struct Ls {
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = checked(&self.list.filters, filter::NETWORK)?;
-        let mut scopes = Scopes::connect(host).await?;
+        let scopes = Scopes::connect(host).await?;
         let mut networks = vec![];
         let known = Filters::new(&self.list.filters, filter::NETWORK)?;
         for local in scopes.local_networks().await? {
             let listed = Listed {
-                network: network(&local)?,
+                network: local.to_network()?,
                 is_predefined: local.predefined,
                 is_local: true,
             };
@@ -108,7 +108,7 @@ impl TryFrom<NetworkView> for Listed {
 
     fn try_from(view: NetworkView) -> Result<Self, ConvertError> {
         Ok(Self {
-            network: view.network.unwrap_or_default().try_into()?,
+            network: view.to_network()?,
             is_predefined: view.predefined,
             is_local: view.predefined,
         })

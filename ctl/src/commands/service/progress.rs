@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proto::control::{ServiceProgress, TaskProgress};
+use proto::convert::ServiceView;
 use types::service::ServiceMode;
 use types::trial::TrialState;
 use types::update::{UpdateConfig, UpdateState};
@@ -69,9 +70,9 @@ impl Progress {
         let Some(service) = view.service else {
             return Ok(None);
         };
-        let desired = usize::try_from(service.desired_tasks).unwrap_or(usize::MAX);
-        let stable = usize::try_from(service.running_tasks).unwrap_or(usize::MAX);
-        let service = Service::try_from(service.service.unwrap_or_default())?;
+        let ServiceView { service, desired_tasks, running_tasks, .. } = service.try_into()?;
+        let desired = usize::try_from(desired_tasks).unwrap_or(usize::MAX);
+        let stable = usize::try_from(running_tasks).unwrap_or(usize::MAX);
         let has_failed = |task: &&TaskProgress| {
             let failed = [TaskState::Failed, TaskState::Rejected];
             task.current && failed.iter().any(|state| u32::from(state.number()) == task.state)
@@ -147,8 +148,8 @@ impl Progress {
         }
     }
 
-    /// How long the service must stay stable. The tasks of a new global service may not exist yet, so
-    /// one without tasks needs at least the default.
+    /// How long the service must stay stable. The tasks of a new global service may not exist yet,
+    /// so one without tasks needs at least the default.
     pub(crate) fn stable_period(&self, monitor: Duration) -> Duration {
         match self.desired {
             0 => monitor.max(UpdateConfig::default().monitor),
@@ -172,8 +173,9 @@ impl Progress {
             .is_some_and(|trial| trial.state == TrialState::Waiting || self.desired == 0)
     }
 
-    /// The progress of a trial or of moves, which the number of updated slots does not show.
-    pub(crate) fn release(&self) -> Option<String> {
+    /// The progress of a trial or of a rebalancing, which the number of updated slots does not
+    /// show.
+    pub(crate) fn trial_or_move(&self) -> Option<String> {
         if self.service.open_trial().is_some() {
             let status = self.service.update_status.as_ref();
             return Some(status.map_or("update in progress", |status| &status.message).to_owned());

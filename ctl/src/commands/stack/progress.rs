@@ -21,8 +21,8 @@ use crate::error::Error;
 
 /// Maximum number of services that are shown individually.
 const SERVICES_SHOWN_MAX: usize = 20;
-/// Number of tasks that may fail one after the other in a slot. Programs often end until their database
-/// responds.
+/// Number of tasks that may fail one after the other in a slot. Programs often end until their
+/// database responds.
 const FAILURES_MAX: usize = 5;
 
 #[derive(Args, Clone, Copy, Debug)]
@@ -47,8 +47,8 @@ impl WaitFlags {
         self.wait_for(watch, &format!("stack ps {stack}")).await
     }
 
-    /// Waits for a part of the operation within the time limit, unless the user wants to return immediately.
-    /// `check` is the command that shows its progress.
+    /// Waits for a part of the operation within the time limit, unless the user wants to return
+    /// immediately. `check` is the command that shows its progress.
     pub(super) async fn wait_for(
         self,
         watch: impl Future<Output = Result<(), Error>>,
@@ -78,15 +78,15 @@ impl WaitFlags {
         let mut pending = vec![];
         let mut images = vec![];
         for view in services(connection, stack, vec![]).await? {
-            let service = Service::try_from(view.service.unwrap_or_default())?;
+            let service = view.service;
             images.extend(service.spec.task.image_without_registry().cloned());
             match effects.get(service.spec.name.as_str()) {
-                // It runs later.
+                // A job with a schedule runs later.
                 _ if service.spec.schedule.is_some() => {}
                 Some(ObjectEffect::Keep) => pending.push((service, Operation::Unchanged)),
                 Some(ObjectEffect::Update) => pending.push((service, operation)),
                 Some(_) => pending.push((service, Operation::Update)),
-                // It belongs to an earlier deployment.
+                // The service belongs to an earlier deployment.
                 None => {}
             }
         }
@@ -101,7 +101,7 @@ impl WaitFlags {
                 Ok(())
             }
         });
-        // The first failure ends it, because services that depend on that one would wait forever.
+        // The first failure ends the wait, because dependent services would wait forever.
         let watches: FuturesUnordered<_> = watches.collect();
         let mut watches = std::pin::pin!(watches.try_collect::<()>());
         let watched = std::future::poll_fn(|context| {
@@ -129,7 +129,7 @@ impl WaitFlags {
 /// The progress of all services.
 struct Board {
     output: ProgressOutput,
-    /// The services that do not run yet.
+    /// The lines of the services that do not run yet, by the index of the service.
     lines: BTreeMap<usize, String>,
     count: usize,
     /// Names of the services that wait for a promotion, with their lines.
@@ -155,7 +155,8 @@ impl Board {
         }
     }
 
-    /// Shows it once the state of all services is known. Before, it would miss those that run.
+    /// Shows the board once the state of all services is known. Earlier, it would not count all
+    /// services that run.
     fn start(&mut self) {
         if !self.is_shown && self.count > 0 && self.known.len() == self.count {
             self.is_shown = true;
@@ -225,8 +226,8 @@ impl Display for Line<'_> {
         }
         let name = &progress.service.spec.name;
         let mut line = format!("{name}: {} of {} tasks", progress.running(), progress.desired);
-        if let Some(release) = progress.release() {
-            line = format!("{name}: {release}");
+        if let Some(text) = progress.trial_or_move() {
+            line = format!("{name}: {text}");
         } else if !reason.is_empty() {
             line += &format!(", {reason}");
         }

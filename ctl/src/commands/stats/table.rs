@@ -66,7 +66,8 @@ impl Table {
         self.nodes.insert(node, usages);
     }
 
-    /// Removes a node that no longer sends measurements, unless its last one is a result.
+    /// Removes a node that no longer sends measurements, unless its last measurement is the result
+    /// of `--no-stream`.
     pub(super) fn remove(&mut self, node: &str, is_result: bool) {
         if !is_result {
             self.nodes.remove(node);

@@ -1,5 +1,6 @@
-//! Records that a task has left the volume of a lost node for an imported one. The record is a move that has
-//! already switched, so that the old copy gets no task, and another name when its node returns.
+//! Records that a task has left the volume of a lost node for an imported one. The record is a move
+//! that has already switched, so that the old copy gets no task, and another name when its node
+//! returns.
 
 use std::collections::BTreeSet;
 
@@ -56,6 +57,6 @@ pub(super) fn replacement(
 }
 
 fn is_imported(node: &Node, name: &str) -> bool {
-    let mut volumes = node.description.iter().flat_map(|found| &found.volumes);
+    let mut volumes = node.description.iter().flat_map(|description| &description.volumes);
     volumes.any(|volume| volume.name == name && volume.imported_at.is_set())
 }

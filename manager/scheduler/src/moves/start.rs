@@ -218,14 +218,15 @@ impl<'s> Group<'s> {
         Ok(Self { volumes, source: source.id, users })
     }
 
-    /// Checks that a node can take the volumes and their tasks. Returns the number of its own tasks.
+    /// Checks that a node can take the volumes and their tasks. Returns the number of its own
+    /// tasks.
     pub(super) fn check_target(&self, state: &State, node: &Node) -> Result<u64, String> {
         check_node(node)?;
         let name = node.hostname();
         if node.spec.availability != Availability::Active {
             return Err(format!("the availability of node {name} is {}", node.spec.availability));
         }
-        let mut described = node.description.iter().flat_map(|found| &found.volumes);
+        let mut described = node.description.iter().flat_map(|description| &description.volumes);
         if let Some(volume) = described.find(|volume| self.volumes.contains(&volume.name)) {
             return Err(format!("node {name} already has a volume {}", volume.name));
         }
@@ -248,7 +249,8 @@ impl<'s> Group<'s> {
     }
 }
 
-/// The tasks on a node that have or will have a successor, and the services that could start one there.
+/// The tasks on a node that have or will have a successor, and the services that could start one
+/// there.
 fn all_users<'s>(state: &'s State, node: &Node) -> Vec<User<'s>> {
     let present = volumes_of(state, node);
     let mut users = vec![];
@@ -260,7 +262,8 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<User<'s>> {
         if task.is_runnable() || is_current && !service.spec.mode.is_global() {
             let mounts = named_volumes(&task.spec).filter(|mount| !is_of_one_task(mount));
             let names = mounts.filter_map(|mount| name_on(node, mount, task));
-            // Only the successor of a task that still waits for its update has the earlier requirements.
+            // Only the successor of a task that still waits for its update has the earlier
+            // requirements.
             let present_spec = &service.spec.task;
             let is_up_to_date = task.spec.is_same_work(present_spec)
                 && all_match(&present_spec.placement.constraints, node);

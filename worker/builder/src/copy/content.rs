@@ -1,4 +1,5 @@
-//! Copies the content of a directory with two threads, because creating files takes most of the time of a copy.
+//! Copies the content of a directory with two threads, because creating files takes most of the
+//! time of a copy.
 
 use std::io;
 use std::panic::resume_unwind;
@@ -12,11 +13,12 @@ use crate::error::Error;
 use crate::selection::is_excluded;
 use crate::walk::{Found, walk};
 
-/// Number of files that a thread copies in a row. With fewer, the threads often wait for the lock of the
-/// same directory.
+/// Number of files that a thread copies in a row. With fewer, the threads often wait for the lock
+/// of the same directory.
 const BATCH_FILES_MAX: usize = 128;
 
-/// Regular files without hard links, and their paths in existing directories. Their order has no effect.
+/// Regular files without hard links, and their paths in existing directories. They can be copied in
+/// any order.
 type Batch = Vec<(Found, Vec<u8>)>;
 
 impl Copier<'_> {
@@ -69,7 +71,7 @@ impl Copier<'_> {
                 match batches.try_send(std::mem::take(&mut batch)) {
                     Ok(()) => {}
                     Err(TrySendError::Full(batch)) => result = self.batch(batch),
-                    // The second thread has the reason.
+                    // The second thread has failed, and returns the reason.
                     Err(TrySendError::Disconnected(_)) => {
                         return Err(io::ErrorKind::Interrupted.into());
                     }
@@ -77,7 +79,7 @@ impl Copier<'_> {
             }
             match result {
                 Ok(()) => Ok(true),
-                // The other result has the reason.
+                // This only ends the walk: `result` has the reason.
                 Err(_) => Err(io::ErrorKind::Interrupted.into()),
             }
         });

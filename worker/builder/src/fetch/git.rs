@@ -1,7 +1,7 @@
 //! Checks out git repositories.
 //!
-//! The node's git runs in a container with the network of the build, where it sees the node's programs and
-//! certificates, but neither its configuration nor its data.
+//! The node's git runs in a container with the network of the build, where it sees the node's
+//! programs and certificates, but neither its configuration nor its data.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -88,7 +88,7 @@ async fn program(
         args: args.to_vec(),
         env: ENV.map(str::to_owned).to_vec(),
         proxies: proxies(&job.request.args),
-        // `none` is about the programs of the Dockerfile.
+        // `--network none` only applies to the programs of the Dockerfile, not to git.
         network: match job.request.network {
             Network::Default | Network::None => Network::Default,
             Network::Host => Network::Host,
@@ -154,7 +154,7 @@ fn directory(work: &Path, directory: &str) -> Result<PathBuf, Error> {
     let names = directory.split('/').filter(|name| !matches!(*name, "" | "."));
     for name in [super::FILES].into_iter().chain(names) {
         path.push(name);
-        if !path.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+        if !path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()) {
             return Err(Error::Refused(format!("the repository has no directory {directory:?}")));
         }
     }

@@ -1,4 +1,5 @@
-//! The settings of an existing container as they follow from its spec. Clients copy them when they replace it.
+//! The settings of an existing container as they follow from its spec. Clients copy them when they
+//! replace it.
 
 use types::container_spec::{
     AppArmorMode, BindRecursive, DOMAIN_NAME, Mount, MountKind, Privileges, Propagation, Relabel,
@@ -80,7 +81,7 @@ impl HostConfig {
         let sysctls = sysctls
             .iter()
             .map(|(name, value)| (name.to_string(), value.clone()))
-            // `Config` has it.
+            // `Config` shows the domain name instead.
             .filter(|(name, _)| name != DOMAIN_NAME);
         Self {
             binds: mounts.iter().filter_map(as_bind).collect(),

@@ -52,7 +52,8 @@ impl HostConfig {
         Ok(())
     }
 
-    /// The protected paths, unless they are the defaults, which clients send when they copy a container.
+    /// The protected paths, unless they are the defaults, which clients send when they copy a
+    /// container.
     pub(crate) fn system_paths(&self) -> Option<SystemPaths> {
         let mut defaults = SystemPaths::default();
         if !self.privileged {
@@ -87,7 +88,7 @@ impl HostConfig {
     pub(crate) fn log_driver(&self) -> Result<Option<LogDriver>, Error> {
         let LogConfig { driver, mut options } = self.log_config.clone();
         if driver == "none" {
-            // As in Docker, they only appear in descriptions.
+            // As in Docker, the options of this driver only appear in descriptions.
             options.clear();
         }
         let name = match (driver.is_empty(), options.is_empty()) {

@@ -14,8 +14,8 @@ use super::{Config, ContainerDocument};
 use crate::{Empty, some};
 
 impl From<&ContainerSpec> for Config {
-    /// The settings without those of the image. [`HostConfig`](crate::host_config::HostConfig) has the
-    /// other fields of the spec.
+    /// The settings without those of the image. [`HostConfig`](crate::host_config::HostConfig) has
+    /// the other fields of the spec.
     fn from(spec: &ContainerSpec) -> Self {
         let domain = spec.sysctls.get(&Text::from(DOMAIN_NAME));
         Self {
@@ -55,7 +55,9 @@ impl ContainerDocument {
     fn add_volumes(&mut self, spec: &ContainerSpec) {
         let paths: Vec<String> = match self.requested.get("Volumes") {
             Some(Value::Object(volumes)) => volumes.keys().cloned().collect(),
-            _ => (spec.mounts.iter())
+            _ => spec
+                .mounts
+                .iter()
                 .filter(|mount| mount.volume.labels.contains_key(ANONYMOUS_LABEL))
                 .map(|mount| mount.target.to_string())
                 .collect(),
@@ -66,7 +68,8 @@ impl ContainerDocument {
         }
     }
 
-    /// Gives each mount the options of its entry in `Binds`, and removes those of `Tmpfs`, as in Docker.
+    /// Gives each mount the options of its entry in `Binds`, and removes those of `Tmpfs`, as in
+    /// Docker.
     fn add_modes(&mut self) {
         let derived = json!(self.host_config);
         let field = |name: &str| self.requested.get(name).unwrap_or(&derived[name]);
@@ -93,7 +96,8 @@ impl ContainerDocument {
         self.mounts.retain(|mount| !tmpfs.contains(&clean_path(&mount.destination)));
         for mount in &mut self.mounts {
             mount.mode = match modes.get(&clean_path(&mount.destination)) {
-                // All containers can access a volume. Those of `swarmctl` keep their released, empty mode.
+                // Docker shows `z` for volumes, because all containers can access them. Containers
+                // of `swarmctl` keep the empty mode that earlier releases show.
                 Some(&"") if mount.kind == "volume" && !self.requested.is_empty() => "z".to_owned(),
                 Some(mode) => (*mode).to_owned(),
                 None => String::new(),

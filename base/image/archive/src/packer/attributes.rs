@@ -7,15 +7,15 @@ use crate::{Ids, xattrs};
 
 const CAPABILITY: &[u8] = b"security.capability";
 
-/// The records of an extended header for the attributes of a file. Those of overlayfs and of the node's
-/// security policy do not belong to the file.
+/// The records of an extended header for the attributes of a file. Those of overlayfs and of the
+/// node's security policy do not belong to the file.
 pub(super) fn attributes(file: impl AsFd, ids: Ids) -> io::Result<Vec<u8>> {
     let mut records = Vec::new();
     for name in xattrs::names(&file)? {
         let name = name.as_slice();
         let is_own = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
         if is_own || name == CAPABILITY {
-            // Another program may have removed it.
+            // Another program may have removed the attribute since the names were read.
             let mut value = xattrs::value(&file, name)?.unwrap_or_default();
             if name == CAPABILITY {
                 value = without_namespace(value, ids);
@@ -42,8 +42,8 @@ pub(super) fn exact_attributes(file: impl AsFd) -> io::Result<Vec<u8>> {
     Ok(records)
 }
 
-/// Converts capabilities that are valid for root of a user namespace (version 3) to those for any root
-/// (version 2), as the user namespace itself sees them.
+/// Converts capabilities that are valid for root of a user namespace (version 3) to those for any
+/// root (version 2), as the user namespace itself sees them.
 fn without_namespace(mut value: Vec<u8>, ids: Ids) -> Vec<u8> {
     const VERSION_2: u8 = 2;
     const VERSION_3: u8 = 3;

@@ -1,6 +1,8 @@
-//! Converts access control lists from the text that `tar --acls` writes to the attributes in which Linux keeps them.
+//! Converts access control lists from the text that `tar --acls` writes to the attributes in which
+//! Linux keeps them.
 //!
-//! The text has entries such as `user:33:rwx`. star and bsdtar add the ID after a name: `user:www-data:rwx:33`.
+//! The text has entries such as `user:33:rwx`. star and bsdtar add the ID after a name:
+//! `user:www-data:rwx:33`.
 
 /// The records of an extended header, and the attributes for them.
 pub(super) const RECORDS: [(&[u8], &[u8]); 2] = [
@@ -12,7 +14,8 @@ const VERSION: u32 = 2;
 /// The ID in entries for the owner, the group, the mask and others.
 const NO_ID: u32 = u32::MAX;
 
-/// The value of the attribute, which is empty for an empty list. The error is the reason, after the name of a file.
+/// The value of the attribute, which is empty for an empty list. The error is the reason, after the
+/// name of a file.
 pub(super) fn attribute(text: &[u8]) -> Result<Vec<u8>, String> {
     let text = String::from_utf8_lossy(text);
     let lines = text.lines().filter_map(|line| line.split('#').next());
@@ -33,7 +36,7 @@ pub(super) fn attribute(text: &[u8]) -> Result<Vec<u8>, String> {
     Ok(value)
 }
 
-/// The tag, the ID and the permissions.
+/// Parses an entry such as `user:33:rwx` into its tag, ID and permission bits.
 fn entry(text: &str) -> Result<(u16, u32, u16), String> {
     let invalid = || format!("has the invalid entry {text:?} in its access control list");
     let fields: Vec<&str> = text.splitn(4, ':').collect();
@@ -43,6 +46,7 @@ fn entry(text: &str) -> Result<(u16, u32, u16), String> {
         [kind, name, letters, id] => (kind, name, letters, id),
         _ => return Err(invalid()),
     };
+    // The values of `ACL_USER_OBJ` to `ACL_OTHER` in `linux/posix_acl.h`.
     let tag = match (kind, name) {
         ("user", "") => 0x01,
         ("user", _) => 0x02,

@@ -48,8 +48,8 @@ impl RemoteFile {
 }
 
 impl Client {
-    /// Requests a file, and follows redirects. Only the first server receives `authorization`. Loopback and
-    /// link-local addresses, where clouds serve credentials, need `allows_host`.
+    /// Requests a file, and follows redirects. Only the first server receives `authorization`.
+    /// Loopback and link-local addresses, where clouds serve credentials, need `allows_host`.
     ///
     /// # Errors
     /// If the request is invalid, or no server provides the file.
@@ -82,7 +82,7 @@ impl Client {
             }
             let response =
                 Box::pin(transport.send(&request, &rules)).await.map_err(FileError::of)?;
-            let Some(next) = redirect(&Method::GET, &response, false) else {
+            let Some(next) = redirect(&Method::GET, &response, PlainHttp::Never) else {
                 return if response.status.is_success() {
                     Ok(RemoteFile(response))
                 } else {

@@ -94,8 +94,8 @@ pub fn refusal(error: &(dyn StdError + 'static)) -> Option<CertificateRejection>
     None
 }
 
-/// Whether the peer's certificate is not valid at the time of this machine. The certificate expired, or
-/// a clock is wrong.
+/// Whether the peer's certificate is not valid at the time of this machine. The certificate
+/// expired, or a clock is wrong.
 #[must_use]
 pub fn is_outside_validity(error: &(dyn StdError + 'static)) -> bool {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
@@ -146,10 +146,10 @@ fn of_rustls(error: &rustls::Error) -> Option<CertificateRejection> {
 
 /// The HTTP/2 library preserves only the text of an error on an established connection.
 fn is_rejection_text(error: &(dyn StdError + 'static)) -> bool {
-    let words = error.to_string();
+    let text = error.to_string();
     CERTIFICATE_ALERTS
         .into_iter()
-        .any(|alert| words == rustls::Error::AlertReceived(alert).to_string())
+        .any(|alert| text == rustls::Error::AlertReceived(alert).to_string())
 }
 
 #[cfg(test)]

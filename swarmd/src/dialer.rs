@@ -85,7 +85,7 @@ impl worker::ManagerDialer for AgentDialer {
         let channel = connected.inspect_err(|error| self.report_rejection(error))?;
         // Only removed nodes are denied this RPC, so its error distinguishes the kinds of
         // `Rejection`.
-        let mut client = CaClient::new(channel.clone());
+        let client = CaClient::new(channel.clone());
         let greeting = client.get_root_certificate(GetRootCertificateRequest {});
         if let Err(status) = tokio::time::timeout(GREETING_TIMEOUT, greeting).await? {
             self.report_rejection(&status);

@@ -83,7 +83,9 @@ pub(crate) fn no_manager(view: &LocalNodeStatus) -> Status {
                 .to_owned()
         }
     };
-    proto::Reason::NotManager.attach(Status::failed_precondition(format!("this node is not a swarm manager: {what_to_do}")))
+    proto::Reason::NotManager.attach(Status::failed_precondition(format!(
+        "this node is not a swarm manager: {what_to_do}"
+    )))
 }
 
 #[cfg(test)]

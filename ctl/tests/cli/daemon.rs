@@ -5,12 +5,11 @@ mod containers;
 mod images;
 
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use api_grpc::ControlService;
 use control_api::{ControlApi, Error, LeaderRequests, LogStream, MembershipStatus, RaftMember};
-use futures::{Stream, StreamExt as _};
+use futures::StreamExt as _;
 use parking_lot::Mutex;
 use proto::daemon as wire;
 use proto::daemon::daemon_server::DaemonServer;

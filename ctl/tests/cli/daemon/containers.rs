@@ -1,9 +1,6 @@
 //! The service for local containers of the test daemon. It records requests, and has the containers
 //! `web` and `old`.
 
-use std::pin::Pin;
-
-use futures::Stream;
 use proto::local as wire;
 use proto::rpc::Responses;
 use tonic::{Request, Response, Status};

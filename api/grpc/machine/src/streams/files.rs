@@ -176,9 +176,9 @@ fn changes(output: &mut Vec<u8>) -> Vec<Change> {
 /// Maps an error to a gRPC code, with Docker's text for a missing file.
 fn file_status(error: &Error, key: &str, path: &str) -> Status {
     match error {
-        Error::Files { source: FileError::NotFound, .. } => {
-            proto::Reason::NoFile.attach(Status::not_found(format!("Could not find the file {path} in container {key}")))
-        }
+        Error::Files { source: FileError::NotFound, .. } => proto::Reason::NoFile.attach(
+            Status::not_found(format!("Could not find the file {path} in container {key}")),
+        ),
         Error::Files { source: FileError::Refused(reason), .. } => {
             Status::invalid_argument(format!("{path}: {reason}"))
         }

@@ -1,3 +1,3 @@
-//! Cargo only considers build dependencies of packages with a build script.
+//! An empty build script. Without one, Cargo would ignore the build dependencies in the manifest.
 
 fn main() {}

@@ -91,14 +91,14 @@ async fn build(
     request: Request<Streaming<wire::BuildRequest>>,
 ) -> Reply<Responses<wire::BuildResponse>> {
     let builder = state.builder()?;
-    let is_local = request.extensions().get::<TasksOnly>().is_none();
+    let is_local_client = request.extensions().get::<TasksOnly>().is_none();
     let mut requests = request.into_inner();
     let first = requests.message().await?.and_then(|message| message.request);
     let Some(Part::Start(start)) = first else {
         let problem = "the first message must describe the build";
         return Err(Status::invalid_argument(problem));
     };
-    if start.allows_insecure && !is_local {
+    if start.allows_insecure && !is_local_client {
         let problem = "security.insecure is only allowed on the socket of the node that builds";
         return Err(Status::permission_denied(problem));
     }
@@ -125,15 +125,17 @@ async fn shell(
 ) -> Reply<Responses<ExecResponse>> {
     let key = request.metadata().get(SHELL_KEY).and_then(|value| value.to_str().ok());
     let shell = key.and_then(|key| state.shells.take(key));
-    let (process, used) = shell.ok_or_else(|| Status::not_found("the build has no shell"))?;
+    let (process, in_use) = shell.ok_or_else(|| Status::not_found("the build has no shell"))?;
     Ok(state.responder.respond(|responses| async move {
         let code = ExitCode::default();
         let result = exec::connect(process, request.into_inner(), &responses, &code).await;
-        drop(used);
+        // The build waits until this sender is dropped.
+        drop(in_use);
         Ok(Some(exec::response(ShellEvent::Result(result?))))
     }))
 }
 
+/// Sends the cached result of a step to a build on another node; nothing if the cache has none.
 async fn read_step(
     state: &State,
     request: wire::ReadStepRequest,
@@ -144,7 +146,7 @@ async fn read_step(
     Ok(state.responder.respond(|responses| async move {
         let message = |data| wire::ReadStepResponse { data };
         let sent = send_written(responses, message, move |out| builder.write_step(key, out));
-        sent.await.map_err(|error| internal(&error))?;
+        sent.await.map_err(|error| internal_status(&error))?;
         Ok(None)
     }))
 }
@@ -154,6 +156,7 @@ async fn get_usage(state: &State, _: wire::GetUsageRequest) -> Reply<wire::GetUs
     Ok(wire::GetUsageResponse {
         entries: usage.entries as u64,
         bytes: usage.bytes,
+        // Reports that `prune` honors the limits of a request, and does not remove everything.
         keeps_parts: true,
     })
 }
@@ -167,11 +170,11 @@ async fn prune(state: &State, request: wire::PruneRequest) -> Reply<wire::PruneR
     Ok(wire::PruneResponse { reclaimed_bytes })
 }
 
-fn internal(error: &Error) -> Status {
+fn internal_status(error: &Error) -> Status {
     Status::internal(failure::chain(error))
 }
 
-/// Sends what a blocking function writes, in messages.
+/// Runs `write` on its own thread, and sends its output in chunks, each wrapped by `message`.
 async fn send_written<T: Send + 'static>(
     responses: mpsc::Sender<Result<T, Status>>,
     message: impl Fn(Vec<u8>) -> T + Send + 'static,
@@ -179,7 +182,7 @@ async fn send_written<T: Send + 'static>(
 ) -> Result<(), Error> {
     let sending = on_thread(move || {
         let send = |data| responses.blocking_send(Ok(message(data))).is_ok();
-        let mut out = BufWriter::with_capacity(CHUNK_BYTES, Messages(send));
+        let mut out = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(send));
         write(&mut out)?;
         out.flush().map_err(|error| Error::Client(error.to_string()))
     });
@@ -187,9 +190,9 @@ async fn send_written<T: Send + 'static>(
 }
 
 /// Passes written bytes to a function, which returns whether the client is still connected.
-struct Messages<F>(F);
+struct ChunkWriter<F>(F);
 
-impl<F: Fn(Vec<u8>) -> bool> Write for Messages<F> {
+impl<F: Fn(Vec<u8>) -> bool> Write for ChunkWriter<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let part = &bytes[..bytes.len().min(CHUNK_BYTES)];
         if part.is_empty() || self.0(part.to_vec()) {

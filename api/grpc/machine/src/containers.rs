@@ -18,8 +18,8 @@ use crate::service::{Reply, service};
 use crate::status;
 use crate::streams::{ExitCode, Streams};
 
-/// Marks requests of clients that may not control this machine: containers without a service do not exist
-/// for them.
+/// A request extension for clients that may not control this machine. They only see the containers
+/// of tasks, and no local containers.
 #[derive(Clone, Copy, Debug)]
 pub struct TasksOnly;
 
@@ -34,7 +34,7 @@ impl ContainersService {
     }
 }
 
-/// The container that a request selects.
+/// The name, ID or ID prefix of the container that the request's metadata selects.
 pub(crate) fn key<T>(request: &Request<T>) -> Result<String, Status> {
     let key = request.metadata().get(CONTAINER_KEY).and_then(|key| key.to_str().ok());
     let missing =
@@ -131,20 +131,21 @@ async fn watch_statistics(
         interval: Duration::from_nanos(request.interval),
         tasks_only,
     };
-    let first = streams.api.measure_first(&query).await.map_err(status::of)?;
+    let first_usage = streams.api.measure_first(&query).await.map_err(status::of)?;
     let api = streams.api.clone();
     Ok(streams.responder.respond(|responses| async move {
         if query.interval.is_zero() {
-            return Ok(Some(statistics(first, api.routed_requests(&query).await)));
+            // Without an interval, the client wants a single measurement.
+            return Ok(Some(statistics_response(first_usage, api.routed_requests(&query).await)));
         }
         let mut ticks = interval(query.period());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let latest = api.measure(&query).await.map_err(status::of)?;
-            let latest = statistics(latest, api.routed_requests(&query).await);
+            let usage = api.measure(&query).await.map_err(status::of)?;
+            let response = statistics_response(usage, api.routed_requests(&query).await);
             // If the client has disconnected, the responder ends this loop.
-            drop(responses.send(Ok(latest)).await);
+            drop(responses.send(Ok(response)).await);
         }
     }))
 }
@@ -226,7 +227,8 @@ fn log_line(line: types::logs::LogLine) -> LogLine {
     }
 }
 
-fn statistics(
+/// `requests` has, for each service, the total and the failed requests through this node's proxy.
+fn statistics_response(
     containers: Vec<Usage>,
     requests: BTreeMap<types::ServiceId, (u64, u64)>,
 ) -> wire::WatchStatisticsResponse {

@@ -88,7 +88,7 @@ async fn pull(state: &State, request: PullRequest) -> Reply<Responses<PullRespon
             {
                 let layer = layer.to_string();
                 let response = pull_response::Response::Layer(LayerProgress { layer, bytes });
-                // A slow client misses some progress.
+                // If a slow client has filled the queue, this progress message is dropped.
                 drop(responses.try_send(Ok(PullResponse { response: Some(response) })));
             }
         });
@@ -111,10 +111,10 @@ async fn push(state: &State, request: PushRequest) -> Reply<Responses<PushRespon
     // An unknown image fails the request itself, before any response.
     images.resolve(&name.canonical()).map_err(status::of)?;
     Ok(state.responder.respond(|responses| async move {
-        let (layers, mut pushed) = mpsc::channel(1);
+        let (layers, mut pushed_layers) = mpsc::channel(1);
         let pushing = images.push(&name, credentials.as_ref(), layers);
         let reporting = async {
-            while let Some(layer) = pushed.recv().await {
+            while let Some(layer) = pushed_layers.recv().await {
                 let layer = push_response::Response::Layer(PushedLayer {
                     digest: layer.digest.to_string(),
                     status: layer.status.to_owned(),
@@ -133,14 +133,14 @@ async fn push(state: &State, request: PushRequest) -> Reply<Responses<PushRespon
 }
 
 async fn add_signature(state: &State, request: AddSignatureRequest) -> Reply<AddSignatureResponse> {
-    let new = NewSignature {
+    let signature = NewSignature {
         name: reference(&request.name)?,
         signature: request.signature.and_then(|signature| signature.try_into().ok()),
         key: public_key(&request.public_key)?,
         push: request.push,
     };
     let credentials = credentials_of(&request.credentials)?;
-    call(state.images.add_signature(new, credentials.as_ref())).await?;
+    call_api(state.images.add_signature(signature, credentials.as_ref())).await?;
     Ok(AddSignatureResponse {})
 }
 
@@ -150,7 +150,7 @@ async fn verify(state: &State, request: VerifyImageRequest) -> Reply<VerifyImage
     let keys: Vec<PublicKey> =
         request.public_keys.iter().map(|key| public_key(key)).collect::<Result<_, _>>()?;
     let verified =
-        call(state.images.verify(name, &keys, request.remote, credentials.as_ref())).await?;
+        call_api(state.images.verify(name, &keys, request.remote, credentials.as_ref())).await?;
     Ok(VerifyImageResponse { digest: verified.digest.to_string(), key_id: verified.key.id() })
 }
 
@@ -181,7 +181,7 @@ async fn list_tags(state: &State, request: ListTagsRequest) -> Reply<ListTagsRes
 async fn tag(state: &State, request: TagImageRequest) -> Reply<TagImageResponse> {
     let TagImageRequest { key, name } = request;
     let name = reference(&name)?;
-    call(state.images.tag(key, name)).await?;
+    call_api(state.images.tag(key, name)).await?;
     Ok(TagImageResponse {})
 }
 
@@ -198,7 +198,7 @@ async fn save(state: &State, request: SaveRequest) -> Reply<Responses<SaveRespon
 
 async fn get_history(state: &State, request: GetHistoryRequest) -> Reply<GetHistoryResponse> {
     let entries =
-        call(state.images.history(request.key)).await?.into_iter().map(|entry| HistoryEntry {
+        call_api(state.images.history(request.key)).await?.into_iter().map(|entry| HistoryEntry {
             created: entry.created.0,
             created_by: entry.created_by,
             comment: entry.comment,
@@ -210,7 +210,7 @@ async fn get_history(state: &State, request: GetHistoryRequest) -> Reply<GetHist
 async fn prune(state: &State, request: PruneImagesRequest) -> Reply<PruneImagesResponse> {
     let PruneImagesRequest { all, ids } = request;
     let is_selected = move |id: &ImageId| ids.is_empty() || ids.contains(&id.to_string());
-    let (removed, reclaimed_bytes) = call(state.images.prune(all, is_selected)).await?;
+    let (removed, reclaimed_bytes) = call_api(state.images.prune(all, is_selected)).await?;
     Ok(PruneImagesResponse {
         untagged: removed.untagged.iter().map(Reference::to_string).collect(),
         deleted: removed.deleted.iter().map(ImageId::to_string).collect(),
@@ -220,11 +220,11 @@ async fn prune(state: &State, request: PruneImagesRequest) -> Reply<PruneImagesR
 
 async fn load(state: &State, mut pieces: Streaming<LoadRequest>) -> Reply<LoadResponse> {
     let (feed, archive) = chunk_channel();
-    let unpacking = call(state.images.load(archive));
+    let unpacking = call_api(state.images.load(archive));
     let feeding = async move {
         while let Some(piece) = pieces.message().await.transpose() {
             let piece = piece.map(|piece| piece.chunk);
-            if feed.send(chunk(piece)).await.is_err() {
+            if feed.send(chunk_or_read_error(piece)).await.is_err() {
                 break;
             }
         }
@@ -256,12 +256,12 @@ async fn import(state: &State, mut pieces: Streaming<ImportRequest>) -> Reply<Im
         changes.config.apply(change).map_err(status::of)?;
     }
     let (feed, archive) = chunk_channel();
-    let unpacking = call(state.images.import(archive, name, changes));
+    let unpacking = call_api(state.images.import(archive, name, changes));
     let feeding = async move {
         let mut next = Some(Ok(first));
         while let Some(piece) = next {
             let piece = piece.map(|piece| piece.chunk);
-            if feed.send(chunk(piece)).await.is_err() {
+            if feed.send(chunk_or_read_error(piece)).await.is_err() {
                 break;
             }
             next = pieces.message().await.transpose();
@@ -272,7 +272,7 @@ async fn import(state: &State, mut pieces: Streaming<ImportRequest>) -> Reply<Im
 }
 
 async fn list(state: &State, _: ListImagesRequest) -> Reply<ListImagesResponse> {
-    let list = call(state.images.list()).await?;
+    let list = call_api(state.images.list()).await?;
     let images = list.images.into_iter().map(|listed| {
         let image = listed.image;
         ImageSummary {
@@ -293,7 +293,7 @@ async fn list(state: &State, _: ListImagesRequest) -> Reply<ListImagesResponse> 
 }
 
 async fn inspect(state: &State, request: InspectImageRequest) -> Reply<InspectImageResponse> {
-    let details = call(state.images.inspect(request.key)).await?;
+    let details = call_api(state.images.inspect(request.key)).await?;
     let json = serde_json::to_string(&details).map_err(|error| {
         Status::internal(format!("failed to encode the image as JSON: {error}"))
     })?;
@@ -302,7 +302,7 @@ async fn inspect(state: &State, request: InspectImageRequest) -> Reply<InspectIm
 
 async fn remove(state: &State, request: RemoveImageRequest) -> Reply<RemoveImageResponse> {
     let RemoveImageRequest { key, force } = request;
-    let removed = call(state.images.remove(key, force)).await?;
+    let removed = call_api(state.images.remove(key, force)).await?;
     Ok(RemoveImageResponse {
         untagged: removed.untagged.iter().map(Reference::to_string).collect(),
         deleted: removed.deleted.iter().map(ImageId::to_string).collect(),
@@ -314,8 +314,9 @@ async fn call<T>(work: impl Future<Output = Result<T, worker_api::Error>>) -> Re
     or_panicked(SUBJECT, work.map_err(status::of)).await
 }
 
-/// A chunk of an archive. The partial archive of a disconnected client must not be accepted.
-fn chunk(chunk: Result<Vec<u8>, Status>) -> io::Result<Bytes> {
+/// Converts a received chunk of an archive. A failure of the stream becomes a read error, so that
+/// the partial archive of a disconnected client is not accepted.
+fn chunk_or_read_error(chunk: Result<Vec<u8>, Status>) -> io::Result<Bytes> {
     let chunk = chunk.map_err(|status| io::Error::other(status.message().to_owned()))?;
     Ok(chunk.into())
 }
@@ -336,6 +337,7 @@ impl Write for ChunkWriter {
     }
 }
 
+/// Parses registry credentials. A request without credentials has no bytes.
 pub(crate) fn credentials_of(json: &[u8]) -> Result<Option<Credentials>, Status> {
     if json.is_empty() {
         return Ok(None);

@@ -1,13 +1,11 @@
-//! gRPC as a front end of this machine: it translates messages, and [`worker_api::MachineApi`] decides.
+//! The gRPC front end of this machine. It translates messages; [`worker_api::MachineApi`] decides.
 //!
 //! Each service has a module with a table of its RPCs, and one function for each row.
 //!
 //! Only `streams` and the shells of builds use the container runtime: they connect a client to a container
 //! that the API has selected.
 //!
-//! | spawned task | ends |
-//! |---|---|
-//! | responses of a stream | with its request |
+//! A response stream can have a spawned task (see `responder`), which ends with its request.
 
 mod builds;
 mod containers;

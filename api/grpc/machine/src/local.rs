@@ -99,16 +99,17 @@ async fn update(api: &Containers, mut request: wire::UpdateRequest) -> Reply<wir
         .map_err(|_| Status::invalid_argument("block I/O weight: use 10 to 1000"))?;
     let key = std::mem::take(&mut request.key);
     let updated = api.update(&key, restart, move |resources, cpu_period_us| {
+        // The period belongs to the CPU limit, so a new limit also replaces or resets the period.
         if request.nano_cpus.is_some() {
             *cpu_period_us = request.cpu_period_us;
         }
-        let set = |value: &mut u64, new: Option<u64>| *value = new.unwrap_or(*value);
-        set(&mut resources.limits.nano_cpus, request.nano_cpus);
-        set(&mut resources.limits.memory_bytes, request.memory_bytes);
-        set(&mut resources.limits.pids, request.pids);
+        let set_if_given = |value: &mut u64, new: Option<u64>| *value = new.unwrap_or(*value);
+        set_if_given(&mut resources.limits.nano_cpus, request.nano_cpus);
+        set_if_given(&mut resources.limits.memory_bytes, request.memory_bytes);
+        set_if_given(&mut resources.limits.pids, request.pids);
         let reserved = &mut resources.reservations;
-        set(&mut reserved.memory_bytes, request.memory_reservation_bytes);
-        set(&mut resources.cpu.shares, request.cpu_shares);
+        set_if_given(&mut reserved.memory_bytes, request.memory_reservation_bytes);
+        set_if_given(&mut resources.cpu.shares, request.cpu_shares);
         resources.swap_bytes = request.swap_bytes.or(resources.swap_bytes);
         for (value, new) in [
             (&mut resources.cpu.cpuset_cpus, request.cpuset_cpus),
@@ -130,7 +131,7 @@ async fn list(api: &Containers, request: wire::ListRequest) -> Reply<wire::ListR
         with_details: request.with_details,
     };
     let containers =
-        api.list(options).await.map_err(status::of)?.into_iter().map(message).collect();
+        api.list(options).await.map_err(status::of)?.into_iter().map(container_message).collect();
     Ok(wire::ListResponse { containers })
 }
 
@@ -144,7 +145,7 @@ async fn commit(
     api: &Containers,
     request: Request<wire::CommitRequest>,
 ) -> Reply<wire::CommitResponse> {
-    let key = selected(&request, &request.get_ref().key)?;
+    let key = container_key(&request, &request.get_ref().key)?;
     let request = request.into_inner();
     let healthcheck = request.healthcheck.map(Healthcheck::try_from).transpose();
     let commit = Commit {
@@ -163,14 +164,14 @@ async fn export(
     api: &Containers,
     request: Request<wire::ExportRequest>,
 ) -> Reply<Responses<wire::ExportResponse>> {
-    let key = selected(&request, &request.get_ref().key)?;
+    let key = container_key(&request, &request.get_ref().key)?;
     let chunks = api.export(&key).await.map_err(status::of)?;
     let responses = chunks.map_ok(|data| wire::ExportResponse { data });
     Ok(responses.map_err(status::of).boxed())
 }
 
-/// The container that the router has permitted and named in the metadata. Only a client of this
-/// machine can name the container in the message instead.
+/// The key of the container for a request. A remote client must use the metadata, because the
+/// router has checked its permission for that key. A client of this machine can use `in_message`.
 fn selected<T>(request: &Request<T>, in_message: &str) -> Result<String, Status> {
     let is_local = request.extensions().get::<TasksOnly>().is_none();
     if is_local && !request.metadata().contains_key(CONTAINER_KEY) {
@@ -200,7 +201,7 @@ pub(crate) fn filters(texts: &[String]) -> Result<Vec<Filter>, Status> {
     texts.iter().map(|text| text.parse().map_err(invalid)).collect()
 }
 
-fn message(container: Container) -> wire::Container {
+fn container_message(container: Container) -> wire::Container {
     let state = match container.state {
         State::Created => wire::State::Created,
         State::Running => wire::State::Running,

@@ -37,7 +37,7 @@ async fn create(
 }
 
 async fn list(api: &Networks, _: wire::ListNetworksRequest) -> Reply<wire::ListNetworksResponse> {
-    let networks = api.list().map_err(status::of)?.into_iter().map(message).collect();
+    let networks = api.list().map_err(status::of)?.into_iter().map(network_message).collect();
     Ok(wire::ListNetworksResponse { networks })
 }
 
@@ -77,8 +77,9 @@ async fn disconnect_network(
     Ok(wire::DisconnectNetworkResponse {})
 }
 
-fn message(local: LocalNetwork) -> wire::LocalNetwork {
-    let endpoints = local.endpoints.into_iter().map(|member| endpoint(member, local.network.id));
+fn network_message(local: LocalNetwork) -> wire::LocalNetwork {
+    let endpoints =
+        local.endpoints.into_iter().map(|member| endpoint_message(member, local.network.id));
     wire::LocalNetwork {
         network: Some((&*local.network).into()),
         predefined: local.is_predefined,
@@ -86,7 +87,7 @@ fn message(local: LocalNetwork) -> wire::LocalNetwork {
     }
 }
 
-fn endpoint(endpoint: LocalEndpoint, network: NetworkId) -> wire::LocalEndpoint {
+fn endpoint_message(endpoint: LocalEndpoint, network: NetworkId) -> wire::LocalEndpoint {
     let mac = endpoint.mac.map(|byte| format!("{byte:02x}"));
     wire::LocalEndpoint {
         id: endpoint_id(endpoint.container, network),

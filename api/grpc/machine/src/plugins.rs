@@ -49,19 +49,19 @@ async fn install(
         value: message.values,
         ..Privilege::default()
     };
-    let new = NewPlugin {
+    let plugin = NewPlugin {
         remote: request.remote,
         alias: request.alias,
         credentials: credentials_of(&request.credentials)?,
         granted: request.granted.into_iter().map(privilege).collect(),
         settings: request.settings,
     };
-    let name = api.install(new).await.map_err(status::of)?.name;
+    let name = api.install(plugin).await.map_err(status::of)?.name;
     Ok(wire::InstallPluginResponse { name })
 }
 
 async fn list(api: &Plugins, _: wire::ListPluginsRequest) -> Reply<wire::ListPluginsResponse> {
-    let plugins = api.list().iter().map(json).collect();
+    let plugins = api.list().iter().map(to_json).collect();
     Ok(wire::ListPluginsResponse { plugins })
 }
 
@@ -69,7 +69,7 @@ async fn inspect(
     api: &Plugins,
     request: wire::InspectPluginRequest,
 ) -> Reply<wire::InspectPluginResponse> {
-    let plugin = json(&api.get(&request.name).map_err(status::of)?);
+    let plugin = to_json(&api.get(&request.name).map_err(status::of)?);
     Ok(wire::InspectPluginResponse { plugin })
 }
 
@@ -105,6 +105,6 @@ async fn remove(
     Ok(wire::RemovePluginResponse {})
 }
 
-fn json(plugin: &Plugin) -> String {
+fn to_json(plugin: &Plugin) -> String {
     serde_json::to_string(plugin).expect("all keys are texts")
 }

@@ -35,12 +35,12 @@ impl Responder {
         let (responses, stream) = mpsc::channel(self.responses_max);
         let sending = or_panicked(self.subject, Box::pin(send(responses.clone())));
         self.tasks.spawn(async move {
-            let last = tokio::select! {
-                last = sending => last,
+            let result = tokio::select! {
+                result = sending => result,
                 () = responses.closed() => return,
             };
-            if let Some(last) = last.transpose() {
-                drop(responses.send(last).await);
+            if let Some(last_item) = result.transpose() {
+                drop(responses.send(last_item).await);
             }
         });
         Box::pin(ReceiverStream::new(stream))
@@ -67,7 +67,8 @@ mod tests {
 
     #[tokio::test]
     async fn panicked_transfer_ends_with_an_error() {
-        let transfer = Responder::new("image", 1).respond(|chunks| async move {
+        let responses_max = 1;
+        let transfer = Responder::new("image", responses_max).respond(|chunks| async move {
             chunks.send(Ok(7_u8)).await.unwrap();
             panic!("on purpose")
         });

@@ -3,7 +3,7 @@
 /// The result of the function of an RPC.
 pub(crate) type Reply<T> = Result<T, tonic::Status>;
 
-/// Implements a generated trait for a struct with one unnamed field.
+/// Implements a service trait that tonic has generated, for a struct with one unnamed field.
 ///
 /// Each row calls the function of the same name with that field and the request. A function under
 /// `messages` receives only the message, and one under `requests with metadata` the whole

@@ -5,7 +5,8 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 use worker_api::{Error, ErrorKind};
 
-/// Converts an error. If a program was not executed, the metadata contains the exit code.
+/// Converts an error of the machine's API. If a container's program could not be started, the
+/// metadata contains the exit code for that failure.
 pub fn of(error: impl Into<Error>) -> Status {
     let Error { kind, message } = error.into();
     let code = match kind {

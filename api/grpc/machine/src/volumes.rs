@@ -32,6 +32,7 @@ async fn export(
     api: &Volumes,
     request: wire::ExportVolumeRequest,
 ) -> Reply<Responses<wire::ExportVolumeResponse>> {
+    // An unknown volume fails the request itself, before any response.
     api.get(request.name.clone()).await.map_err(status::of)?;
     Ok(archives::export(api.clone(), request))
 }
@@ -48,12 +49,12 @@ async fn create(
     api: &Volumes,
     request: wire::CreateVolumeRequest,
 ) -> Reply<wire::CreateVolumeResponse> {
-    let new = NewVolume {
+    let new_volume = NewVolume {
         name: request.name,
         driver: DriverConfig { name: request.driver, options: request.options },
         labels: request.labels,
     };
-    let volume = Some(message(api.create(new).await.map_err(status::of)?));
+    let volume = Some(volume_message(api.create(new_volume).await.map_err(status::of)?));
     Ok(wire::CreateVolumeResponse { volume })
 }
 
@@ -74,7 +75,7 @@ async fn inspect(
     api: &Volumes,
     request: wire::InspectVolumeRequest,
 ) -> Reply<wire::InspectVolumeResponse> {
-    let volume = Some(message(api.get(request.name).await.map_err(status::of)?));
+    let volume = Some(volume_message(api.get(request.name).await.map_err(status::of)?));
     Ok(wire::InspectVolumeResponse { volume })
 }
 
@@ -86,7 +87,7 @@ async fn update(
         .update_labels(request.name, request.removed_labels, request.added_labels)
         .await
         .map_err(status::of)?;
-    let volume = Some(message(updated));
+    let volume = Some(volume_message(updated));
     Ok(wire::UpdateVolumeResponse { volume })
 }
 
@@ -106,7 +107,7 @@ async fn prune(
     Ok(wire::PruneVolumesResponse { removed, reclaimed_bytes })
 }
 
-fn message(summary: VolumeSummary) -> wire::Volume {
+fn volume_message(summary: VolumeSummary) -> wire::Volume {
     let VolumeSummary { volume, mountpoint, tasks } = summary;
     wire::Volume {
         name: volume.name,

@@ -1,5 +1,5 @@
-//! Async functions that return a boxed future: in traits, and large ones that other crates call,
-//! whose body is then compiled only once.
+//! An attribute that makes async functions return a boxed future. It serves traits, and large
+//! functions that other crates call, whose body is then compiled only once.
 //!
 //! The crate async-trait gives each reference its own lifetime with a bound. Because of these
 //! bounds, the compiler proves for every function again that everything behind `self` can be sent
@@ -10,20 +10,21 @@ use proc_macro::{Delimiter, Group, Ident, Span, TokenStream, TokenTree};
 
 /// Changes an `async fn`, or each one of a trait or an implementation, to return a boxed future.
 ///
-/// The functions have no type parameters.
+/// The functions must not have generic parameters.
 #[proc_macro_attribute]
 pub fn future(_: TokenStream, item: TokenStream) -> TokenStream {
     let mut tokens: Vec<TokenTree> = item.into_iter().collect();
+    // `async` at the top level means a single function. Otherwise the functions are in the braces.
     if tokens.iter().any(|token| is_word(token, "async")) {
-        return functions(tokens.into_iter().collect());
+        return box_functions(tokens.into_iter().collect());
     }
     if let Some(TokenTree::Group(body)) = tokens.last_mut() {
-        *body = regroup(body, functions(body.stream()));
+        *body = with_content(body, box_functions(body.stream()));
     }
     tokens.into_iter().collect()
 }
 
-fn functions(items: TokenStream) -> TokenStream {
+fn box_functions(items: TokenStream) -> TokenStream {
     let mut items = items.into_iter().peekable();
     let mut changed = TokenStream::new();
     while let Some(token) = items.next() {
@@ -31,7 +32,7 @@ fn functions(items: TokenStream) -> TokenStream {
             changed.extend([token]);
             continue;
         }
-        // `fn`, the name, and the parameters.
+        // `async` is dropped. `fn`, the name, the new lifetime and the parameter list follow.
         changed.extend(items.by_ref().take(2));
         changed.extend(parse("<'future>"));
         changed.extend(items.next().map(|list| with_lifetime(list.into())));
@@ -39,7 +40,7 @@ fn functions(items: TokenStream) -> TokenStream {
         let end = loop {
             match items.next() {
                 Some(TokenTree::Group(body)) if body.delimiter() == Delimiter::Brace => {
-                    break boxed(&body);
+                    break boxed_body(&body);
                 }
                 Some(TokenTree::Punct(end)) if end.as_char() == ';' => break end.into(),
                 Some(token) => output.extend([token]),
@@ -60,12 +61,12 @@ fn functions(items: TokenStream) -> TokenStream {
 }
 
 /// The body of a function that returns the future of `body`.
-fn boxed(body: &Group) -> TokenTree {
+fn boxed_body(body: &Group) -> TokenTree {
     let mut future = parse("async move");
     future.extend([TokenTree::from(body.clone())]);
     let mut call = parse("Box::pin");
     call.extend([TokenTree::from(Group::new(Delimiter::Parenthesis, future))]);
-    regroup(body, call).into()
+    with_content(body, call).into()
 }
 
 /// Gives all references and `'_` the lifetime of the future.
@@ -76,7 +77,7 @@ fn with_lifetime(types: TokenStream) -> TokenStream {
         match token {
             TokenTree::Group(group) => {
                 let inner = with_lifetime(group.stream());
-                changed.extend([TokenTree::from(regroup(&group, inner))]);
+                changed.extend([TokenTree::from(with_content(&group, inner))]);
             }
             TokenTree::Punct(mark) if mark.as_char() == '&' => {
                 changed.extend([TokenTree::from(mark)]);
@@ -99,7 +100,7 @@ fn with_lifetime(types: TokenStream) -> TokenStream {
     changed
 }
 
-fn regroup(group: &Group, content: TokenStream) -> Group {
+fn with_content(group: &Group, content: TokenStream) -> Group {
     let mut changed = Group::new(group.delimiter(), content);
     changed.set_span(group.span());
     changed

@@ -1,4 +1,4 @@
-//! Traits with async functions.
+//! Applies the macro to several forms of signatures: patterns, `mut`, `'_` and default bodies.
 
 use std::borrow::Cow;
 use std::future::Future;
@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 #[swarm_boxed::future]
 trait Greeter: Sync {
-    /// Documentation stays.
+    /// The macro must accept a doc comment before a function.
     async fn greet(&self, name: &str, pair: (u8, u8)) -> Result<String, std::num::ParseIntError>;
 
     async fn count(&mut self, mut number: usize, _: Cow<'_, str>) {
@@ -22,7 +22,10 @@ trait Greeter: Sync {
     fn plain(&self) -> &str;
 }
 
-struct Polite(String, usize);
+struct Polite {
+    greeting: String,
+    total: usize,
+}
 
 #[swarm_boxed::future]
 impl Greeter for Polite {
@@ -32,19 +35,19 @@ impl Greeter for Polite {
         (first, _): (u8, u8),
     ) -> Result<String, std::num::ParseIntError> {
         let number: u8 = name.parse()?;
-        Ok(format!("{} {}", self.0, number + first))
+        Ok(format!("{} {}", self.greeting, number + first))
     }
 
     async fn count(&mut self, number: usize, text: Cow<'_, str>) {
-        self.1 += number + text.len();
+        self.total += number + text.len();
     }
 
     fn plain(&self) -> &str {
-        &self.0
+        &self.greeting
     }
 }
 
-/// The result of a future that does not wait.
+/// Returns the result of a future that is ready at its first poll.
 fn now<T>(future: impl Future<Output = T> + Send) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(value) => value,
@@ -54,10 +57,11 @@ fn now<T>(future: impl Future<Output = T> + Send) -> T {
 
 #[test]
 fn functions_return_a_boxed_future() {
-    let mut greeter: Box<dyn Greeter + Send> = Box::new(Polite("hello".to_owned(), 1));
-    now(greeter.count(2, "abc".into()));
-    now(greeter.count(2, String::from("abc").into()));
-    assert_eq!(now(greeter.greet("7", (1, 2))).as_deref(), Ok("hello 8"));
-    assert!(now(greeter.greet("x", (1, 2))).is_err());
-    assert_eq!(now(greeter.name()), "hello");
+    let mut greeter: Box<dyn Greeter + Send> =
+        Box::new(Polite { greeting: "hello".to_owned(), total: 1 });
+    poll_once(greeter.count(2, "abc".into()));
+    poll_once(greeter.count(2, String::from("abc").into()));
+    assert_eq!(poll_once(greeter.greet("7", (1, 2))).as_deref(), Ok("hello 8"));
+    assert!(poll_once(greeter.greet("x", (1, 2))).is_err());
+    assert_eq!(poll_once(greeter.name()), "hello");
 }

@@ -1,1 +1,1 @@
-//! No code: the manifest states the features of third-party crates, see there.
+//! This crate has no code. Its `Cargo.toml` unifies the features of third-party crates.

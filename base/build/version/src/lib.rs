@@ -23,8 +23,9 @@ pub fn version(_: TokenStream) -> TokenStream {
     } else {
         version_of(package)
     };
-    // Cargo compiles the caller again when a variable or a file that it has used changes. It cannot
-    // watch for a new tag.
+    // Cargo compiles the caller again when a variable or a file that it has used changes, so the
+    // expansion reads `SWARM_RELEASE` and the files that change with each commit. A new tag changes
+    // neither, and causes no rebuild.
     let mut code = r#"const _: Option<&str> = option_env!("SWARM_RELEASE");"#.to_owned();
     for name in ["HEAD", "logs/HEAD"] {
         let file = git(package, &["rev-parse", "--git-path", name]).map(|path| package.join(path));
@@ -36,7 +37,8 @@ pub fn version(_: TokenStream) -> TokenStream {
 }
 
 fn version_of(package: &Path) -> String {
-    // A source archive can be unpacked in the repository of something else.
+    // A source archive can be unpacked inside an unrelated repository, so `HEAD` only counts if git
+    // tracks this package.
     let head = git(package, &["ls-files", "--error-unmatch", "Cargo.toml"])
         .and_then(|_| git(package, &["rev-parse", "HEAD"]));
     let tagged = git(package, &["rev-parse", &format!("refs/tags/v{RELEASE}^{{commit}}")]);

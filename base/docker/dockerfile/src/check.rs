@@ -1,6 +1,6 @@
 //! Warnings about instructions that work, but probably not as intended.
 //!
-//! [`check`] finds those that need no values of variables; the planner of a build finds the others.
+//! [`check`] finds the warnings that do not depend on variables. The build planner finds the rest.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,19 +24,19 @@ impl fmt::Display for Warning {
     }
 }
 
-/// Finds everything that needs no values of variables.
+/// Returns the warnings that can be found without the values of variables.
 #[must_use]
 pub fn check(file: &Dockerfile) -> Vec<Warning> {
     let mut found = Findings { file, warnings: Vec::new() };
-    found.stages();
-    found.casing();
+    found.check_stages();
+    found.check_casing();
     for arg in &file.args {
-        found.instruction(arg);
+        found.check_instruction(arg);
     }
     for stage in &file.stages {
-        found.repeated(&stage.instructions);
+        found.check_repetitions(&stage.instructions);
         for instruction in &stage.instructions {
-            found.instruction(instruction);
+            found.check_instruction(instruction);
         }
     }
     found.warnings
@@ -48,13 +48,13 @@ struct Findings<'a> {
 }
 
 impl Findings<'_> {
-    fn add<T>(&mut self, rule: Rule, at: &Located<T>, message: String) {
-        if !self.file.check.skips(rule, &at.comments) {
-            self.warnings.push(Warning { rule, message, lines: at.lines });
+    fn add<T>(&mut self, rule: Rule, located: &Located<T>, message: String) {
+        if !self.file.check.skips(rule, &located.comments) {
+            self.warnings.push(Warning { rule, message, lines: located.lines });
         }
     }
 
-    fn stages(&mut self) {
+    fn check_stages(&mut self) {
         let mut names: Vec<&str> = Vec::new();
         for stage in &self.file.stages {
             let from = &stage.from.value;
@@ -79,8 +79,9 @@ impl Findings<'_> {
             let is_upper = |text: &str| text.chars().all(char::is_uppercase);
             if is_upper(&from.keyword) != is_upper(&stage.from.keyword) {
                 let keyword = &from.keyword;
-                let from = &stage.from.keyword;
-                let message = format!("'{keyword}' and '{from}' keywords' casing do not match");
+                let from_word = &stage.from.keyword;
+                let message =
+                    format!("'{keyword}' and '{from_word}' keywords' casing do not match");
                 self.add(Rule::FromAsCasing, &stage.from, message);
             }
             if ["scratch", "context"].contains(&name.as_str()) {
@@ -98,11 +99,12 @@ impl Findings<'_> {
     }
 
     /// Warns about instructions whose case differs from that of the majority.
-    fn casing(&mut self) {
+    fn check_casing(&mut self) {
         let file = self.file;
         let instructions = file.stages.iter().flat_map(|stage| &stage.instructions);
         let instructions = file.args.iter().chain(instructions);
-        let keywords = instructions.map(|at| (at.keyword.as_str(), at.lines, &at.comments));
+        let keywords = instructions
+            .map(|located| (located.keyword.as_str(), located.lines, &located.comments));
         let froms = file
             .stages
             .iter()
@@ -130,22 +132,22 @@ impl Findings<'_> {
         }
     }
 
-    fn instruction(&mut self, at: &Located<Instruction>) {
-        if at.has_empty_line {
+    fn check_instruction(&mut self, located: &Located<Instruction>) {
+        if located.has_empty_line {
             let warning = Warning {
                 rule: Rule::NoEmptyContinuation,
                 message: "Empty continuation line".to_owned(),
-                lines: Lines::at(at.lines.last),
+                lines: Lines::at(located.lines.last),
             };
-            if !self.file.check.skips(warning.rule, &at.comments) {
+            if !self.file.check.skips(warning.rule, &located.comments) {
                 self.warnings.push(warning);
             }
         }
-        let keyword = at.keyword.to_uppercase();
-        match &at.value {
+        let keyword = located.keyword.to_uppercase();
+        match &located.value {
             Instruction::Maintainer(_) => {
                 let message = "Maintainer instruction is deprecated in favor of using label";
-                self.add(Rule::MaintainerDeprecated, at, message.to_owned());
+                self.add(Rule::MaintainerDeprecated, located, message.to_owned());
             }
             Instruction::Env { is_legacy: true, .. }
             | Instruction::Label { is_legacy: true, .. } => {
@@ -153,11 +155,11 @@ impl Findings<'_> {
                     "\"{keyword} key=value\" should be used instead of legacy \"{keyword} key value\" \
                      format"
                 );
-                self.add(Rule::LegacyKeyValueFormat, at, message);
+                self.add(Rule::LegacyKeyValueFormat, located, message);
             }
             _ => {}
         }
-        let names: Vec<&String> = match &at.value {
+        let names: Vec<&String> = match &located.value {
             Instruction::Arg(definitions) => definitions.iter().map(|(name, _)| name).collect(),
             Instruction::Env { pairs, .. } => pairs.iter().map(|(name, _)| name).collect(),
             _ => Vec::new(),
@@ -166,21 +168,21 @@ impl Findings<'_> {
             let message = format!(
                 "Do not use ARG or ENV instructions for sensitive data ({keyword} {name:?})"
             );
-            self.add(Rule::SecretsUsedInArgOrEnv, at, message);
+            self.add(Rule::SecretsUsedInArgOrEnv, located, message);
         }
     }
 
-    /// Finds instructions of which only the last one counts.
-    fn repeated(&mut self, instructions: &[Located<Instruction>]) {
+    /// Warns about repeated instructions of which only the last one in a stage has an effect.
+    fn check_repetitions(&mut self, instructions: &[Located<Instruction>]) {
         let mut last: BTreeMap<&str, &Located<Instruction>> = BTreeMap::new();
-        for at in instructions {
-            let name = match at.value {
+        for located in instructions {
+            let name = match located.value {
                 Instruction::Cmd(_) => "CMD",
                 Instruction::Entrypoint(_) => "ENTRYPOINT",
                 Instruction::Healthcheck(_) => "HEALTHCHECK",
                 _ => continue,
             };
-            if let Some(earlier) = last.insert(name, at) {
+            if let Some(earlier) = last.insert(name, located) {
                 let message = format!(
                     "Multiple {name} instructions should not be used in the same stage because only the \
                      last one will be used"
@@ -215,6 +217,7 @@ pub fn is_sensitive(name: &str) -> bool {
 mod tests {
     use super::*;
 
+    /// The warnings for a file, each as `RULE:LINE`.
     fn rules(text: &str) -> Vec<String> {
         let file = crate::parse(text.as_bytes()).unwrap();
         let found = check(&file).into_iter();

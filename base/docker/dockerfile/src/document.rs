@@ -1,19 +1,19 @@
-//! Stages with their instructions.
+//! Parses a Dockerfile into stages with their instructions.
 
 use crate::flags::{Flags, Takes};
 use crate::instruction::Problem;
 use crate::scanner::{self, RawInstruction};
 use crate::{CheckOptions, Error, Instruction, Lines};
 
-/// Maximum number of stages, whose names are compared with each other.
+/// Maximum number of stages. Comparing their names with each other takes quadratic time.
 const STAGES_MAX: usize = 1000;
 
 /// A complete file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dockerfile {
-    /// The file with the line breaks of Linux, for excerpts.
+    /// The text with LF line endings, for excerpts in error messages.
     pub text: String,
-    /// Escapes characters in words.
+    /// The escape character: a backslash, or a backtick if the `escape` directive selects it.
     pub escape: char,
     pub check: CheckOptions,
     /// `ARG` instructions before the first stage.
@@ -21,7 +21,7 @@ pub struct Dockerfile {
     pub stages: Vec<Stage>,
 }
 
-/// Something with its place in the file.
+/// A parsed instruction with its position and its original text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Located<T> {
     pub value: T,
@@ -32,6 +32,7 @@ pub struct Located<T> {
     pub text: String,
     /// The comments right above it.
     pub comments: Vec<String>,
+    /// Whether one of its continuation lines is empty, which causes a warning.
     pub has_empty_line: bool,
 }
 
@@ -44,19 +45,19 @@ pub struct Stage {
 /// The base of a stage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct From {
-    /// Stage, named context or image, with variables.
+    /// A stage, named context or image, with unexpanded variables.
     pub base: String,
-    /// Platform, with variables. Empty for that of the build.
+    /// The value of `--platform`, with unexpanded variables. Empty for the platform of the build.
     pub platform: String,
     /// Name of the stage in lower case.
     pub name: Option<String>,
     /// Name of the stage as written.
     pub written_name: String,
-    /// The word before the name, as written.
+    /// The keyword `AS`, as written. Empty if the stage has no name.
     pub keyword: String,
 }
 
-/// Parses a file, which can have a byte order mark and the line breaks of Windows.
+/// Parses a file, which can have a byte order mark and CRLF line endings.
 ///
 /// # Errors
 /// If an instruction is invalid, also in a stage that no other needs.
@@ -102,8 +103,8 @@ pub fn parse(bytes: &[u8]) -> Result<Dockerfile, Error> {
     Ok(file)
 }
 
-/// Parses an instruction that a base image contains for the images that are built on it. Its errors
-/// are in the lines of the instruction that uses the image.
+/// Parses an `ONBUILD` trigger of a base image. The trigger is not in the Dockerfile, so it and its
+/// errors get `lines`, the position of the instruction that uses the image.
 pub fn parse_trigger(text: &str, lines: Lines) -> Result<Located<Instruction>, Error> {
     let in_trigger = |error: Error| {
         let message = format!("ONBUILD {text:?} of the base image: {}", error.message);
@@ -136,7 +137,7 @@ impl<T> Located<T> {
         }
     }
 
-    /// The instruction in one line, for its step.
+    /// The instruction in one line, as the title of its build step.
     #[must_use]
     pub fn title(&self) -> String {
         format!("{} {}", self.keyword.to_uppercase(), self.text)
@@ -216,9 +217,10 @@ mod tests {
 
     #[test]
     fn other_encodings_are_only_accepted_in_comments() {
-        let saved =
+        // A byte order mark, CRLF line endings, and Latin-1 characters in two comments.
+        let file =
             parse(b"\xef\xbb\xbf# J\xfcrgen\r\nFROM a\r\nRUN b \\\r\n# \xe9\r\n c\r\n").unwrap();
-        assert_eq!(saved.stages[0].instructions[0].title(), "RUN b  c");
+        assert_eq!(file.stages[0].instructions[0].title(), "RUN b  c");
         assert!(parse("FROM a\nRUN \u{fffd}".as_bytes()).is_ok());
         for (bytes, line) in [
             (&b"FROM a\nRUN echo \xfc"[..], 2),

@@ -4,21 +4,22 @@ use std::fmt::Write as _;
 
 use crate::Lines;
 
-/// Shows lines with their neighbors, as BuildKit does. `name` is that of the file.
+/// Shows `lines` of the file `name` with their neighbors, as BuildKit does. Empty if `text` does
+/// not have these lines.
 pub fn excerpt(name: &str, text: &str, lines: Lines) -> String {
-    let all: Vec<&str> = text.split('\n').collect();
-    let last = lines.last.min(all.len());
+    let rows: Vec<&str> = text.split('\n').collect();
+    let last = lines.last.min(rows.len());
     if lines.first == 0 || lines.first > last {
         return String::new();
     }
     // A single line needs more context.
     let neighbors = if lines.first == last { 2 } else { 1 };
-    let shown = lines.first.saturating_sub(neighbors).max(1)..=(last + neighbors).min(all.len());
+    let shown = lines.first.saturating_sub(neighbors).max(1)..=(last + neighbors).min(rows.len());
     let separator = "-".repeat(20);
     let mut excerpt = format!("{name}:{}\n{separator}\n", lines.first);
     for number in shown {
         let mark = if (lines.first..=last).contains(&number) { ">>>" } else { "   " };
-        let line = format!(" {number:>3} | {mark} {}", all[number - 1]);
+        let line = format!(" {number:>3} | {mark} {}", rows[number - 1]);
         let _ = writeln!(excerpt, "{}", line.trim_end());
     }
     excerpt + &separator + "\n"

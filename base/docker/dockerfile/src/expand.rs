@@ -1,12 +1,12 @@
-//! Replaces variables in words and documents.
+//! Expands variables in the words of instructions and in here-documents.
 
 use crate::glob::Glob;
 
 /// Maximum size of a value in bytes: the kernel's limit for an environment variable.
 pub const VALUE_BYTES_MAX: usize = 128 << 10;
-/// Maximum number of variables in the default of another one, and so on.
+/// Maximum nesting depth of variables, as in `${a:-${b:-c}}`.
 const DEPTH_MAX: usize = 32;
-/// Maximum number of comparisons for one replacement.
+/// Maximum number of character comparisons for matching one pattern, as in `${a/pattern/b}`.
 const COMPARISONS_MAX: usize = 50_000_000;
 
 /// Returns the value of a variable; `None` if it is not set.
@@ -16,7 +16,7 @@ type Lookup<'a> = dyn Fn(&str) -> Option<String> + 'a;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TextKind {
     Word,
-    Document,
+    Heredoc,
 }
 
 /// The treatment of escape characters. A pattern keeps them, because it interprets them itself.
@@ -26,7 +26,7 @@ enum Escapes {
     Kept,
 }
 
-/// A variable without a value.
+/// The name of a variable that was used but is not set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unset(pub String);
 
@@ -51,9 +51,9 @@ impl<'a> Expander<'a> {
         self.expand(text, TextKind::Word)
     }
 
-    /// Expands a document, whose quotes are plain characters.
+    /// Expands a here-document, in which quotes are plain characters.
     pub fn document(&mut self, text: &str) -> Result<String, String> {
-        self.expand(text, TextKind::Document)
+        self.expand(text, TextKind::Heredoc)
     }
 
     fn expand(&mut self, text: &str, kind: TextKind) -> Result<String, String> {
@@ -61,8 +61,8 @@ impl<'a> Expander<'a> {
             return Ok(text.to_owned());
         }
         let has_quotes = kind == TextKind::Word;
-        let mut run = Expansion { rest: text, depth: 0, has_quotes, expander: self };
-        let expanded = run.until(None, Escapes::Removed);
+        let mut expansion = Expansion { rest: text, depth: 0, has_quotes, expander: self };
+        let expanded = expansion.expand_until(None, Escapes::Removed);
         expanded.map_err(|problem| {
             let start: String = text.chars().take(200).collect();
             format!("failed to process \"{start}\": {problem}")
@@ -70,6 +70,7 @@ impl<'a> Expander<'a> {
     }
 }
 
+/// The state while one text is expanded. `rest` is the part that has not been read.
 struct Expansion<'a, 'b, 'c> {
     rest: &'a str,
     depth: usize,
@@ -90,7 +91,7 @@ impl Expansion<'_, '_, '_> {
     }
 
     /// Expands up to the character `end`, which is removed, or with `None` to the end of the text.
-    fn until(&mut self, end: Option<char>, escapes: Escapes) -> Result<String, String> {
+    fn expand_until(&mut self, end: Option<char>, escapes: Escapes) -> Result<String, String> {
         let mut result = String::new();
         loop {
             let Some(char) = self.next() else {
@@ -132,7 +133,8 @@ impl Expansion<'_, '_, '_> {
             match self.next() {
                 Some('"') => return Ok(()),
                 Some('$') => result.push_str(&self.variable()?),
-                // Other characters keep the escape character.
+                // Only `"`, `$` and the escape character can be escaped here. Before any other
+                // character, the escape character stays in the result.
                 Some(char) if char == self.expander.escape => match self.peek() {
                     Some(next) if ['"', '$', char].contains(&next) => result.extend(self.next()),
                     Some(_) => result.push(char),
@@ -152,14 +154,14 @@ impl Expansion<'_, '_, '_> {
     /// Expands the variable after a dollar sign.
     fn variable(&mut self) -> Result<String, String> {
         if self.peek() != Some('{') {
-            let name = self.name();
+            let name = self.take_name();
             return Ok(match name.as_str() {
                 "" => "$".to_owned(),
-                name => self.value(name).unwrap_or_default(),
+                name => self.look_up(name).unwrap_or_default(),
             });
         }
         self.next();
-        let name = self.name();
+        let name = self.take_name();
         if name.is_empty() {
             return Err("syntax error: bad substitution".to_owned());
         }
@@ -167,13 +169,13 @@ impl Expansion<'_, '_, '_> {
         if self.depth > DEPTH_MAX {
             return Err(format!("more than {DEPTH_MAX} nested variables"));
         }
-        let value = self.modified(&name);
+        let value = self.apply_modifier(&name);
         self.depth -= 1;
         value
     }
 
-    /// Takes the name of a variable. One that begins with a digit consists of digits.
-    fn name(&mut self) -> String {
+    /// Takes the name of a variable. A name that begins with a digit ends at the first non-digit.
+    fn take_name(&mut self) -> String {
         let is_number = self.peek().is_some_and(|c| c.is_ascii_digit());
         let is_part = |c: char| {
             if is_number { c.is_ascii_digit() } else { c.is_alphanumeric() || c == '_' }
@@ -184,7 +186,7 @@ impl Expansion<'_, '_, '_> {
         name.to_owned()
     }
 
-    fn value(&mut self, name: &str) -> Option<String> {
+    fn look_up(&mut self, name: &str) -> Option<String> {
         let value = (self.expander.lookup)(name);
         if value.is_none() {
             self.expander.unset.push(Unset(name.to_owned()));
@@ -192,32 +194,32 @@ impl Expansion<'_, '_, '_> {
         value
     }
 
-    /// Applies what follows the name in braces.
-    fn modified(&mut self, name: &str) -> Result<String, String> {
+    /// Expands the rest of `${name...}`: the closing brace, or a modifier such as `:-default`.
+    fn apply_modifier(&mut self, name: &str) -> Result<String, String> {
         let unsupported =
             |modifier: &str| Err(format!("unsupported modifier ({modifier}) in substitution"));
         let missing = || "syntax error: missing '}'".to_owned();
         let mut modifier = self.next().ok_or_else(missing)?;
-        let is_empty_unset = modifier == ':';
-        if is_empty_unset {
+        let empty_counts_as_unset = modifier == ':';
+        if empty_counts_as_unset {
             modifier = self.next().ok_or_else(missing)?;
         }
         match modifier {
-            '}' if !is_empty_unset => return Ok(self.value(name).unwrap_or_default()),
+            '}' if !empty_counts_as_unset => return Ok(self.look_up(name).unwrap_or_default()),
             '-' | '+' | '?' => {}
-            '#' | '%' | '/' if !is_empty_unset => {
-                let value = self.value(name).unwrap_or_default();
+            '#' | '%' | '/' if !empty_counts_as_unset => {
+                let value = self.look_up(name).unwrap_or_default();
                 return match modifier {
-                    '/' => self.replaced(&value),
-                    modifier => self.shortened(&value, modifier),
+                    '/' => self.replace_matches(&value),
+                    modifier => self.strip_match(&value, modifier),
                 };
             }
-            other if is_empty_unset => return unsupported(&format!(":{other}")),
+            other if empty_counts_as_unset => return unsupported(&format!(":{other}")),
             other => return unsupported(&other.to_string()),
         }
-        let word = self.until(Some('}'), Escapes::Removed)?;
-        let value = self.value(name);
-        let value = value.filter(|value| !(is_empty_unset && value.is_empty()));
+        let word = self.expand_until(Some('}'), Escapes::Removed)?;
+        let value = self.look_up(name);
+        let value = value.filter(|value| !(empty_counts_as_unset && value.is_empty()));
         match (modifier, value) {
             ('-', value) => Ok(value.unwrap_or(word)),
             ('+', Some(_)) => Ok(word),
@@ -232,12 +234,12 @@ impl Expansion<'_, '_, '_> {
 
     /// Removes the start (`#`) or end (`%`) that matches a pattern: the shortest one, or the
     /// longest one if the modifier is doubled.
-    fn shortened(&mut self, value: &str, modifier: char) -> Result<String, String> {
+    fn strip_match(&mut self, value: &str, modifier: char) -> Result<String, String> {
         let is_longest = self.peek() == Some(modifier);
         if is_longest {
             self.next();
         }
-        let mut pattern = Glob::of_shell(&self.until(Some('}'), Escapes::Kept)?);
+        let mut pattern = Glob::of_shell(&self.expand_until(Some('}'), Escapes::Kept)?);
         let mut chars: Vec<char> = value.chars().collect();
         if modifier == '%' {
             pattern = pattern.reversed();
@@ -254,15 +256,16 @@ impl Expansion<'_, '_, '_> {
     }
 
     /// Replaces the first match of a pattern, or all if the slash is doubled.
-    fn replaced(&mut self, value: &str) -> Result<String, String> {
+    fn replace_matches(&mut self, value: &str) -> Result<String, String> {
         let replaces_all = self.peek() == Some('/');
         if replaces_all {
             self.next();
         }
-        let pattern = Glob::of_shell(&self.until(Some('/'), Escapes::Kept)?);
-        let replacement = self.until(Some('}'), Escapes::Removed)?;
+        let pattern = Glob::of_shell(&self.expand_until(Some('/'), Escapes::Kept)?);
+        let replacement = self.expand_until(Some('}'), Escapes::Removed)?;
         let chars: Vec<char> = value.chars().collect();
-        let steps_each = if pattern.is_open() { chars.len() } else { 1 };
+        // A match is tried at each position, and with `*` it can read the whole rest of the value.
+        let steps_each = if pattern.has_star() { chars.len() } else { 1 };
         check_work(chars.len().saturating_mul(steps_each), &pattern)?;
         let mut result = String::new();
         let mut at = 0;

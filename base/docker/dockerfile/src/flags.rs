@@ -8,11 +8,11 @@ pub(crate) enum Takes {
     /// Nothing, `true` or `false`.
     Switch,
     Value,
-    /// A value each time.
+    /// The flag can be repeated, each time with a value.
     Values,
 }
 
-/// The flags of an instruction.
+/// The flags of an instruction: each name without `--`, and its value if it has a `=`.
 #[derive(Debug, Default)]
 pub(crate) struct Flags(Vec<(String, Option<String>)>);
 
@@ -22,8 +22,8 @@ impl Flags {
         let mut flags = Vec::new();
         let mut rest = arguments.trim_start();
         while rest.starts_with("--") {
-            let (word, after) = first_word(rest);
-            rest = after.trim_start();
+            let (word, remainder) = first_word(rest);
+            rest = remainder.trim_start();
             if word == "--" {
                 break;
             }
@@ -36,7 +36,7 @@ impl Flags {
         (Self(flags), rest)
     }
 
-    /// Checks the flags with those that the instruction has.
+    /// Rejects flags that are not in `known`, are repeated, or have the wrong kind of value.
     pub(crate) fn check(&self, known: &[(&str, Takes)]) -> Result<(), String> {
         for (at, (name, value)) in self.0.iter().enumerate() {
             let found = known.iter().find(|(known, _)| known == name);
@@ -73,6 +73,7 @@ impl Flags {
         values.filter_map(|(_, value)| value.clone()).collect()
     }
 
+    /// Whether a switch is on: it is present, and its value is not `false`.
     pub(crate) fn is_set(&self, name: &str) -> bool {
         let value = self.0.iter().find(|(flag, _)| flag == name);
         value.is_some_and(|(_, value)| value.as_deref() != Some("false"))

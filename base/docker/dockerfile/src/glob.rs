@@ -1,4 +1,4 @@
-//! Matches texts with patterns of a single path component, or of a shell.
+//! Glob patterns, for one component of a path and for a shell's `${name#pattern}`.
 
 /// A part of a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ enum Part {
     },
 }
 
-/// A pattern with `*` and `?`, whose `\` makes the next character plain.
+/// A pattern with `*` and `?`, in which `\` escapes the next character.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Glob(Vec<Part>);
 
@@ -33,6 +33,7 @@ impl Glob {
                 '[' => {
                     let is_negated = chars.next_if_eq(&'^').is_some();
                     let mut ranges = Vec::new();
+                    // A class cannot be empty, so a `]` at its start is a member.
                     while ranges.is_empty() || chars.peek() != Some(&']') {
                         let mut next = || match chars.next()? {
                             '\\' => chars.next(),
@@ -82,8 +83,8 @@ impl Glob {
         self.0.len()
     }
 
-    /// Whether it matches texts of any length.
-    pub(crate) fn is_open(&self) -> bool {
+    /// Whether the pattern contains `*`, so that the length of its matches has no limit.
+    pub(crate) fn has_star(&self) -> bool {
         self.0.contains(&Part::Many)
     }
 
@@ -93,7 +94,7 @@ impl Glob {
         self.prefixes(&text).last() == Some(text.len())
     }
 
-    /// Lengths of all starts of a text that match, ascending.
+    /// The lengths of all prefixes of `text` that match, in ascending order.
     pub(crate) fn prefixes<'a>(&'a self, text: &'a [char]) -> impl Iterator<Item = usize> + 'a {
         // `reached[i]` is true if the first `i` parts match the characters read so far.
         let mut reached = vec![false; self.0.len() + 1];
@@ -118,9 +119,9 @@ impl Glob {
             match part {
                 Part::Many => next[at] = true,
                 Part::Any => next[at + 1] = true,
-                Part::Char(own) => next[at + 1] |= *own == char,
+                Part::Char(expected) => next[at + 1] |= *expected == char,
                 Part::Class { ranges, is_negated } => {
-                    let is_member = ranges.iter().any(|(a, z)| (*a..=*z).contains(&char));
+                    let is_member = ranges.iter().any(|(low, high)| (*low..=*high).contains(&char));
                     next[at + 1] |= is_member != *is_negated;
                 }
             }
@@ -129,7 +130,7 @@ impl Glob {
         next
     }
 
-    /// `*` also matches nothing.
+    /// Also marks the position after each reached `*`, because `*` matches the empty text.
     fn skip_many(&self, reached: &mut [bool]) {
         for (at, part) in self.0.iter().enumerate() {
             if reached[at] && *part == Part::Many {

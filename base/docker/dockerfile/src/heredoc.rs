@@ -1,24 +1,24 @@
-//! Documents that follow an instruction (`<<EOF`).
+//! Here-documents (`<<EOF`), whose lines follow their instruction.
 
 use crate::words::words;
 
-/// A document that follows its instruction.
+/// A here-document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heredoc {
-    /// The word that ends it.
+    /// The delimiter that ends the text, without quotes: `EOF`.
     pub name: String,
-    /// The word in the instruction that requests it.
+    /// The redirection in the instruction, without spaces: `<<EOF` or `<<-"EOF"`.
     pub word: String,
-    /// Whether variables are replaced: the name has no quotes.
+    /// Whether variables are expanded, which is the case if the delimiter has no quotes.
     pub expands: bool,
-    /// Whether tabs at the start of lines are removed.
+    /// Whether leading tabs are removed from the lines (`<<-`).
     pub strips_tabs: bool,
     /// As written, with the last line break.
     pub text: String,
 }
 
 impl Heredoc {
-    /// Its text without the tabs that it does not keep.
+    /// The text, without leading tabs if `strips_tabs` is set.
     #[must_use]
     pub fn content(&self) -> String {
         if !self.strips_tabs {
@@ -38,12 +38,12 @@ impl Heredoc {
     }
 }
 
-/// The documents that an instruction requests, without their texts.
+/// The here-documents that the arguments of an instruction open. Their texts are still empty.
 pub(crate) fn requested(arguments: &str, escape: char) -> Vec<Heredoc> {
     let mut found = Vec::new();
     let mut words = words(arguments, escape).into_iter().peekable();
     while let Some(word) = words.next() {
-        // A number selects the file descriptor.
+        // A file descriptor can precede the operator: `3<<EOF`.
         let operator = word.trim_start_matches(|c: char| c.is_ascii_digit());
         let Some(rest) = operator.strip_prefix("<<") else {
             continue;
@@ -59,7 +59,7 @@ pub(crate) fn requested(arguments: &str, escape: char) -> Vec<Heredoc> {
             name = next;
             request = format!("{word}{next}");
         }
-        // `<<<` is a text of the shell.
+        // `<<<` is the shell's here-string, which has no further lines.
         if name.starts_with('<') {
             continue;
         }
@@ -85,6 +85,7 @@ mod tests {
 
     #[test]
     fn documents_are_found_in_arguments() {
+        // Each expected here-document is `(name, expands, strips_tabs)`.
         for (arguments, expected) in [
             ("<<EOF", &[("EOF", true, false)][..]),
             ("<<-'EOF' /x", &[("EOF", false, true)]),

@@ -15,7 +15,7 @@ pub struct Ignore {
 struct IgnoreRule {
     line: usize,
     pattern: PathPattern,
-    /// Whether it starts with `!`.
+    /// Whether the line starts with `!`, which includes matching files again.
     is_exception: bool,
 }
 
@@ -36,15 +36,15 @@ impl Ignore {
         Self::of_lines(lines, |_| "--exclude".to_owned())
     }
 
-    /// `place` names a line in errors.
+    /// `describe_line` names a line in errors.
     fn of_lines<'a>(
         lines: impl Iterator<Item = Line<'a>>,
-        place: impl Fn(&Line<'a>) -> String,
+        describe_line: impl Fn(&Line<'a>) -> String,
     ) -> Result<Self, String> {
         let mut rules = Vec::new();
         for line in lines {
             let parsed = PathPattern::new(line.pattern).filter(|_| !line.pattern.is_empty());
-            let invalid = || format!("{}: invalid pattern {:?}", place(&line), line.text);
+            let invalid = || format!("{}: invalid pattern {:?}", describe_line(&line), line.text);
             rules.push(IgnoreRule {
                 line: line.number,
                 pattern: parsed.ok_or_else(invalid)?,
@@ -70,14 +70,14 @@ impl Ignore {
             .collect()
     }
 
-    /// The line that leaves a file out; `None` if it belongs to the context.
+    /// The number of the line that excludes a file; `None` if the file belongs to the context.
     #[must_use]
     pub fn line(&self, path: &str) -> Option<usize> {
-        let last = self.rules.iter().rev().find(|rule| rule.pattern.covers(path));
-        last.filter(|rule| !rule.is_exception).map(|rule| rule.line)
+        let deciding_rule = self.rules.iter().rev().find(|rule| rule.pattern.covers(path));
+        deciding_rule.filter(|rule| !rule.is_exception).map(|rule| rule.line)
     }
 
-    /// Whether nothing in an ignored directory can belong to the context.
+    /// Whether an ignored directory can be skipped, because no exception can match inside it.
     #[must_use]
     pub fn skips_below(&self, directory: &str) -> bool {
         let mut exceptions = self.rules.iter().filter(|rule| rule.is_exception);

@@ -56,7 +56,7 @@ pub enum Instruction {
         is_legacy: bool,
     },
     Maintainer(String),
-    /// An instruction for images that are built on this one, as written.
+    /// The trigger, as written: an instruction for builds that use this image as their base.
     OnBuild(String),
     Run(Box<Run>),
     Shell(Vec<String>),
@@ -66,7 +66,7 @@ pub enum Instruction {
     WorkDir(String),
 }
 
-/// A program with its arguments, or a text for the shell.
+/// The exec form (a JSON list of a program and its arguments), or the shell form of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     Exec(Vec<String>),
@@ -76,8 +76,9 @@ pub enum Command {
 /// The reason why an instruction is invalid.
 #[derive(Debug)]
 pub(crate) enum Problem {
-    /// Docker's message names the line.
+    /// Reported with the prefix `dockerfile parse error on line N`, as in Docker.
     Arguments(String),
+    /// Reported without a prefix.
     Syntax(String),
 }
 
@@ -92,8 +93,9 @@ impl Instruction {
     pub(crate) fn parse(raw: &RawInstruction, escape: char) -> Result<Self, Problem> {
         let name = raw.name.to_uppercase();
         let text = raw.arguments.as_str();
-        let own_flags = ["ADD", "COPY", "RUN", "HEALTHCHECK", "ONBUILD"];
-        let (flags, rest) = if own_flags.contains(&name.as_str()) {
+        // These instructions handle their flags themselves. The others accept none.
+        let with_flags = ["ADD", "COPY", "RUN", "HEALTHCHECK", "ONBUILD"];
+        let (flags, rest) = if with_flags.contains(&name.as_str()) {
             (Flags::default(), text)
         } else {
             Flags::split(text)
@@ -106,7 +108,7 @@ impl Instruction {
             "RUN" => Self::Run(Box::new(Run::parse(raw)?)),
             "HEALTHCHECK" => Self::Healthcheck(Box::new(healthcheck::parse(text)?)),
             "ONBUILD" => Self::OnBuild(trigger(raw)?),
-            "ARG" => Self::Arg(definitions(required("ARG", rest)?, escape)?),
+            "ARG" => Self::Arg(arg_definitions(required("ARG", rest)?, escape)?),
             "CMD" => Self::Cmd(command()),
             "ENTRYPOINT" => Self::Entrypoint(command()),
             "ENV" | "LABEL" => {
@@ -130,10 +132,10 @@ impl Instruction {
                 }
                 Self::Volume(paths)
             }
-            "MAINTAINER" => Self::Maintainer(single("MAINTAINER", rest)?),
-            "STOPSIGNAL" => Self::StopSignal(single("STOPSIGNAL", rest)?),
-            "USER" => Self::User(single("USER", rest)?),
-            "WORKDIR" => Self::WorkDir(single("WORKDIR", rest)?),
+            "MAINTAINER" => Self::Maintainer(single_argument("MAINTAINER", rest)?),
+            "STOPSIGNAL" => Self::StopSignal(single_argument("STOPSIGNAL", rest)?),
+            "USER" => Self::User(single_argument("USER", rest)?),
+            "WORKDIR" => Self::WorkDir(single_argument("WORKDIR", rest)?),
             "SHELL" => match command() {
                 Command::Exec(shell) if !shell.is_empty() => Self::Shell(shell),
                 Command::Exec(_) => {
@@ -160,7 +162,7 @@ impl Command {
         }
     }
 
-    /// The program with its arguments. The shell receives a text.
+    /// The program with its arguments. The shell form becomes the last argument of `shell`.
     #[must_use]
     pub fn with_shell(&self, shell: &[String]) -> Vec<String> {
         match self {
@@ -171,7 +173,7 @@ impl Command {
     }
 }
 
-/// Parses the JSON form. Anything else is a text.
+/// Parses the JSON form. `None` for anything but a list of strings.
 fn json(text: &str) -> Option<Vec<String>> {
     let is_list = text.trim_start().starts_with('[');
     is_list.then(|| serde_json::from_str(text).ok()).flatten()
@@ -189,7 +191,7 @@ fn required<'a>(name: &str, text: &'a str) -> Result<&'a str, Problem> {
     }
 }
 
-fn single(name: &str, text: &str) -> Result<String, Problem> {
+fn single_argument(name: &str, text: &str) -> Result<String, Problem> {
     match text {
         "" => Err(format!("{name} requires exactly one argument").into()),
         text => Ok(text.to_owned()),
@@ -197,7 +199,7 @@ fn single(name: &str, text: &str) -> Result<String, Problem> {
 }
 
 /// Parses `NAME` and `NAME=default`.
-fn definitions(text: &str, escape: char) -> Result<Vec<(String, Option<String>)>, Problem> {
+fn arg_definitions(text: &str, escape: char) -> Result<Vec<(String, Option<String>)>, Problem> {
     let words = crate::words::words(text, escape).into_iter();
     let definitions = words.map(|word| match word.split_once('=') {
         Some(("", _)) => Err("ARG names can not be blank".to_owned().into()),
@@ -207,7 +209,7 @@ fn definitions(text: &str, escape: char) -> Result<Vec<(String, Option<String>)>
     definitions.collect()
 }
 
-/// The instruction for other images, with its documents.
+/// The trigger of `ONBUILD`, followed by its here-documents.
 fn trigger(raw: &RawInstruction) -> Result<String, Problem> {
     let text = required("ONBUILD", &raw.arguments)?;
     let name = text.split_whitespace().next().unwrap_or_default();
@@ -236,7 +238,7 @@ fn unsupported(flags: &Flags, names: &[(&str, &str)]) -> Result<(), Problem> {
         .map_or(Ok(()), |(name, reason)| Err(format!("--{name} is not supported: {reason}").into()))
 }
 
-/// The flag with the source of files.
+/// The flag `--from`, which names the source of files.
 const FROM: (&str, Takes) = ("from", Takes::Value);
 
 /// Rejects variables, which `--from` cannot have.

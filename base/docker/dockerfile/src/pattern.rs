@@ -23,15 +23,15 @@ pub(crate) struct Comparison {
     pub(crate) may_match_below: bool,
 }
 
-/// Whether a path has characters of patterns.
+/// Whether a path contains wildcards or the escape character of patterns.
 #[must_use]
 pub fn is_pattern(path: &str) -> bool {
     path.contains(['*', '?', '[', '\\'])
 }
 
 impl PathPattern {
-    /// Parses a pattern. `.`, `..` and a slash at the start have no effect outside of the root.
-    /// `None` if it is malformed.
+    /// Parses a pattern; `None` if it is malformed. It is normalized like a path: `.` and a leading
+    /// slash are dropped, and `..` removes the previous name, but cannot leave the root.
     pub fn new(text: &str) -> Option<Self> {
         let mut names: Vec<&str> = Vec::new();
         for name in text.split('/') {
@@ -49,7 +49,7 @@ impl PathPattern {
                     parts.extend([Part::Directories, Part::Name(Glob::of_path("*")?)]);
                 }
                 Some(("", "")) => parts.push(Part::Directories),
-                // `**.txt` is a file in any directory.
+                // `**.txt` means `**/*.txt`.
                 Some(("", rest)) => {
                     let rest = rest.trim_start_matches('*');
                     let name = Glob::of_path(&format!("*{rest}"))?;
@@ -100,7 +100,7 @@ impl PathPattern {
         }
     }
 
-    /// `**` also stands for no directory.
+    /// Also marks the position after each reached `**`, because `**` matches zero directories.
     fn skip_directories(&self, reached: &mut [bool]) {
         for (at, part) in self.0.iter().enumerate() {
             if reached[at] && *part == Part::Directories {

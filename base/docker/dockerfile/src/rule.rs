@@ -9,7 +9,7 @@ pub struct CheckOptions {
     pub is_error: bool,
 }
 
-/// A rule of BuildKit, which documents all of them.
+/// A build check of BuildKit. [`Rule::url`] leads to its documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     ConsistentInstructionCasing,
@@ -45,6 +45,7 @@ impl Rule {
     /// The page that explains it.
     #[must_use]
     pub fn url(self) -> String {
+        // The page is the name in kebab case, in which `JSON` is one word.
         let name = self.name().replace("JSON", "Json");
         let mut page = String::new();
         for char in name.chars() {
@@ -80,12 +81,12 @@ impl CheckOptions {
     #[must_use]
     pub fn skips(&self, rule: Rule, comments: &[String]) -> bool {
         let name = rule.name().to_lowercase();
-        let here = comments
+        let skipped_by_comments = comments
             .iter()
             .filter_map(|text| text.strip_prefix("check="))
             .map(Self::parse)
             .flat_map(|options| options.skipped);
-        let mut skipped = self.skipped.iter().cloned().chain(here);
+        let mut skipped = self.skipped.iter().cloned().chain(skipped_by_comments);
         skipped.any(|skipped| skipped == "all" || skipped == name)
     }
 }

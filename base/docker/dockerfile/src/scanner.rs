@@ -1,4 +1,4 @@
-//! Splits a file into instructions: directives, comments, continued lines and documents.
+//! Splits a file into directives and instructions, with their continued lines and here-documents.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use crate::{Error, Lines};
 
 /// Maximum size of a file in bytes.
 const FILE_BYTES_MAX: usize = 4 << 20;
-/// Maximum number of instructions. overlayfs supports 500 layers.
+/// Maximum number of instructions. It is far above the 500 layers that overlayfs supports.
 const INSTRUCTIONS_MAX: usize = 10_000;
-/// Instructions that can have documents.
-const WITH_DOCUMENTS: [&str; 4] = ["ADD", "COPY", "RUN", "ONBUILD"];
+/// Instructions that can have here-documents.
+const WITH_HEREDOCS: [&str; 4] = ["ADD", "COPY", "RUN", "ONBUILD"];
 
 /// Settings in comments at the start of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,15 +31,15 @@ pub(crate) struct RawInstruction {
     pub(crate) heredocs: Vec<Heredoc>,
     /// The comments right above it, without `#`.
     pub(crate) comments: Vec<String>,
-    /// Whether there is an empty line in it.
+    /// Whether one of its continuation lines is empty.
     pub(crate) has_empty_line: bool,
 }
 
-/// Converts a file to text with the line breaks of Linux. It can have a byte order mark. Bytes that
-/// are not UTF-8 become replacement characters, which are only accepted in comments.
+/// Converts a file to text with LF line endings. A byte order mark selects UTF-16 or UTF-8. Invalid
+/// UTF-8 becomes replacement characters, which the parser only accepts in comments.
 ///
 /// # Errors
-/// If the file is too large, or no text.
+/// If the file is too large, or is not text.
 pub fn decode(bytes: &[u8]) -> Result<String, Error> {
     let refuse = |message: String| Error { message, lines: None };
     if bytes.len() > FILE_BYTES_MAX {
@@ -63,6 +63,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, Error> {
 
 /// Rejects instructions in which [`decode`] has replaced bytes of the file.
 pub(crate) fn check_encoding(bytes: &[u8], instructions: &[RawInstruction]) -> Result<(), Error> {
+    // After a byte order mark of UTF-16, `decode` replaces nothing.
     if matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
         return Ok(());
     }
@@ -116,7 +117,7 @@ pub(crate) fn directives(text: &str) -> Result<Directives, Error> {
                 return fail(format!("invalid escape character {value:?}: use \\ or `"));
             }
             ("check", _) => found.check = CheckOptions::parse(value),
-            (_syntax, image) if !is_own_syntax(image) => {
+            (_syntax, image) if !is_standard_syntax(image) => {
                 return fail(format!(
                     "the syntax {image} is another language than that of Dockerfiles: only \
                      docker/dockerfile is supported"
@@ -131,7 +132,7 @@ pub(crate) fn directives(text: &str) -> Result<Directives, Error> {
 
 /// Whether the image in a `syntax` directive is the standard front end, whose language this parser
 /// reads.
-fn is_own_syntax(image: &str) -> bool {
+fn is_standard_syntax(image: &str) -> bool {
     let image = image.strip_prefix("docker.io/").unwrap_or(image);
     let name = image.split([':', '@']).next().unwrap_or_default();
     ["docker/dockerfile", "docker/dockerfile-upstream"].contains(&name)
@@ -142,7 +143,7 @@ pub(crate) fn instructions(text: &str, escape: char) -> Result<Vec<RawInstructio
     let mut scanner = Scanner { lines: text.lines().collect(), next: 0, escape };
     let mut found = Vec::new();
     let mut comments = Vec::new();
-    while let Some(line) = scanner.take() {
+    while let Some(line) = scanner.next_line() {
         let line = line.trim_start();
         if let Some(comment) = line.strip_prefix('#') {
             comments.push(comment.trim().to_owned());
@@ -168,7 +169,7 @@ struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    fn take(&mut self) -> Option<&'a str> {
+    fn next_line(&mut self) -> Option<&'a str> {
         let line = self.lines.get(self.next)?;
         self.next += 1;
         Some(line)
@@ -184,7 +185,7 @@ impl<'a> Scanner<'a> {
         let mut has_empty_line = false;
         let (start, mut continues) = self.without_escape(line);
         let mut joined = start.to_owned();
-        while continues && let Some(line) = self.take() {
+        while continues && let Some(line) = self.next_line() {
             let text = line.trim_start();
             if text.is_empty() {
                 has_empty_line = true;
@@ -201,11 +202,11 @@ impl<'a> Scanner<'a> {
         let (name, arguments) = joined.split_once(char::is_whitespace).unwrap_or((joined, ""));
         let arguments = arguments.trim_start();
         let mut heredocs = Vec::new();
-        if arguments.contains("<<") && WITH_DOCUMENTS.contains(&name.to_uppercase().as_str()) {
+        if arguments.contains("<<") && WITH_HEREDOCS.contains(&name.to_uppercase().as_str()) {
             heredocs = requested(arguments, self.escape);
         }
         for heredoc in &mut heredocs {
-            self.document(heredoc, first)?;
+            self.read_heredoc(heredoc, first)?;
         }
         let last = self.next;
         Ok(Some(RawInstruction {
@@ -218,9 +219,9 @@ impl<'a> Scanner<'a> {
         }))
     }
 
-    /// Reads the text of a document. `first` is the line of its instruction.
-    fn document(&mut self, heredoc: &mut Heredoc, first: usize) -> Result<(), Error> {
-        while let Some(line) = self.take() {
+    /// Reads the text of a here-document. `first` is the first line of its instruction.
+    fn read_heredoc(&mut self, heredoc: &mut Heredoc, first: usize) -> Result<(), Error> {
+        while let Some(line) = self.next_line() {
             if heredoc.ends_with(line) {
                 return Ok(());
             }
@@ -254,7 +255,7 @@ mod tests {
     fn continued_lines_are_joined() {
         let text = "\n  RUN a \\  \n# no\n  b \\\n\n c # yes\n\\\nENV x\\\\\nCMD y \\";
         let expected = [("RUN", "a   b  c # yes", 2, 6), ("ENV", r"x\\", 7, 8), ("CMD", "y", 9, 9)]
-            .map(|(a, b, c, d)| (a.to_owned(), b.to_owned(), c, d));
+            .map(|(name, text, first, last)| (name.to_owned(), text.to_owned(), first, last));
         assert_eq!(scan(text), expected);
     }
 
@@ -282,7 +283,8 @@ mod tests {
         ] {
             assert_eq!(decode(&bytes).as_deref(), Ok(text));
         }
-        for bytes in [&b"\xff\xfea"[..], b"a\0", &[b'a'; (4 << 20) + 1]] {
+        // UTF-16 with an odd length, a NUL byte, and a file that is too large.
+        for bytes in [&b"\xff\xfea"[..], b"a\0", &[b'a'; FILE_BYTES_MAX + 1]] {
             assert!(decode(bytes).is_err());
         }
     }

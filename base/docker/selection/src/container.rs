@@ -45,7 +45,7 @@ impl State {
 pub struct Container {
     pub id: String,
     pub name: String,
-    /// As requested.
+    /// The image name as the user gave it.
     pub image: String,
     pub image_id: String,
     pub command: Vec<String>,
@@ -56,23 +56,23 @@ pub struct Container {
     pub exit_code: i32,
     /// `starting`, `healthy` or `unhealthy`; empty without a health check.
     pub health: String,
-    /// The published ports, and the exposed ones with the number 0.
+    /// The published ports, and the ports that are only exposed, whose published port is 0.
     pub ports: Vec<PublishedPort>,
     pub labels: Labels,
     pub networks: Vec<String>,
     /// Volumes and paths on the host.
     pub mounts: Vec<String>,
     pub is_task: bool,
-    /// Written by the container, if requested.
+    /// Size of the writable layer. Zero unless sizes were requested.
     pub size_bytes: u64,
-    /// With its image, if requested.
+    /// Size of the writable layer and the image. Zero unless sizes were requested.
     pub total_size_bytes: u64,
     pub restart_count: u32,
     /// Names and IDs of its networks, if [`Selection::needs_details`].
     pub network_keys: Vec<String>,
     /// Paths of its mounts in the container, if [`Selection::needs_details`].
     pub mount_targets: Vec<String>,
-    /// IDs and names of the images from which commits have led to its image.
+    /// IDs and names of the images from which its image descends through `commit`.
     pub ancestors: Vec<String>,
 }
 

@@ -42,7 +42,7 @@ pub fn retain<T>(
     Ok(())
 }
 
-/// Creation times of the images that the filters with this key name.
+/// Creation times of the images that the values of the filter `key` (`before`, `since`) name.
 fn times(images: &[Candidate], filters: &Filters<'_>, key: &str) -> Result<Vec<Timestamp>, Error> {
     filters.values(key).map(|value| find(images, value).map(|image| image.created)).collect()
 }
@@ -85,12 +85,13 @@ impl Patterns {
         Ok(Self(patterns))
     }
 
-    /// Without patterns, images without a name are also selected.
+    /// Whether there are no patterns. Only then does a list include images without a name.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether one of the patterns matches a name of an image with these digests, or there is none.
+    /// Whether a pattern matches the repository, the whole name, or `repository@digest` for one of
+    /// `digests`. Always true without patterns.
     pub fn matches(&self, name: &Reference, digests: &[String]) -> bool {
         let matches = |text: &str| self.0.iter().any(|pattern| pattern.matches(text));
         let repository = name.familiar_name();
@@ -105,13 +106,13 @@ impl Patterns {
 mod tests {
     use super::*;
 
-    fn image(id: &str, names: &[&str], created: u64, label: &str) -> Candidate {
+    fn image(id: &str, names: &[&str], created_secs: u64, team: &str) -> Candidate {
         Candidate {
             id: format!("sha256:{}", id.repeat(64)),
             names: names.iter().map(|name| name.parse().unwrap()).collect(),
             digests: vec![format!("sha256:{}", id.repeat(63) + "0")],
-            created: Timestamp::from_secs(created),
-            labels: Labels::from([("team".to_owned(), label.to_owned())]),
+            created: Timestamp::from_secs(created_secs),
+            labels: Labels::from([("team".to_owned(), team.to_owned())]),
         }
     }
 
@@ -123,6 +124,8 @@ mod tests {
             image("c", &[], 300, "y"),
         ];
         let by_digest = format!("since=web@{}", all[0].digests[0]);
+        // `Ok` has the first letter of the ID of each selected image; `Err` a part of the message.
+        // The current time is 450 seconds, so `until=3m` means 270.
         for (texts, expected) in [
             ("dangling=true", Ok("c")),
             ("dangling=false", Ok("ab")),
@@ -139,8 +142,8 @@ mod tests {
             ("label!=team=y", Ok("a")),
             ("label!=team", Ok("")),
         ] {
-            let given = crate::parsed(texts);
-            let filters = Filters::new(&given, KEYS).unwrap();
+            let parsed = crate::parse_filters(texts);
+            let filters = Filters::new(&parsed, KEYS).unwrap();
             let mut images = all.to_vec();
             let selected = prune::Selection::new(filters, Timestamp::from_secs(450))
                 .and_then(|selection| retain(&mut images, &selection, Candidate::clone));

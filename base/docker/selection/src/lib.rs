@@ -12,7 +12,7 @@ pub mod volume;
 use regex_lite::RegexBuilder;
 use types::filter::InvalidFilter;
 
-/// Maximum size of a compiled expression for names, which is compiled again for each of them.
+/// Maximum size of a compiled regular expression, which is compiled again for each tested name.
 const PATTERN_BYTES_MAX: usize = 32 << 10;
 
 /// A filter is invalid.
@@ -44,6 +44,6 @@ fn is_match(value: &str, text: &str) -> bool {
 }
 
 #[cfg(test)]
-fn parsed(texts: &str) -> Vec<types::filter::Filter> {
+fn parse_filters(texts: &str) -> Vec<types::filter::Filter> {
     texts.split(' ').map(|text| text.parse().unwrap()).collect()
 }

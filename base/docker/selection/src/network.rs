@@ -25,7 +25,7 @@ impl Candidate<'_> {
         let is_builtin = self.is_predefined || spec.ingress;
         let kind = if is_builtin { "builtin" } else { "custom" };
         let scope = if self.is_local { "local" } else { "swarm" };
-        // Docker has another name for this driver.
+        // Docker calls the driver of the network `none` "null".
         let is_null = |value: &str| spec.driver == NetworkDriver::None && value == "null";
         filters.any("id", |value| is_match(value, id.as_str()))
             && filters.any("name", |value| is_match(value, &spec.name))
@@ -37,7 +37,7 @@ impl Candidate<'_> {
     }
 }
 
-/// The ID that users see. Nodes and managers store none for predefined networks.
+/// The ID that users see. For a predefined network, it is a fixed one and not the stored one.
 pub fn id(network: &Network, is_predefined: bool) -> NetworkId {
     let known = predefined::id(&network.spec.name).filter(|_| is_predefined);
     known.unwrap_or(network.id)
@@ -63,9 +63,10 @@ pub fn select<T>(
     let key = predefined::canonical_key(key);
     let named = networks.into_iter().map(|network| {
         let Keys { name, is_local, .. } = keys(&network);
-        // Only the cluster ignores the case of names.
-        let is_named = !is_local && name.eq_ignore_ascii_case(key);
-        let name = if is_named { key } else { name };
+        // Names of the cluster's networks ignore case. `syntax::key::select` compares exactly, so
+        // such a name is replaced with the key that it matches.
+        let matches_ignoring_case = !is_local && name.eq_ignore_ascii_case(key);
+        let name = if matches_ignoring_case { key } else { name };
         (name.to_owned(), network)
     });
     syntax::key::select(named, key, |(name, network)| (keys(network).id, name))
@@ -93,6 +94,7 @@ mod tests {
     fn networks_are_selected_as_in_docker() {
         let tools = network("tools", NetworkDriver::Bridge);
         let none = network("none", NetworkDriver::None);
+        // Each result is for `[tools, none]`. The fixed ID of `none` consists of the digit 2.
         for (text, expected) in [
             ("id=00000", [true, false]),
             ("id=222", [false, true]),
@@ -111,8 +113,8 @@ mod tests {
             ("dangling=true", [true, false]),
             ("label=a", [false, false]),
         ] {
-            let given = crate::parsed(text);
-            let filters = Filters::new(&given, types::filter::NETWORK).unwrap();
+            let parsed = crate::parse_filters(text);
+            let filters = Filters::new(&parsed, types::filter::NETWORK).unwrap();
             let found = [(&tools, false), (&none, true)].map(|(network, is_predefined)| {
                 let candidate =
                     Candidate { network, is_predefined, is_local: true, is_used: false };

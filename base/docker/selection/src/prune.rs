@@ -16,7 +16,7 @@ pub struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    /// Ignores filters with other keys. Relative times end at `now`.
+    /// Ignores filters with other keys. A duration such as `until=1m` is counted back from `now`.
     pub fn new(filters: Filters<'a>, now: Timestamp) -> Result<Self, Error> {
         Ok(Self { until: until(filters.values("until"), now)?, filters })
     }
@@ -52,6 +52,7 @@ mod tests {
     #[test]
     fn all_labels_and_times_must_match() {
         let labels = Labels::from([("team".to_owned(), "shop".to_owned())]);
+        // The object was created at 100 seconds, and the current time is 200 seconds.
         for (texts, expected) in [
             ("label=team", true),
             ("label=team=blog", false),
@@ -62,8 +63,8 @@ mod tests {
             ("until=1m", true),
             ("until=1m until=2m", false),
         ] {
-            let given = crate::parsed(texts);
-            let filters = Filters::new(&given, KEYS).unwrap();
+            let parsed = crate::parse_filters(texts);
+            let filters = Filters::new(&parsed, KEYS).unwrap();
             let selection = Selection::new(filters, Timestamp::from_secs(200)).unwrap();
             let found = selection.matches(&labels, Timestamp::from_secs(100));
             assert_eq!(found, expected, "{texts}");

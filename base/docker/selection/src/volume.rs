@@ -30,9 +30,8 @@ impl Candidate<'_> {
             && filters.no_labels("label!", self.labels)
     }
 
-    /// Whether pruning removes it once it is unused. Without `all`, it must have been created
-    /// without a name. Volumes of plugins and those with options stay, because their data is
-    /// elsewhere.
+    /// Whether pruning removes the volume once it is unused. Without `all`, it must be anonymous.
+    /// Volumes of plugins and volumes with driver options stay, because their data is elsewhere.
     pub fn is_prunable(&self, all: bool) -> bool {
         let has_own_files = self.driver == LOCAL_DRIVER && self.options.is_empty();
         has_own_files && (all || self.labels.contains_key(ANONYMOUS_LABEL))

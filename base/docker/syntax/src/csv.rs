@@ -1,5 +1,6 @@
 //! Comma-separated values. `"` encloses a value, and `""` is a quote in it.
 
+/// Splits a line into its values, and removes their quotes.
 pub fn fields(line: &str) -> Result<Vec<String>, String> {
     let mut fields = vec![];
     let mut chars = line.chars().peekable();

@@ -33,7 +33,7 @@ const ADAPTED: [(&str, (&str, &str)); 5] = [
     ("userns-remap", ("--userns-remap", "takes `default` or START:COUNT")),
 ];
 
-/// Settings that need nothing here, with the reason.
+/// Settings that `swarmd` does not need, with the reason.
 const UNNECESSARY: [(&str, &str); 5] = [
     ("experimental", "no feature depends on it"),
     ("features", "no feature depends on it"),
@@ -48,7 +48,7 @@ const POOLS: &str =
     "networks of the swarm use `swarmctl init --default-addr-pool`; give local ones a --subnet";
 const PER_SERVICE: &str = "set it for each service or container";
 
-/// Settings with another equivalent. A name that ends with `*` is a prefix.
+/// Settings whose effect is achieved in another way, with advice. A final `*` marks a prefix.
 const DIFFERENT: [(&str, &str); 14] = [
     ("bip", POOLS),
     ("default-address-pools", POOLS),
@@ -85,15 +85,15 @@ const REFUSED: [(&str, &str); 4] = [
 pub enum Meaning {
     /// This option of `swarmd` takes the same values.
     Option(&'static str),
-    /// This option takes other values; the text describes them after its name.
+    /// An option of `swarmd` that takes other values, and a text to show after its name.
     Adapted(&'static str, &'static str),
-    /// It needs nothing, for this reason; empty if it is what always happens.
+    /// The setting is not needed, for this reason. Empty if its value is what `swarmd` always does.
     Unnecessary(&'static str),
-    /// It has this other equivalent.
+    /// The effect is achieved in another way, which the text describes.
     Different(&'static str),
-    /// It has none, and this is the advice.
+    /// The setting has no equivalent. The text is advice for the user.
     Refused(&'static str),
-    /// It has none, or is misspelled.
+    /// The setting is in none of the tables: it has no equivalent, or is misspelled.
     Unknown,
 }
 
@@ -111,6 +111,7 @@ pub fn read(file: impl Read) -> io::Result<Map<String, Value>> {
 
 #[must_use]
 pub fn meaning(name: &str, value: &Value) -> Meaning {
+    // `swarmd` behaves as if these settings were true, so only other values need advice.
     if let ("iptables" | "ip6tables" | "ip-forward" | "ip-masq" | "icc", Value::Bool(true)) =
         (name, value)
     {
@@ -118,25 +119,26 @@ pub fn meaning(name: &str, value: &Value) -> Meaning {
     }
     let is_named =
         |key: &str| key.strip_suffix('*').map_or(key == name, |rest| name.starts_with(rest));
-    let found = known().find(|(key, _)| is_named(key));
+    let found = known_settings().find(|(key, _)| is_named(key));
     found.map_or(Meaning::Unknown, |(_, meaning)| meaning)
 }
 
-/// The known setting whose option has this name, or that has a similar name.
+/// Suggests a setting for an unknown `name`: the one whose `swarmd` option is `--name`, or else one
+/// with a similar spelling.
 #[must_use]
 pub fn similar(name: &str) -> Option<&'static str> {
     let has_name = |option: &str| option.strip_prefix("--") == Some(name);
-    let of_option = known().find(|(_, meaning)| match meaning {
+    let by_option = known_settings().find(|(_, meaning)| match meaning {
         Meaning::Option(option) | Meaning::Adapted(option, _) => has_name(option),
         _ => false,
     });
-    if let Some((known, _)) = of_option {
+    if let Some((known, _)) = by_option {
         return Some(known);
     }
-    types::similar::similar(name, known().map(|(known, _)| known.trim_end_matches('*')))
+    types::similar::similar(name, known_settings().map(|(known, _)| known.trim_end_matches('*')))
 }
 
-fn known() -> impl Iterator<Item = (&'static str, Meaning)> {
+fn known_settings() -> impl Iterator<Item = (&'static str, Meaning)> {
     let options = OPTIONS.map(|(name, option)| (name, Meaning::Option(option)));
     options
         .into_iter()
@@ -146,7 +148,8 @@ fn known() -> impl Iterator<Item = (&'static str, Meaning)> {
         .chain(REFUSED.map(|(name, reason)| (name, Meaning::Refused(reason))))
 }
 
-/// One value for each use of an option: `None` for a switch. Empty for the default.
+/// Converts a setting's value to arguments, one for each repetition of its option. `None` is a
+/// switch without an argument. The list is empty for null, false and an empty text.
 #[must_use]
 pub fn values(value: &Value) -> Vec<Option<String>> {
     let pair = |(key, value)| Some(format!("{key}={}", plain(value)));

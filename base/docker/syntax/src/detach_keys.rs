@@ -6,7 +6,7 @@ use std::str::FromStr;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DetachKeys {
     keys: Vec<u8>,
-    /// Number of keys at the end of the input that can be the start of the sequence.
+    /// Number of keys of the sequence that the latest input has matched. They are held back.
     matched: usize,
 }
 
@@ -48,6 +48,7 @@ impl DetachKeys {
                 passed.extend_from_slice(&self.keys[..self.matched]);
                 self.matched = 0;
             }
+            // After a mismatch, the key can still start a new sequence.
             if *key != self.keys[self.matched] {
                 passed.push(*key);
                 continue;
@@ -85,6 +86,7 @@ mod tests {
 
     #[test]
     fn only_complete_sequences_detach() {
+        // `\x10` is Ctrl-P, and `\x11` is Ctrl-Q. Each text of the input is a separate read.
         for (input, passed, is_detached) in [
             (&["ls"][..], "ls", false),
             (&["l", "\x10", "\x11x"], "l", true),
@@ -96,7 +98,8 @@ mod tests {
             let parts: Vec<_> = input.iter().map(|part| keys.filter(part.as_bytes())).collect();
             let text: Vec<u8> = parts.iter().flat_map(|(text, _)| text.clone()).collect();
             assert_eq!(text, passed.as_bytes(), "{input:?}");
-            assert_eq!(parts.last().unwrap().1, is_detached, "{input:?}");
+            let (_, has_detached) = parts.last().unwrap();
+            assert_eq!(*has_detached, is_detached, "{input:?}");
         }
     }
 }

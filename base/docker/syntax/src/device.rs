@@ -4,7 +4,7 @@ use types::container_spec::Device;
 
 use super::{amount, count, csv};
 
-/// CDI name of the GPUs that `--gpus` requests.
+/// The kind of the GPUs that `--gpus` requests, in the Container Device Interface (CDI).
 const GPU: &str = "nvidia.com/gpu";
 
 /// Parses `PATH[:PATH_IN_CONTAINER][:PERMISSIONS]`, or the name of a CDI device.
@@ -18,16 +18,16 @@ pub fn device(text: &str) -> Result<Device, String> {
         return Ok(Device { path_on_host: text.to_owned(), ..Device::default() });
     }
     let parts: Vec<&str> = text.split(':').collect();
-    let (path, inside, access) = match parts[..] {
+    let (path, container_path, access) = match parts[..] {
         [path] => (path, "", ""),
         [path, second] if second.starts_with('/') => (path, second, ""),
         [path, access] => (path, "", access),
-        [path, inside, access] => (path, inside, access),
+        [path, container_path, access] => (path, container_path, access),
         _ => return Err("it must be PATH[:PATH_IN_CONTAINER][:PERMISSIONS]".to_owned()),
     };
     Ok(Device {
         path_on_host: path.to_owned(),
-        path_in_container: inside.to_owned(),
+        path_in_container: container_path.to_owned(),
         cgroup_permissions: access.to_owned(),
     })
 }
@@ -67,10 +67,7 @@ pub fn operation_rate(text: &str) -> Result<(String, u64), String> {
     rate(text, count)
 }
 
-/// Parses `PATH:WEIGHT` of a block device.
-///
-/// # Errors
-/// Says what is allowed.
+/// Parses `PATH:WEIGHT` of a block device. The weight is from 10 to 1000, or 0.
 pub fn device_weight(text: &str) -> Result<(String, u64), String> {
     rate(text, |weight| match count(weight)? {
         weight @ (0 | 10..=1000) => Ok(weight),
@@ -78,6 +75,7 @@ pub fn device_weight(text: &str) -> Result<(String, u64), String> {
     })
 }
 
+/// Parses `PATH:VALUE`, with `parse` for the value.
 fn rate(text: &str, parse: impl Fn(&str) -> Result<u64, String>) -> Result<(String, u64), String> {
     let parts = text.rsplit_once(':').filter(|(path, _)| path.starts_with('/'));
     let (path, rate) = parts.ok_or("it must be PATH:RATE, such as /dev/sda:10m")?;

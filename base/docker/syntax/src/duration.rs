@@ -6,10 +6,10 @@ const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-/// Grace period for `-1`, which means that the container is never killed.
+/// The longest grace period. It stands for `-1`, which means that the container is never killed.
 pub const GRACE_PERIOD_MAX: Duration = Duration::from_hours(24 * 365 * 10);
 
-/// Parses seconds between the stop signal and the end.
+/// Parses the seconds between the stop signal and SIGKILL.
 pub fn grace_period(text: &str) -> Result<Duration, String> {
     match text.parse::<i64>() {
         Ok(-1) => Ok(GRACE_PERIOD_MAX),

@@ -3,8 +3,8 @@
 use types::container_spec::Variable;
 use types::text_file::without_mark;
 
-/// The variable for the container. `NAME` alone removes the variable of the image, if it is not set
-/// locally.
+/// Resolves a variable for a container. `NAME` alone takes its value from `local`, the caller's
+/// environment. If it is not set there, it stays `NAME`, which unsets the variable of the image.
 pub fn variable(text: &str, local: impl Fn(&str) -> Option<String>) -> Result<String, String> {
     match Variable::parse(text) {
         Ok(Variable { name, value: None }) => {
@@ -23,6 +23,7 @@ pub fn lines(
     local: impl Fn(&str) -> Option<String>,
 ) -> Result<Vec<String>, (usize, String)> {
     let mut variables = vec![];
+    // A file without any line feed can use carriage returns as line ends.
     let line_end = if text.contains('\n') { '\n' } else { '\r' };
     for (index, line) in without_mark(text).split(line_end).enumerate() {
         let line = line.trim_start().trim_end_matches('\r');
@@ -76,7 +77,8 @@ mod tests {
         for text in ["A=1\rB=2\r", "A=1\r\r\nB=2", "\u{feff}#\rA=1\rB=2"] {
             assert_eq!(lines(text, local).unwrap(), ["A=1", "B=2"], "{text:?}");
         }
-        assert_eq!(lines("A=1\n# B\rC=3\n", local).unwrap_err().0, 2);
+        let (line, _) = lines("A=1\n# B\rC=3\n", local).unwrap_err();
+        assert_eq!(line, 2);
     }
 
     #[test]
@@ -100,7 +102,7 @@ mod tests {
 
     #[test]
     fn later_variables_replace_earlier_ones() {
-        let given = ["A=1", "B=2", "A=3"].map(String::from);
-        assert_eq!(merge(given), ["A=3", "B=2"]);
+        let variables = ["A=1", "B=2", "A=3"].map(String::from);
+        assert_eq!(merge(variables), ["A=3", "B=2"]);
     }
 }

@@ -7,7 +7,7 @@ use types::container_spec::HostAlias;
 pub fn host(text: &str) -> Result<HostAlias, String> {
     let malformed =
         || "it must be NAME:IP, like db:10.0.0.5, db:[fd00::5] or node:host-gateway".to_owned();
-    let (name, address) = parts(text);
+    let (name, address) = split_mapping(text);
     let address = address.ok_or_else(malformed)?;
     match (name, address.parse()) {
         ("", _) | (_, Err(_)) => Err(malformed()),
@@ -15,7 +15,7 @@ pub fn host(text: &str) -> Result<HostAlias, String> {
     }
 }
 
-/// A mapping to remove: a name, and an address if not all of them are meant.
+/// Selects mappings to remove: all with a name, or only `exact` if an address was given.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostMatch {
     name: String,
@@ -24,7 +24,7 @@ pub struct HostMatch {
 
 /// Parses `NAME`, `NAME:IP` or `NAME=IP`.
 pub fn host_match(text: &str) -> Result<HostMatch, String> {
-    match parts(text) {
+    match split_mapping(text) {
         ("", _) => Err("it must be NAME or NAME:IP".to_owned()),
         (name, None) => Ok(HostMatch { name: name.to_owned(), exact: None }),
         (name, Some(_)) => Ok(HostMatch { name: name.to_owned(), exact: Some(host(text)?) }),
@@ -39,7 +39,7 @@ impl HostMatch {
 }
 
 /// Splits the name from the address, which loses its brackets. Names never contain `=` or `:`.
-fn parts(text: &str) -> (&str, Option<&str>) {
+fn split_mapping(text: &str) -> (&str, Option<&str>) {
     let Some((name, address)) = text.split_once('=').or_else(|| text.split_once(':')) else {
         return (text.trim(), None);
     };

@@ -14,13 +14,13 @@ pub fn count(number: impl std::fmt::Display, noun: &str) -> String {
     format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
 }
 
-/// A size in decimal units with three digits: `1.23MB`.
+/// A size in decimal units with three significant digits: `1.23MB`.
 pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
     scaled(bytes, 1000.0, 3, &UNITS)
 }
 
-/// A size in binary units with four digits: `1.234GiB`.
+/// A size in binary units with four significant digits: `1.234GiB`.
 pub fn memory(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
     scaled(bytes, 1024.0, 4, &UNITS)
@@ -40,8 +40,8 @@ fn scaled(bytes: u64, base: f64, digits: usize, units: &[&str]) -> String {
         100.0..1000.0 => 3,
         _ => 4,
     };
-    let digits = digits.saturating_sub(before_point);
-    let text = format!("{value:.digits$}");
+    let decimals = digits.saturating_sub(before_point);
+    let text = format!("{value:.decimals$}");
     let text =
         if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
     format!("{text}{}", units[unit])

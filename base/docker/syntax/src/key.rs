@@ -1,8 +1,8 @@
 //! Keys with which users name an object: its ID, its name, or the start of its ID.
 
-/// Returns the objects that a key names. A complete ID precedes a name, and a name the start of an
-/// ID, so that an object named after an ID cannot take its place. Several objects mean that it is
-/// ambiguous.
+/// Returns the objects that a key names; several if the key is ambiguous. A complete ID takes
+/// precedence over a name, so that an object named after the ID of another cannot take its place. A
+/// name takes precedence over an ID prefix.
 pub fn select<T>(
     objects: impl IntoIterator<Item = T>,
     key: &str,
@@ -26,14 +26,14 @@ mod tests {
 
     #[test]
     fn id_precedes_name_and_name_precedes_prefix() {
-        let all = [
+        let ids_and_names = [
             ("cd56", "ab12"),
             ("ab12", "front"),
             ("ab34", "cd"),
             ("ef78", "front"),
             ("", "bridge"),
         ];
-        for (key, expected) in [
+        for (key, expected_ids) in [
             ("ab12", &["ab12"][..]),
             ("cd56", &["cd56"]),
             ("cd", &["ab34"]),
@@ -44,9 +44,9 @@ mod tests {
             ("fro", &[]),
             ("", &[]),
         ] {
-            let found = select(all, key, |(id, name)| (id, name));
+            let found = select(ids_and_names, key, |(id, name)| (id, name));
             let ids: Vec<&str> = found.iter().map(|(id, _)| *id).collect();
-            assert_eq!(ids, expected, "{key}");
+            assert_eq!(ids, expected_ids, "{key}");
         }
     }
 }

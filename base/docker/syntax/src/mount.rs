@@ -7,6 +7,7 @@ use super::{amount, csv, volume};
 pub fn mount(text: &str) -> Result<Mount, String> {
     let mut mount = Mount::default();
     let mut kind = None;
+    // Keys that only one type of mount accepts. They are checked once the type is known.
     let mut bind_key = None;
     let mut tmpfs_key = None;
     let mut volume_keys = vec![];
@@ -41,6 +42,7 @@ pub fn mount(text: &str) -> Result<Mount, String> {
                 mount.tmpfs_exec = boolean(&key, value)?;
                 tmpfs_key = Some(key);
             }
+            // Docker accepts this key, but it has no effect on Linux.
             ("consistency", Some(_)) => {}
             (_, None) => {
                 return Err(format!("invalid field {field:?}: it must be a key=value pair"));
@@ -70,7 +72,7 @@ pub fn mount(text: &str) -> Result<Mount, String> {
     }
 }
 
-/// Parses an option of bind mounts. Returns whether it is one.
+/// Applies an option of bind mounts. Returns false if `key` is not such an option.
 fn bind_option(bind: &mut BindOptions, key: &str, value: Option<&str>) -> Result<bool, String> {
     match (key, value) {
         ("bind-propagation", Some(value)) => bind.propagation = propagation(value)?,
@@ -102,7 +104,7 @@ fn mount_kind(value: &str) -> Result<MountKind, String> {
     }
 }
 
-/// Resolves a source that starts with a dot relative to the current directory.
+/// Makes a source absolute if its first component is `.` or `..`. Other sources stay as they are.
 pub(super) fn source(value: &str) -> String {
     if !matches!(value, "." | "..") && !value.starts_with("./") && !value.starts_with("../") {
         return value.to_owned();
@@ -113,6 +115,7 @@ pub(super) fn source(value: &str) -> String {
     }
 }
 
+/// Parses the value of a boolean key. A key without a value means true.
 pub(crate) fn boolean(key: &str, value: Option<&str>) -> Result<bool, String> {
     let text = value.unwrap_or("true").to_ascii_lowercase();
     crate::boolean(&text)

@@ -31,9 +31,9 @@ fn leading_digits(text: &str) -> (&str, &str) {
 
 /// Numbers with fewer leading zeros come first if the values are equal.
 fn number_order(a: &str, b: &str) -> Ordering {
-    let short_a = a.trim_start_matches('0');
-    let short_b = b.trim_start_matches('0');
-    let by_value = short_a.len().cmp(&short_b.len()).then_with(|| short_a.cmp(short_b));
+    let unpadded_a = a.trim_start_matches('0');
+    let unpadded_b = b.trim_start_matches('0');
+    let by_value = unpadded_a.len().cmp(&unpadded_b.len()).then_with(|| unpadded_a.cmp(unpadded_b));
     by_value.then(a.len().cmp(&b.len()))
 }
 

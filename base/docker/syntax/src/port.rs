@@ -10,10 +10,10 @@ use super::csv;
 
 /// Parses the ports of one flag.
 pub fn ports(text: &str) -> Result<Vec<PublishedPort>, String> {
-    if text.contains('=') { long(text) } else { short(text) }
+    if text.contains('=') { parse_long_syntax(text) } else { parse_short_syntax(text) }
 }
 
-fn short(text: &str) -> Result<Vec<PublishedPort>, String> {
+fn parse_short_syntax(text: &str) -> Result<Vec<PublishedPort>, String> {
     let (numbers, protocol) = match text.split_once('/') {
         Some((numbers, protocol)) => (numbers, self::protocol(protocol)?),
         None => (text, Protocol::Tcp),
@@ -31,7 +31,7 @@ pub fn exposed(text: &str) -> Result<Vec<String>, String> {
     if text.contains(':') {
         return Err("it must be PORT[-PORT][/PROTOCOL]".to_owned());
     }
-    let ports = short(text)?.into_iter();
+    let ports = parse_short_syntax(text)?.into_iter();
     Ok(ports.map(|port| format!("{}/{}", port.target_port, port.protocol)).collect())
 }
 
@@ -45,7 +45,7 @@ fn address(text: &str) -> Result<Option<IpAddr>, String> {
     }
 }
 
-fn long(text: &str) -> Result<Vec<PublishedPort>, String> {
+fn parse_long_syntax(text: &str) -> Result<Vec<PublishedPort>, String> {
     let mut port = PublishedPort::default();
     let mut published = String::new();
     let mut target = None;
@@ -101,6 +101,7 @@ fn expand(
             targets.len()
         ));
     }
+    // If no published port was given, each port gets 0, so that one is assigned later.
     let published = published.into_iter().flatten().chain(std::iter::repeat(0));
     let ports = targets.cycle().zip(published).take(count).map(|(target_port, published_port)| {
         PublishedPort { target_port, published_port, ..template.clone() }
@@ -108,17 +109,17 @@ fn expand(
     Ok(ports.collect())
 }
 
-fn range(what: &str, text: &str) -> Result<RangeInclusive<u16>, String> {
+fn range(key: &str, text: &str) -> Result<RangeInclusive<u16>, String> {
     let number = |text: &str| {
         let number = text.trim().parse::<u16>().ok().filter(|number| *number > 0);
-        number.ok_or_else(|| format!("{what} {text:?} is not a valid port: use 1 to 65535"))
+        number.ok_or_else(|| format!("{key} {text:?} is not a valid port: use 1 to 65535"))
     };
     let (first, last) = match text.split_once('-') {
         Some((first, last)) => (number(first)?, number(last)?),
         None => (number(text)?, number(text)?),
     };
     if first > last {
-        return Err(format!("{what} {text:?} is not a valid range: the lower port must be first"));
+        return Err(format!("{key} {text:?} is not a valid range: the lower port must be first"));
     }
     Ok(first..=last)
 }
@@ -150,6 +151,8 @@ pub fn shown(port: &PublishedPort) -> String {
 mod tests {
     use super::*;
 
+    /// The error, or each port as [`shown`], then `host` for that mode, `local` for `prefer-local`,
+    /// and without a space its interface and name.
     fn outcome(text: &str) -> String {
         let show = |port: &PublishedPort| {
             let mut text = shown(port);

@@ -7,12 +7,13 @@ use types::text_file::without_mark;
 
 use super::mount::boolean;
 
-/// The option of containers without a service that leaves no path masked or read-only.
+/// The option that leaves no system path masked or read-only. Only local containers accept it.
 pub const UNCONFINED_PATHS: &str = "systempaths=unconfined";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecurityOption {
-    /// See [`UNCONFINED_PATHS`]. The privileges do not have it, and [`security_option`] refuses it.
+    /// See [`UNCONFINED_PATHS`]. [`Privileges`] has no field for it, so callers handle it
+    /// themselves: [`security_option`] refuses it, and [`Self::apply`] ignores it.
     UnconfinedPaths,
     NoNewPrivileges(bool),
     WritableCgroups(bool),
@@ -38,11 +39,11 @@ impl SecurityOption {
     pub fn apply(self, privileges: &mut Privileges) {
         match self {
             Self::UnconfinedPaths => {}
-            Self::NoNewPrivileges(given) => privileges.no_new_privileges = given,
-            Self::WritableCgroups(given) => privileges.writable_cgroups = given,
-            Self::Seccomp(given) => privileges.seccomp = given,
-            Self::AppArmor(given) => privileges.apparmor = given,
-            Self::Label(given) => privileges.selinux = given,
+            Self::NoNewPrivileges(is_enabled) => privileges.no_new_privileges = is_enabled,
+            Self::WritableCgroups(is_enabled) => privileges.writable_cgroups = is_enabled,
+            Self::Seccomp(options) => privileges.seccomp = options,
+            Self::AppArmor(options) => privileges.apparmor = options,
+            Self::Label(context) => privileges.selinux = context,
             Self::LabelPart(part, value) => {
                 let label = &mut privileges.selinux;
                 label.disable = false;

@@ -23,7 +23,7 @@ fn sizes() {
         ("64M", 64 << 20),
         ("64mb", 64 << 20),
         ("64MiB", 64 << 20),
-        ("1.5g", 3 << 29),
+        ("1.5g", 1536 << 20),
         ("1 g", 1 << 30),
     ] {
         assert_eq!(bytes(text), Ok(expected), "{text}");
@@ -132,7 +132,7 @@ fn mounts() {
 
 #[test]
 fn invalid_mounts_are_rejected() {
-    for (text, words) in [
+    for (text, message_part) in [
         ("type=cluster,source=a,target=/b", "\"cluster\" is not supported"),
         ("type=floppy,target=/b", "unknown mount type \"floppy\""),
         ("type=bind,source=/a", "target is required"),
@@ -154,7 +154,7 @@ fn invalid_mounts_are_rejected() {
         ("", "invalid field \"\""),
     ] {
         let problem = mount(text).unwrap_err();
-        assert!(problem.contains(words), "{text}: {problem}");
+        assert!(problem.contains(message_part), "{text}: {problem}");
     }
 }
 
@@ -241,7 +241,7 @@ fn devices_are_read_as_by_docker() {
         });
         let found = gpus(text)
             .ok()
-            .map(|all| all.into_iter().map(|one| one.path_on_host).collect::<Vec<_>>());
+            .map(|devices| devices.into_iter().map(|gpu| gpu.path_on_host).collect::<Vec<_>>());
         assert_eq!(found, names, "{text}");
     }
     assert_eq!(generic_resource("gpu=2"), Ok(("gpu".to_owned(), 2)));

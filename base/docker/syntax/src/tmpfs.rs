@@ -18,7 +18,7 @@ const FLAGS: [(&str, &str); 6] = [
 const WITHOUT_EFFECT: [&str; 7] =
     ["defaults", "relatime", "norelatime", "mand", "nomand", "private", "rprivate"];
 
-/// Parses a temporary file system. Programs in it cannot be executed by default, as in Docker.
+/// Parses a tmpfs mount. It is `noexec` by default, as in Docker.
 pub fn tmpfs(text: &str) -> Result<Mount, String> {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
     if !target.starts_with('/') {
@@ -27,6 +27,7 @@ pub fn tmpfs(text: &str) -> Result<Mount, String> {
     let mut mount = Mount { kind: MountKind::Tmpfs, target: target.into(), ..Mount::default() };
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option.split_once('=') {
+            // A size in bytes has its own field. A percentage stays an option, in the last arm.
             Some(("size", size)) if !size.ends_with('%') => {
                 mount.tmpfs_size_bytes = amount::bytes(size)?;
                 mount.tmpfs_options.retain(|earlier| name_of(earlier) != "size");
@@ -44,8 +45,8 @@ pub fn tmpfs(text: &str) -> Result<Mount, String> {
     Ok(mount)
 }
 
-/// Adds an option for which a mount has no field. It replaces earlier ones, and defaults are
-/// omitted.
+/// Adds an option for which [`Mount`] has no field, and removes earlier options of the same name. A
+/// default such as `nosuid` is not stored: it only removes its opposite.
 pub fn add_option(options: &mut Vec<String>, option: &str) -> Result<(), String> {
     if let Some((flag, _)) = FLAGS.iter().find(|(_, default)| *default == option) {
         options.retain(|earlier| earlier.as_str() != *flag);
@@ -110,15 +111,15 @@ mod tests {
 
     #[test]
     fn further_options_replace_earlier_ones() {
-        for (given, expected) in [
+        for (options, expected) in [
             ("defaults,nosuid,nodev", ""),
             ("uid=1,gid=2,uid=3", "gid=2,uid=3"),
             ("suid,dev,nosuid,noatime", "dev,noatime"),
             ("size=1m,size=10%,nr_inodes=1k", "size=10%,nr_inodes=1k"),
             ("size=10%,size=1m", ""),
         ] {
-            let mount = tmpfs(&format!("/run:{given}")).unwrap();
-            assert_eq!(mount.tmpfs_options.join(","), expected, "{given}");
+            let mount = tmpfs(&format!("/run:{options}")).unwrap();
+            assert_eq!(mount.tmpfs_options.join(","), expected, "{options}");
         }
     }
 }

@@ -30,7 +30,8 @@ pub fn volume(text: &str) -> Result<Mount, String> {
     }
     let from = source(from);
     let kind = if from.starts_with('/') { MountKind::Bind } else { MountKind::Volume };
-    // The keys of `--mount` with the same meaning.
+    // The options are translated to the keys of `--mount` and parsed by `mount`. The target `/` is
+    // a placeholder, because the real paths can contain commas.
     let mut keys = format!("type={kind},target=/");
     for option in options.split(',').filter(|option| !option.is_empty()) {
         let key = match option {
@@ -71,8 +72,8 @@ pub(super) fn option(
         ("volume-nocopy", value) => volume.no_copy = boolean(key, value)?,
         ("volume-subpath", Some(value)) => value.clone_into(&mut volume.subpath),
         ("volume-driver", Some(value)) => value.clone_into(&mut volume.driver_config.name),
-        ("volume-label", Some(value)) => add(&mut volume.labels, key, value)?,
-        ("volume-opt", Some(value)) => add(&mut volume.driver_config.options, key, value)?,
+        ("volume-label", Some(value)) => insert_pair(&mut volume.labels, key, value)?,
+        ("volume-opt", Some(value)) => insert_pair(&mut volume.driver_config.options, key, value)?,
         ("image-subpath", Some(value)) => {
             value.clone_into(&mut mount.image.subpath);
             return Ok(Some(MountKind::Image));
@@ -82,7 +83,7 @@ pub(super) fn option(
     Ok(Some(MountKind::Volume))
 }
 
-fn add(labels: &mut Labels, key: &str, pair: &str) -> Result<(), String> {
+fn insert_pair(labels: &mut Labels, key: &str, pair: &str) -> Result<(), String> {
     let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
     if name.is_empty() {
         return Err(format!("invalid value for {key}: it must be NAME=VALUE"));
@@ -98,33 +99,31 @@ mod tests {
 
     use super::*;
 
-    fn expected(kind: MountKind, source: &str, read_only: bool) -> Mount {
-        Mount {
-            kind,
-            source: source.to_owned(),
-            target: "/data".into(),
-            read_only,
-            ..Mount::default()
-        }
+    fn writable(kind: MountKind, source: &str) -> Mount {
+        Mount { kind, source: source.to_owned(), target: "/data".into(), ..Mount::default() }
+    }
+
+    fn read_only(kind: MountKind, source: &str) -> Mount {
+        Mount { read_only: true, ..writable(kind, source) }
     }
 
     #[test]
     fn volumes_have_docker_syntax() {
         let here = std::env::current_dir().unwrap().join("x");
         for (text, mount) in [
-            ("/data", expected(MountKind::Volume, "", false)),
-            ("/data:ro", expected(MountKind::Volume, "", true)),
-            ("db:/data", expected(MountKind::Volume, "db", false)),
-            ("db:/data:ro,z", expected(MountKind::Volume, "db", true)),
+            ("/data", writable(MountKind::Volume, "")),
+            ("/data:ro", read_only(MountKind::Volume, "")),
+            ("db:/data", writable(MountKind::Volume, "db")),
+            ("db:/data:ro,z", read_only(MountKind::Volume, "db")),
             (
                 "/srv:/data:ro,Z",
                 Mount {
                     bind: BindOptions { relabel: Relabel::Private, ..BindOptions::default() },
-                    ..expected(MountKind::Bind, "/srv", true)
+                    ..read_only(MountKind::Bind, "/srv")
                 },
             ),
-            ("/srv:/data:rprivate", expected(MountKind::Bind, "/srv", false)),
-            ("./x:/data", expected(MountKind::Bind, here.to_str().unwrap(), false)),
+            ("/srv:/data:rprivate", writable(MountKind::Bind, "/srv")),
+            ("./x:/data", writable(MountKind::Bind, here.to_str().unwrap())),
         ] {
             assert_eq!(volume(text), Ok(mount), "{text}");
         }
@@ -159,9 +158,9 @@ mod tests {
             },
             subpath: "a/b".to_owned(),
         };
-        let given = mount(text).unwrap();
+        let parsed = mount(text).unwrap();
         let kind = MountKind::Volume;
-        assert_eq!(given, Mount { volume, ..expected(kind, "db", false) });
+        assert_eq!(parsed, Mount { volume, ..writable(kind, "db") });
         let image = mount("type=image,source=web:1,target=/data,image-subpath=srv").unwrap();
         assert_eq!(image.image.subpath, "srv");
         for (text, words) in [

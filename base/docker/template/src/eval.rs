@@ -8,7 +8,8 @@ use super::parse::{Command, Node, Operand, OperandKind, Pipeline};
 
 /// Maps with user-defined keys, in which a missing key is valid.
 const USER_MAPS: [&str; 1] = ["Labels"];
-/// Fields of which an object has only one, so that templates can ask for each of them.
+/// The modes of a service. An object has only one of them, so the other is null and not an error,
+/// which lets templates test for it.
 const ALTERNATIVES: [&str; 2] = ["Global", "Replicated"];
 
 /// Executes the nodes of a template with `data` as dot.
@@ -35,15 +36,15 @@ impl Execution {
         Ok(())
     }
 
-    /// Executes a block, and then removes the variables that it declared.
-    fn scope(&mut self, nodes: &[Node], dot: &Value, outer: usize) -> Result<(), TemplateError> {
+    /// Executes a block, and then removes its variables. The first `keep` belong to outer blocks.
+    fn scope(&mut self, nodes: &[Node], dot: &Value, keep: usize) -> Result<(), TemplateError> {
         let result = self.nodes(nodes, dot);
-        self.variables.truncate(outer);
+        self.variables.truncate(keep);
         result
     }
 
     fn node(&mut self, node: &Node, dot: &Value) -> Result<(), TemplateError> {
-        let outer = self.variables.len();
+        let outer_count = self.variables.len();
         match node {
             Node::Text(text) => self.out.push_str(text),
             Node::Output(pipeline) => {
@@ -55,17 +56,17 @@ impl Execution {
             Node::If { branches, otherwise } => {
                 for (condition, body) in branches {
                     if functions::is_true(&self.pipeline(condition, dot)?) {
-                        return self.scope(body, dot, outer);
+                        return self.scope(body, dot, outer_count);
                     }
                 }
-                return self.scope(otherwise, dot, outer);
+                return self.scope(otherwise, dot, outer_count);
             }
             Node::With { pipeline, body, otherwise } => {
                 let value = self.pipeline(pipeline, dot)?;
                 if functions::is_true(&value) {
-                    return self.scope(body, &value, outer);
+                    return self.scope(body, &value, outer_count);
                 }
-                return self.scope(otherwise, dot, outer);
+                return self.scope(otherwise, dot, outer_count);
             }
             Node::Range { pipeline, body, otherwise } => {
                 return self.range(pipeline, body, otherwise, dot);
@@ -81,7 +82,7 @@ impl Execution {
         otherwise: &[Node],
         dot: &Value,
     ) -> Result<(), TemplateError> {
-        let outer = self.variables.len();
+        let outer_count = self.variables.len();
         let items: Vec<(Value, Value)> = match self.commands(pipeline, dot)? {
             Value::Array(items) => {
                 items.into_iter().enumerate().map(|(i, item)| (Value::from(i), item)).collect()
@@ -100,18 +101,18 @@ impl Execution {
             }
         };
         if items.is_empty() {
-            return self.scope(otherwise, dot, outer);
+            return self.scope(otherwise, dot, outer_count);
         }
         for (key, item) in items {
             match pipeline.variables.as_slice() {
                 [] => {}
-                [one] => self.variables.push((one.clone(), item.clone())),
-                [first, second, ..] => {
-                    self.variables.push((first.clone(), key));
-                    self.variables.push((second.clone(), item.clone()));
+                [item_name] => self.variables.push((item_name.clone(), item.clone())),
+                [key_name, item_name, ..] => {
+                    self.variables.push((key_name.clone(), key));
+                    self.variables.push((item_name.clone(), item.clone()));
                 }
             }
-            self.scope(body, &item, outer)?;
+            self.scope(body, &item, outer_count)?;
         }
         Ok(())
     }
@@ -158,8 +159,9 @@ impl Execution {
             arguments.extend(piped);
             let value = functions::call(name, &arguments)
                 .map_err(|problem| TemplateError::new(first.at, problem))?;
-            return fields(value, &first.fields, first.at);
+            return access_fields(value, &first.fields, first.at);
         }
+        // `.Label "name"` is the only field with an argument, because it is a method in Docker.
         if let (OperandKind::Dot, [name], [label]) = (&first.kind, &first.fields[..], rest)
             && name == "Label"
         {
@@ -183,12 +185,11 @@ impl Execution {
                 let known = self.variables.iter().rev().find(|(known, _)| known == name);
                 known.map(|(_, value)| value.clone()).ok_or_else(|| undefined(operand.at, name))?
             }
-            OperandKind::Function(name) => {
-                functions::call(name, &[]).map_err(|p| TemplateError::new(operand.at, p))?
-            }
+            OperandKind::Function(name) => functions::call(name, &[])
+                .map_err(|problem| TemplateError::new(operand.at, problem))?,
             OperandKind::Group(pipeline) => self.commands(pipeline, dot)?,
         };
-        fields(value, &operand.fields, operand.at)
+        access_fields(value, &operand.fields, operand.at)
     }
 }
 
@@ -196,7 +197,8 @@ fn undefined(at: usize, name: &str) -> TemplateError {
     TemplateError::new(at, format!("variable ${name} is not defined"))
 }
 
-fn fields(mut value: Value, fields: &[String], at: usize) -> Evaluated {
+/// Follows a chain of fields such as `.Spec.Name`. `at` is its position, for errors.
+fn access_fields(mut value: Value, fields: &[String], at: usize) -> Evaluated {
     let mut path = String::new();
     for (index, field) in fields.iter().enumerate() {
         value = match value {

@@ -45,7 +45,7 @@ impl Template {
                 }
             });
         }
-        // Allocated with the final size, because growing would leave copies in memory.
+        // Allocated with the final size, because growing would leave copies of secrets in memory.
         let length = pieces.iter().map(|piece| piece.len()).sum();
         let mut whole = Zeroizing::new(String::with_capacity(length));
         for piece in &pieces {
@@ -84,7 +84,7 @@ fn placeholder(operands: &[Operand], at: usize) -> Result<Placeholder<'_>, Templ
     let text = arguments.last().and_then(literal);
     match (arguments, text) {
         ([_], Some(text)) if function.fields.is_empty() => Ok(Placeholder::Call(name, text)),
-        // A label whose name contains dots.
+        // `index .Labels "a.b"` selects a label whose name contains dots, and counts as a field.
         ([map, _], Some(key)) if name == "index" => {
             let map = field(map).ok_or(unsupported(at))?;
             Ok(Placeholder::Field(format!("{map}.{key}")))
@@ -105,6 +105,7 @@ fn literal(operand: &Operand) -> Option<&str> {
 mod tests {
     use super::*;
 
+    /// The text with each placeholder in angle brackets, or `!` followed by the error.
     fn fill(text: &str) -> String {
         let filled = Template::parse(text).and_then(|template| {
             template.fill(|placeholder| {

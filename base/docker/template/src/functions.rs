@@ -48,8 +48,8 @@ pub(super) fn is_true(value: &Value) -> bool {
     }
 }
 
-/// The value of a label in a row of a list, which has the field `Labels` with
-/// `name=value,name=value`. A value can contain commas. Empty if the row has no such label.
+/// The value of a label in a row of a list; empty if there is none. The field `Labels` of the row
+/// has the form `name=value,name=value`. A part without `=` continues the previous value.
 pub(super) fn label(row: &Value, name: &str) -> String {
     let labels = row["Labels"].as_str().unwrap_or_default();
     let mut parts = labels.split(',');
@@ -61,9 +61,9 @@ pub(super) fn label(row: &Value, name: &str) -> String {
     rest.fold(value.to_owned(), |value, part| format!("{value},{part}"))
 }
 
-type Called = Result<Value, String>;
+type CallResult = Result<Value, String>;
 
-pub(super) fn call(name: &str, arguments: &[Value]) -> Called {
+pub(super) fn call(name: &str, arguments: &[Value]) -> CallResult {
     let count = arguments.len();
     let exactly = |wanted: usize| {
         if count == wanted {
@@ -99,15 +99,15 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Called {
         "len" => exactly(1).and_then(|()| len(&arguments[0])),
         "index" => at_least(1).and_then(|()| index(arguments)),
         "not" => exactly(1).map(|()| Value::from(!is_true(&arguments[0]))),
-        "and" => at_least(1).map(|()| pick(arguments, |value| !is_true(value))),
-        "or" => at_least(1).map(|()| pick(arguments, is_true)),
+        "and" => at_least(1).map(|()| first_deciding(arguments, |value| !is_true(value))),
+        "or" => at_least(1).map(|()| first_deciding(arguments, is_true)),
         "eq" => at_least(2)
-            .map(|()| Value::from(arguments[1..].iter().any(|other| same(&arguments[0], other)))),
-        "ne" => exactly(2).map(|()| Value::from(!same(&arguments[0], &arguments[1]))),
-        "lt" => exactly(2).and_then(|()| order(name, arguments, Ordering::is_lt)),
-        "le" => exactly(2).and_then(|()| order(name, arguments, Ordering::is_le)),
-        "gt" => exactly(2).and_then(|()| order(name, arguments, Ordering::is_gt)),
-        "ge" => exactly(2).and_then(|()| order(name, arguments, Ordering::is_ge)),
+            .map(|()| Value::from(arguments[1..].iter().any(|other| equal(&arguments[0], other)))),
+        "ne" => exactly(2).map(|()| Value::from(!equal(&arguments[0], &arguments[1]))),
+        "lt" => exactly(2).and_then(|()| compare(name, arguments, Ordering::is_lt)),
+        "le" => exactly(2).and_then(|()| compare(name, arguments, Ordering::is_le)),
+        "gt" => exactly(2).and_then(|()| compare(name, arguments, Ordering::is_gt)),
+        "ge" => exactly(2).and_then(|()| compare(name, arguments, Ordering::is_ge)),
         _ => Err(format!(
             "unknown function {name:?}: valid functions are and, eq, ge, gt, index, join, json, le, \
              len, lower, lt, ne, not, or, pad, print, printf, println, split, title, truncate \
@@ -116,7 +116,7 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Called {
     }
 }
 
-fn map_text(name: &str, value: &Value, change: impl Fn(&str) -> String) -> Called {
+fn map_text(name: &str, value: &Value, change: impl Fn(&str) -> String) -> CallResult {
     match value {
         Value::String(text) => Ok(Value::from(change(text))),
         other => Err(format!("{name} takes a string, not {}", kind(other))),
@@ -124,16 +124,16 @@ fn map_text(name: &str, value: &Value, change: impl Fn(&str) -> String) -> Calle
 }
 
 fn title(text: &str) -> String {
-    let mut first = true;
+    let mut starts_word = true;
     let raise = |c: char| {
-        let raised = if first { c.to_uppercase().to_string() } else { c.to_string() };
-        first = !c.is_alphanumeric();
+        let raised = if starts_word { c.to_uppercase().to_string() } else { c.to_string() };
+        starts_word = !c.is_alphanumeric();
         raised
     };
     text.chars().map(raise).collect()
 }
 
-fn join(list: &Value, separator: &Value) -> Called {
+fn join(list: &Value, separator: &Value) -> CallResult {
     match (list, separator) {
         (Value::Array(items), Value::String(separator)) => {
             let items: Vec<String> = items.iter().map(text).collect();
@@ -147,7 +147,7 @@ fn join(list: &Value, separator: &Value) -> Called {
     }
 }
 
-fn split(whole: &Value, separator: &Value) -> Called {
+fn split(whole: &Value, separator: &Value) -> CallResult {
     match (whole, separator) {
         (Value::String(whole), Value::String(separator)) => {
             Ok(Value::from(whole.split(separator.as_str()).collect::<Vec<_>>()))
@@ -156,7 +156,7 @@ fn split(whole: &Value, separator: &Value) -> Called {
     }
 }
 
-fn amount(value: &Value) -> Result<usize, String> {
+fn char_count(value: &Value) -> Result<usize, String> {
     value
         .as_u64()
         .and_then(|amount| usize::try_from(amount).ok())
@@ -166,9 +166,9 @@ fn amount(value: &Value) -> Result<usize, String> {
 }
 
 /// `pad TEXT BEFORE AFTER`: adds spaces, unless the text is empty.
-fn pad(arguments: &[Value]) -> Called {
-    let before = amount(&arguments[1])?;
-    let after = amount(&arguments[2])?;
+fn pad(arguments: &[Value]) -> CallResult {
+    let before = char_count(&arguments[1])?;
+    let after = char_count(&arguments[2])?;
     map_text("pad", &arguments[0], |text| {
         if text.is_empty() {
             return String::new();
@@ -177,12 +177,12 @@ fn pad(arguments: &[Value]) -> Called {
     })
 }
 
-fn truncate(value: &Value, len: &Value) -> Called {
-    let len = amount(len)?;
+fn truncate(value: &Value, len: &Value) -> CallResult {
+    let len = char_count(len)?;
     map_text("truncate", value, |text| text.chars().take(len).collect())
 }
 
-fn len(value: &Value) -> Called {
+fn len(value: &Value) -> CallResult {
     match value {
         Value::String(text) => Ok(Value::from(text.len())),
         Value::Array(items) => Ok(Value::from(items.len())),
@@ -192,12 +192,13 @@ fn len(value: &Value) -> Called {
     }
 }
 
-fn index(arguments: &[Value]) -> Called {
+fn index(arguments: &[Value]) -> CallResult {
     static EMPTY: Value = Value::String(String::new());
     let mut value = &arguments[0];
     for key in &arguments[1..] {
         value = match (value, key) {
-            // Only maps with user-defined keys have an index, and their values are strings.
+            // Templates use `index` on maps such as labels, whose values are strings. As in Go, a
+            // missing key then results in an empty string.
             (Value::Object(map), Value::String(key)) => map.get(key).unwrap_or(&EMPTY),
             (Value::Array(items), Value::Number(number)) => number
                 .as_u64()
@@ -213,19 +214,19 @@ fn index(arguments: &[Value]) -> Called {
 }
 
 /// The first argument that determines the result, or the last one.
-fn pick(arguments: &[Value], decides: impl Fn(&Value) -> bool) -> Value {
+fn first_deciding(arguments: &[Value], decides: impl Fn(&Value) -> bool) -> Value {
     let decided = arguments.iter().find(|value| decides(value));
     decided.or(arguments.last()).cloned().unwrap_or(Value::Null)
 }
 
-fn same(a: &Value, b: &Value) -> bool {
+fn equal(a: &Value, b: &Value) -> bool {
     match (a.as_f64(), b.as_f64()) {
         (Some(a), Some(b)) => a == b,
         _ => a == b,
     }
 }
 
-fn order(name: &str, arguments: &[Value], wanted: impl Fn(Ordering) -> bool) -> Called {
+fn compare(name: &str, arguments: &[Value], wanted: impl Fn(Ordering) -> bool) -> CallResult {
     let order = match (&arguments[0], &arguments[1]) {
         (Value::String(a), Value::String(b)) => Some(a.cmp(b)),
         (Value::Number(a), Value::Number(b)) => {
@@ -243,7 +244,7 @@ fn order(name: &str, arguments: &[Value], wanted: impl Fn(Ordering) -> bool) -> 
 }
 
 /// Supports the verbs `%s %v %d %q %t %x %f %%` with `-`, width and precision.
-fn printf(arguments: &[Value]) -> Called {
+fn printf(arguments: &[Value]) -> CallResult {
     let Value::String(pattern) = &arguments[0] else {
         return Err("the first argument of printf must be a string".to_owned());
     };
@@ -265,16 +266,17 @@ fn printf(arguments: &[Value]) -> Called {
             continue;
         }
         let value = values.next().ok_or_else(|| format!("printf: missing argument for %{verb}"))?;
-        out.push_str(&aligned(&spec, verb, value)?);
+        out.push_str(&format_verb(&spec, verb, value)?);
     }
     Ok(Value::from(out))
 }
 
-fn aligned(spec: &str, verb: char, value: &Value) -> Result<String, String> {
-    let (left, spec) = spec.strip_prefix('-').map_or((false, spec), |spec| (true, spec));
+/// Formats a value for one verb of `printf`. `spec` is the text between `%` and the verb: `-5.2`.
+fn format_verb(spec: &str, verb: char, value: &Value) -> Result<String, String> {
+    let (is_left_aligned, spec) = spec.strip_prefix('-').map_or((false, spec), |spec| (true, spec));
     let (width, precision) = spec.split_once('.').map_or((spec, None), |(w, p)| (w, Some(p)));
     let number = |text: &str| -> Result<usize, String> {
-        if text.is_empty() { Ok(0) } else { amount(&Value::from(text.parse::<u64>().ok())) }
+        if text.is_empty() { Ok(0) } else { char_count(&Value::from(text.parse::<u64>().ok())) }
     };
     let precision = precision.map(number).transpose()?;
     let shown = match (verb, value) {
@@ -293,5 +295,5 @@ fn aligned(spec: &str, verb: char, value: &Value) -> Result<String, String> {
         _ => return Err(format!("printf: %{verb} cannot show {}", kind(value))),
     };
     let width = number(width)?;
-    Ok(if left { format!("{shown:<width$}") } else { format!("{shown:>width$}") })
+    Ok(if is_left_aligned { format!("{shown:<width$}") } else { format!("{shown:>width$}") })
 }

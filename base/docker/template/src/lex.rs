@@ -31,6 +31,7 @@ pub(super) enum Kind {
     Number(serde_json::Number),
     Pipe,
     Comma,
+    /// `:=`
     Declare,
     Assign,
     LeftParen,
@@ -39,7 +40,7 @@ pub(super) enum Kind {
 
 /// Splits a template into tokens.
 pub(super) fn tokens(text: &str) -> Result<Vec<Token>, TemplateError> {
-    // Allocated with the final size, because growing would leave copies in memory.
+    // Allocated with the final size, because growing would leave copies of secrets in memory.
     let mut chars = Zeroizing::new(Vec::with_capacity(text.len()));
     chars.extend(text.chars());
     let mut lexer = Lexer { chars, at: 0, tokens: vec![] };
@@ -55,6 +56,7 @@ struct Lexer {
 
 impl Lexer {
     fn run(&mut self) -> Result<(), TemplateError> {
+        // `{{- ` trims the white space before an action, and ` -}}` the white space after it.
         let mut trim_start = false;
         while self.at < self.chars.len() {
             let start = self.at;
@@ -82,12 +84,13 @@ impl Lexer {
                 let length = chars.iter().map(|c| c.len_utf8()).sum();
                 let mut text = Zeroizing::new(String::with_capacity(length));
                 text.extend(chars);
-                self.push(Kind::Text(text), start, false);
+                self.tokens.push(Token { kind: Kind::Text(text), at: start, spaced: false });
             }
             if ends_here {
                 break;
             }
-            trim_start = self.action(if trim_end { 3 } else { 2 })?;
+            let opening = if trim_end { "{{-" } else { "{{" };
+            trim_start = self.action(opening.len())?;
         }
         Ok(())
     }
@@ -99,11 +102,11 @@ impl Lexer {
         if self.rest_starts_comment() {
             return self.comment(opened_at);
         }
-        self.push(Kind::Open, opened_at, false);
+        self.tokens.push(Token { kind: Kind::Open, at: opened_at, spaced: false });
         loop {
-            let before = self.at;
+            let blanks_start = self.at;
             self.skip_blanks();
-            let spaced = self.at > before;
+            let spaced = self.at > blanks_start;
             let at = self.at;
             if self.at >= self.chars.len() {
                 return Err(TemplateError::new(opened_at, "\"{{\" is not closed by \"}}\""));
@@ -131,6 +134,7 @@ impl Lexer {
         self.chars.get(at) == Some(&'/') && self.chars.get(at + 1) == Some(&'*')
     }
 
+    /// Skips a comment and the end of its action. Returns true if the spaces after it are trimmed.
     fn comment(&mut self, opened_at: usize) -> Result<bool, TemplateError> {
         while self.at < self.chars.len() && !self.looking_at("*/") {
             self.at += 1;
@@ -179,8 +183,8 @@ impl Lexer {
                 self.at += 1;
                 Ok(Kind::Variable(self.name()))
             }
-            '"' => self.quoted(),
-            '`' => self.raw(),
+            '"' => self.quoted_string(),
+            '`' => self.raw_string(),
             '-' | '+' | '0'..='9' => self.number(),
             _ => {
                 let name = self.name();
@@ -213,7 +217,7 @@ impl Lexer {
             .map_err(|_| TemplateError::new(start, format!("{text:?} is not a number")))
     }
 
-    fn quoted(&mut self) -> Result<Kind, TemplateError> {
+    fn quoted_string(&mut self) -> Result<Kind, TemplateError> {
         let start = self.at;
         self.at += 1;
         let mut text = String::new();
@@ -243,7 +247,7 @@ impl Lexer {
         Err(TemplateError::new(start, "the string is not closed by '\"'"))
     }
 
-    fn raw(&mut self) -> Result<Kind, TemplateError> {
+    fn raw_string(&mut self) -> Result<Kind, TemplateError> {
         let start = self.at;
         self.at += 1;
         while let Some(c) = self.peek(0) {

@@ -3,9 +3,9 @@
 //! - [`Template::execute`] renders JSON, for `--format`. A missing field is an error that lists the
 //!   valid fields. In maps with user-defined keys (labels), a missing key results in Go's
 //!   `<no value>`.
-//! - [`Template::fill`] replaces fields and simple calls only, for specs, secrets and configs. Its
-//!   result is never longer than its parts, and leaves no copies in memory.
-//! - [`task`] has the fields of a task.
+//! - [`Template::fill`] replaces fields and simple calls only, for specs, secrets and configs. It
+//!   has no loops that could inflate the result, and leaves no copies in memory.
+//! - [`task`] expands the placeholders in a task's spec, such as `{{.Service.Name}}`.
 
 mod eval;
 mod fill;

@@ -24,7 +24,7 @@ pub(super) struct Pipeline {
     pub(super) at: usize,
     /// Variables to set. Only `range` can set two.
     pub(super) variables: Vec<String>,
-    /// Assigns existing variables (`=`).
+    /// Whether existing variables are assigned (`=`) instead of new ones declared (`:=`).
     pub(super) assign: bool,
     pub(super) commands: Vec<Command>,
 }
@@ -69,6 +69,7 @@ pub(super) fn template(tokens: Vec<Token>) -> Result<Vec<Node>, TemplateError> {
 
 struct Parser {
     tokens: VecDeque<Token>,
+    /// Position of the last token, for errors at the end of the template.
     last_at: usize,
     /// Number of open blocks and parentheses.
     depth: usize,
@@ -84,11 +85,11 @@ impl Parser {
     }
 
     /// Limits the recursion, because untrusted templates must not exhaust the stack.
-    fn enter(&mut self) -> Result<(), TemplateError> {
+    fn enter_nesting(&mut self) -> Result<(), TemplateError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             let problem = format!("more than {DEPTH_MAX} nested blocks and parentheses");
-            return Err(TemplateError::new(self.at(), problem));
+            return Err(TemplateError::new(self.position(), problem));
         }
         Ok(())
     }
@@ -103,7 +104,7 @@ impl Parser {
                 Kind::Open => match self.keyword() {
                     Some((word, at)) => match word.as_str() {
                         "end" => {
-                            self.close()?;
+                            self.expect_close()?;
                             return Ok((nodes, Some((word, at))));
                         }
                         "else" => return Ok((nodes, Some((word, at)))),
@@ -123,7 +124,7 @@ impl Parser {
                     },
                     None => {
                         let pipeline = self.pipeline()?;
-                        self.close()?;
+                        self.expect_close()?;
                         nodes.push(Node::Output(pipeline));
                     }
                 },
@@ -136,7 +137,7 @@ impl Parser {
     }
 
     fn block_nodes(&mut self) -> Result<(Vec<Node>, Closing), TemplateError> {
-        self.enter()?;
+        self.enter_nesting()?;
         let nodes = self.nodes()?;
         self.depth -= 1;
         Ok(nodes)
@@ -161,7 +162,7 @@ impl Parser {
         let mut branches = vec![];
         loop {
             let pipeline = self.pipeline()?;
-            self.close()?;
+            self.expect_close()?;
             let (body, closing) = self.block_nodes()?;
             branches.push((pipeline, body));
             match closing {
@@ -173,35 +174,36 @@ impl Parser {
                     if matches!(self.keyword(), Some((word, _)) if word == "if") {
                         continue;
                     }
-                    self.close()?;
-                    let otherwise = self.last_part(at, "if")?;
+                    self.expect_close()?;
+                    let otherwise = self.else_branch(at, "if")?;
                     return Ok(Node::If { branches, otherwise });
                 }
             }
         }
     }
 
+    /// Parses the rest of a `range` or `with` block, from which `make` builds the node.
     fn block(
         &mut self,
         at: usize,
         make: impl Fn(Pipeline, Vec<Node>, Vec<Node>) -> Node,
     ) -> Result<Node, TemplateError> {
         let pipeline = self.pipeline()?;
-        self.close()?;
+        self.expect_close()?;
         let (body, closing) = self.block_nodes()?;
         match closing {
             None => Err(unclosed(at, "range or with")),
             Some((word, _)) if word == "end" => Ok(make(pipeline, body, vec![])),
             Some(_) => {
-                self.close()?;
-                let otherwise = self.last_part(at, "range or with")?;
+                self.expect_close()?;
+                let otherwise = self.else_branch(at, "range or with")?;
                 Ok(make(pipeline, body, otherwise))
             }
         }
     }
 
     /// Parses the nodes between `{{else}}` and `{{end}}`.
-    fn last_part(&mut self, at: usize, block: &str) -> Result<Vec<Node>, TemplateError> {
+    fn else_branch(&mut self, at: usize, block: &str) -> Result<Vec<Node>, TemplateError> {
         let (nodes, closing) = self.block_nodes()?;
         match closing {
             Some((word, _)) if word == "end" => Ok(nodes),
@@ -211,7 +213,7 @@ impl Parser {
     }
 
     fn pipeline(&mut self) -> Result<Pipeline, TemplateError> {
-        let at = self.at();
+        let at = self.position();
         let (variables, assign) = self.variables()?;
         let mut commands = vec![self.command()?];
         while self.next_if(|token| token.kind == Kind::Pipe).is_some() {
@@ -220,7 +222,8 @@ impl Parser {
         Ok(Pipeline { at, variables, assign, commands })
     }
 
-    /// Parses `$x :=`, `$x =` or `$i, $x :=` at the start of a pipeline.
+    /// Parses `$x :=`, `$x =` or `$i, $x :=` at the start of a pipeline. Returns the names, and
+    /// whether the operator is `=`.
     fn variables(&mut self) -> Result<(Vec<String>, bool), TemplateError> {
         let mut ahead = self.tokens.iter().map(|token| &token.kind);
         let ahead = [ahead.next(), ahead.next(), ahead.next(), ahead.next()];
@@ -241,7 +244,7 @@ impl Parser {
             ] => (2, true),
             _ => return Ok((vec![], false)),
         };
-        let at = self.at();
+        let at = self.position();
         // Each variable is followed by a comma or an operator.
         let names: Vec<String> = self
             .tokens
@@ -263,19 +266,19 @@ impl Parser {
             operands.push(operand);
         }
         if operands.is_empty() {
-            return Err(TemplateError::new(self.at(), "a value is missing"));
+            return Err(TemplateError::new(self.position(), "a value is missing"));
         }
         Ok(Command { operands })
     }
 
     fn operand(&mut self) -> Result<Option<Operand>, TemplateError> {
-        let starts = |token: &Token| {
+        let starts_operand = |token: &Token| {
             !matches!(
                 token.kind,
                 Kind::Text(_) | Kind::Open | Kind::Close | Kind::Pipe | Kind::RightParen
             )
         };
-        let Some(Token { kind, at, .. }) = self.next_if(starts) else {
+        let Some(Token { kind, at, .. }) = self.next_if(starts_operand) else {
             return Ok(None);
         };
         let mut fields = vec![];
@@ -295,7 +298,7 @@ impl Parser {
                 _ => OperandKind::Function(word),
             },
             Kind::LeftParen => {
-                self.enter()?;
+                self.enter_nesting()?;
                 let group = self.pipeline()?;
                 self.depth -= 1;
                 if self.next_if(|token| token.kind == Kind::RightParen).is_none() {
@@ -317,7 +320,7 @@ impl Parser {
         Ok(Some(Operand { at, kind, fields }))
     }
 
-    fn close(&mut self) -> Result<(), TemplateError> {
+    fn expect_close(&mut self) -> Result<(), TemplateError> {
         match self.tokens.pop_front() {
             Some(Token { kind: Kind::Close, .. }) => Ok(()),
             Some(token) => Err(TemplateError::new(token.at, "expected \"}}\"")),
@@ -325,7 +328,7 @@ impl Parser {
         }
     }
 
-    fn at(&mut self) -> usize {
+    fn position(&mut self) -> usize {
         self.tokens.front().map_or(self.last_at, |token| token.at)
     }
 }

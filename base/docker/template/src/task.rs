@@ -1,9 +1,8 @@
 //! Placeholders in a task's spec, such as `{{.Service.Name}}`.
 //!
 //! Only fields are supported, and `index` for labels whose names contain dots; no other functions
-//! or conditions. An unknown field is an error rather than an empty text, so that a mistyped one
-//! shows. Nodes and managers use the same code, because a container's host name is also a DNS
-//! record.
+//! or conditions. An unknown field is an error rather than an empty text, so that typos are
+//! noticed. Managers expand the host name for DNS records, so they use the same code as nodes.
 
 use types::id::short_id;
 use types::{Platform, Task};
@@ -17,7 +16,7 @@ pub const HOSTNAME_LEN_MAX: usize = 64;
 /// Prefix of the placeholders for labels of the service.
 const LABELS: &str = ".Service.Labels.";
 
-/// Why a text with placeholders has no meaning.
+/// Why a text with placeholders cannot be expanded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The template is invalid.
@@ -86,6 +85,7 @@ pub fn value(field: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String
         ".Task.ID" => task.id.to_string(),
         // The name includes the ID of the task, as in SwarmKit, whereas listings omit it.
         ".Task.Name" => task.container_name(),
+        // A task of a global service has no slot number, and is identified by its node.
         ".Task.Slot" if task.slot == 0 => node_id(),
         ".Task.Slot" => task.slot.to_string(),
         other => match other.strip_prefix(LABELS) {
@@ -98,10 +98,10 @@ pub fn value(field: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String
     })
 }
 
-/// Returns the tag of a container in log servers: a text with the placeholders of Docker's log tags
-/// and those of other fields.
+/// Expands the tag that names a container in log servers. It supports the placeholders of Docker's
+/// log tags, such as `{{.ID}}`, in addition to the fields of [`value`].
 pub fn tag(text: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String, Error> {
-    let value = |field: &str| match field {
+    let tag_value = |field: &str| match field {
         ".ID" => Ok(short_id(task.id.as_str()).to_owned()),
         ".FullID" => Ok(task.id.to_string()),
         ".Name" => value(".Task.Name", task, task_node),
@@ -109,7 +109,7 @@ pub fn tag(text: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String, E
         ".DaemonName" => Ok("swarmd".to_owned()),
         other => value(other, task, task_node),
     };
-    replace(text, value)
+    replace(text, tag_value)
 }
 
 fn replace(text: &str, value: impl Fn(&str) -> Result<String, Error>) -> Result<String, Error> {

@@ -19,7 +19,7 @@ fn service() -> Value {
     })
 }
 
-/// The output of a template, or its error.
+/// The output of a template for [`service`], or `!` followed by its error.
 fn execute(template: &str) -> String {
     Template::parse(template)
         .and_then(|template| template.execute(&service()))
@@ -28,6 +28,7 @@ fn execute(template: &str) -> String {
 
 #[test]
 fn rows_have_labels_by_name() {
+    // Three labels: `com.x/a` is `1,2`, `b` is empty, and `c` is `x=y`.
     let row = json!({ "Labels": "com.x/a=1,2,b=,c=x=y" });
     for (template, expected) in [
         ("{{.Label \"com.x/a\"}}", "1,2"),
@@ -108,7 +109,7 @@ fn functions() {
 
 #[test]
 fn errors_have_reason_and_position() {
-    for (template, words) in [
+    for (template, message_part) in [
         (
             "{{.Nope}}",
             "no field .Nope: valid fields are ID, Leader, Spec, UpdateStatus (at character 3)",
@@ -146,6 +147,6 @@ fn errors_have_reason_and_position() {
     ] {
         let outcome = execute(template);
         assert!(outcome.starts_with("! template: "), "{template}: {outcome}");
-        assert!(outcome.contains(words), "{template}: {outcome}");
+        assert!(outcome.contains(message_part), "{template}: {outcome}");
     }
 }

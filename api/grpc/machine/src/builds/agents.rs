@@ -9,20 +9,22 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
-/// Maximum number of messages that a program has not read. It waits for each answer of its agent.
+/// Maximum number of agent answers that wait for a program. A program normally reads each answer
+/// before its next request.
 const UNREAD_MAX: usize = 32;
 const READ_BYTES: usize = 32 << 10;
 
 /// The open connections of a build.
 #[derive(Default)]
 pub(super) struct Agents {
-    next: AtomicU32,
+    next_connection: AtomicU32,
+    /// The channel to the program of each connection, by the number of the connection.
     open: Mutex<BTreeMap<u32, mpsc::Sender<Vec<u8>>>>,
 }
 
 impl Agents {
-    /// Passes a message of the client to its program. An empty message ends the connection, and so
-    /// does a program that does not read.
+    /// Passes an answer of the client's agent to the program. An empty message or a full channel
+    /// ends the connection.
     pub(super) fn receive(&self, message: AgentData) {
         let mut open = self.open.lock();
         let program = open.get(&message.connection).filter(|_| !message.data.is_empty());
@@ -31,20 +33,21 @@ impl Agents {
         }
     }
 
-    /// Connects a program to an agent.
+    /// Relays between a program of the build and the agent `id` until either side closes. The first
+    /// message names the agent, and an empty message ends the connection.
     pub(super) async fn forward<F: Future>(
         &self,
         id: &str,
         mut program: UnixStream,
         send: impl Fn(AgentData) -> F,
     ) {
-        let connection = self.next.fetch_add(1, Ordering::Relaxed);
+        let connection = self.next_connection.fetch_add(1, Ordering::Relaxed);
         let (sender, mut answers) = mpsc::channel(UNREAD_MAX);
         self.open.lock().retain(|_, program| !program.is_closed());
         self.open.lock().insert(connection, sender);
-        let message = |opens: &str, data: &[u8]| AgentData {
+        let message = |opened_agent: &str, data: &[u8]| AgentData {
             connection,
-            opens: opens.to_owned(),
+            opens: opened_agent.to_owned(),
             data: data.to_vec(),
         };
         send(message(id, &[])).await;

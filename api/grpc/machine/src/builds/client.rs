@@ -23,6 +23,7 @@ use super::shells::Shells;
 const CHUNKS_MAX: usize = 64;
 /// Maximum size of the paths of a context in bytes.
 const PATHS_BYTES_MAX: usize = 256 << 20;
+/// Reasons for the end of a build, in which "it" is the client.
 const UNEXPECTED: &str = "it sent something that was not requested";
 const GONE: &str = "it has disconnected";
 
@@ -33,19 +34,21 @@ pub(super) struct RemoteClient {
     pub(super) responses: mpsc::Sender<Result<wire::BuildResponse, Status>>,
     /// Locked from a request until the end of its answer.
     turn: Arc<tokio::sync::Mutex<()>>,
-    /// The open request, with its turn. It is answered completely, also if its step was canceled.
+    /// The unanswered request, with its lock of `turn`. The client answers it completely even if
+    /// the step was canceled, so the lock stays here and not with the step.
     waiting: Mutex<Option<(Waiting, OwnedMutexGuard<()>)>>,
     agent_ids: Vec<String>,
     agents: Agents,
     shells: Shells,
+    /// Whether the client can look up the results of steps that the cache of this node lacks.
     asks_for_steps: bool,
 }
 
 /// Where the next answer goes.
 enum Waiting {
-    /// The files so far, and the size of their paths in bytes.
+    /// The files received so far, the size of their paths in bytes, and the channel for the result.
     Listing(Listing, usize, oneshot::Sender<Result<Listing, String>>),
-    /// The number is that of the last requested file, which completes the answer.
+    /// The channel for the chunks, and the number of the file that ends the answer.
     Content(mpsc::Sender<Result<FileChunk, String>>, u32),
     Secret(oneshot::Sender<Result<Option<Zeroizing<Vec<u8>>>, String>>),
 }
@@ -73,18 +76,18 @@ impl RemoteClient {
         drop(self.responses.send(Ok(wire::BuildResponse { response })).await);
     }
 
-    async fn request(&self, question: Response, waiting: Waiting) {
+    async fn request(&self, request: Response, waiting: Waiting) {
         let turn = Arc::clone(&self.turn).lock_owned().await;
-        if let Ok(room) = self.responses.reserve().await {
+        if let Ok(permit) = self.responses.reserve().await {
             *self.waiting.lock() = Some((waiting, turn));
-            let response = Some(question);
-            room.send(Ok(wire::BuildResponse { response }));
+            let response = Some(request);
+            permit.send(Ok(wire::BuildResponse { response }));
         }
     }
 
-    async fn request_files(&self, question: Response, last: u32) -> Chunks {
+    async fn request_files(&self, request: Response, last_file: u32) -> Chunks {
         let (chunks, received) = mpsc::channel(CHUNKS_MAX);
-        self.request(question, Waiting::Content(chunks, last)).await;
+        self.request(request, Waiting::Content(chunks, last_file)).await;
         received
     }
 
@@ -148,9 +151,9 @@ impl Waiting {
                 }
                 drop(done.send(Ok(listing)));
             }
-            (Self::Content(chunks, last), Some(Part::Content(content))) => {
+            (Self::Content(chunks, last_file), Some(Part::Content(content))) => {
                 let is_complete =
-                    content.parts.last().is_some_and(|part| part.is_last && part.file == last);
+                    content.parts.last().is_some_and(|part| part.is_last && part.file == last_file);
                 for part in content.parts {
                     let chunk = FileChunk {
                         file: part.file,
@@ -159,7 +162,7 @@ impl Waiting {
                     };
                     drop(chunks.send(Ok(chunk)).await);
                 }
-                return Ok((!is_complete).then_some(Self::Content(chunks, last)));
+                return Ok((!is_complete).then_some(Self::Content(chunks, last_file)));
             }
             (Self::Secret(done), Some(Part::Secret(secret))) => {
                 drop(done.send(Ok(secret.exists.then(|| Zeroizing::new(secret.value)))));
@@ -180,10 +183,10 @@ impl Client for RemoteClient {
     }
 
     async fn read(&self, context: &str, files: Vec<u32>) -> Result<Chunks, String> {
-        let last = files.last().copied().unwrap_or_default();
+        let last_file = files.last().copied().unwrap_or_default();
         let context = context.to_owned();
-        let question = Response::Read(wire::ReadFiles { context, files });
-        Ok(self.request_files(question, last).await)
+        let request = Response::Read(wire::ReadFiles { context, files });
+        Ok(self.request_files(request, last_file).await)
     }
 
     async fn secret(&self, id: &str) -> Result<Option<Zeroizing<Vec<u8>>>, String> {
@@ -213,6 +216,7 @@ impl Client for RemoteClient {
 
     async fn find_step(&self, key: Digest) -> Option<Chunks> {
         if self.asks_for_steps {
+            // The client sends the result as a single file with the number 0.
             Some(self.request_files(Response::FindStep(key.to_string()), 0).await)
         } else {
             None

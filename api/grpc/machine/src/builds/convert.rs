@@ -12,12 +12,13 @@ use worker_api::builds::{
     FileKind, NamedContext, Resources, ShellOptions, StepState,
 };
 
+/// The bits of the file type in `st_mode` (`S_IFMT`), followed by their values.
 const TYPE_MASK: u32 = 0o170_000;
 const DIRECTORY: u32 = 0o040_000;
 const FILE: u32 = 0o100_000;
 const SYMLINK: u32 = 0o120_000;
 
-/// The request without its platform.
+/// Converts the first message of a build. The caller sets the platforms.
 pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
     let (cache_from, cache_to) = caches(&start)?;
     let names = start.names.iter().map(|name| reference(name));
@@ -78,6 +79,7 @@ pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
     })
 }
 
+/// The caches that a build imports (`--cache-from`) and exports (`--cache-to`).
 fn caches(start: &wire::Start) -> Result<(Vec<CacheSource>, Option<CacheTarget>), String> {
     let images = start.cache_images.iter().map(|name| reference(name).map(CacheSource::Image));
     let archives = start.cache_archives.iter().cloned().map(CacheSource::Archive);
@@ -113,7 +115,6 @@ pub(super) fn file(file: wire::ContextFile) -> Result<ContextFile, String> {
     })
 }
 
-/// The responses for an event.
 pub(super) fn event(event: Event) -> Vec<Response> {
     match event {
         Event::Step { number, title, state } => {
@@ -140,8 +141,8 @@ pub(super) fn event(event: Event) -> Vec<Response> {
                     rule: warning.rule.name(),
                     url: warning.rule.url(),
                     message: warning.message,
-                    first_line: line(warning.lines.first),
-                    last_line: line(warning.lines.last),
+                    first_line: line_number(warning.lines.first),
+                    last_line: line_number(warning.lines.last),
                 })
             });
             warnings.collect()
@@ -161,11 +162,11 @@ pub(super) fn failure(error: &Error) -> wire::Failure {
     let lines = error.lines();
     wire::Failure {
         message: failure::chain(error),
-        first_line: lines.map_or(0, |lines| line(lines.first)),
-        last_line: lines.map_or(0, |lines| line(lines.last)),
+        first_line: lines.map_or(0, |lines| line_number(lines.first)),
+        last_line: lines.map_or(0, |lines| line_number(lines.last)),
     }
 }
 
-fn line(number: usize) -> u32 {
+fn line_number(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }

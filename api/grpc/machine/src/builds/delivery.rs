@@ -50,23 +50,26 @@ impl Delivery {
 
     pub(super) async fn run(&self, client: &RemoteClient) -> Result<Built, Error> {
         let mut built = self.builder.build(self.request.clone(), client).await?;
+        // A build that only checks its Dockerfile has no image.
         let Some(image) = built.image else {
             return Ok(built);
         };
         if let Some(cache) = built.cache {
-            step(client, "export the cache", self.deliver_cache(client, cache)).await?;
+            run_as_step(client, "export the cache", self.deliver_cache(client, cache)).await?;
         }
         for name in self.request.names.iter().filter(|_| self.pushes) {
             let name = name.clone().with_default_tag();
             let images = built.images();
-            built.digest = step(client, &format!("push {name}"), self.push(&name, &images)).await?;
+            built.digest =
+                run_as_step(client, &format!("push {name}"), self.push(&name, &images)).await?;
         }
         for &kind in &self.exports {
-            step(client, "export the image", self.export(client, kind, image)).await?;
+            run_as_step(client, "export the image", self.export(client, kind, image)).await?;
         }
         Ok(built)
     }
 
+    /// Pushes the cache image or sends it to the client, and then removes it from this node.
     async fn deliver_cache(&self, client: &RemoteClient, cache: ImageId) -> Result<(), Error> {
         let delivered = match &self.request.cache_to {
             Some(CacheTarget::Image(Some(name))) => {
@@ -75,8 +78,9 @@ impl Delivery {
             }
             Some(_) | None => self.export(client, Kind::Cache, cache).await,
         };
-        // Another build may have removed the same image.
-        drop(self.images.remove(cache.to_string(), true).await);
+        // A failure is ignored, because another build may have removed the same cache image.
+        let force = true;
+        drop(self.images.remove(cache.to_string(), force).await);
         delivered
     }
 
@@ -99,6 +103,7 @@ impl Delivery {
             }
         });
         sending.await?;
+        // An empty part marks the end of the archive.
         client.send(part(Vec::new())).await;
         Ok(())
     }
@@ -108,7 +113,7 @@ fn refused(error: worker_api::Error) -> Error {
     Error::Refused(error.message)
 }
 
-/// Reports the start and the end of some work.
+/// Runs `work`, and reports its start and its end to the client like a step of the build.
 async fn step<T>(
     client: &RemoteClient,
     title: &str,

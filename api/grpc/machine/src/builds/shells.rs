@@ -1,4 +1,4 @@
-//! Shells of failed steps that wait for their client, which connects with a request of its own.
+//! Debugging shells of failed build steps. Each waits until the client connects in a separate RPC.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use runtime::ExecProcess;
 use tokio::sync::oneshot;
 use types::id::{OsRandom, RandomSource as _};
 
-/// A shell, and a sender that its user drops at the end, so that the build continues.
+/// A shell, and a sender that the RPC drops when the session ends, so that the build continues.
 type Shell = (ExecProcess, oneshot::Sender<()>);
 
 /// The shells by a random key. Clones share them.
@@ -28,15 +28,15 @@ impl Drop for Offer<'_> {
 }
 
 impl Shells {
-    /// Announces the key of a shell, and waits until it has been used.
+    /// Registers a shell, passes its key to `announce`, and waits until the client's session ends.
     pub(super) async fn offer<F: Future>(
         &self,
         process: ExecProcess,
         announce: impl FnOnce(String) -> F,
     ) {
         let key = format!("{:032x}", u128::from_be_bytes(OsRandom.bytes()));
-        let (used, ended) = oneshot::channel();
-        self.0.lock().insert(key.clone(), (process, used));
+        let (in_use, ended) = oneshot::channel();
+        self.0.lock().insert(key.clone(), (process, in_use));
         let _offer = Offer { shells: self, key: key.clone() };
         announce(key).await;
         drop(ended.await);

@@ -1,4 +1,4 @@
-//! Connections to the programs of containers.
+//! `attach`: connects clients to the input and output of the main programs of containers.
 
 use std::io;
 
@@ -17,7 +17,7 @@ use super::exec::{connect, response, size};
 use super::{ExitCode, Streams};
 use crate::status;
 
-/// Size of the earlier output in a response, except for a single longer line.
+/// Size at which a batch of logged output ends. Its last record can exceed the limit.
 const LOGS_BYTES_MAX: usize = 32 << 10;
 
 impl Streams {
@@ -34,6 +34,7 @@ impl Streams {
             let problem = "the first message must attach to the program";
             return Err(Status::invalid_argument(problem));
         };
+        // Exactly one is set: the container runs, or the client waits for its next start.
         let (running, next_run) = match self.api.for_attach(key).await.map_err(status::of)? {
             Attachment::Next(run) => (None, Some(run)),
             Attachment::Running(container) => {
@@ -76,7 +77,7 @@ async fn attach(container: &Container, start: &StartAttach) -> Result<ExecProces
     Ok(process)
 }
 
-/// Sends the output until a time, as the program has written it.
+/// Sends the logged output from before `until_ns`, without timestamps or other additions.
 async fn send_logs(
     container: &Container,
     until_ns: u64,
@@ -84,15 +85,16 @@ async fn send_logs(
 ) -> Result<(), Status> {
     let failed = |error| Status::internal(format!("failed to read the logs: {error}"));
     let dir = container.log_dir();
-    let opened = blocking(move || Reader::open(&dir, Start::Oldest, 0)).await;
+    let since_ns = 0;
+    let opened = blocking(move || Reader::open(&dir, Start::Oldest, since_ns)).await;
     let mut reader = opened.map_err(failed)?.until(until_ns);
     loop {
-        let (next, events) = blocking(move || {
-            let events = read(&mut reader);
+        let (returned_reader, events) = blocking(move || {
+            let events = read_batch(&mut reader);
             (reader, events)
         })
         .await;
-        reader = next;
+        reader = returned_reader;
         let events = events.map_err(failed)?;
         if events.is_empty() {
             return Ok(());
@@ -104,8 +106,8 @@ async fn send_logs(
     }
 }
 
-/// Reads the next output. Blocks.
-fn read(reader: &mut Reader) -> io::Result<Vec<Event>> {
+/// Reads about [`LOGS_BYTES_MAX`] of the log, and merges consecutive records of a stream. Blocks.
+fn read_batch(reader: &mut Reader) -> io::Result<Vec<Event>> {
     let mut events = Vec::new();
     let mut size = 0;
     while size < LOGS_BYTES_MAX

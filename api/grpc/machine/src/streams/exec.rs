@@ -17,7 +17,7 @@ use crate::status;
 
 /// Exit code of a shell for a program that exists but cannot be executed.
 const NOT_EXECUTABLE: i32 = 126;
-/// Exit code of a fault that does not concern the program itself.
+/// Exit code of a failure in the runtime, not in the program. `exec` reports 126 instead.
 const RUNTIME_FAULT: i32 = 125;
 
 impl Streams {
@@ -34,12 +34,13 @@ impl Streams {
         };
         let container = self.api.for_exec(key).await.map_err(status::of)?;
         let is_detached = start.is_detached;
-        let executed = execute(&container, &program(start), is_detached).await?;
+        let executed = execute(&container, &exec_spec(start), is_detached).await?;
         let pid = executed.as_ref().ok().and_then(|process| process.pid);
         let responses = self.responder.respond(|responses| async move {
             let result = match executed {
                 Ok(process) => connect(process, requests, &responses, &exit_code).await?,
                 Err(result) => {
+                    // A detached program has no error, and its exit code is unknown.
                     if !result.error.is_empty() {
                         exit_code.set(result.exit_code);
                     }
@@ -56,7 +57,7 @@ impl Streams {
     }
 }
 
-fn program(start: StartExec) -> ExecSpec {
+fn exec_spec(start: StartExec) -> ExecSpec {
     ExecSpec {
         args: start.args,
         env: start.env,
@@ -109,16 +110,17 @@ pub(crate) async fn connect(
         Status::internal(format!("failed to communicate with the program: {error}"))
     };
     let mut has_requests = true;
-    let mut input_bytes = 0;
+    let mut unacknowledged_bytes = 0;
     loop {
-        // With twice the limit as room, a client that observes the limit can always send signals.
+        // Requests are not read while too much input is pending. The threshold is twice the limit
+        // for clients, so a client that observes the limit can always send signals.
         let has_room = process.pending_input() < 2 * EXEC_INPUT_BYTES_MAX;
         let event = tokio::select! {
             event = process.next() => event.map_err(failed)?,
             request = requests.message(), if has_requests && has_room => {
                 match request?.map(|request| request.request) {
                     Some(Some(Part::Input(bytes))) => {
-                        input_bytes += bytes.len();
+                        unacknowledged_bytes += bytes.len();
                         process.write(&bytes);
                     }
                     Some(Some(Part::CloseInput(_))) => process.close_input(),
@@ -145,7 +147,7 @@ pub(crate) async fn connect(
             ExecEvent::Output(bytes) => Event::Output(bytes),
             ExecEvent::Errors(bytes) => Event::Errors(bytes),
             ExecEvent::InputWritten => {
-                let written = std::mem::take(&mut input_bytes);
+                let written = std::mem::take(&mut unacknowledged_bytes);
                 Event::InputWritten(u32::try_from(written).unwrap_or(u32::MAX))
             }
             ExecEvent::Disconnected => {

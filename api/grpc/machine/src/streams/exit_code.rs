@@ -4,8 +4,8 @@ use std::sync::{Arc, OnceLock};
 
 use tonic::Request;
 
-/// The exit code of the program to which a request is connected. A server that needs it adds it to the
-/// extensions of the request.
+/// A shared slot for the result of an `exec` or `attach` request. A caller that wants the result
+/// puts a clone into the request's extensions, and reads it after the stream has ended.
 #[derive(Clone, Debug, Default)]
 pub struct ExitCode(Arc<OnceLock<End>>);
 
@@ -16,7 +16,7 @@ enum End {
 }
 
 impl ExitCode {
-    /// `None` while the program runs, and if its client has disconnected.
+    /// `None` while the program runs, and if the client has detached or disconnected first.
     pub fn get(&self) -> Option<i32> {
         match self.0.get()? {
             End::Exited(code) => Some(*code),
@@ -24,7 +24,7 @@ impl ExitCode {
         }
     }
 
-    /// Whether the user has left the program on purpose.
+    /// Whether the client has detached, which leaves the program running.
     pub fn is_detached(&self) -> bool {
         self.0.get() == Some(&End::Detached)
     }
@@ -37,6 +37,7 @@ impl ExitCode {
         self.0.get_or_init(|| End::Exited(code));
     }
 
+    /// The slot in the extensions of the request, or an unshared one if there is none.
     pub(crate) fn of<T>(request: &Request<T>) -> Self {
         request.extensions().get().cloned().unwrap_or_default()
     }

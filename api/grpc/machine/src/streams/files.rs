@@ -86,7 +86,7 @@ impl Streams {
                 owner: options.owner.clone(),
             })
             .map_err(|error| failed(&error))?;
-        let copied = copy(&mut transfer, &mut requests).await;
+        let copied = forward_archive(&mut transfer, &mut requests).await;
         let finished = transfer.finish().await.map_err(|error| failed(&error));
         match copied {
             // A broken pipe means that the writing process has ended. `finished` has its reason.
@@ -108,7 +108,7 @@ impl Streams {
             let mut unparsed = Vec::new();
             while let Some(data) = transfer.next().await.map_err(status::of)? {
                 unparsed.extend(data);
-                let changes = changes(&mut unparsed);
+                let changes = take_changes(&mut unparsed);
                 // If the client has disconnected, the responder ends this task.
                 drop(responses.send(Ok(ListChangesResponse { changes })).await);
             }
@@ -117,15 +117,15 @@ impl Streams {
     }
 }
 
-/// Passes an archive of a client on. It can be compressed.
-async fn copy(
+/// Passes the client's archive, which can be compressed, to the process that writes the files.
+async fn forward_archive(
     transfer: &mut FileTransfer,
     requests: &mut Streaming<WriteFilesRequest>,
 ) -> io::Result<()> {
     let mut input = transfer.take_input()?;
     let (chunks, archive) = chunk_channel();
-    let writing = blocking(move || write(archive, &mut input));
-    // The end of the chunks ends the writing thread.
+    let writing = blocking(move || write_decompressed(archive, &mut input));
+    // On return, this future drops `chunks`, which ends the input of the writing thread.
     let receiving = async move {
         loop {
             let chunk = match requests.message().await {
@@ -145,7 +145,7 @@ async fn copy(
     written
 }
 
-fn write(archive: ChunkReader, input: &mut std::fs::File) -> io::Result<()> {
+fn write_decompressed(archive: ChunkReader, input: &mut std::fs::File) -> io::Result<()> {
     let mut archive = decompress(archive)?;
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
@@ -156,8 +156,9 @@ fn write(archive: ChunkReader, input: &mut std::fs::File) -> io::Result<()> {
     }
 }
 
-/// Removes the complete lines from the output of [`FileRequest::Changes`].
-fn changes(output: &mut Vec<u8>) -> Vec<Change> {
+/// Removes the complete lines from the output of [`FileRequest::Changes`], and parses them. A line
+/// is `A` (added), `C` (changed) or `D` (deleted), then a path, then a NUL byte.
+fn take_changes(output: &mut Vec<u8>) -> Vec<Change> {
     let end = output.iter().rposition(|&byte| byte == 0);
     let complete: Vec<u8> = output.drain(..end.map_or(0, |end| end + 1)).collect();
     let lines = complete.split(|&byte| byte == 0);
@@ -193,8 +194,8 @@ mod tests {
     #[test]
     fn changes_are_complete_lines() {
         let mut output = b"A/a\nb\0D/c\0C/d".to_vec();
-        let shown: Vec<_> =
-            changes(&mut output).into_iter().map(|change| (change.kind(), change.path)).collect();
+        let changes = take_changes(&mut output).into_iter();
+        let shown: Vec<_> = changes.map(|change| (change.kind(), change.path)).collect();
         let expected = [(ChangeKind::Added, "/a\nb"), (ChangeKind::Deleted, "/c")];
         assert_eq!(shown, expected.map(|(kind, path)| (kind, path.to_owned())));
         assert_eq!(output, b"C/d");

@@ -36,12 +36,12 @@ use worker_api::containers::listening;
 use super::Streams;
 use crate::status;
 
-/// Time limit for a TCP connection, which does not leave the node.
+/// Time limit for establishing a TCP connection. It is short, because the peer is on this node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time after which a UDP client without datagrams ends.
+/// Time without datagrams after which the RPC of a UDP client ends.
 const UDP_IDLE_MAX: Duration = Duration::from_secs(60);
-/// Time in which the last data of a container that has exited must arrive.
-const REST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for which remaining data is still transferred after the container has exited.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest part of a TCP connection in a message.
 const DATA_BYTES_MAX: usize = 32 << 10;
 const DATAGRAM_BYTES_MAX: usize = 64 << 10;
@@ -73,7 +73,7 @@ impl Streams {
         Ok(self.responder.respond(|responses| async move {
             let ended = async {
                 target.network.ended().await;
-                sleep(REST_TIMEOUT).await;
+                sleep(DRAIN_TIMEOUT).await;
             };
             tokio::select! {
                 transferred = target.transfer(requests, &responses) => transferred?,
@@ -116,7 +116,7 @@ impl Target {
                 return Ok(stream);
             }
         }
-        for address in self.addresses().await {
+        for address in self.listening_addresses().await {
             if let Some(stream) = self.try_connect(address).await? {
                 return Ok(stream);
             }
@@ -124,12 +124,13 @@ impl Target {
         Err(self.refused())
     }
 
-    /// Connects to an address, on which the program may not listen.
+    /// Connects to an address. `None` if that fails and the caller may try another address.
     async fn try_connect(&self, address: SocketAddr) -> Result<Option<TcpStream>, Status> {
         match self.connect_to(address).await {
             Ok(stream) => Ok(Some(stream)),
-            // The program has accepted the connection and must not receive another one.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Err(closed(&error)),
+            // A reset means that the program had accepted the connection, so trying another address
+            // could give it a second one.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Err(aborted(&error)),
             Err(_) => Ok(None),
         }
     }
@@ -145,7 +146,7 @@ impl Target {
 
     async fn connect_udp(&self) -> Result<UdpSocket, Status> {
         let mut problem = self.refused();
-        for address in self.addresses().await {
+        for address in self.listening_addresses().await {
             let connected = async {
                 let socket = self.network.socket(family(address), SocketType::DGRAM);
                 let socket = UdpSocket::from_std(socket.await?.into())?;
@@ -160,11 +161,11 @@ impl Target {
     }
 
     /// Addresses at which a program listens on the port.
-    async fn addresses(&self) -> Vec<SocketAddr> {
+    async fn listening_addresses(&self) -> Vec<SocketAddr> {
         let net = format!("/proc/{}/net", self.pid);
         let protocol = self.protocol;
         let sockets = blocking(move || listening(Path::new(&net), protocol)).await;
-        reachable(&sockets, self.port)
+        reachable_addresses(&sockets, self.port)
     }
 
     fn refused(&self) -> Status {
@@ -180,7 +181,7 @@ impl Target {
     }
 }
 
-fn closed(error: &io::Error) -> Status {
+fn aborted(error: &io::Error) -> Status {
     Status::aborted(format!("the program has closed the connection: {error}"))
 }
 
@@ -192,7 +193,7 @@ fn family(address: SocketAddr) -> AddressFamily {
 }
 
 /// The addresses of programs that listen on a port, beginning with loopback addresses.
-fn reachable(listening: &[SocketAddr], port: u16) -> Vec<SocketAddr> {
+fn reachable_addresses(listening: &[SocketAddr], port: u16) -> Vec<SocketAddr> {
     let ipv4 = Ipv4Addr::LOCALHOST.into();
     let ipv6 = Ipv6Addr::LOCALHOST.into();
     let mut addresses = vec![];
@@ -215,20 +216,21 @@ async fn transfer_stream(
     requests: Streaming<ForwardRequest>,
     responses: &Sender,
 ) -> Result<(), Status> {
-    let broken = |error: io::Error| closed(&error);
-    // If the client disconnects or a transfer fails, the program receives a reset.
+    let broken = |error: io::Error| aborted(&error);
+    // With a linger time of zero, closing the socket sends a reset. So the program notices if the
+    // client disconnects or a transfer fails. A complete transfer restores the default below.
     let reset = Some(Duration::ZERO);
     sockopt::set_socket_linger(&stream, reset).map_err(|errno| broken(errno.into()))?;
     let (reader, writer) = stream.split();
-    let receiving = async { receive(&reader, responses).await.map_err(broken) };
-    let (sent, ()) = tokio::try_join!(send(writer, requests), receiving)?;
+    let receiving = async { send_to_client(&reader, responses).await.map_err(broken) };
+    let (sent, ()) = tokio::try_join!(send_to_program(writer, requests), receiving)?;
     sent.map_err(broken)?;
     sockopt::set_socket_linger(&stream, None).map_err(|errno| broken(errno.into()))
 }
 
 /// Sends the data of the client to the program. The inner error means that the program no longer reads,
 /// but what it has sent can still arrive.
-async fn send(
+async fn send_to_program(
     mut writer: WriteHalf<'_>,
     mut requests: Streaming<ForwardRequest>,
 ) -> Result<io::Result<()>, Status> {
@@ -247,9 +249,9 @@ async fn send(
 }
 
 /// Sends the data of the program to the client. The last message is empty.
-async fn receive(reader: &ReadHalf<'_>, responses: &Sender) -> io::Result<()> {
+async fn send_to_client(reader: &ReadHalf<'_>, responses: &Sender) -> io::Result<()> {
     loop {
-        // Idle connections need no buffer.
+        // The buffer is allocated only once data is available, so that idle connections have none.
         reader.readable().await?;
         let mut data = Vec::with_capacity(DATA_BYTES_MAX);
         match reader.try_read_buf(&mut data) {
@@ -292,7 +294,7 @@ async fn transfer_datagrams(
             },
             () = sleep(UDP_IDLE_MAX) => return Ok(()),
         };
-        // Other errors concern a single datagram.
+        // A refusal means that the port is closed. Other errors only lose a single datagram.
         if result.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
             let problem = "the program in the container no longer listens";
             return Err(Status::aborted(problem));
@@ -332,7 +334,7 @@ mod tests {
             let listening: Vec<SocketAddr> =
                 listening.iter().map(|address| address.parse().unwrap()).collect();
             let found: Vec<String> =
-                reachable(&listening, 53).iter().map(SocketAddr::to_string).collect();
+                reachable_addresses(&listening, 53).iter().map(SocketAddr::to_string).collect();
             assert_eq!(found, expected, "{listening:?}");
         }
     }

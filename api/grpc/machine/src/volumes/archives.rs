@@ -21,7 +21,8 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 
 type Chunk = Result<ExportVolumeResponse, Status>;
 
-/// The chunks of an archive, and then the error if it is incomplete. The export ends with the stream.
+/// Streams the archive of a volume, followed by an error if it is incomplete. Dropping the stream
+/// cancels the export.
 pub(super) fn export(
     volumes: Volumes,
     request: ExportVolumeRequest,
@@ -35,8 +36,9 @@ pub(super) fn export(
             drop(chunks.send(Err(status::of(error))).await);
         }
     };
-    let exporting = stream::once(exporting).filter_map(|()| std::future::ready(None::<Chunk>));
-    stream::select(ReceiverStream::new(received), exporting).boxed()
+    // This stream yields no items. It makes polling the responses drive the export, without a task.
+    let driver = stream::once(exporting).filter_map(|()| std::future::ready(None::<Chunk>));
+    stream::select(ReceiverStream::new(received), driver).boxed()
 }
 
 /// Imports the archive in the messages of a client.
@@ -52,7 +54,8 @@ pub(super) async fn import(
     let feeding = async move {
         let mut next = Some(Ok(chunk));
         while let Some(chunk) = next {
-            // The partial archive of a disconnected client must not be accepted.
+            // A failure of the stream becomes a read error, so that the partial archive of a
+            // disconnected client is not accepted.
             let chunk =
                 chunk.map_err(|status: Status| io::Error::other(status.message().to_owned()));
             if feed.send(chunk.map(Bytes::from)).await.is_err() {
@@ -64,7 +67,7 @@ pub(super) async fn import(
         drop(feed);
         std::future::pending::<std::convert::Infallible>().await
     };
-    // `feeding` never ends, so that a refusal is returned without waiting for further input.
+    // Only the import ends this `select`, so its error is returned without waiting for more input.
     tokio::select! {
         imported = volumes.import(name, replace, archive) => imported.map_err(status::of),
         never = feeding => match never {},

@@ -71,9 +71,11 @@ fn invalid_texts_are_rejected() {
 
 #[test]
 fn results_have_limits() {
-    let long = |_: &str| Some("ab".repeat(30_000));
-    let mut expander = Expander::new('\\', &long);
+    let long_value = |_: &str| Some("ab".repeat(30_000));
+    let mut expander = Expander::new('\\', &long_value);
     assert_eq!(expander.word("$a$b").map(|word| word.len()), Ok(120_000));
+    // Each variable has 60,000 bytes. The second text needs too many comparisons, and the results
+    // of the other two exceed `VALUE_BYTES_MAX`.
     for text in ["$a$b$c", "${a//b*b/}", "${a//a/bbbbb}"] {
         assert!(expander.word(text).is_err(), "{text}");
     }

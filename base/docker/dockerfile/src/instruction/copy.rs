@@ -12,17 +12,19 @@ pub struct Copy {
     pub from: String,
     /// Paths and patterns, for `ADD` also URLs.
     pub sources: Vec<String>,
+    /// Here-documents, each of which becomes a file.
     pub documents: Vec<Heredoc>,
     /// Ends with a slash if it is a directory.
     pub destination: String,
     /// `user[:group]`; empty for the default.
     pub owner: String,
-    /// Octal or symbolic; empty for that of the source.
+    /// The value of `--chmod`, octal or symbolic. If it is empty, files keep their mode.
     pub mode: String,
     /// Patterns of files that are left out.
     pub excluded: Vec<String>,
     /// Whether the directories of the source are created below the destination.
     pub keeps_parents: bool,
+    /// Whether `--link` is set.
     pub is_linked: bool,
     /// Whether archives are unpacked; `None` for the default.
     pub unpacks: Option<bool>,
@@ -34,13 +36,13 @@ pub struct Copy {
 impl Copy {
     pub(super) fn parse(name: &str, raw: &RawInstruction, escape: char) -> Result<Self, Problem> {
         let (flags, rest) = Flags::split(&raw.arguments);
-        let shared = [
+        let common_flags = [
             ("chown", Takes::Value),
             ("chmod", Takes::Value),
             ("link", Takes::Switch),
             ("exclude", Takes::Values),
         ];
-        let own: &[(&str, Takes)] = match name {
+        let specific_flags: &[(&str, Takes)] = match name {
             "COPY" => &[FROM, ("parents", Takes::Switch)],
             _add => &[
                 ("keep-git-dir", Takes::Switch),
@@ -48,13 +50,13 @@ impl Copy {
                 ("unpack", Takes::Switch),
             ],
         };
-        flags.check(&[&shared[..], own].concat())?;
+        flags.check(&[&common_flags[..], specific_flags].concat())?;
         let from = flags.value("from");
         check_from(&from)?;
         let mut words = match super::json(rest) {
             Some(words) => words,
             None if raw.heredocs.is_empty() => split_at_spaces(rest),
-            None => without_spaces_in_documents(rest, escape),
+            None => words_with_joined_heredocs(rest, escape),
         };
         if words.len() < 2 {
             let problem = match words.len() {
@@ -95,8 +97,8 @@ fn is_url(text: &str) -> bool {
     text.starts_with("http://") || text.starts_with("https://")
 }
 
-/// Splits the arguments into words, of which `<< EOF` is a single one.
-fn without_spaces_in_documents(text: &str, escape: char) -> Vec<String> {
+/// Splits the arguments into words, and joins `<< EOF` into the single word `<<EOF`.
+fn words_with_joined_heredocs(text: &str, escape: char) -> Vec<String> {
     let mut joined: Vec<String> = Vec::new();
     for word in crate::words::words(text, escape) {
         match joined.last_mut() {

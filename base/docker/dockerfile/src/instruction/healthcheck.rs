@@ -8,9 +8,9 @@ use crate::flags::{Flags, Takes};
 /// Parses `NONE`, or `[--interval=10s] CMD command`.
 pub(super) fn parse(text: &str) -> Result<Healthcheck, Problem> {
     let (flags, rest) = Flags::split(text);
-    let times = ["interval", "timeout", "start-period", "start-interval"];
+    let duration_flags = ["interval", "timeout", "start-period", "start-interval"];
     let known: Vec<_> =
-        times.iter().chain(&["retries"]).map(|name| (*name, Takes::Value)).collect();
+        duration_flags.iter().chain(&["retries"]).map(|name| (*name, Takes::Value)).collect();
     flags.check(&known)?;
     let (kind, command) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
     let command = command.trim_start();
@@ -29,7 +29,8 @@ pub(super) fn parse(text: &str) -> Result<Healthcheck, Problem> {
             return Err(format!("Unknown type {kind:?} in HEALTHCHECK (try CMD)").into());
         }
     };
-    let time = |name: &str| {
+    // For a missing flag, the durations and the retries are zero, which selects the default.
+    let duration = |name: &str| {
         let value = flags.value(name);
         if value.is_empty() {
             return Ok(std::time::Duration::ZERO);
@@ -40,10 +41,10 @@ pub(super) fn parse(text: &str) -> Result<Healthcheck, Problem> {
     let retries = flags.value("retries");
     Ok(Healthcheck {
         test,
-        interval: time("interval")?,
-        timeout: time("timeout")?,
-        start_period: time("start-period")?,
-        start_interval: time("start-interval")?,
+        interval: duration("interval")?,
+        timeout: duration("timeout")?,
+        start_period: duration("start-period")?,
+        start_interval: duration("start-interval")?,
         retries: match retries.as_str() {
             "" => 0,
             text => text

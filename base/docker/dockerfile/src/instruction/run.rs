@@ -9,8 +9,8 @@ use crate::Heredoc;
 use crate::flags::{Flags, Takes};
 use crate::scanner::RawInstruction;
 
-/// Directory of the documents that are programs.
-const DOCUMENTS: &str = "/dev/pipes";
+/// Directory for here-documents that start with `#!` and are executed as scripts.
+const SCRIPTS_DIR: &str = "/dev/pipes";
 
 /// A program that changes the files of the image.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,9 +18,9 @@ pub struct Run {
     pub command: Command,
     pub documents: Vec<Heredoc>,
     pub mounts: Vec<MountOptions>,
-    /// The default is that of the build.
+    /// The value of `--network`. By default, the program uses the network mode of the build.
     pub network: Network,
-    /// Whether it requests all privileges.
+    /// Whether it requests all privileges (`--security=insecure`).
     pub is_insecure: bool,
 }
 
@@ -32,18 +32,18 @@ pub struct MountOptions {
     fields: Vec<(String, Option<String>)>,
 }
 
-/// Something that only the program sees.
+/// A mount of `RUN --mount`. It exists while the program runs, and is not part of the image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mount {
     pub kind: MountKind,
-    /// Empty for the working directory, or for the usual place of a secret or agent.
+    /// Empty for the working directory, or for the default path of a secret or SSH agent socket.
     pub target: String,
     pub source: String,
     /// Stage, image or named context. Empty for the context of the build.
     pub from: String,
-    /// Identifies a cache, secret or agent.
+    /// Identifies a cache, secret or SSH agent.
     pub id: String,
-    /// Variable with a secret, instead of a file.
+    /// The environment variable that receives a secret.
     pub env: String,
     /// `None` for the default of its kind.
     pub is_read_only: Option<bool>,
@@ -122,22 +122,25 @@ impl Run {
         })
     }
 
-    /// The program with its arguments, and a document that it executes, with its path.
+    /// Returns the program with its arguments. If the command is only a here-document that starts
+    /// with `#!`, also returns the path and content of that script, which the caller must provide.
     #[must_use]
     pub fn program(&self, shell: &[String]) -> (Vec<String>, Option<(String, String)>) {
         let Command::Shell(text) = &self.command else {
             return (self.command.with_shell(shell), None);
         };
         let (text, script) = match self.documents.as_slice() {
+            // The command is only `<<EOF`, so the here-document itself is the script.
             [only] if only.word == text.split_whitespace().collect::<String>() => {
                 let content = only.content();
                 if content.starts_with("#!") {
-                    let path = format!("{DOCUMENTS}/{}", only.name);
+                    let path = format!("{SCRIPTS_DIR}/{}", only.name);
                     (path.clone(), Some((path, content)))
                 } else {
                     (content, None)
                 }
             }
+            // The shell receives the command with its here-documents, and interprets them itself.
             documents => {
                 let mut text = text.clone();
                 for document in documents {
@@ -210,6 +213,7 @@ impl MountOptions {
 }
 
 impl Mount {
+    /// Applies one option. `text` is the whole value of `--mount`, for error messages.
     fn set(&mut self, key: &str, value: Option<&str>, text: &str) -> Result<(), String> {
         const KEYS: [&str; 15] = [
             "type",
@@ -260,7 +264,6 @@ impl Mount {
                     }
                     "uid" => self.uid = value.parse().map_err(|_| invalid())?,
                     "gid" => self.gid = value.parse().map_err(|_| invalid())?,
-
                     _unknown => {
                         let known = proposal(key, KEYS);
                         return Err(format!("unexpected key '{key}' in '{text}'{known}"));

@@ -28,7 +28,7 @@ fn commands_are_lists_or_texts() {
 #[test]
 fn documents_become_scripts() {
     let shell = ["sh".to_owned(), "-c".to_owned()];
-    for (text, expected, file) in [
+    for (text, shell_argument, script_content) in [
         ("RUN <<-E\n\ta $b\n\tE", "a $b\n", None),
         ("RUN << E\na\nE", "a\n", None),
         ("RUN <<E cat\na\nE", "<<E cat\na\nE", None),
@@ -38,9 +38,9 @@ fn documents_become_scripts() {
         let Ok(Instruction::Run(run)) = parse(text) else {
             panic!("{text}");
         };
-        let (program, found) = run.program(&shell);
-        assert_eq!(program, ["sh", "-c", expected], "{text}");
-        assert_eq!(found.as_ref().map(|(_, text)| text.as_str()), file);
+        let (program, script) = run.program(&shell);
+        assert_eq!(program, ["sh", "-c", shell_argument], "{text}");
+        assert_eq!(script.as_ref().map(|(_, text)| text.as_str()), script_content);
     }
 }
 

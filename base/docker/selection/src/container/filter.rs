@@ -41,7 +41,7 @@ const CHOICES: [(&str, &[&str]); 3] = [
 /// The containers that a user requests.
 pub struct Selection<'a> {
     filters: Filters<'a>,
-    /// As in Docker, an invalid expression matches nothing.
+    /// The expressions of `name` and `id`. An invalid one is `None`, and matches nothing.
     names: Vec<Option<Regex>>,
     ids: Vec<Option<Regex>>,
     /// Whether containers that do not run are listed.
@@ -50,7 +50,7 @@ pub struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    /// Checks the filters. `all` and `count_max` include containers that do not run.
+    /// Checks the filters. `all`, `count_max` or a `status` filter includes stopped containers.
     pub fn new(filters: &'a [Filter], all: bool, count_max: Option<usize>) -> Result<Self, Error> {
         let filters = Filters::new(filters, KEYS)?;
         for (key, choices) in CHOICES {
@@ -80,10 +80,10 @@ impl<'a> Selection<'a> {
         })
     }
 
-    /// Whether [`Self::apply`] needs the containers that do not run. Filters can refer to them.
+    /// Whether [`Self::apply`] needs stopped containers: to list them, or for `before` and `since`.
     pub fn needs_all(&self) -> bool {
-        let mut others = self.filters.values("before").chain(self.filters.values("since"));
-        self.shows_all || others.next().is_some()
+        let mut references = self.filters.values("before").chain(self.filters.values("since"));
+        self.shows_all || references.next().is_some()
     }
 
     /// Whether [`Self::apply`] needs the IDs of networks and the targets of mounts.
@@ -93,12 +93,12 @@ impl<'a> Selection<'a> {
 
     /// Keeps the containers that match all filters, the newest first.
     pub fn apply(&self, containers: &mut Vec<Container>) -> Result<(), Error> {
-        let created = |key| -> Result<Vec<Timestamp>, Error> {
+        let creation_times = |key| -> Result<Vec<Timestamp>, Error> {
             let keys = self.filters.values(key);
-            keys.map(|key| created(containers, key)).collect()
+            keys.map(|key| creation_time(containers, key)).collect()
         };
-        let before = created("before")?;
-        let since = created("since")?;
+        let before = creation_times("before")?;
+        let since = creation_times("since")?;
         containers.retain(|container| {
             before.iter().all(|at| container.created < *at)
                 && since.iter().all(|at| container.created > *at)
@@ -124,7 +124,7 @@ impl<'a> Selection<'a> {
         let name = format!("/{}", container.name);
         matches(&self.names, &[&container.name, &name])
             && matches(&self.ids, &[&container.id])
-            && filters.any("ancestor", |value| is_image(container, value))
+            && filters.any("ancestor", |value| has_ancestor(container, value))
             && filters.any("exited", |value| exit_code(container) == value.parse().ok())
             && filters.any("health", |value| value == health)
             && filters.any("status", |value| value == container.state.name())
@@ -143,15 +143,16 @@ fn exit_code(container: &Container) -> Option<i32> {
 }
 
 /// Whether the container has an image with this name or ID, or one that was committed from it.
-fn is_image(container: &Container, key: &str) -> bool {
-    let named = |image: &str| {
+fn has_ancestor(container: &Container, key: &str) -> bool {
+    let normalized = |image: &str| {
         let image = image.parse::<types::image::Reference>().ok()?;
         Some(image.with_default_tag().to_string())
     };
-    let id = |text: &str| text.trim_start_matches("sha256:").to_owned();
-    let has_name = |image: &String| named(key).is_some_and(|key| named(image) == Some(key));
+    let digits = |text: &str| text.trim_start_matches("sha256:").to_owned();
+    let has_name =
+        |image: &String| normalized(key).is_some_and(|key| normalized(image) == Some(key));
     let has_id = |image: &String| {
-        !key.is_empty() && image.starts_with("sha256:") && id(image).starts_with(&id(key))
+        !key.is_empty() && image.starts_with("sha256:") && digits(image).starts_with(&digits(key))
     };
     let own = [&container.image, &container.image_id].into_iter();
     let mut images = own.chain(&container.ancestors);
@@ -209,7 +210,7 @@ impl PortRange {
 }
 
 /// Creation time of a container, given by name, ID or ID prefix.
-fn created(containers: &[Container], key: &str) -> Result<Timestamp, Error> {
+fn creation_time(containers: &[Container], key: &str) -> Result<Timestamp, Error> {
     let by_name = containers.iter().find(|container| container.name == key);
     let by_id = || containers.iter().find(|container| container.id.starts_with(key));
     let found = by_name.or_else(by_id);
@@ -266,6 +267,7 @@ mod tests {
 
     #[test]
     fn containers_are_selected_as_in_docker() {
+        // `Ok` has the first letter of each selected container's ID; `Err` a part of the message.
         for (texts, expected) in [
             ("name=web", Ok("ab")),
             ("name=^/web$", Ok("a")),
@@ -298,10 +300,11 @@ mod tests {
             ("publish=x", Err("it must be PORT")),
             ("name=(", Ok("")),
         ] {
-            let given = crate::parsed(texts);
+            let filters = crate::parse_filters(texts);
+            let includes_stopped = true;
             let mut all = containers();
-            let selected =
-                Selection::new(&given, true, None).and_then(|selection| selection.apply(&mut all));
+            let selected = Selection::new(&filters, includes_stopped, None)
+                .and_then(|selection| selection.apply(&mut all));
             let ids: String = all.iter().rev().map(|container| &container.id[..1]).collect();
             match (selected, expected) {
                 (Ok(()), Ok(expected)) => assert_eq!(ids, expected, "{texts}"),

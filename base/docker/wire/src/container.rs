@@ -11,7 +11,7 @@ use types::local::{ConsoleSize, HostMode, LocalSpec, NetworkEndpoint, NetworkMod
 use types::{ContainerSpec, Labels, TaskSpec};
 
 use crate::Error;
-use crate::host_config::{HostConfig, each};
+use crate::host_config::{HostConfig, parse_each};
 use crate::network::EndpointSettings;
 
 mod requested;
@@ -71,7 +71,8 @@ struct NetworkingConfig {
 }
 
 impl NewContainer {
-    /// Whether the command of the image runs without its entrypoint, which a spec cannot express.
+    /// Whether the request has an empty `Entrypoint` and no `Cmd`. Docker then runs the command of
+    /// the image without its entrypoint. A spec cannot express that, so the caller sets `Cmd`.
     pub fn only_clears_entrypoint(&self) -> bool {
         let is_empty = |words: &Words| matches!(words, Words::Many(words) if words.is_empty());
         self.entrypoint.as_ref().is_some_and(is_empty) && self.cmd.as_ref().is_none_or(is_empty)
@@ -79,7 +80,7 @@ impl NewContainer {
 
     /// Converts the request. The caller validates health check and resources.
     pub fn into_spec(mut self) -> Result<LocalSpec, Error> {
-        let exposed = each("ExposedPorts", self.exposed_ports.keys(), syntax::port::exposed)?;
+        let exposed = parse_each("ExposedPorts", self.exposed_ports.keys(), syntax::port::exposed)?;
         let (network_mode, networks) = self.networks();
         let host = &self.host_config;
         host.check()?;
@@ -149,6 +150,7 @@ impl NewContainer {
             image: self.image.into(),
             labels: self.labels,
             command: match self.entrypoint.map(Words::into_list) {
+                // In a spec, `[""]` clears the image's entrypoint, whereas `[]` keeps it.
                 Some(words) if words.is_empty() => vec![String::new()],
                 words => words.unwrap_or_default(),
             },
@@ -174,7 +176,7 @@ impl NewContainer {
                 search: host.dns_search,
                 options: host.dns_options,
             },
-            hosts: each("HostConfig.ExtraHosts", &host.extra_hosts, syntax::host::host)?,
+            hosts: parse_each("HostConfig.ExtraHosts", &host.extra_hosts, syntax::host::host)?,
             init: host.init.unwrap_or_default(),
             tty: self.tty,
             open_stdin: self.open_stdin,
@@ -183,7 +185,7 @@ impl NewContainer {
             shm_size_bytes: host.shm_size,
             devices,
             device_cgroup_rules: host.device_cgroup_rules.into_iter().map(Into::into).collect(),
-            // Only services have these.
+            // Only services have the remaining fields.
             stop_delay: None,
             secrets: vec![],
             configs: vec![],
@@ -197,7 +199,7 @@ impl NewContainer {
     fn mounts(&self) -> Result<Vec<Mount>, Error> {
         let mut mounts = self.host_config.all_mounts()?;
         for target in self.volumes.keys() {
-            // Some clients name the targets of their other mounts here too.
+            // `Volumes` lists anonymous volumes, but some clients repeat other mount targets in it.
             if mounts.iter().all(|mount| clean_path(&mount.target) != clean_path(target)) {
                 let mut mount = Mount {
                     kind: MountKind::Volume,
@@ -213,30 +215,31 @@ impl NewContainer {
 
     /// The networks as `swarmctl` has them: a mode, or endpoints with the primary one first.
     fn networks(&self) -> (NetworkMode, Vec<NetworkEndpoint>) {
-        let named = |network: &str| match network {
+        let mode_of = |network: &str| match network {
             "" | "default" => NetworkMode::Bridge,
             network => NetworkMode::new(network),
         };
-        let given = if self.network_disabled { "none" } else { &self.host_config.network_mode };
-        let mode = named(given);
+        let mode_name = if self.network_disabled { "none" } else { &self.host_config.network_mode };
+        let mode = mode_of(mode_name);
         let primary = NetworkEndpoint { network: mode.to_string(), ..NetworkEndpoint::default() };
         let mut networks = vec![];
         for (network, settings) in &self.networking_config.endpoints_config {
-            networks.push(settings.clone().into_endpoint(named(network).to_string()));
+            networks.push(settings.clone().into_endpoint(mode_of(network).to_string()));
         }
         match networks.iter().position(|endpoint| endpoint.network == primary.network) {
-            Some(at) => networks[..=at].rotate_right(1),
+            Some(index) => networks[..=index].rotate_right(1),
             None if mode.is_exclusive() || networks.is_empty() => {
                 networks.insert(0, primary.clone())
             }
-            // As in Docker, the endpoints decide: a copied container can have left the network of
-            // its mode.
+            // The request can copy a container that was disconnected from the network of its mode.
+            // As in Docker, it then only joins the listed endpoints.
             None => {}
         }
         if networks[0].mac_address.is_empty() {
             networks[0].mac_address = self.mac_address.to_ascii_lowercase();
         }
-        if mode.is_exclusive() || mode == NetworkMode::Bridge && networks == [primary.clone()] {
+        let is_plain_bridge = mode == NetworkMode::Bridge && networks == [primary.clone()];
+        if mode.is_exclusive() || is_plain_bridge {
             // With an exclusive mode, the worker rejects the request if further endpoints remain.
             networks.retain(|endpoint| *endpoint != primary);
             return (mode, networks);

@@ -12,7 +12,7 @@ use crate::host_config::{DeviceLimit, HostConfig};
 use crate::is_default;
 
 /// Replaces a stored setting, unless the new value is zero or empty.
-fn set<T: Default + PartialEq>(stored: &mut T, new: T) {
+fn set_unless_zero<T: Default + PartialEq>(stored: &mut T, new: T) {
     if !is_default(&new) {
         *stored = new;
     }
@@ -42,10 +42,10 @@ impl HostConfig {
         if let Some(pids) = self.pids_limit {
             stored.limits.pids = u64::try_from(pids).unwrap_or_default();
         }
-        set(&mut stored.cpu.shares, self.cpu_shares);
-        set(&mut stored.cpu.cpuset_cpus, self.cpuset_cpus.clone());
-        set(&mut stored.cpu.cpuset_mems, self.cpuset_mems.clone());
-        set(&mut stored.block_io.weight, self.blkio_weight);
+        set_unless_zero(&mut stored.cpu.shares, self.cpu_shares);
+        set_unless_zero(&mut stored.cpu.cpuset_cpus, self.cpuset_cpus.clone());
+        set_unless_zero(&mut stored.cpu.cpuset_mems, self.cpuset_mems.clone());
+        set_unless_zero(&mut stored.block_io.weight, self.blkio_weight);
         for (kind, limits) in [
             (BlockIoKind::Weight, &self.blkio_weight_device),
             (BlockIoKind::ReadBytes, &self.blkio_device_read_bps),
@@ -53,9 +53,10 @@ impl HostConfig {
             (BlockIoKind::ReadOperations, &self.blkio_device_read_iops),
             (BlockIoKind::WriteOperations, &self.blkio_device_write_iops),
         ] {
-            let all = &mut stored.block_io.limits;
-            all.retain(|limit| limits.is_empty() || limit.kind != kind);
-            all.extend(limits.iter().cloned().map(|DeviceLimit { path, rate, weight }| {
+            // A list that is not empty replaces all stored limits of its kind.
+            let io_limits = &mut stored.block_io.limits;
+            io_limits.retain(|limit| limits.is_empty() || limit.kind != kind);
+            io_limits.extend(limits.iter().cloned().map(|DeviceLimit { path, rate, weight }| {
                 BlockIoLimit {
                     path,
                     kind,
@@ -66,26 +67,27 @@ impl HostConfig {
         Ok(())
     }
 
-    /// The period of the quota, if the request has one.
+    /// The period of the CPU quota, if the request sets one and does not use `NanoCpus` instead.
     pub fn cpu_period_us(&self) -> Option<u64> {
         (self.nano_cpus == 0 && self.cpu_period != 0).then_some(self.cpu_period)
     }
 
-    /// Completes an update with the period, quota and swap of the container, unless it replaces
-    /// them. Returns the fields of the update that the resources cannot express.
-    pub fn continue_from(&mut self, before: &LocalSpec) -> Requested {
+    /// Fills in the CPU period, CPU quota and unlimited swap of the container where this update
+    /// omits them. Returns the fields that descriptions must repeat, because a spec lacks them.
+    pub fn continue_from(&mut self, stored: &LocalSpec) -> Requested {
         if self.nano_cpus == 0 {
             if self.cpu_period == 0 {
-                self.cpu_period = before.cpu_period_us.unwrap_or_default();
+                self.cpu_period = stored.cpu_period_us.unwrap_or_default();
             } else if self.cpu_quota == 0 {
-                let period = before.cpu_period_us.unwrap_or(CPU_PERIOD_DEFAULT);
-                let quota = cpu_quota_us(before.task.resources.limits.nano_cpus, period);
+                let period = stored.cpu_period_us.unwrap_or(CPU_PERIOD_DEFAULT);
+                let quota = cpu_quota_us(stored.task.resources.limits.nano_cpus, period);
                 self.cpu_quota = i64::try_from(quota).unwrap_or(i64::MAX);
             }
         }
-        // The resources only have unlimited swap together with a limit for the memory.
-        let had_memory_limit = before.task.resources.limits.memory_bytes > 0;
-        if self.memory_swap == 0 && !had_memory_limit && before.requested.contains_key("MemorySwap")
+        // Without a memory limit, a spec cannot store unlimited swap, so only `requested` records
+        // it. It must take effect if this update adds a memory limit.
+        let had_memory_limit = stored.task.resources.limits.memory_bytes > 0;
+        if self.memory_swap == 0 && !had_memory_limit && stored.requested.contains_key("MemorySwap")
         {
             self.memory_swap = -1;
         }
@@ -96,7 +98,7 @@ impl HostConfig {
         requested
     }
 
-    /// The limit of the CPU time, if it has the form of a quota.
+    /// The fields `CpuPeriod` and `CpuQuota`, as far as the request sets them.
     pub(crate) fn requested_quota(&self) -> Requested {
         let mut requested = Requested::new();
         if self.cpu_period != 0 {
@@ -108,7 +110,7 @@ impl HostConfig {
         requested
     }
 
-    /// Shows the resources of a container.
+    /// Fills the resource fields of a description.
     pub(crate) fn add_resources(&mut self, resources: &ResourceRequirements) {
         let ResourceRequirements {
             limits: Limits { nano_cpus, memory_bytes, pids },
@@ -124,8 +126,8 @@ impl HostConfig {
         self.memory_reservation = reservations.memory_bytes;
         // Without a limit of its own, the swap is as large as the memory.
         let swap = swap_bytes.map_or(Some(*memory_bytes), |swap| u64::try_from(swap).ok());
-        let both = swap.and_then(|swap| i64::try_from(memory_bytes.saturating_add(swap)).ok());
-        self.memory_swap = both.unwrap_or(-1);
+        let total = swap.and_then(|swap| i64::try_from(memory_bytes.saturating_add(swap)).ok());
+        self.memory_swap = total.unwrap_or(-1);
         self.memory_swappiness = memory_swappiness.map(Into::into);
         self.cpu_shares = *shares;
         self.cpuset_cpus.clone_from(cpuset_cpus);
@@ -148,7 +150,8 @@ impl HostConfig {
         }
     }
 
-    /// The new limit in billionths of a CPU.
+    /// The new CPU limit in billionths of a CPU, or `None` if the request leaves it unchanged. A
+    /// negative quota removes the limit, which gives 0.
     pub(crate) fn cpu_time(&self) -> Result<Option<u64>, Error> {
         let period = match self.cpu_period {
             0 => CPU_PERIOD_DEFAULT,
@@ -177,12 +180,12 @@ impl HostConfig {
         if (1..MEMORY_LIMIT_MIN).contains(&self.memory) {
             return Err(Error::invalid("Minimum memory limit allowed is 6MB"));
         }
-        set(&mut stored.limits.memory_bytes, self.memory);
-        set(&mut stored.reservations.memory_bytes, self.memory_reservation);
+        set_unless_zero(&mut stored.limits.memory_bytes, self.memory);
+        set_unless_zero(&mut stored.reservations.memory_bytes, self.memory_reservation);
         let memory = i64::try_from(stored.limits.memory_bytes).unwrap_or(i64::MAX);
         match self.memory_swap {
             0 => {}
-            // Without a limit for the memory there is none for the swap.
+            // A negative value means unlimited swap, which is only stored with a memory limit.
             ..0 => stored.swap_bytes = (memory > 0).then_some(-1),
             total if memory > 0 && total >= memory => stored.swap_bytes = Some(total - memory),
             total => {

@@ -15,7 +15,7 @@ use types::{ContainerSpec as StoredSpec, Labels};
 
 use crate::Error;
 use crate::mount::Mount;
-use crate::{is_default, keep, some, texts};
+use crate::{is_default, keep_if_unset, non_default, to_strings};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -54,15 +54,15 @@ pub(crate) struct ContainerSpec {
     stop_grace_period: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
     mounts: Vec<Mount>,
-    #[serde(skip_serializing_if = "is_default", serialize_with = "crate::omitted::flat")]
+    #[serde(skip_serializing_if = "is_default", serialize_with = "crate::omitted::compact")]
     healthcheck: Option<Healthcheck>,
-    /// An address and names.
+    /// Lines of `/etc/hosts`: an address, followed by its names.
     #[serde(skip_serializing_if = "is_default")]
     hosts: Vec<String>,
     #[serde(
         rename = "DNSConfig",
         skip_serializing_if = "is_default",
-        serialize_with = "crate::omitted::flat"
+        serialize_with = "crate::omitted::compact"
     )]
     dns_config: Option<DnsConfig>,
     #[serde(skip_serializing_if = "is_default")]
@@ -85,7 +85,7 @@ pub(crate) struct ContainerSpec {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Privileges {
-    /// Only Windows has one.
+    /// Always `null`, because credential specs only exist on Windows.
     #[serde(skip_deserializing)]
     credential_spec: (),
     #[serde(rename = "SELinuxContext")]
@@ -140,12 +140,12 @@ impl ContainerSpec {
             .enumerate()
             .map(|(index, mount)| mount.into_stored(&format!("Mounts[{index}]")));
         let grace = self.stop_grace_period.map(Duration::from_nanos);
-        // Clients send back the default that `insertDefaults` has added, which must not replace the
-        // tasks.
-        let is_inserted =
+        // Clients read a service with `insertDefaults`, and send the default grace period back in
+        // their update. Storing it would count as a change, and replace the tasks.
+        let is_inserted_default =
             |grace: &Duration| stored.stop_grace_period.is_none() && *grace == STOP_GRACE_DEFAULT;
         let mut privileges = self.privileges.unwrap_or_default().into_stored()?;
-        // Docker's services lack these, so an update keeps them.
+        // Docker's API lacks writable cgroups and named AppArmor profiles, so an update keeps them.
         privileges.writable_cgroups = stored.privileges.writable_cgroups;
         if privileges.apparmor == AppArmorOptions::default() {
             privileges.apparmor.profile = stored.privileges.apparmor.profile;
@@ -161,7 +161,7 @@ impl ContainerSpec {
             user: self.user,
             groups: self.groups,
             stop_signal: self.stop_signal.into(),
-            stop_grace_period: grace.filter(|grace| !is_inserted(grace)),
+            stop_grace_period: grace.filter(|grace| !is_inserted_default(grace)),
             mounts: mounts.collect::<Result<_, _>>()?,
             read_only: self.read_only,
             capability_add: self.capability_add.into_iter().map(Into::into).collect(),
@@ -172,30 +172,29 @@ impl ContainerSpec {
             secrets: secrets.collect::<Result<_, _>>()?,
             configs: configs.collect::<Result<_, _>>()?,
             dns: self.dns_config.unwrap_or_default(),
-            hosts: hosts(&self.hosts)?,
+            hosts: parse_hosts(&self.hosts)?,
             init: self.init.unwrap_or_default(),
             tty: self.tty,
             open_stdin: self.open_stdin,
             sysctls: self.sysctls.into_iter().map(|(name, value)| (name.into(), value)).collect(),
             oom_score_adj: self.oom_score_adj,
-            // Docker's services lack these, so an update keeps them.
+            // Docker's services lack the remaining fields, so an update keeps them.
             stop_delay: stored.stop_delay,
             shm_size_bytes: stored.shm_size_bytes,
             devices: stored.devices,
             device_cgroup_rules: stored.device_cgroup_rules,
         };
         for mount in &mut spec.mounts {
-            let mut before = stored.mounts.iter();
-            if let Some(before) = before.find(|before| before.target == mount.target) {
-                keep(&mut mount.bind.relabel, before.bind.relabel);
+            if let Some(old) = stored.mounts.iter().find(|old| old.target == mount.target) {
+                keep_if_unset(&mut mount.bind.relabel, old.bind.relabel);
             }
         }
         Ok(())
     }
 }
 
-/// Splits lines of `/etc/hosts`: each of our entries has one name.
-fn hosts(lines: &[String]) -> Result<Vec<HostAlias>, Error> {
+/// Parses lines of `/etc/hosts` into one entry for each name.
+fn parse_hosts(lines: &[String]) -> Result<Vec<HostAlias>, Error> {
     let entries: Result<_, _> = lines
         .iter()
         .flat_map(|line| {
@@ -228,19 +227,20 @@ impl From<&StoredPrivileges> for Privileges {
     fn from(privileges: &StoredPrivileges) -> Self {
         Self {
             credential_spec: (),
-            selinux: some(privileges.selinux.clone()),
-            seccomp: some(Seccomp {
+            selinux: non_default(privileges.selinux.clone()),
+            seccomp: non_default(Seccomp {
                 mode: privileges.seccomp.mode,
                 profile: STANDARD.encode(&privileges.seccomp.profile),
             }),
-            apparmor: some(privileges.apparmor.clone()),
+            apparmor: non_default(privileges.apparmor.clone()),
             no_new_privileges: privileges.no_new_privileges,
         }
     }
 }
 
-/// The target of a reference without a file: an environment variable that the service already has.
-fn target<'a>(
+/// The target of a secret or config. Docker's API cannot express an environment variable as a
+/// target, so a reference without a file keeps the variable among its `stored` targets.
+fn reference_target<'a>(
     file: Option<FileTarget>,
     mut stored: impl Iterator<Item = &'a ReferenceTarget>,
 ) -> Result<ReferenceTarget, Error> {
@@ -257,7 +257,7 @@ fn target<'a>(
     }
 }
 
-fn file(target: &ReferenceTarget) -> Option<FileTarget> {
+fn file_target(target: &ReferenceTarget) -> Option<FileTarget> {
     match target {
         ReferenceTarget::File(file) => Some(file.clone()),
         ReferenceTarget::Env(_) => None,
@@ -265,18 +265,18 @@ fn file(target: &ReferenceTarget) -> Option<FileTarget> {
 }
 
 impl Secret {
-    /// Converts the reference. It keeps the version that the service uses.
+    /// Converts the reference. If the service already uses the secret, it keeps its version.
     fn resolve(self, stored: &[SecretReference]) -> Result<SecretReference, Error> {
         let id = self
             .secret_id
             .parse()
             .map_err(|_| Error::NotFound(format!("secret not found: {}", self.secret_name)))?;
-        let before: Vec<_> = stored.iter().filter(|before| before.secret_id == id).collect();
+        let existing: Vec<_> = stored.iter().filter(|old| old.secret_id == id).collect();
         Ok(SecretReference {
             secret_id: id,
             secret_name: self.secret_name,
-            version: before.first().map_or(0, |before| before.version),
-            target: target(self.file, before.iter().map(|before| &before.target))?,
+            version: existing.first().map_or(0, |old| old.version),
+            target: reference_target(self.file, existing.iter().map(|old| &old.target))?,
         })
     }
 }
@@ -288,12 +288,12 @@ impl Config {
             .config_id
             .parse()
             .map_err(|_| Error::NotFound(format!("config not found: {}", self.config_name)))?;
-        let before: Vec<_> = stored.iter().filter(|before| before.config_id == id).collect();
+        let existing: Vec<_> = stored.iter().filter(|old| old.config_id == id).collect();
         Ok(ConfigReference {
             config_id: id,
             config_name: self.config_name,
-            version: before.first().map_or(0, |before| before.version),
-            target: target(self.file, before.iter().map(|before| &before.target))?,
+            version: existing.first().map_or(0, |old| old.version),
+            target: reference_target(self.file, existing.iter().map(|old| &old.target))?,
         })
     }
 }
@@ -301,7 +301,7 @@ impl Config {
 impl From<&SecretReference> for Secret {
     fn from(secret: &SecretReference) -> Self {
         Self {
-            file: file(&secret.target),
+            file: file_target(&secret.target),
             secret_id: secret.secret_id.to_string(),
             secret_name: secret.secret_name.clone(),
         }
@@ -311,7 +311,7 @@ impl From<&SecretReference> for Secret {
 impl From<&ConfigReference> for Config {
     fn from(config: &ConfigReference) -> Self {
         Self {
-            file: file(&config.target),
+            file: file_target(&config.target),
             config_id: config.config_id.to_string(),
             config_name: config.config_name.clone(),
         }
@@ -366,7 +366,7 @@ impl From<&StoredSpec> for ContainerSpec {
             dir: dir.to_string(),
             user,
             groups,
-            privileges: some(Privileges::from(&privileges)),
+            privileges: non_default(Privileges::from(&privileges)),
             init: init.then_some(true),
             stop_signal: stop_signal.to_string(),
             tty,
@@ -375,14 +375,14 @@ impl From<&StoredSpec> for ContainerSpec {
             stop_grace_period: stop_grace_period.map(nanos),
             mounts: mounts.iter().map(Into::into).collect(),
             healthcheck,
-            hosts: texts(hosts),
-            dns_config: some(dns),
+            hosts: to_strings(hosts),
+            dns_config: non_default(dns),
             secrets: secrets.iter().map(Into::into).collect(),
             configs: configs.iter().map(Into::into).collect(),
             isolation: "default".to_owned(),
             sysctls: sysctls.collect(),
-            capability_add: texts(capability_add),
-            capability_drop: texts(capability_drop),
+            capability_add: to_strings(capability_add),
+            capability_drop: to_strings(capability_drop),
             ulimits,
             oom_score_adj,
         }

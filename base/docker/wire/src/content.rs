@@ -9,9 +9,10 @@ use types::{Labels, Meta};
 use crate::Error;
 use crate::is_default;
 
-/// The language of templates.
+/// The only templating driver: Go templates.
 const TEMPLATING: &str = "golang";
 
+/// A secret or a config in an answer.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Object {
@@ -27,7 +28,7 @@ pub struct Object {
 pub struct Spec {
     name: String,
     labels: Labels,
-    /// In base64. Answers only contain that of configs.
+    /// The content in base64. Answers contain it for configs, but never for secrets.
     #[serde(skip_serializing_if = "is_default")]
     data: String,
     #[serde(skip_serializing_if = "is_default")]
@@ -37,7 +38,7 @@ pub struct Spec {
 }
 
 impl Object {
-    /// `data` is the newest content of a config.
+    /// Describes the object. `data` is the newest content of a config, and empty for a secret.
     pub fn new<Id: ToString>(content: &Content<Id>, data: &[u8]) -> Self {
         let spec = &content.spec;
         Self {
@@ -57,7 +58,7 @@ impl Object {
 }
 
 impl Spec {
-    /// The settings and the content, if there is one.
+    /// Returns the settings, and the decoded data unless it is empty.
     pub fn into_parts(self) -> Result<(ContentSpec, Option<Vec<u8>>), Error> {
         let templating = self.templating.unwrap_or_default();
         if !matches!(templating.name.as_str(), "" | TEMPLATING) {

@@ -1,4 +1,4 @@
-//! The health in the description of a container.
+//! The health status and the results of health checks in the description of a container.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use types::Labels;
 use types::container_spec::Device;
 
-pub(crate) use request::each;
+pub(crate) use request::parse_each;
 
 use crate::mount::{self, Mount};
 use crate::{is_default, null_if_empty};
@@ -87,7 +87,7 @@ pub struct HostConfig {
     #[serde(serialize_with = "null_if_empty")]
     pub device_cgroup_rules: Vec<String>,
     pub memory_reservation: u64,
-    /// Limit of memory and swap together. -1 means no limit, as in the fields below.
+    /// Limit of memory and swap together, in bytes. -1 means no limit.
     pub memory_swap: i64,
     pub memory_swappiness: Option<i64>,
     /// Never true in answers: the daemon discards it.
@@ -103,7 +103,8 @@ pub struct HostConfig {
     #[serde(skip_serializing_if = "is_default")]
     pub init: Option<bool>,
 
-    // Only requests have the following fields. Descriptions take them from the request.
+    // The following fields are only read from requests. Descriptions show them through
+    // `ContainerDocument::requested`.
     #[serde(skip_serializing)]
     pub volume_driver: String,
     /// Rows and columns.
@@ -167,15 +168,16 @@ pub struct Ulimit {
     pub soft: i64,
 }
 
+/// A request for GPUs or CDI devices, as from `--gpus`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DeviceRequest {
     driver: String,
-    /// -1 for all.
+    /// The number of devices, or -1 for all.
     count: i64,
     #[serde(rename = "DeviceIDs", serialize_with = "null_if_empty")]
     ids: Vec<String>,
-    // Only descriptions show these.
+    // The following fields have no effect, but descriptions repeat them.
     capabilities: Option<Vec<Vec<String>>>,
     options: Option<Labels>,
 }

@@ -1,6 +1,6 @@
 //! The description of a container in the format of Docker's API: `GET /containers/{id}/json`.
 //!
-//! Fields without a value here have the value with which Docker means "not set".
+//! Fields that do not apply to a container have the value with which Docker means "not set".
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ pub struct ContainerDocument {
     pub resolv_conf_path: String,
     pub hostname_path: String,
     pub hosts_path: String,
-    /// Always empty, because only `swarmctl logs` reads the files.
+    /// Always empty, because log files are only read through the daemon.
     pub log_path: String,
     /// Name with a leading `/`.
     pub name: String,
@@ -61,7 +61,7 @@ pub struct ContainerDocument {
     pub mounts: Vec<MountPoint>,
     pub config: Config,
     pub network_settings: NetworkSettings,
-    /// [`Self::to_json`] shows these fields instead of those that follow from the spec.
+    /// Fields as the client wrote them. [`Self::to_json`] prefers them to those from the spec.
     #[serde(skip)]
     pub requested: Requested,
 }
@@ -76,7 +76,7 @@ pub struct State {
     #[serde(rename = "OOMKilled")]
     pub oom_killed: bool,
     pub dead: bool,
-    /// On the host; 0 unless it is running.
+    /// The process ID on the host; 0 unless the container is running.
     pub pid: i32,
     pub exit_code: i32,
     pub error: String,
@@ -120,7 +120,7 @@ pub struct Config {
     pub cmd: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub healthcheck: Option<Healthcheck>,
-    /// As requested.
+    /// The image reference as the user wrote it.
     pub image: String,
     pub volumes: Option<BTreeMap<String, Empty>>,
     pub working_dir: String,
@@ -158,12 +158,12 @@ pub struct MountPoint {
 pub struct NetworkSettings {
     #[serde(rename = "SandboxID")]
     pub sandbox_id: String,
-    /// Path of the network namespace; empty unless it is running.
+    /// Path of the network namespace; empty unless the container is running.
     pub sandbox_key: String,
     pub ports: PortMap,
     #[serde(flatten)]
     pub bridge: Addresses,
-    /// By name.
+    /// The endpoints by network name.
     pub networks: BTreeMap<String, EndpointSettings>,
 }
 

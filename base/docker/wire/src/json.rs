@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 /// A JSON value does not have the expected type.
 #[derive(Debug)]
 pub struct Mismatch {
-    /// From the innermost to the outermost.
+    /// The field names and list indexes that lead to the value, innermost first.
     path: Vec<String>,
     problem: String,
 }
@@ -52,15 +52,14 @@ pub fn convert<T: DeserializeOwned>(value: Value) -> Result<T, Mismatch> {
     T::deserialize(GoValue(value))
 }
 
-/// Finds a field in any case.
+/// Finds a field case-insensitively, and prefers an exact match.
 pub fn get<'a>(object: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
-    let other = || {
-        let mut all = object.iter();
-        all.find_map(|(key, value)| key.eq_ignore_ascii_case(name).then_some(value))
-    };
-    object.get(name).or_else(other)
+    let ignoring_case =
+        || object.iter().find_map(|(key, value)| key.eq_ignore_ascii_case(name).then_some(value));
+    object.get(name).or_else(ignoring_case)
 }
 
+/// A deserializer with the lenient rules of Go's `encoding/json`.
 struct GoValue(Value);
 
 impl<'de> Deserializer<'de> for GoValue {
@@ -197,8 +196,8 @@ impl Entries {
         Self { entries: entries.into_iter(), fields, current: None }
     }
 
-    /// The name of a field in the struct.
-    fn name(&self, key: String) -> String {
+    /// The struct's spelling of a key, or the key itself if no field matches it.
+    fn field_name(&self, key: String) -> String {
         let mut fields = self.fields.iter();
         let field = fields.find(|field| field.eq_ignore_ascii_case(&key));
         field.map_or(key, |field| (*field).to_owned())
@@ -213,13 +212,14 @@ impl<'de> MapAccess<'de> for Entries {
         seed: K,
     ) -> Result<Option<K::Value>, Mismatch> {
         let is_struct = !self.fields.is_empty();
-        // Both mean the default of a field, also of an enum.
+        // A struct field that is `null` or `""` is skipped, so that it gets its default, even if it
+        // is an enum.
         let is_unset = |value: &Value| value.is_null() || value.as_str() == Some("");
         let next = self.entries.find(|(_, value)| !is_struct || !is_unset(value));
         let Some((key, value)) = next else {
             return Ok(None);
         };
-        let key = self.name(key);
+        let key = self.field_name(key);
         self.current = Some((key.clone(), value));
         let key: StringDeserializer<Mismatch> = key.into_deserializer();
         seed.deserialize(key).map(Some)
@@ -324,7 +324,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_field() {
-        for (value, words) in [
+        for (value, expected) in [
             (json!({"Name": 1}), "Name: invalid type: integer `1`"),
             (json!({"inner": {"command": ["a", 2]}}), "Inner.Command.[1]: "),
             (json!({"Labels": ["a"]}), "Labels: invalid type: sequence"),
@@ -332,7 +332,7 @@ mod tests {
             (json!([1]), "invalid type"),
         ] {
             let problem = convert::<Spec>(value).unwrap_err().to_string();
-            assert!(problem.contains(words), "{problem}");
+            assert!(problem.contains(expected), "{problem}");
         }
     }
 }

@@ -29,7 +29,7 @@ pub mod volume;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use types::Timestamp;
 
-/// Docker's form of a time that is not set.
+/// Go's zero time, which Docker shows for a time that is not set.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// A request cannot be converted.
@@ -37,7 +37,7 @@ const NEVER: &str = "0001-01-01T00:00:00Z";
 pub enum Error {
     #[error("{0}")]
     Invalid(String),
-    /// It refers to something that cannot exist.
+    /// The request refers to an object or a driver that cannot exist.
     #[error("{0}")]
     NotFound(String),
 }
@@ -59,7 +59,7 @@ pub struct Empty {}
 
 pub use types::is_default;
 
-/// A time, also one that is not set.
+/// Serializes a time, and an unset one as Go's zero time.
 pub fn time<S: Serializer>(at: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
     if at.is_set() { serializer.collect_str(at) } else { serializer.serialize_str(NEVER) }
 }
@@ -72,7 +72,7 @@ fn read_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D:
     }
 }
 
-/// An empty list as `null`.
+/// Serializes a list, and an empty one as `null`, as Go does for a nil slice.
 pub fn null_if_empty<T: Serialize, S: Serializer>(
     list: &[T],
     serializer: S,
@@ -80,17 +80,18 @@ pub fn null_if_empty<T: Serialize, S: Serializer>(
     if list.is_empty() { serializer.serialize_none() } else { serializer.collect_seq(list) }
 }
 
-/// `None` for a value without settings.
-fn some<T: Default + PartialEq>(value: T) -> Option<T> {
+/// Returns `None` if the value equals the default of its type.
+fn non_default<T: Default + PartialEq>(value: T) -> Option<T> {
     (!is_default(&value)).then_some(value)
 }
 
-fn texts(values: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
+fn to_strings(values: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
     values.into_iter().map(|value| value.to_string()).collect()
 }
 
-/// Keeps a setting that Docker's clients do not know, because their updates never contain it.
-fn keep<T: Default + PartialEq>(new: &mut T, stored: T) {
+/// Keeps the stored value of a setting that an update leaves unset. This is for settings that
+/// Docker's clients do not know, and so would reset with every update.
+fn keep_if_unset<T: Default + PartialEq>(new: &mut T, stored: T) {
     if is_default(new) {
         *new = stored;
     }

@@ -8,7 +8,7 @@ use types::container_spec::{
 use types::volume::{ImageOptions, VolumeOptions};
 
 use crate::Error;
-use crate::{is_default, some};
+use crate::{is_default, non_default};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -46,7 +46,7 @@ struct BindOptions {
     read_only_non_recursive: bool,
     #[serde(skip_serializing_if = "is_default")]
     read_only_force_recursive: bool,
-    /// Not a field of Docker: only the description of a container has it.
+    /// Docker lacks this field. It is read because clients copy it from a container's description.
     #[serde(skip_serializing)]
     relabel: Relabel,
 }
@@ -58,13 +58,13 @@ struct TmpfsOptions {
     size_bytes: u64,
     #[serde(skip_serializing_if = "is_default")]
     mode: u32,
-    /// Each is a name, and its value if it has one.
+    /// Each option is `[NAME]` or `[NAME, VALUE]`.
     #[serde(skip_serializing_if = "is_default")]
     options: Vec<Vec<String>>,
 }
 
 impl Mount {
-    /// Converts the mount at `field`.
+    /// Converts the mount. Error messages call it `field`.
     pub(crate) fn into_stored(self, field: &str) -> Result<StoredMount, Error> {
         let kind = match self.kind.as_str() {
             "bind" => MountKind::Bind,
@@ -81,6 +81,7 @@ impl Mount {
             match option.iter().map(String::as_str).collect::<Vec<_>>()[..] {
                 ["exec"] => is_executable = true,
                 ["noexec"] => is_executable = false,
+                // This is the default, and only `ReadOnly` changes it.
                 ["rw"] => {}
                 _ => syntax::tmpfs::add_option(&mut tmpfs_options, &option.join("=")).map_err(
                     |problem| Error::field(&format!("{field}.TmpfsOptions.Options"), problem),
@@ -120,15 +121,15 @@ impl From<&StoredMount> for Mount {
     fn from(mount: &StoredMount) -> Self {
         let recursive = mount.bind.recursive;
         let bind = BindOptions {
-            propagation: some(mount.bind.propagation),
+            propagation: non_default(mount.bind.propagation),
             non_recursive: recursive == BindRecursive::Disabled,
             create_mountpoint: mount.bind.create_mountpoint,
             read_only_non_recursive: recursive == BindRecursive::Writable,
             read_only_force_recursive: recursive == BindRecursive::Readonly,
             relabel: mount.bind.relabel,
         };
-        let further = mount.tmpfs_options.iter().map(String::as_str);
-        let options = mount.tmpfs_exec.then_some("exec").into_iter().chain(further);
+        let other_options = mount.tmpfs_options.iter().map(String::as_str);
+        let options = mount.tmpfs_exec.then_some("exec").into_iter().chain(other_options);
         let tmpfs = TmpfsOptions {
             size_bytes: mount.tmpfs_size_bytes,
             mode: mount.tmpfs_mode,
@@ -142,16 +143,16 @@ impl From<&StoredMount> for Mount {
             target: mount.target.to_string(),
             read_only: mount.read_only,
             consistency: String::new(),
-            bind_options: some(bind),
-            volume_options: some(mount.volume.clone()),
-            image_options: some(mount.image.clone()),
-            tmpfs_options: some(tmpfs),
+            bind_options: non_default(bind),
+            volume_options: non_default(mount.volume.clone()),
+            image_options: non_default(mount.image.clone()),
+            tmpfs_options: non_default(tmpfs),
         }
     }
 }
 
-/// Shows the mounts of a container with the fields of requests, and with those that
-/// `swarmctl service inspect` has.
+/// Serializes each mount with Docker's fields, merged with those of the stored mount, which
+/// `swarmctl service inspect` shows too.
 pub(crate) fn with_stored_fields<S: Serializer>(
     mounts: &[Mount],
     serializer: S,
@@ -165,13 +166,14 @@ pub(crate) fn with_stored_fields<S: Serializer>(
     serializer.collect_seq(shown)
 }
 
-fn merge(value: &mut Value, more: Value) {
-    match (value, more) {
-        (Value::Object(fields), Value::Object(more)) => {
-            for (name, more) in more {
-                merge(fields.entry(name).or_insert(Value::Null), more);
+/// Merges objects recursively. For other values, `overrides` wins.
+fn merge(value: &mut Value, overrides: Value) {
+    match (value, overrides) {
+        (Value::Object(fields), Value::Object(overrides)) => {
+            for (name, overrides) in overrides {
+                merge(fields.entry(name).or_insert(Value::Null), overrides);
             }
         }
-        (value, more) => *value = more,
+        (value, overrides) => *value = overrides,
     }
 }

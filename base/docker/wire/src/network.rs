@@ -1,4 +1,4 @@
-//! Networks.
+//! Networks in Docker's API: descriptions, the create request, and their form in tasks.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use types::network::{AddressPool, NetworkDriver};
 use types::{Labels, Meta, Network as StoredNetwork, NetworkSpec, Timestamp};
 
 use crate::Error;
-use crate::{is_default, some, time};
+use crate::{is_default, non_default, time};
 
 mod endpoint;
 
@@ -47,7 +47,7 @@ pub struct Network {
     pub peers: Option<Vec<Peer>>,
     #[serde(skip_serializing_if = "is_default")]
     pub services: BTreeMap<String, Service>,
-    /// The reason why it has no addresses. Only `swarmctl` shows it.
+    /// The reason why the network has no addresses. Only `swarmctl` shows it.
     #[serde(skip_serializing_if = "is_default")]
     pub problem: String,
 }
@@ -70,7 +70,8 @@ pub struct Pool {
     pub gateway: String,
     #[serde(skip_serializing_if = "is_default")]
     pub auxiliary_addresses: BTreeMap<String, String>,
-    // Only `swarmctl` shows the following fields, for allocated subnets.
+    // Only `swarmctl` shows the following fields of an allocated subnet: its VXLAN ID, and the
+    // numbers of all and of free addresses.
     #[serde(rename = "VNI", skip_deserializing, skip_serializing_if = "is_default")]
     pub vni: Option<u32>,
     #[serde(skip_deserializing, skip_serializing_if = "is_default")]
@@ -134,7 +135,7 @@ pub struct ServiceTask {
 }
 
 impl Network {
-    /// A network of the cluster, or one of this machine.
+    /// Describes a network of the cluster or, if `is_local`, a network of this machine.
     pub fn new(network: &StoredNetwork, is_local: bool) -> Self {
         let spec = &network.spec;
         let pools = if network.subnets.is_empty() {
@@ -159,7 +160,7 @@ impl Network {
             driver: driver_name(spec.driver),
             ipv4: spec.ipv4,
             ipv6: spec.ipv6,
-            ipam: Ipam { driver: "default".to_owned(), options: None, config: some(pools) },
+            ipam: Ipam { driver: "default".to_owned(), options: None, config: non_default(pools) },
             internal: spec.internal,
             attachable: spec.attachable,
             ingress: spec.ingress,
@@ -175,7 +176,7 @@ impl Network {
     }
 }
 
-/// Docker's name of a driver: that of the network `none` is `null`.
+/// Docker's name of a driver. Docker calls the driver of the network `none` "null".
 pub fn driver_name(driver: NetworkDriver) -> &'static str {
     match driver {
         NetworkDriver::Overlay => "overlay",
@@ -297,7 +298,8 @@ impl NewNetwork {
         }
         let mut options = self.options;
         let encrypted = options.contains_key(ENCRYPTED);
-        // A value has no effect, but clients compare it with the answer.
+        // The spec has a field for encryption. The option only stays if it has a value, which has
+        // no effect, but which clients compare with the answer.
         options.retain(|key, value| key != ENCRYPTED || !value.is_empty());
         let pools =
             ipam.config.unwrap_or_default().into_iter().filter(|pool| *pool != Pool::default());
@@ -370,7 +372,8 @@ struct AttachedIpam {
 
 impl From<&StoredNetwork> for AttachedNetwork {
     fn from(network: &StoredNetwork) -> Self {
-        let wire = Network::new(network, false);
+        let is_local = false;
+        let wire = Network::new(network, is_local);
         let driver = |options| DriverState { name: wire.driver.to_owned(), options };
         Self {
             id: network.id.to_string(),
@@ -405,14 +408,16 @@ mod tests {
         for value in ["", "true"] {
             let body = json!({"Driver": "overlay", "Options": {"encrypted": value}});
             let new: NewNetwork = crate::json::convert(body).unwrap();
+            let (spec, _is_global) = new.into_spec().unwrap();
             let network = StoredNetwork {
                 id: types::NetworkId::MAX,
                 meta: Meta::default(),
-                spec: new.into_spec().unwrap().0,
+                spec,
                 subnets: vec![],
             };
             assert!(network.spec.encrypted);
-            assert_eq!(Network::new(&network, false).options[ENCRYPTED], value);
+            let is_local = false;
+            assert_eq!(Network::new(&network, is_local).options[ENCRYPTED], value);
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::Error;
 use crate::is_default;
 use crate::swarm::TlsInfo;
 
-/// The parts of the daemon, by Docker's types of plugins.
+/// The built-in drivers, which Docker lists as plugins, by plugin type.
 const PLUGINS: [(&str, &[&str]); 3] = [
     ("Log", &["journald", "json-file", "local", "none", "syslog"]),
     ("Network", &["bridge", "host", "ipvlan", "macvlan", "null", "overlay"]),
@@ -96,7 +96,7 @@ struct ManagerStatus {
 }
 
 impl Node {
-    pub fn new(node: &types::Node, leader: bool, is_reachable: bool, tls: TlsInfo) -> Self {
+    pub fn new(node: &types::Node, is_leader: bool, is_reachable: bool, tls: TlsInfo) -> Self {
         let description = node.description.clone().unwrap_or_default();
         let plugins =
             PLUGINS.iter().flat_map(|(kind, names)| names.iter().map(|name| Plugin { kind, name }));
@@ -130,7 +130,7 @@ impl Node {
                 addr: status.addr.map_or_else(String::new, |addr| addr.to_string()),
             },
             manager_status: node.manager_status.as_ref().map(|manager| ManagerStatus {
-                leader,
+                leader: is_leader,
                 reachability: if is_reachable { "reachable" } else { "unreachable" },
                 addr: manager.addr.clone(),
             }),

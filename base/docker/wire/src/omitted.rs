@@ -1,5 +1,5 @@
-//! Leaves out the fields without a value that Docker leaves out, where the types of specs have all
-//! fields.
+//! Serializers that omit blank fields, like `omitempty` in Docker's Go types. The types of the
+//! crate `types` serialize all their fields.
 //!
 //! Clients compare such objects with their requests, and take each additional field for a change.
 
@@ -31,8 +31,8 @@ pub(crate) fn omit_blank(value: &mut Value, pointer: &str, kept: &[&str]) {
     }
 }
 
-/// An object without its blank fields.
-pub(crate) fn flat<T: Serialize, S: Serializer>(
+/// Serializes an object without its blank top-level fields.
+pub(crate) fn compact<T: Serialize, S: Serializer>(
     object: &T,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
@@ -59,6 +59,7 @@ pub(crate) fn resources<S: Serializer>(
     for part in ["/Limits", "/Reservations", "/CPU", "/BlockIO"] {
         omit_blank(&mut shown, part, &[]);
     }
+    // For these two fields, zero is a setting that differs from the default.
     omit_blank(&mut shown, "", &["SwapBytes", "MemorySwappiness"]);
     shown.serialize(serializer)
 }
@@ -69,7 +70,7 @@ pub(crate) fn update_config<S: Serializer>(
 ) -> Result<S::Ok, S::Error> {
     let mut shown = json!(config);
     if let Some(config) = config {
-        // Widening the number would turn 0.1 into 0.10000000149.
+        // serde_json widens the `f32` to `f64`, which would turn 0.1 into 0.10000000149.
         let ratio = config.max_failure_ratio.to_string().parse();
         shown["MaxFailureRatio"] = ratio.map_or_else(|_| json!(0), Value::Number);
     }
@@ -95,7 +96,8 @@ pub(crate) fn endpoint<T: Serialize, S: Serializer>(
     short_endpoint(endpoint).serialize(serializer)
 }
 
-/// The endpoint of a service, or its spec.
+/// The endpoint of a service, or its spec, without blank fields. The default `Affinity` is omitted
+/// too, because Docker lacks that field.
 pub(crate) fn short_endpoint(endpoint: &impl Serialize) -> Value {
     let mut shown = json!(endpoint);
     for pointer in ["/Spec", ""] {

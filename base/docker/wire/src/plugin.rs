@@ -9,11 +9,11 @@ use types::filter::Filters;
 
 pub use settings::Settings;
 
-/// The keys of the filters of a list.
+/// The filters that a list of plugins accepts.
 pub const FILTER_KEYS: &[&str] = &["capability", "enabled"];
 
 const VOLUME_DRIVER: &str = "docker.volumedriver/1.0";
-/// Maximum length of the name of a socket in bytes. Its whole path must fit into 108.
+/// Maximum length of the name of a socket. The path of a Unix socket must fit into 108 bytes.
 const SOCKET_BYTES_MAX: usize = 64;
 
 /// An installed plugin.
@@ -59,7 +59,7 @@ pub struct Config {
     pub work_dir: String,
 }
 
-/// A variable, or the arguments.
+/// An environment variable of a plugin, or its command-line arguments.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Setting<T: Default> {
@@ -127,6 +127,7 @@ pub struct Privilege {
 }
 
 impl Privilege {
+    /// Whether one of the `granted` privileges has this name and all of these values.
     pub fn is_among(&self, granted: &[Self]) -> bool {
         let covers = |other: &Self| self.value.iter().all(|value| other.value.contains(value));
         granted.iter().any(|privilege| privilege.name == self.name && covers(privilege))
@@ -187,7 +188,7 @@ impl Config {
                  the plugin mounts volumes"
             ));
         }
-        // Such characters could hide a privilege in the question to the user.
+        // Control characters could hide a privilege in the prompt in which the user grants it.
         for Privilege { name, value, .. } in self.privileges() {
             if let Some(text) = value.iter().find(|text| escape::value(text) != **text) {
                 return Err(format!(
@@ -200,22 +201,22 @@ impl Config {
 
     /// The privileges, with Docker's names.
     pub fn privileges(&self) -> Vec<Privilege> {
-        let mut all = vec![];
+        let mut privileges = vec![];
         let mut add = |name: &str, description: &str, value: Vec<String>| {
             if !value.is_empty() {
-                all.push(Privilege {
+                privileges.push(Privilege {
                     name: name.to_owned(),
                     description: description.to_owned(),
                     value,
                 });
             }
         };
-        let when = |is_set: bool, value: &str| Vec::from_iter(is_set.then(|| value.to_owned()));
-        let network = when(self.has_host_network(), "host");
+        let only_if = |is_set: bool, value: &str| Vec::from_iter(is_set.then(|| value.to_owned()));
+        let network = only_if(self.has_host_network(), "host");
         add("network", "the network of the node", network);
-        let ipc = when(self.ipc_host, "true");
+        let ipc = only_if(self.ipc_host, "true");
         add("host ipc namespace", "shared memory of the node", ipc);
-        let pid = when(self.pid_host, "true");
+        let pid = only_if(self.pid_host, "true");
         add("host pid namespace", "the processes of the node", pid);
         for mount in &self.mounts {
             let source = Vec::from_iter(mount.source.clone());
@@ -225,11 +226,11 @@ impl Config {
             let path = Vec::from_iter(device.path.clone());
             add("device", "a device of the node", path);
         }
-        let devices = when(self.linux.allow_all_devices, "true");
+        let devices = only_if(self.linux.allow_all_devices, "true");
         add("allow-all-devices", "all devices of the node", devices);
         let capabilities = self.linux.capabilities.clone();
         add("capabilities", "additional capabilities", capabilities);
-        all
+        privileges
     }
 
     /// Whether the plugin uses the network of the node. With any other type than `host`, it only

@@ -1,4 +1,4 @@
-//! Services.
+//! Services in Docker's API, and the conversions of their specs.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use types::{Labels, Meta, ServiceId, ServiceSpec as StoredSpec, Timestamp};
 
 use self::spelling::Defaults;
 use crate::task_spec::{Network, TaskSpec};
-use crate::{Empty, Error, is_default, keep};
+use crate::{Empty, Error, is_default, keep_if_unset};
 
 mod spelling;
 
@@ -26,12 +26,12 @@ pub struct ServiceSpec {
     rollback_config: Option<UpdateConfig>,
     #[serde(skip_serializing_if = "is_default", serialize_with = "crate::omitted::endpoint")]
     endpoint_spec: Option<EndpointSpec>,
-    /// The place of `TaskTemplate.Networks` in old clients.
+    /// Old clients send the networks here instead of in `TaskTemplate.Networks`.
     #[serde(skip_serializing)]
     networks: Vec<Network>,
 }
 
-/// One of the fields is set.
+/// The mode of a service. At most one of the fields may be set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Mode {
@@ -106,6 +106,7 @@ impl Service {
         let previous = service.previous_spec.as_ref();
         let spec = spelling::shown(&service.spec, Defaults::Omitted);
         let mut endpoint = crate::omitted::short_endpoint(&service.endpoint);
+        // If the client has sent no endpoint spec, its copy in the endpoint is empty too.
         if spec.get("EndpointSpec").is_none() {
             endpoint["Spec"] = json!({});
         }
@@ -121,7 +122,7 @@ impl Service {
         }
     }
 
-    /// The service with the settings that its client has left out.
+    /// The answer to `insertDefaults`: it has the defaults of the settings that the client omitted.
     pub fn with_defaults(service: &types::Service) -> Self {
         Self {
             spec: spelling::shown(&service.spec, Defaults::Inserted),
@@ -155,15 +156,16 @@ impl ServiceSpec {
         spec.rollback_config = self.rollback_config.unwrap_or_default();
         let stored = std::mem::take(&mut spec.endpoint);
         spec.endpoint = self.endpoint_spec.unwrap_or_default();
-        keep(&mut spec.endpoint.affinity, stored.affinity);
+        // Docker's API lacks the affinity and three settings of ports, so an update keeps them.
+        keep_if_unset(&mut spec.endpoint.affinity, stored.affinity);
         for port in &mut spec.endpoint.ports {
-            let is_same = |before: &&PublishedPort| {
-                before.target_port == port.target_port && before.protocol == port.protocol
+            let is_same = |old: &&PublishedPort| {
+                old.target_port == port.target_port && old.protocol == port.protocol
             };
-            if let Some(before) = stored.ports.iter().find(is_same) {
-                keep(&mut port.host_ip, before.host_ip);
-                keep(&mut port.interface, before.interface.clone());
-                keep(&mut port.prefer_local, before.prefer_local);
+            if let Some(old) = stored.ports.iter().find(is_same) {
+                keep_if_unset(&mut port.host_ip, old.host_ip);
+                keep_if_unset(&mut port.interface, old.interface.clone());
+                keep_if_unset(&mut port.prefer_local, old.prefer_local);
             }
         }
         Ok(())
@@ -238,7 +240,7 @@ mod tests {
 
     use super::*;
 
-    fn spec(value: Value) -> Result<ServiceSpec, Error> {
+    fn decode(value: Value) -> Result<ServiceSpec, Error> {
         crate::json::convert(value).map_err(|error| Error::invalid(error.to_string()))
     }
 
@@ -254,7 +256,7 @@ mod tests {
         task.placement.constraints = vec!["node.role==worker".into()];
         let answer = serde_json::to_value(ServiceSpec::from(&stored)).unwrap();
         let mut updated = stored.clone();
-        spec(answer).unwrap().apply(&mut updated).unwrap();
+        decode(answer).unwrap().apply(&mut updated).unwrap();
         assert_eq!(updated, stored);
     }
 
@@ -272,22 +274,22 @@ mod tests {
             "Networks": [{"Target": "front"}],
             "EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]},
         });
-        spec(request).unwrap().apply(&mut stored).unwrap();
+        decode(request).unwrap().apply(&mut stored).unwrap();
         assert_eq!(stored.mode, ServiceMode::Replicated { replicas: 1 });
         assert_eq!(stored.task.container.hosts.len(), 2);
         assert_eq!(stored.task.restart_policy.max_attempts, 3);
         assert_eq!(stored.task.networks[0].target.to_string(), "front");
         assert_eq!(stored.endpoint.ports[0].published_port, 8080);
 
-        let two = json!({"Mode": {"Global": {}, "Replicated": {}}, "TaskTemplate": {"ContainerSpec": {}}});
-        for (request, words) in [
-            (two, "must specify only one service mode"),
+        let two_modes = json!({"Mode": {"Global": {}, "Replicated": {}}, "TaskTemplate": {"ContainerSpec": {}}});
+        for (request, expected) in [
+            (two_modes, "must specify only one service mode"),
             (json!({"TaskTemplate": {"Runtime": "plugin"}}), "unsupported runtime"),
         ] {
-            let error = spec(request).unwrap().apply(&mut stored).unwrap_err();
-            assert!(error.to_string().contains(words), "{error}");
+            let error = decode(request).unwrap().apply(&mut stored).unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
         }
-        let error = spec(json!({"TaskTemplate": {"ContainerSpec": {"Image": 5}}})).unwrap_err();
+        let error = decode(json!({"TaskTemplate": {"ContainerSpec": {"Image": 5}}})).unwrap_err();
         assert!(error.to_string().contains("TaskTemplate.ContainerSpec.Image"), "{error}");
     }
 }

@@ -11,8 +11,13 @@ use crate::{Error, is_default};
 
 /// The only name of a swarm.
 const NAME: &str = "default";
-/// Docker's interval between heartbeats, which its clients always send. It selects our own default.
+/// Docker's default heartbeat period in nanoseconds. Its clients always send it, so it counts as
+/// unset and selects this daemon's default.
 const HEARTBEAT_OF_DOCKER: u64 = 5_000_000_000;
+// Docker's defaults of the Raft settings that cannot be changed here.
+const CATCH_UP_ENTRIES: u64 = 500;
+const ELECTION_TICK: u64 = 10;
+const HEARTBEAT_TICK: u64 = 1;
 /// Prefix length of the subnets in a pool, if the request does not set one.
 pub const SUBNET_SIZE_DEFAULT: u8 = 24;
 
@@ -60,10 +65,10 @@ pub struct CaConfig {
     node_cert_expiry: u64,
     #[serde(rename = "ExternalCAs", skip_serializing_if = "is_default")]
     pub external_cas: Vec<ExternalCa>,
-    /// Another number starts a rotation of the root CA.
+    /// A change of this counter starts a rotation of the root CA.
     #[serde(skip_serializing_if = "is_default")]
     pub force_rotate: u64,
-    /// Only in requests.
+    /// The certificate and, below, the key of a new root CA. Answers contain neither.
     #[serde(rename = "SigningCACert", skip_serializing)]
     pub signing_ca_cert: String,
     #[serde(rename = "SigningCAKey", skip_serializing)]
@@ -89,16 +94,16 @@ impl SwarmSpec {
         let raft = self.raft;
         for (field, value, only) in [
             ("KeepOldSnapshots", raft.keep_old_snapshots.unwrap_or(0), 0),
-            ("LogEntriesForSlowFollowers", raft.log_entries_for_slow_followers, 500),
-            ("ElectionTick", raft.election_tick, 10),
-            ("HeartbeatTick", raft.heartbeat_tick, 1),
+            ("LogEntriesForSlowFollowers", raft.log_entries_for_slow_followers, CATCH_UP_ENTRIES),
+            ("ElectionTick", raft.election_tick, ELECTION_TICK),
+            ("HeartbeatTick", raft.heartbeat_tick, HEARTBEAT_TICK),
         ] {
             if value != 0 && value != only {
                 let problem = format!("{value} is not supported: the only value is {only}");
                 return Err(Error::field(&format!("Raft.{field}"), problem));
             }
         }
-        let or = |value: u64, default: Duration| match value {
+        let nanos_or = |value: u64, default: Duration| match value {
             0 => default,
             nanos => Duration::from_nanos(nanos),
         };
@@ -109,12 +114,12 @@ impl SwarmSpec {
         spec.labels = self.labels;
         let history = self.orchestration.task_history_retention_limit;
         spec.task_history_limit = history.unwrap_or(default.task_history_limit);
-        spec.heartbeat_period = or(heartbeat, default.heartbeat_period);
+        spec.heartbeat_period = nanos_or(heartbeat, default.heartbeat_period);
         spec.snapshot_interval = match raft.snapshot_interval {
             0 => default.snapshot_interval,
             interval => interval,
         };
-        spec.node_cert_expiry = or(self.ca.node_cert_expiry, default.node_cert_expiry);
+        spec.node_cert_expiry = nanos_or(self.ca.node_cert_expiry, default.node_cert_expiry);
         spec.external_cas = self.ca.external_cas;
         spec.autolock_managers = self.encryption_config.auto_lock_managers;
         Ok(())
@@ -133,9 +138,9 @@ impl From<&ClusterSpec> for SwarmSpec {
             raft: Raft {
                 snapshot_interval: spec.snapshot_interval,
                 keep_old_snapshots: Some(0),
-                log_entries_for_slow_followers: 500,
-                election_tick: 10,
-                heartbeat_tick: 1,
+                log_entries_for_slow_followers: CATCH_UP_ENTRIES,
+                election_tick: ELECTION_TICK,
+                heartbeat_tick: HEARTBEAT_TICK,
             },
             dispatcher: Dispatcher { heartbeat_period: nanos(spec.heartbeat_period) },
             ca: CaConfig {
@@ -163,8 +168,8 @@ pub struct TlsInfo {
 }
 
 impl TlsInfo {
-    /// Nodes report a digest of their root CA. `roots` has digest and certificate of each known
-    /// one.
+    /// The TLS information of a node. A node only reports the digest of its root CA, so `roots`
+    /// gives the digest and the PEM certificate of each known root.
     pub fn of_node<'a>(
         node: &types::Node,
         roots: impl IntoIterator<Item = (&'a String, &'a String)>,

@@ -1,4 +1,4 @@
-//! The daemon and its machine.
+//! The answer of `GET /info`, which describes the daemon and its machine.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -17,6 +17,7 @@ pub struct Info {
     pub containers_stopped: usize,
     pub images: usize,
     pub driver: &'static str,
+    /// Pairs of a label and its value.
     pub driver_status: Vec<[String; 2]>,
     pub plugins: Plugins,
     pub memory_limit: bool,
@@ -90,6 +91,7 @@ pub struct Plugins {
     pub log: Vec<&'static str>,
 }
 
+/// The Git commit of one of Docker's components. It is always empty here.
 #[derive(Debug, Default, Serialize)]
 pub struct Commit {
     #[serde(rename = "ID")]
@@ -103,6 +105,7 @@ pub struct SwarmInfo {
     pub node_id: String,
     pub node_addr: String,
     pub local_node_state: &'static str,
+    /// Whether this node is a manager.
     pub control_available: bool,
     pub error: String,
     #[serde(serialize_with = "null_if_empty")]

@@ -1,4 +1,4 @@
-//! Tasks.
+//! Tasks in the answers of Docker's API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::is_default;
 use crate::network::AttachedNetwork;
 use crate::task_spec::TaskSpec;
 
-/// The networks of the cluster, as far as tasks show them.
+/// The networks of the cluster by ID, in the form in which tasks show them.
 pub type Networks = BTreeMap<NetworkId, Arc<AttachedNetwork>>;
 
 #[derive(Debug, Serialize)]
@@ -36,7 +36,7 @@ pub struct Task {
     desired_state: TaskState,
     #[serde(skip_serializing_if = "is_default")]
     networks_attachments: Vec<Attachment>,
-    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "crate::omitted::flat")]
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "crate::omitted::compact")]
     job_iteration: Option<JobIteration>,
     /// Always `null`: there are no cluster volumes.
     volumes: Option<Vec<()>>,
@@ -84,7 +84,7 @@ impl Task {
         let status = &task.status;
         let container = status.container_status.as_ref();
         let ports = container.map_or(&[][..], |container| &container.ports);
-        let ports = ports.iter().filter(|port| port.mode == PublishMode::Host);
+        let host_ports = ports.iter().filter(|port| port.mode == PublishMode::Host);
         let attachments = task.attachments.iter().filter_map(|attachment| {
             Some(Attachment {
                 network: Arc::clone(networks.get(&attachment.network)?),
@@ -92,6 +92,7 @@ impl Task {
             })
         });
         let mut spec = TaskSpec::from(&*task.spec);
+        // Docker shows the runtime in services, but not in their tasks.
         spec.runtime.clear();
         Self {
             id: task.id,
@@ -112,7 +113,7 @@ impl Task {
                     pid: container.pid,
                     exit_code: container.exit_code.unwrap_or_default(),
                 }),
-                port_status: PortStatus { ports: ports.cloned().collect() },
+                port_status: PortStatus { ports: host_ports.cloned().collect() },
             },
             desired_state: if task.is_meant_to_complete() {
                 TaskState::Complete

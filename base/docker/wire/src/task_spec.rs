@@ -10,7 +10,7 @@ use types::{Labels, LogDriver, Platform, TaskSpec as StoredSpec};
 
 use crate::Error;
 use crate::container_spec::ContainerSpec;
-use crate::{is_default, keep};
+use crate::{is_default, keep_if_unset};
 
 /// The only runtime of tasks.
 const RUNTIME: &str = "container";
@@ -31,7 +31,7 @@ pub struct TaskSpec {
     #[serde(skip_serializing_if = "is_default")]
     log_driver: Option<LogDriver>,
     force_update: u64,
-    /// Absent in tasks.
+    /// Answers have it in services, but not in tasks.
     #[serde(skip_serializing_if = "is_default")]
     pub runtime: String,
 }
@@ -87,7 +87,7 @@ impl TaskSpec {
         self.container_spec.ok_or_else(missing)?.apply(&mut container)?;
         *spec = StoredSpec {
             container,
-            resources: updated(self.resources.unwrap_or_default(), spec.resources.clone()),
+            resources: merged(self.resources.unwrap_or_default(), spec.resources.clone()),
             restart_policy: self.restart_policy.unwrap_or_default(),
             placement: self.placement.unwrap_or_default().into(),
             networks: self.networks.into_iter().map(Into::into).collect(),
@@ -98,9 +98,8 @@ impl TaskSpec {
     }
 }
 
-/// The requested resources, with the stored ones that clients of our version of the API do not
-/// know.
-fn updated(mut new: ResourceRequirements, stored: ResourceRequirements) -> ResourceRequirements {
+/// The requested resources, plus the stored settings that clients of this API version do not know.
+fn merged(mut new: ResourceRequirements, stored: ResourceRequirements) -> ResourceRequirements {
     let ResourceRequirements {
         limits: _,
         reservations: _,
@@ -109,11 +108,11 @@ fn updated(mut new: ResourceRequirements, stored: ResourceRequirements) -> Resou
         cpu,
         block_io,
     } = stored;
-    // The limit of the swap ends with that of the memory.
-    keep(&mut new.swap_bytes, swap_bytes.filter(|_| new.limits.memory_bytes > 0));
-    keep(&mut new.memory_swappiness, memory_swappiness);
-    keep(&mut new.cpu, cpu);
-    keep(&mut new.block_io, block_io);
+    // An update that removes the memory limit also removes the swap limit, which requires it.
+    keep_if_unset(&mut new.swap_bytes, swap_bytes.filter(|_| new.limits.memory_bytes > 0));
+    keep_if_unset(&mut new.memory_swappiness, memory_swappiness);
+    keep_if_unset(&mut new.cpu, cpu);
+    keep_if_unset(&mut new.block_io, block_io);
     new
 }
 

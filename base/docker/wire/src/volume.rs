@@ -1,4 +1,4 @@
-//! Volumes.
+//! Volumes in the requests and answers of Docker's API.
 
 use serde::{Deserialize, Serialize};
 use types::{Labels, Timestamp};
@@ -23,11 +23,13 @@ pub struct Volume {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Usage {
+    /// The number of containers that use the volume.
     pub ref_count: usize,
-    /// -1 if the files are not on this node.
+    /// In bytes; -1 if the files are not on this node.
     pub size: i64,
 }
 
+/// The body of `POST /volumes/create`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Create {

@@ -36,15 +36,15 @@ pub fn confined(path: &[u8]) -> Result<Vec<&[u8]>, BadPath> {
     split(path, Ok(()))
 }
 
-/// `outside` is the result of `..` in the root.
-fn split(path: &[u8], outside: Result<(), BadPath>) -> Result<Vec<&[u8]>, BadPath> {
+/// Splits a path. `above_root` is the result of a `..` in the root: an error, or `Ok` to ignore it.
+fn split(path: &[u8], above_root: Result<(), BadPath>) -> Result<Vec<&[u8]>, BadPath> {
     let mut names = Vec::new();
     for name in path.split(|&byte| byte == b'/') {
         match name {
             b"" | b"." => {}
             b".." => match names.pop() {
                 Some(_) => {}
-                None => outside?,
+                None => above_root?,
             },
             _ if names.len() == DEPTH_MAX => return Err(BadPath::TooDeep),
             name if name.len() > NAME_BYTES_MAX => return Err(BadPath::NameTooLong),

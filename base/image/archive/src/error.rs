@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Error of reading or extracting an archive, which error messages call `what`.
+/// An error of reading or extracting an archive. `what` is the name of the archive in messages.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The stream being read failed.
@@ -36,7 +36,7 @@ pub enum Error {
     /// A file operation failed.
     #[error("could not {doing} {}", path.display())]
     File {
-        /// A verb.
+        /// The operation, such as "open" or "create a file in".
         doing: &'static str,
         path: PathBuf,
         #[source]
@@ -45,12 +45,12 @@ pub enum Error {
 }
 
 impl Error {
-    /// Creates the error of a failed file operation. `doing` is a verb.
+    /// Creates the error of a failed file operation.
     pub(crate) fn file(doing: &'static str, path: &Path, source: impl Into<io::Error>) -> Self {
         Self::File { doing, path: path.to_owned(), source: source.into() }
     }
 
-    /// The system error that caused this one.
+    /// The `errno` of the failed system call, if one has caused this error.
     pub fn os_error(&self) -> Option<i32> {
         match self {
             Self::Read { source, .. } | Self::File { source, .. } => source.raw_os_error(),

@@ -1,4 +1,4 @@
-//! Extracts a copy of files, which other programs may use at the same time.
+//! Extracts an archive into a directory that other programs may use at the same time.
 
 use std::fs::File;
 use std::io::{Read, Seek as _, SeekFrom, Write as _};
@@ -15,17 +15,17 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// Bits that let a program run with the rights of its owner.
 const SET_ID_BITS: u32 = 0o6000;
 
-/// Extracts all entries of an archive. A file appears under its name when it is complete, so an
-/// interrupted copy leaves the previous one.
+/// Extracts all entries of an archive, which error messages call `what`. Unless the tree is exact,
+/// a file gets its name only when it is complete, so an interrupted copy leaves the previous file.
 ///
-/// Unless the tree keeps the owners of the archive, files lose capabilities and set-ID bits: these
-/// would give the rights of another user.
+/// Unless the tree keeps the owners of the archive, files lose capabilities and set-ID bits, which
+/// would otherwise grant the rights of the extracting user.
 pub fn extract<R: Read>(tar: &mut TarReader<R>, tree: Tree, what: &str) -> Result<(), Error> {
     let mut extraction = Extraction {
         tar,
         tree,
         what,
-        partial: format!(".swarm-copy-{}", std::process::id()).into_bytes(),
+        partial_name: format!(".swarm-copy-{}", std::process::id()).into_bytes(),
         buffer: vec![0; BUFFER_BYTES],
     };
     let extracted = extraction.run();
@@ -37,8 +37,8 @@ struct Extraction<'a, R> {
     tar: &'a mut TarReader<R>,
     tree: Tree,
     what: &'a str,
-    /// Name of incomplete files.
-    partial: Vec<u8>,
+    /// The temporary name of a file while it is written.
+    partial_name: Vec<u8>,
     buffer: Vec<u8>,
 }
 
@@ -46,9 +46,9 @@ impl<R: Read> Extraction<'_, R> {
     fn run(&mut self) -> Result<(), Error> {
         while let Some(mut entry) = self.tar.next_entry()? {
             let keeps_owners = self.tree.keeps_owners();
-            let is_plain = matches!(entry.kind, Kind::File | Kind::Directory);
+            let is_file_or_dir = matches!(entry.kind, Kind::File | Kind::Directory);
             let is_exact = self.tree.is_exact();
-            // Docker does not escape names in layers and copies.
+            // Only exact archives escape attribute names, as GNU tar does. Those of Docker do not.
             if is_exact {
                 entry.xattrs = std::mem::take(&mut entry.xattrs)
                     .into_iter()
@@ -56,19 +56,19 @@ impl<R: Read> Extraction<'_, R> {
                     .collect();
             }
             entry.xattrs.retain(|name, _| {
-                is_plain && is_exact && xattrs::is_of_file(name)
-                    || is_plain && name.starts_with(b"user.")
-                    || keeps_owners && entry.kind == Kind::File && name == b"security.capability"
+                let is_copied = name.starts_with(b"user.") || is_exact && xattrs::is_of_file(name);
+                let is_capability = entry.kind == Kind::File && name == b"security.capability";
+                is_file_or_dir && is_copied || keeps_owners && is_capability
             });
             if !keeps_owners && entry.kind == Kind::File {
                 entry.mode &= !SET_ID_BITS;
             }
-            self.entry(&entry)?;
+            self.extract_entry(&entry)?;
         }
         self.tar.require_end_marker()
     }
 
-    fn entry(&mut self, entry: &Entry) -> Result<(), Error> {
+    fn extract_entry(&mut self, entry: &Entry) -> Result<(), Error> {
         let names = components(&entry.path).map_err(|error| Error::BadEntry {
             what: self.what.to_owned(),
             entry: printable(&entry.path),
@@ -78,33 +78,33 @@ impl<R: Read> Extraction<'_, R> {
             if self.tree.is_exact() && entry.kind == Kind::Directory {
                 return self.tree.root_directory(entry);
             }
-            // The directory itself exists and keeps its attributes.
+            // The entry is the destination itself, which exists and keeps its metadata.
             return Ok(());
         };
         self.tree.enter(parents)?;
         if entry.kind != Kind::File {
             return self.tree.create_other(parents, name, entry);
         }
-        // No other program uses an exact tree before it is complete.
+        // No other program uses an exact tree yet, so its files need no temporary name.
         if self.tree.is_exact() {
             let file = self.tree.file(name)?;
-            self.content(&file)?;
+            self.write_content(&file)?;
             return self.tree.finish_file(&file, entry);
         }
-        let file = self.tree.file(&self.partial)?;
+        let file = self.tree.file(&self.partial_name)?;
         let written = self
-            .content(&file)
+            .write_content(&file)
             .and_then(|()| self.tree.finish_file(&file, entry))
-            .and_then(|()| self.tree.rename_file(&self.partial, name));
+            .and_then(|()| self.tree.rename_file(&self.partial_name, name));
         if written.is_err() {
-            // The first error is the relevant one.
-            let _ = self.tree.remove(&self.partial);
+            // A failed removal must not hide the error of the write.
+            let _ = self.tree.remove(&self.partial_name);
         }
         written
     }
 
     /// Writes the content of the current entry, without its holes.
-    fn content(&mut self, mut file: &File) -> Result<(), Error> {
+    fn write_content(&mut self, mut file: &File) -> Result<(), Error> {
         let failed = |error| Error::file("write a file of", Path::new(self.what), error);
         let mut size = 0;
         while self.tar.left() > 0 {

@@ -1,8 +1,8 @@
 //! Copies a directory in passes, each of which transfers only the changes since the previous one.
 //!
 //! The [`Sender`] remembers the state of the copy, so the [`Receiver`] never responds. Files are
-//! compared in blocks of 64 KiB, each by a tag. The receiver reads every block of a new or changed
-//! file back from its copy, and fails if the tag differs from the sender's.
+//! compared in blocks of 64 KiB, each by its tag, a keyed hash. The receiver reads every block of a
+//! new or changed file back from its copy, and fails if the tag differs from the sender's.
 //!
 //! Programs may change the files during a pass. After a pass during which no file changes, the copy
 //! equals the directory, and both have the same [`fingerprint`]. In this example, a program changes
@@ -37,16 +37,17 @@ pub use sender::Sender;
 /// sockets.
 pub fn fingerprint(directory: &Path) -> io::Result<[u8; 32]> {
     let mut digest = Sha256::new();
-    add(&mut digest, CWD, directory.as_os_str().as_encoded_bytes(), 0)?;
+    hash_tree(&mut digest, CWD, directory.as_os_str().as_encoded_bytes(), 0)?;
     Ok(digest.finalize().into())
 }
 
-fn add(digest: &mut Sha256, parent: impl AsFd, name: &[u8], depth: usize) -> io::Result<()> {
+fn hash_tree(digest: &mut Sha256, parent: impl AsFd, name: &[u8], depth: usize) -> io::Result<()> {
     let stat = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
     let kind = FileType::from_raw_mode(stat.st_mode);
     if !is_copied(kind) {
         return Ok(());
     }
+    // The name of the root is left out, because it differs between a directory and its copy.
     if depth > 0 {
         digest.update(name);
     }
@@ -65,7 +66,7 @@ fn add(digest: &mut Sha256, parent: impl AsFd, name: &[u8], depth: usize) -> io:
     check_depth(depth)?;
     let directory = Node::at(parent, name)?;
     for name in directory.names()? {
-        add(digest, directory.as_fd(), &name, depth + 1)?;
+        hash_tree(digest, directory.as_fd(), &name, depth + 1)?;
     }
     Ok(())
 }

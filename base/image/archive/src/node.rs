@@ -1,4 +1,4 @@
-//! Files that are identified before they are opened.
+//! Handles (`O_PATH`) with which the type of a file is checked before it is opened.
 
 use std::fs::File;
 use std::io;
@@ -9,23 +9,22 @@ use rustix::path::Arg;
 
 /// Memory limit for the names of a directory.
 pub(crate) const NAMES_BYTES_MAX: usize = 64 << 20;
-/// Procfs, sysfs, both versions of cgroups, devpts, mqueue, debugfs, tracefs, securityfs and bpf,
-/// from `linux/magic.h`.
+/// Magic numbers from `linux/magic.h`.
 const KERNEL_FILE_SYSTEMS: [u64; 10] = [
-    0x9fa0,
-    0x6265_6572,
-    0x0027_e0eb,
-    0x6367_7270,
-    0x1cd1,
-    0x1980_0202,
-    0x6462_6720,
-    0x7472_6163,
-    0x7363_6673,
-    0xcafe_4a11,
+    0x9fa0,      // procfs
+    0x6265_6572, // sysfs
+    0x0027_e0eb, // cgroup
+    0x6367_7270, // cgroup2
+    0x1cd1,      // devpts
+    0x1980_0202, // mqueue
+    0x6462_6720, // debugfs
+    0x7472_6163, // tracefs
+    0x7363_6673, // securityfs
+    0xcafe_4a11, // bpf
 ];
 
-/// The open files of this process. They can be opened again without their names, which other
-/// programs can change. Also works after this process has entered a container.
+/// The directory `/proc/self/fd`, through which a handle is reopened without its path, which other
+/// programs can change. It stays usable after this process has entered a container.
 #[derive(Debug)]
 pub struct Descriptors(OwnedFd);
 
@@ -39,7 +38,7 @@ impl Descriptors {
     }
 }
 
-/// A file that may be of any type, and is not opened yet.
+/// An `O_PATH` handle of a file of any type, with its metadata.
 #[derive(Debug)]
 pub struct Node {
     fd: OwnedFd,
@@ -107,13 +106,12 @@ impl Node {
         Ok(KERNEL_FILE_SYSTEMS.contains(&self.file_system()?))
     }
 
-    /// The type of its file system, from `linux/magic.h`.
+    /// The magic number of its file system, as in `linux/magic.h`.
     pub(crate) fn file_system(&self) -> io::Result<u64> {
         Ok(u64::try_from(fstatfs(self)?.f_type).unwrap_or_default())
     }
 
-    /// The next names in a directory, in a fixed order. There can be more if they exceed
-    /// `bytes_max`.
+    /// Reads and sorts the next batch of names, which ends when it exceeds `bytes_max` of memory.
     pub(crate) fn next_names(dir: &mut Dir, bytes_max: usize) -> io::Result<Vec<Vec<u8>>> {
         let mut names = Vec::new();
         let mut bytes = 0;

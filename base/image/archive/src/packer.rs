@@ -42,22 +42,22 @@ pub struct Packer<W: Write> {
     descriptors: Descriptors,
     ids: Ids,
     links: Links,
-    /// Memory for the names of directories in use, in bytes.
+    /// The memory in bytes that the names read from the current directory and its parents use.
     names_bytes: usize,
     /// Whether whiteouts of overlayfs are converted. The archive of a layer has no sparse files,
     /// because their holes depend on the file system, and its digest must not.
     is_layer: bool,
-    /// Whether all attributes, all holes and the fractions of times are written.
+    /// Whether the archive is exact: it has all attributes, all holes and the nanoseconds of times.
     is_exact: bool,
     buffer: Vec<u8>,
     packed: Packed,
 }
 
-/// The entries below the directory of a layer.
+/// The number and size of the entries in the archive of a layer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Packed {
     pub entries: u64,
-    /// Size of the regular files, for each of their names.
+    /// Total size of the regular files. A file counts once for each of its hard links.
     pub bytes: u64,
 }
 
@@ -71,7 +71,7 @@ impl Packed {
 }
 
 impl<W: Write> Packer<W> {
-    /// Writes to `out`. `ids` are the owners on disk.
+    /// Writes to `out`. `ids` maps the owners on disk to those in the archive.
     pub fn new(out: W, descriptors: Descriptors, ids: Ids) -> Self {
         Self {
             out: BufWriter::with_capacity(2 * SMALL_BYTES as usize, out),
@@ -87,11 +87,11 @@ impl<W: Write> Packer<W> {
     }
 
     /// Writes the archive of a layer, whose files have the format of overlayfs. `is_opaque` is true
-    /// if it hides those below it. No program may change the files meanwhile.
+    /// if the layer hides all lower ones. No program may change the files meanwhile.
     pub fn layer(mut self, files: &Node, is_opaque: bool) -> io::Result<Packed> {
         self.is_layer = true;
         if is_opaque {
-            self.marker(OPAQUE)?;
+            self.write_marker(OPAQUE)?;
         }
         self.tree(b".", files)?;
         let packed = self.packed;
@@ -111,27 +111,28 @@ impl<W: Write> Packer<W> {
     pub fn tree(&mut self, path: &[u8], node: &Node) -> io::Result<()> {
         self.entry(path, node)?;
         if node.is_directory() {
-            self.children(path, node, 1)?;
+            self.write_children(path, node, 1)?;
         }
         Ok(())
     }
 
     /// Writes the content of a directory, but not the directory itself.
     pub fn content(&mut self, directory: &Node) -> io::Result<()> {
-        self.children(b"", directory, 1)
+        self.write_children(b"", directory, 1)
     }
 
-    fn children(&mut self, path: &[u8], directory: &Node, depth: usize) -> io::Result<()> {
+    fn write_children(&mut self, path: &[u8], directory: &Node, depth: usize) -> io::Result<()> {
         if depth > DEPTH_MAX {
             let reason = format!("{} lies more than {DEPTH_MAX} directories deep", printable(path));
             return Err(io::Error::new(ErrorKind::InvalidFilename, reason));
         }
-        let mut dir = Dir::new(directory.open_directory().map_err(|e| at(path, e))?)?;
+        let mut dir = Dir::new(directory.open_directory().map_err(|e| with_path(path, e))?)?;
         loop {
+            // Only half of the remaining memory is used, so that subdirectories have some too.
             let bytes_max = NAMES_BYTES_MAX.saturating_sub(self.names_bytes) / 2;
             let names = match Node::next_names(&mut dir, bytes_max) {
                 Err(error) if is_gone(&error) => return Ok(()),
-                names => names.map_err(|e| at(path, e))?,
+                names => names.map_err(|e| with_path(path, e))?,
             };
             if names.is_empty() {
                 return Ok(());
@@ -147,8 +148,8 @@ impl<W: Write> Packer<W> {
                 for name in names {
                     let path = child_path(path, name);
                     match small_files.next().flatten() {
-                        Some(file) => self.small_file(&path, &file)?,
-                        None => self.child(&path, name, directory, depth)?,
+                        Some(file) => self.write_small_file(&path, &file)?,
+                        None => self.write_child(&path, name, directory, depth)?,
                     }
                 }
             }
@@ -156,7 +157,7 @@ impl<W: Write> Packer<W> {
         }
     }
 
-    fn child(
+    fn write_child(
         &mut self,
         path: &[u8],
         name: &[u8],
@@ -164,17 +165,18 @@ impl<W: Write> Packer<W> {
         depth: usize,
     ) -> io::Result<()> {
         if self.is_layer
-            && let Some((stat, file)) = open_plain(directory, name)
+            && let Some((stat, file)) = open_regular(directory, name)
         {
             self.packed.add(&stat);
-            return self.file(path, &stat, file);
+            return self.write_file(path, &stat, file);
         }
         let node = match Node::at(directory, name) {
             Err(error) if is_gone(&error) => return Ok(()),
-            node => node.map_err(|e| at(path, e))?,
+            node => node.map_err(|e| with_path(path, e))?,
         };
         self.packed.add(node.stat());
-        if self.is_layer && node.kind() == FileType::CharacterDevice && node.stat().st_rdev == 0 {
+        let is_whiteout = node.kind() == FileType::CharacterDevice && node.stat().st_rdev == 0;
+        if self.is_layer && is_whiteout {
             return self.whiteout(path);
         }
         self.entry(path, &node)?;
@@ -182,9 +184,9 @@ impl<W: Write> Packer<W> {
             return Ok(());
         }
         if self.is_layer && is_opaque(&node.open_directory()?)? {
-            self.marker(&child_path(path, OPAQUE))?;
+            self.write_marker(&child_path(path, OPAQUE))?;
         }
-        self.children(path, &node, depth + 1)
+        self.write_children(path, &node, depth + 1)
     }
 
     /// Writes a file without those below it. Sockets are left out, because archives cannot contain
@@ -192,34 +194,35 @@ impl<W: Write> Packer<W> {
     pub fn entry(&mut self, path: &[u8], node: &Node) -> io::Result<()> {
         let stat = node.stat();
         if !node.is_directory()
-            && let Some(first) = self.links.find(stat, path)
+            && let Some(first_path) = self.links.find(stat, path)
         {
-            return self.header(path, EntryType::Link, stat, &first, 0);
+            return self.write_header(path, EntryType::Link, stat, &first_path, 0);
         }
+        // Files and directories get their time record below, together with their attributes.
         let kind = node.kind();
         if !matches!(
             kind,
             FileType::RegularFile | FileType::Directory | FileType::Socket | FileType::Unknown
         ) {
-            self.extended(&self.exact_time(stat))?;
+            self.write_records(&self.mtime_record(stat))?;
         }
         match kind {
             FileType::RegularFile => {
                 let file = node.open_file(&self.descriptors);
-                self.file(path, stat, file.map_err(|e| at(path, e))?)
+                self.write_file(path, stat, file.map_err(|e| with_path(path, e))?)
             }
             FileType::Directory => {
-                let directory = node.open_directory().map_err(|e| at(path, e))?;
-                self.extended(&self.records(&directory, stat)?)?;
-                self.header(&child_path(path, b""), EntryType::Directory, stat, b"", 0)
+                let directory = node.open_directory().map_err(|e| with_path(path, e))?;
+                self.write_records(&self.records(&directory, stat)?)?;
+                self.write_header(&child_path(path, b""), EntryType::Directory, stat, b"", 0)
             }
             FileType::Symlink => {
                 let target = readlinkat(node, c"", Vec::new())?;
-                self.header(path, EntryType::Symlink, stat, target.as_bytes(), 0)
+                self.write_header(path, EntryType::Symlink, stat, target.as_bytes(), 0)
             }
-            FileType::Fifo => self.header(path, EntryType::Fifo, stat, b"", 0),
-            FileType::CharacterDevice => self.header(path, EntryType::Char, stat, b"", 0),
-            FileType::BlockDevice => self.header(path, EntryType::Block, stat, b"", 0),
+            FileType::Fifo => self.write_header(path, EntryType::Fifo, stat, b"", 0),
+            FileType::CharacterDevice => self.write_header(path, EntryType::Char, stat, b"", 0),
+            FileType::BlockDevice => self.write_header(path, EntryType::Block, stat, b"", 0),
             FileType::Socket | FileType::Unknown => Ok(()),
         }
     }
@@ -227,14 +230,14 @@ impl<W: Write> Packer<W> {
     /// The records of the extended header of a file or directory.
     fn records(&self, file: impl AsFd, stat: &Stat) -> io::Result<Vec<u8>> {
         if self.is_exact {
-            Ok([exact_attributes(file)?, self.exact_time(stat)].concat())
+            Ok([exact_attributes(file)?, self.mtime_record(stat)].concat())
         } else {
             attributes(file, self.ids)
         }
     }
 
     /// The record for a time before 1970 or with a fraction of a second, if the archive needs one.
-    fn exact_time(&self, stat: &Stat) -> Vec<u8> {
+    fn mtime_record(&self, stat: &Stat) -> Vec<u8> {
         const SECOND: i128 = 1_000_000_000;
         let time = i128::from(stat.st_mtime) * SECOND + i128::from(stat.st_mtime_nsec);
         if self.is_exact && (time < 0 || time % SECOND != 0) {
@@ -247,15 +250,15 @@ impl<W: Write> Packer<W> {
         }
     }
 
-    fn file(&mut self, path: &[u8], stat: &Stat, mut file: File) -> io::Result<()> {
+    fn write_file(&mut self, path: &[u8], stat: &Stat, mut file: File) -> io::Result<()> {
         let mut records = self.records(&file, stat)?;
         let size = u64::try_from(stat.st_size).unwrap_or_default();
-        let used = u64::try_from(stat.st_blocks).unwrap_or_default() * BLOCK_BYTES;
+        let allocated = u64::try_from(stat.st_blocks).unwrap_or_default() * BLOCK_BYTES;
         let holes_min = if self.is_exact { EXACT_HOLES_BYTES_MIN } else { HOLES_BYTES_MIN };
-        if self.is_layer || size.saturating_sub(used) < holes_min {
-            self.extended(&records)?;
-            self.header(path, EntryType::Regular, stat, b"", size)?;
-            self.bytes(&mut file, size)?;
+        if self.is_layer || size.saturating_sub(allocated) < holes_min {
+            self.write_records(&records)?;
+            self.write_header(path, EntryType::Regular, stat, b"", size)?;
+            self.copy_content(&mut file, size)?;
             return self.pad(size);
         }
         // Version 1.0 of the format of GNU tar: the parts with data are listed before them.
@@ -270,19 +273,19 @@ impl<W: Write> Packer<W> {
         records.extend(record(b"GNU.sparse.minor", b"0"));
         records.extend(record(b"GNU.sparse.name", path));
         records.extend(record(b"GNU.sparse.realsize", size.to_string().as_bytes()));
-        self.extended(&records)?;
-        self.sparse_header(path, stat, map_bytes + data)?;
+        self.write_records(&records)?;
+        self.write_ustar(path, stat, map_bytes + data)?;
         self.out.write_all(map.as_bytes())?;
         self.pad(map.len() as u64)?;
         for (offset, bytes) in parts {
             file.seek(SeekFrom::Start(offset))?;
-            self.bytes(&mut file, bytes)?;
+            self.copy_content(&mut file, bytes)?;
         }
         self.pad(data)
     }
 
     /// Writes exactly `size` bytes of a file, even if it has become shorter or longer.
-    fn bytes(&mut self, file: &mut File, size: u64) -> io::Result<()> {
+    fn copy_content(&mut self, file: &mut File, size: u64) -> io::Result<()> {
         let mut content = file.take(size);
         let written = if size <= SMALL_BYTES {
             self.buffer.clear();
@@ -300,7 +303,7 @@ impl<W: Write> Packer<W> {
     pub fn whiteout(&mut self, path: &[u8]) -> io::Result<()> {
         let parent = path.iter().rposition(|byte| *byte == b'/');
         let (parent, name) = path.split_at(parent.map_or(0, |slash| slash + 1));
-        self.marker(&[parent, WHITEOUT, name].concat())
+        self.write_marker(&[parent, WHITEOUT, name].concat())
     }
 
     /// Fills the last block of content that has `size` bytes with zeroes.
@@ -317,9 +320,9 @@ impl<W: Write> Packer<W> {
     }
 }
 
-/// Opens a regular file that has a single name. This is faster than a [`Node`], but only safe where
-/// no program can replace the file by a device.
-fn open_plain(directory: &Node, name: &[u8]) -> Option<(Stat, File)> {
+/// Opens a regular file without further hard links. This is faster than a [`Node`], but only safe
+/// where no program can replace the file by a device.
+fn open_regular(directory: &Node, name: &[u8]) -> Option<(Stat, File)> {
     let stat = statat(directory, name, AtFlags::SYMLINK_NOFOLLOW).ok()?;
     if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile || stat.st_nlink != 1 {
         return None;
@@ -344,12 +347,12 @@ pub(crate) fn is_gone(error: &io::Error) -> bool {
 }
 
 /// Adds the path to an error.
-pub(crate) fn at(path: &[u8], error: io::Error) -> io::Error {
+pub(crate) fn with_path(path: &[u8], error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", printable(path)))
 }
 
-/// Whether a directory is the mount of a file system with state of the kernel, or of the devices of
-/// a container. Archives of Docker contain neither.
+/// Whether a directory is the mount point of a kernel file system such as procfs, or of a
+/// container's `/dev`. Docker's archives omit the content of both.
 fn is_of_kernel(parent: &Node, node: &Node, name: &[u8]) -> io::Result<bool> {
     const TMPFS: u64 = 0x0102_1994;
     if parent.stat().st_dev == node.stat().st_dev {
@@ -368,6 +371,7 @@ fn data_parts(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
             Ok(_) | Err(Errno::NXIO) => break,
             Err(errno) => return Err(errno.into()),
         };
+        // Near the limit of the reader, one last part covers the rest, including its holes.
         end = if parts.len() + 2 < crate::reader::SPARSE_PARTS_MAX {
             rustix::fs::seek(file, rustix::fs::SeekFrom::Hole(start))?.min(size)
         } else {

@@ -28,8 +28,8 @@ const BUFFER_BYTES: usize = 64 * 1024;
 /// Maximum size of an extended header or long name in bytes: several attributes of 64 KiB (the
 /// kernel's XATTR_SIZE_MAX).
 const EXTENSION_BYTES_MAX: u64 = 1024 * 1024;
-/// Maximum total size of the holes of an archive in bytes. They need space on disk, as in Docker,
-/// but none in the archive.
+/// Maximum total size of the holes in the sparse files of an archive, in bytes. Unless the caller
+/// skips them, they take space on disk, so a tiny archive could fill it.
 const HOLES_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Maximum size of a path or link target in bytes (the kernel's PATH_MAX, which includes a NUL).
 const PATH_BYTES_MAX: usize = 4095;
@@ -38,7 +38,7 @@ const PATH_BYTES_MAX: usize = 4095;
 pub struct TarReader<R> {
     inner: BufReader<R>,
     what: String,
-    /// Unread bytes of the current entry in the archive, and the padding behind them.
+    /// Unread bytes of the current entry in the archive, and of the padding that follows them.
     left: u64,
     padding: u64,
     /// Set if the current entry is a sparse file.
@@ -46,7 +46,8 @@ pub struct TarReader<R> {
     /// Total size of all holes in bytes, and its limit.
     holes: u64,
     holes_bytes_max: u64,
-    entries: u64,
+    /// Number of attempts to read a header, including the one that finds the end.
+    header_count: u64,
     ended: bool,
     has_end_marker: bool,
     /// The user and the group of all entries, instead of their own.
@@ -65,7 +66,7 @@ impl<R: Read> TarReader<R> {
             sparse: None,
             holes: 0,
             holes_bytes_max: HOLES_BYTES_MAX,
-            entries: 0,
+            header_count: 0,
             ended: false,
             has_end_marker: false,
             owner: None,
@@ -73,7 +74,7 @@ impl<R: Read> TarReader<R> {
         }
     }
 
-    /// Returns the access control lists of `tar --acls` as attributes.
+    /// Converts the access control lists of `tar --acls` to extended attributes of the entries.
     #[must_use]
     pub fn with_acls(mut self) -> Self {
         self.reads_acls = true;
@@ -105,7 +106,7 @@ impl<R: Read> TarReader<R> {
             self.left = 0;
             self.padding = 0;
             self.sparse = None;
-            let Some(header) = self.header()? else {
+            let Some(header) = self.read_header()? else {
                 return if pending.is_empty() { Ok(None) } else { Err(self.truncated()) };
             };
             let size = self.number(&header.as_old().size, "size")?;
@@ -113,14 +114,16 @@ impl<R: Read> TarReader<R> {
             match header.entry_type().as_byte() {
                 // Global headers contain comments (git). Docker ignores them, too.
                 b'g' => {}
+                // A pax extended header; `X` is its name on Solaris.
                 b'x' | b'X' => {
-                    let records = self.extension(size)?;
+                    let records = self.read_extension(size)?;
                     self.parse_records(&records, &mut pending)?;
                 }
-                b'L' => pending.path = Some(until_nul(&self.extension(size)?).to_vec()),
-                b'K' => pending.link = Some(until_nul(&self.extension(size)?).to_vec()),
+                // GNU's extensions for a long path and a long link target.
+                b'L' => pending.path = Some(until_nul(&self.read_extension(size)?).to_vec()),
+                b'K' => pending.link = Some(until_nul(&self.read_extension(size)?).to_vec()),
                 _entry => {
-                    let mut entry = self.entry(&header, pending)?;
+                    let mut entry = self.read_entry(&header, pending)?;
                     (entry.uid, entry.gid) = self.owner.unwrap_or((entry.uid, entry.gid));
                     return Ok(Some(entry));
                 }
@@ -147,7 +150,7 @@ impl<R: Read> TarReader<R> {
         }
     }
 
-    /// The stream. Without [`TarReader::drain`], part of it is lost in a buffer.
+    /// Returns the stream. Unless [`TarReader::drain`] was called, buffered bytes are lost.
     pub fn into_inner(self) -> R {
         self.inner.into_inner()
     }
@@ -162,7 +165,7 @@ impl<R: Read> TarReader<R> {
         fill(self, buf).map_err(|e| self.read_error(e))
     }
 
-    fn header(&mut self) -> Result<Option<tar::Header>, Error> {
+    fn read_header(&mut self) -> Result<Option<tar::Header>, Error> {
         if self.ended {
             return Ok(None);
         }
@@ -170,8 +173,8 @@ impl<R: Read> TarReader<R> {
         let block = header.as_mut_bytes();
         let filled =
             fill(&mut self.inner, block).map_err(|source| read_error(&self.what, source))?;
-        let is_first = self.entries == 0;
-        self.entries += 1;
+        let is_first = self.header_count == 0;
+        self.header_count += 1;
         // Docker accepts layers without an end marker, even empty ones.
         if filled == 0 {
             self.ended = true;
@@ -195,7 +198,7 @@ impl<R: Read> TarReader<R> {
         Ok(Some(header))
     }
 
-    fn entry(&mut self, header: &tar::Header, mut pending: Pending) -> Result<Entry, Error> {
+    fn read_entry(&mut self, header: &tar::Header, mut pending: Pending) -> Result<Entry, Error> {
         let sparse_name = pending.records.get(&b"GNU.sparse.name"[..]);
         let path = match sparse_name.or(pending.path.as_ref()) {
             Some(path) => path.clone(),
@@ -218,7 +221,7 @@ impl<R: Read> TarReader<R> {
             if let Some(text) = pending.records.get(&b"size"[..]) {
                 self.expect_data(self.decimal(text, "size")?);
             }
-            self.sparse = self.sparse(header, &pending)?;
+            self.sparse = self.read_sparse_map(header, &pending)?;
         } else {
             // Other kinds have no content, whatever their size field contains (as in Go's reader).
             self.expect_data(0);
@@ -231,8 +234,8 @@ impl<R: Read> TarReader<R> {
             kind,
             path,
             mode: u32::try_from(self.number(&old.mode, "mode")? & 0o7777).unwrap_or_default(),
-            uid: self.owner(&old.uid, pending.records.get(&b"uid"[..]), "uid")?,
-            gid: self.owner(&old.gid, pending.records.get(&b"gid"[..]), "gid")?,
+            uid: self.owner_id(&old.uid, pending.records.get(&b"uid"[..]), "uid")?,
+            gid: self.owner_id(&old.gid, pending.records.get(&b"gid"[..]), "gid")?,
             modified_at: self.modified_at(&old.mtime, pending.records.get(&b"mtime"[..]))?,
             xattrs: pending.xattrs(),
         })
@@ -251,7 +254,7 @@ impl<R: Read> TarReader<R> {
         Ok(match header.entry_type().as_byte() {
             // Archives before POSIX mark directories only with a trailing slash.
             b'0' | 0 | b'7' if path.ends_with(b"/") => Kind::Directory,
-            // `S` is a sparse file.
+            // NUL is the old flag of a regular file, `7` a contiguous file, and `S` a sparse file.
             b'0' | 0 | b'7' | b'S' => Kind::File,
             b'1' => Kind::Hardlink { target },
             b'2' => Kind::Symlink { target },
@@ -274,7 +277,7 @@ impl<R: Read> TarReader<R> {
     }
 
     /// Reads an extended header completely.
-    fn extension(&mut self, size: u64) -> Result<Vec<u8>, Error> {
+    fn read_extension(&mut self, size: u64) -> Result<Vec<u8>, Error> {
         if size > EXTENSION_BYTES_MAX {
             return Err(Error::TooLarge {
                 what: format!("an extended header of {}", self.what),
@@ -324,7 +327,8 @@ impl<R: Read> TarReader<R> {
             .ok_or_else(|| self.bad_header(&format!("its {name} is not a valid number")))
     }
 
-    fn owner(&self, field: &[u8], record: Option<&Vec<u8>>, name: &str) -> Result<u32, Error> {
+    /// Parses a user or group ID. `u32::MAX` is invalid: `chown` reads it as "do not change".
+    fn owner_id(&self, field: &[u8], record: Option<&Vec<u8>>, name: &str) -> Result<u32, Error> {
         let number = match record {
             Some(text) => self.decimal(text, name)?,
             None => self.number(field, name)?,
@@ -379,26 +383,26 @@ impl<R: Read> Read for TarReader<R> {
             None => Part::Data(self.left),
         };
         let (Part::Data(bytes) | Part::Hole(bytes)) = part;
-        let wanted = buf.len().min(usize::try_from(bytes).unwrap_or(usize::MAX));
-        let buf = &mut buf[..wanted];
+        let limit = buf.len().min(usize::try_from(bytes).unwrap_or(usize::MAX));
+        let buf = &mut buf[..limit];
         if buf.is_empty() {
             return Ok(0);
         }
-        let n = if let Part::Hole(_) = part {
+        let count = if let Part::Hole(_) = part {
             buf.fill(0);
-            wanted
+            limit
         } else {
-            let n = self.inner.read(buf)?;
-            if n == 0 {
+            let count = self.inner.read(buf)?;
+            if count == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            self.left -= n as u64;
-            n
+            self.left -= count as u64;
+            count
         };
         if let Some(sparse) = &mut self.sparse {
-            sparse.advance(n as u64);
+            sparse.advance(count as u64);
         }
-        Ok(n)
+        Ok(count)
     }
 }
 
@@ -408,7 +412,7 @@ fn fill(reader: &mut impl Read, buf: &mut [u8]) -> io::Result<usize> {
     while filled < buf.len() {
         match reader.read(&mut buf[filled..]) {
             Ok(0) => break,
-            Ok(n) => filled += n,
+            Ok(count) => filled += count,
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
             Err(e) => return Err(e),
         }

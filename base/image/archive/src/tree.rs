@@ -1,8 +1,8 @@
-//! The files of an archive while it is extracted.
+//! Creates the entries of an archive below a root directory, which they cannot leave.
 //!
 //! Every system call is relative to an open directory, uses a single path component, and follows no
-//! symbolic link. Links to parent directories are resolved here, so that they never leave the root.
-//! Other programs may change the files at the same time.
+//! symbolic link. Links in the parent path of an entry are resolved here, so that they never leave
+//! the root. Other programs may change the files at the same time.
 
 mod entries;
 mod metadata;
@@ -34,39 +34,42 @@ const NO_FOLLOW: AtFlags = AtFlags::SYMLINK_NOFOLLOW;
 
 /// The directory that receives the entries, and the current directory below it.
 pub struct Tree {
-    /// The directory in error messages.
+    /// The path of the root in error messages, which call the archive `what`.
     path: PathBuf,
     what: String,
-    /// Links do not lead out of it.
+    /// The directory that symbolic links and `..` cannot leave, as in a chroot.
     root: OwnedFd,
     /// Path of the directory that receives the entries, without links, from the root.
     start: Arc<[Vec<u8>]>,
-    /// The owners of the entries. Without them, everything belongs to the user of this process.
+    /// Maps the owners of entries to IDs on disk. If `None`, all belong to this process's user.
     owners: Option<Ids>,
     replaced: Replaced,
     /// Whether files and directories have exactly the attributes of their entries.
     is_exact: bool,
+    /// Number of directories in the trash. Each is named after its number.
     trashed: u64,
     /// The open directories from the root to the current one, with their names.
     open: Vec<(Vec<u8>, OwnedFd)>,
-    /// Final metadata of directories by path.
-    directories: BTreeMap<Vec<u8>, Finish>,
+    /// The metadata that [`Tree::finish`] sets, by path, and the total size of these paths.
+    directories: BTreeMap<Vec<u8>, FinalMetadata>,
     directories_bytes: usize,
 }
 
 /// Treatment of an existing directory in the place of a file, and the reverse.
 #[derive(Debug)]
 pub enum Replaced {
-    /// Only this process uses the tree. Directories are moved to this one on the same file system.
+    /// Replaced directories move to this trash directory on the same file system. No other process
+    /// may use the tree.
     Moved(OwnedFd),
+    /// The existing file or directory is removed.
     Removed,
-    /// Both are errors.
+    /// The existing file or directory stays, and the entry is an error.
     Kept,
 }
 
 /// Mode and time of a directory. Directories that the archive does not list have no time.
 #[derive(Clone, Copy)]
-struct Finish {
+struct FinalMetadata {
     mode: u32,
     modified_at: Option<ModifiedAt>,
 }
@@ -111,8 +114,7 @@ impl Tree {
         self.is_exact
     }
 
-    /// Uses an existing directory, which is called `path` in error messages. The file creation mask
-    /// must be 0.
+    /// Uses an existing directory, which is called `path` in error messages. The umask must be 0.
     pub fn at(
         root: OwnedFd,
         path: &Path,
@@ -181,11 +183,11 @@ impl Tree {
     /// not be created.
     fn walk(&mut self, names: &[&[u8]], missing: Missing) -> Result<bool, Error> {
         let common = self.leave(names);
-        // Starts with the last name, so that the names of a link can be added in front.
-        let mut left: Vec<Cow<'_, [u8]>> =
+        // A stack with the next name on top, so that the names of a link's target can be pushed.
+        let mut remaining: Vec<Cow<'_, [u8]>> =
             names[common..].iter().rev().map(|&n| n.into()).collect();
         let mut steps = 0;
-        while let Some(name) = left.pop() {
+        while let Some(name) = remaining.pop() {
             steps += 1;
             if steps > STEPS_MAX || self.open.len() == DEPTH_MAX {
                 let reason = "lies more than 256 directories deep or below a loop of links";
@@ -201,10 +203,10 @@ impl Tree {
             }
             let fd = match self.open_directory(&name) {
                 Ok(fd) => fd,
-                Err(Errno::NOENT) if missing == Missing::Create => self.make_directory(&name)?,
+                Err(Errno::NOENT) if missing == Missing::Create => self.make_implied_dir(&name)?,
                 Err(Errno::NOENT) => return Ok(false),
                 Err(Errno::NOTDIR | Errno::LOOP) => match self.obstacle(&name)? {
-                    // Another program has replaced a directory of the archive.
+                    // The archive has a directory here, so another program has made this link.
                     Obstacle::Link(_) if self.directories.contains_key(&self.path_of(&name)) => {
                         let reason = "was replaced by a symbolic link during the copy";
                         return Err(self.bad_entry(&self.path_of(&name), reason));
@@ -214,7 +216,7 @@ impl Tree {
                             self.open.clear();
                         }
                         let names = target.split(|&byte| byte == b'/').rev();
-                        left.extend(names.map(|name| name.to_vec().into()));
+                        remaining.extend(names.map(|name| name.to_vec().into()));
                         continue;
                     }
                     Obstacle::Whiteout if missing == Missing::Create => {
@@ -271,20 +273,20 @@ impl Tree {
         Ok(Obstacle::Link(target.into_bytes()))
     }
 
-    /// Sets modes and times of directories. Restrictive modes would prevent adding entries, and
-    /// adding entries changes the time.
+    /// Sets the modes and times of directories. This comes last, because restrictive modes would
+    /// prevent adding entries, and adding entries changes the time.
     pub fn finish(mut self) -> Result<(), Error> {
         let directories = std::mem::take(&mut self.directories);
         // In reverse order, so that parents follow their children.
-        for (path, finish) in directories.iter().rev() {
+        for (path, metadata) in directories.iter().rev() {
             let names: Vec<&[u8]> =
                 path.split(|&byte| byte == b'/').filter(|name| !name.is_empty()).collect();
             if !self.return_to(&names) {
                 continue;
             }
-            rustix::fs::fchmod(self.current(), Mode::from_raw_mode(finish.mode))
+            rustix::fs::fchmod(self.current(), Mode::from_raw_mode(metadata.mode))
                 .map_err(|e| self.failed("set the mode of a directory in", e))?;
-            if let Some(at) = finish.modified_at {
+            if let Some(at) = metadata.modified_at {
                 rustix::fs::futimens(self.current(), &times(at))
                     .map_err(|e| self.failed("set the time of a directory in", e))?;
             }
@@ -316,7 +318,7 @@ impl Tree {
     }
 
     /// Creates a directory that the archive does not list, or not yet.
-    fn make_directory(&mut self, name: &[u8]) -> Result<OwnedFd, Error> {
+    fn make_implied_dir(&mut self, name: &[u8]) -> Result<OwnedFd, Error> {
         let fd = self.new_directory(name).map_err(|e| self.failed("create a directory in", e))?;
         self.finish_later(self.path_of(name), IMPLIED_DIRECTORY_MODE, None)?;
         Ok(fd)
@@ -324,7 +326,7 @@ impl Tree {
 
     /// Creates a directory in the place of a whiteout. It must hide the lower layers too.
     fn make_opaque_directory(&mut self, name: &[u8]) -> Result<OwnedFd, Error> {
-        let fd = self.make_directory(name)?;
+        let fd = self.make_implied_dir(name)?;
         self.set_opaque(fd.as_fd())?;
         Ok(fd)
     }
@@ -336,8 +338,8 @@ impl Tree {
         modified_at: Option<ModifiedAt>,
     ) -> Result<(), Error> {
         let bytes = path.len();
-        let before = self.directories.insert(path, Finish { mode, modified_at });
-        if before.is_none() {
+        let previous = self.directories.insert(path, FinalMetadata { mode, modified_at });
+        if previous.is_none() {
             self.directories_bytes += bytes;
         }
         if self.directories_bytes > DIRECTORY_PATHS_BYTES_MAX {

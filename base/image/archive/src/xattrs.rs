@@ -21,31 +21,32 @@ pub fn opaque_attribute() -> &'static str {
     }
 }
 
-/// Whether an attribute belongs to the file. Labels of a security policy belong to the node.
+/// Whether an exact copy keeps an attribute. Labels of security modules such as SELinux are not
+/// copied, because they depend on the policy of the node.
 pub(crate) fn is_of_file(name: &[u8]) -> bool {
-    let kept: [&[u8]; 4] = [b"user.", b"trusted.", b"system.posix_acl_", b"security."];
+    let kept_prefixes: [&[u8]; 4] = [b"user.", b"trusted.", b"system.posix_acl_", b"security."];
     let labels: [&[u8]; 4] = [b"selinux", b"apparmor", b"ima", b"evm"];
     let is_label = name
         .strip_prefix(b"security.")
         .is_some_and(|rest| labels.contains(&rest) || rest.starts_with(b"SMACK64"));
-    !is_label && kept.iter().any(|prefix| name.starts_with(prefix))
+    !is_label && kept_prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// The names of all attributes of a file.
 pub(crate) fn names(file: impl AsFd) -> Result<Vec<Vec<u8>>, Errno> {
-    let mut names = [0; 1024];
-    let mut all_names = Vec::new();
-    let names = match flistxattr(&file, &mut names) {
+    let mut small_buffer = [0; 1024];
+    let mut large_buffer = Vec::new();
+    let list = match flistxattr(&file, &mut small_buffer) {
         Ok(0) | Err(Errno::OPNOTSUPP) => return Ok(Vec::new()),
-        Ok(length) => &names[..length],
+        Ok(length) => &small_buffer[..length],
         Err(Errno::RANGE) => {
-            all_names.resize(XATTR_BYTES_MAX, 0);
-            let length = flistxattr(&file, &mut all_names)?;
-            &all_names[..length]
+            large_buffer.resize(XATTR_BYTES_MAX, 0);
+            let length = flistxattr(&file, &mut large_buffer)?;
+            &large_buffer[..length]
         }
         Err(errno) => return Err(errno),
     };
-    let names = names.split(|byte| *byte == 0);
+    let names = list.split(|byte| *byte == 0);
     Ok(names.filter(|name| !name.is_empty()).map(<[u8]>::to_vec).collect())
 }
 
@@ -62,7 +63,7 @@ pub(crate) fn value(file: impl AsFd, name: &[u8]) -> io::Result<Option<Vec<u8>>>
     }
 }
 
-/// The attributes that belong to a file, with their values.
+/// The attributes that [`is_of_file`] selects, with their values.
 pub(crate) fn of_file(file: impl AsFd) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
     let mut attributes = BTreeMap::new();
     for name in names(&file)? {
@@ -75,7 +76,7 @@ pub(crate) fn of_file(file: impl AsFd) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>>
     Ok(attributes)
 }
 
-/// A name as GNU tar writes it to the key of a record, which ends at the first `=`.
+/// Escapes an attribute name as GNU tar does, because the key of a pax record ends at a `=`.
 pub(crate) fn escaped(name: &[u8]) -> Vec<u8> {
     let mut key = Vec::with_capacity(name.len());
     for &byte in name {

@@ -28,7 +28,7 @@ impl Digest {
         Self(Sha256::digest(bytes).into())
     }
 
-    /// The digest whose digits are Docker's ID of the container of a task.
+    /// The digest of a task ID. Its hexadecimal digits are the container's ID in Docker's API.
     #[must_use]
     pub fn of_task(task: types::TaskId) -> Self {
         Self::of(task.as_str().as_bytes())
@@ -41,7 +41,7 @@ impl Digest {
 
     /// The 64 hexadecimal digits without prefix.
     pub fn hex(&self) -> String {
-        // Builds need this for each file, and formatting is much slower.
+        // Builds call this for each file, and `format!` is much slower than this loop.
         let mut text = String::with_capacity(2 * self.0.len());
         for byte in self.0 {
             for digit in [byte >> 4, byte & 0xf] {

@@ -19,7 +19,7 @@ pub const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list
 /// Media type of OCI image configurations.
 pub const OCI_CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 
-/// A manifest or index cannot be used.
+/// A manifest or index cannot be used. `what` is the name of the document in messages.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -27,7 +27,6 @@ pub enum Error {
     #[error("{what} is not a valid JSON document")]
     Json {
         what: String,
-        /// The error of the parser.
         #[source]
         source: serde_json::Error,
     },
@@ -51,10 +50,8 @@ pub enum Error {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Descriptor {
-    /// Format of the content.
     #[serde(default, deserialize_with = "null_as_default")]
     pub media_type: String,
-    /// Digest of the content.
     pub digest: Digest,
     /// Size of the content in bytes.
     pub size: u64,
@@ -127,20 +124,19 @@ pub enum Document {
     Index(Index),
 }
 
-/// The kind of object with a media type.
+/// The kind of document that a media type denotes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A manifest of an image.
     Manifest,
     /// An index of manifests.
     Index,
     /// The media type is missing. The fields of the document decide.
     Unknown,
+    /// Any other media type, which is not supported.
     Other,
 }
 
 impl Kind {
-    /// The kind of object that `media_type` means.
     #[must_use]
     pub fn of(media_type: &str) -> Self {
         match media_type {
@@ -169,12 +165,12 @@ impl Document {
         if is_index && is_manifest {
             return Err(Error::Ambiguous { what: what.to_owned() });
         }
-        let expected = match Kind::of(media_type) {
+        let matches_media_type = match Kind::of(media_type) {
             Kind::Index => is_index,
             Kind::Manifest => is_manifest,
             Kind::Unknown | Kind::Other => is_index || is_manifest,
         };
-        if !expected {
+        if !matches_media_type {
             return Err(unsupported(what, media_type));
         }
         if is_index {
@@ -201,18 +197,18 @@ impl Index {
         let mut best: Option<(u32, &Descriptor)> = None;
         for entry in self.images() {
             if let Some(fit) = platform.fit(&entry.platform())
-                && best.is_none_or(|(other, _)| fit > other)
+                && best.is_none_or(|(best_fit, _)| fit > best_fit)
             {
                 best = Some((fit, entry));
             }
         }
         best.map(|(_, entry)| entry).ok_or_else(|| Error::NoMatchingPlatform {
             wanted: platform.clone(),
-            found: listed(self.images().map(Descriptor::platform)),
+            found: platform_list(self.images().map(Descriptor::platform)),
         })
     }
 
-    /// All entries that can be images: not build records or unknown objects.
+    /// All entries that can be images: neither attestations nor documents of an unknown media type.
     pub fn images(&self) -> impl Iterator<Item = &Descriptor> {
         self.manifests
             .iter()
@@ -221,7 +217,7 @@ impl Index {
 }
 
 /// Platforms for messages.
-fn listed(platforms: impl Iterator<Item = Platform>) -> String {
+fn platform_list(platforms: impl Iterator<Item = Platform>) -> String {
     let names: Vec<String> = platforms.map(|platform| platform.to_string()).collect();
     if names.is_empty() { "no platform".to_owned() } else { printable(names.join(", ").as_bytes()) }
 }
@@ -236,8 +232,8 @@ impl Manifest {
             let what = format!("the configuration of {what}");
             return Err(unsupported(&what, &self.config.media_type));
         }
-        let other = self.layers.iter().find(|layer| !layer.is_layer());
-        other.map_or(Ok(()), |layer| {
+        let unsupported_layer = self.layers.iter().find(|layer| !layer.is_layer());
+        unsupported_layer.map_or(Ok(()), |layer| {
             let what = format!("the layer {} of {what}", layer.digest);
             Err(unsupported(&what, &layer.media_type))
         })
@@ -262,7 +258,7 @@ impl Descriptor {
         self.platform.clone().unwrap_or_default().into()
     }
 
-    /// Whether this is a build record. `docker buildx` adds one per image.
+    /// Whether this is an attestation, such as provenance. `docker buildx` adds one per image.
     pub fn is_attestation(&self) -> bool {
         let platform = self.platform();
         let kind = self.annotations.get("vnd.docker.reference.type");
@@ -270,7 +266,7 @@ impl Descriptor {
             || platform.os == "unknown" && platform.architecture == "unknown"
     }
 
-    /// Whether the media type means a tar archive. Its content decides how it is compressed.
+    /// Whether the media type denotes a tar archive. Its content reveals its compression.
     fn is_layer(&self) -> bool {
         let (kind, compression) = self.media_type.split_once('+').unwrap_or((&self.media_type, ""));
         match kind {
@@ -317,16 +313,16 @@ where
     Option::deserialize(d).map(Option::unwrap_or_default)
 }
 
-/// Reads the entries of an index. A foreign entry does not make the others unusable.
+/// Reads the entries of an index. Those without a SHA-256 digest are skipped, and are no error.
 fn with_known_digests<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Descriptor>, D::Error> {
     let entries: Vec<serde_json::Value> = null_as_default(d)?;
-    let is_foreign = |entry: &serde_json::Value| {
+    let has_other_algorithm = |entry: &serde_json::Value| {
         let algorithm = entry["digest"].as_str().and_then(|text| text.split_once(':'));
         algorithm.is_some_and(|(algorithm, _)| algorithm != "sha256")
     };
     entries
         .into_iter()
-        .filter(|entry| !is_foreign(entry))
+        .filter(|entry| !has_other_algorithm(entry))
         .map(|entry| Descriptor::deserialize(entry).map_err(D::Error::custom))
         .collect()
 }

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::manifest::Descriptor;
 
-/// An index whose entries have the types of artifacts.
+/// The answer of OCI's referrers API: an index whose entries have an `artifactType`.
 #[derive(Debug, Deserialize)]
 pub struct Referrers {
     manifests: Vec<Value>,
@@ -15,7 +15,8 @@ pub struct Referrers {
 #[derive(Clone, Debug)]
 pub struct Referrer {
     pub descriptor: Descriptor,
-    /// Can be empty. Some registries give the media type of the configuration instead.
+    /// The kind of artifact. It can be empty, and some registries put the media type of the
+    /// artifact's configuration here.
     pub artifact_type: String,
 }
 

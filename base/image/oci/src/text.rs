@@ -1,9 +1,10 @@
-//! Text from registries, archives and users in messages.
+//! Makes untrusted text from registries, archives and users safe for messages.
 
 /// Escapes untrusted text for messages, and shortens it to 120 characters.
 #[must_use]
 pub fn printable(bytes: &[u8]) -> String {
     const CHARS_MAX: usize = 120;
+    // A character has at most 4 bytes in UTF-8, so further bytes are never shown.
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(4 * CHARS_MAX)]);
     let mut shown: String = text.escape_debug().take(CHARS_MAX).collect();
     if shown.len() < bytes.len() && shown.chars().count() == CHARS_MAX {
@@ -12,8 +13,8 @@ pub fn printable(bytes: &[u8]) -> String {
     shown
 }
 
-/// Makes the explanation in a response fit for messages: one line of at most 1 KiB, without
-/// terminal escapes. Quotes stay readable.
+/// Prepares the error text of a server's response for messages: one line of at most 1 KiB, with
+/// control characters escaped. Quotes and backslashes stay as they are.
 #[must_use]
 pub fn explanation(bytes: &[u8]) -> String {
     const LEN_MAX: usize = 1024;
@@ -21,13 +22,13 @@ pub fn explanation(bytes: &[u8]) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
     let mut shown = String::new();
     for char in words.join(" ").chars() {
-        let len = shown.len();
+        let previous_len = shown.len();
         match char {
             '"' | '\'' | '\\' => shown.push(char),
             other => shown.extend(other.escape_debug()),
         }
         if shown.len() > LEN_MAX {
-            shown.truncate(len);
+            shown.truncate(previous_len);
             break;
         }
     }

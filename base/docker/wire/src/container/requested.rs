@@ -1,8 +1,7 @@
-//! The fields of a request that a spec does not keep in their form.
+//! Records the fields of a create request as the client wrote them, for later descriptions.
 //!
 //! Several forms give the same spec: a volume in `Binds` or in `Mounts`, a capability with or
-//! without `CAP_`. Clients replace a container whose description has another form than their
-//! request.
+//! without `CAP_`. Clients recreate a container if its description differs from their request.
 
 use serde_json::{Map, Value, json};
 use types::local::{NetworkMode, Requested};
@@ -13,65 +12,66 @@ use crate::json::get;
 use crate::{Empty, mount};
 
 impl NewContainer {
-    /// The fields that descriptions repeat. `request` is the body from which it was decoded, which
-    /// tells a missing list from an empty one.
+    /// The fields that descriptions repeat. `request` is the JSON from which `self` was decoded:
+    /// only there does a missing list differ from an empty one.
     pub fn requested(&self, request: &Map<String, Value>) -> Requested {
         let host = &self.host_config;
-        let none = Map::new();
-        let given = get(request, "HostConfig").and_then(Value::as_object);
-        let oom_kill = given.and_then(|given| get(given, "OomKillDisable"));
-        let given = |name: &str| get(given.unwrap_or(&none), name).filter(|value| !value.is_null());
+        let no_fields = Map::new();
+        let host_json = get(request, "HostConfig").and_then(Value::as_object).unwrap_or(&no_fields);
+        let oom_kill = get(host_json, "OomKillDisable");
+        let sent_field = |name: &str| get(host_json, name).filter(|value| !value.is_null());
         let mut requested = host.requested_quota();
-        let mut keep = |name: &str, value: Value| {
+        let mut record = |name: &str, value: Value| {
             requested.insert(name.to_owned(), value);
         };
         for (name, value) in self.host_fields() {
-            keep(name, given(name).map_or(Value::Null, |_| value));
+            record(name, sent_field(name).map_or(Value::Null, |_| value));
         }
-        for (name, value) in self.rare_host_fields() {
-            keep(name, value);
+        for (name, value) in self.ineffective_host_fields() {
+            record(name, value);
         }
-        // The OOM killer is never disabled. A request that copies a container of `swarmctl` has
-        // `null` here, and keeps it.
+        // The OOM killer is never disabled, so descriptions show `false`. An explicit `null` stays:
+        // it comes from a client that copies a container which `swarmctl` has created.
         if oom_kill != Some(&Value::Null) {
-            keep("OomKillDisable", json!(false));
+            record("OomKillDisable", json!(false));
         }
-        for name in BLOCK_LIMITS.into_iter().filter(|name| given(name).is_none()) {
-            keep(name, Value::Null);
+        for name in BLOCK_LIMITS.into_iter().filter(|name| sent_field(name).is_none()) {
+            record(name, Value::Null);
         }
         let described = mount::with_stored_fields(&host.mounts, serde_json::value::Serializer);
-        if let Some(described) = described.ok().filter(|mounts| given("Mounts") == Some(mounts)) {
-            // The request copies a container that `swarmctl` has created.
-            keep("Mounts", described);
+        if let Some(mounts) = described.ok().filter(|json| sent_field("Mounts") == Some(json)) {
+            // The client has copied these mounts from a description, so their extra fields stay.
+            record("Mounts", mounts);
         }
+        // Docker shows SELinux labels as disabled for a container with such access to its node.
         let reaches_node = host.privileged || host.pid_mode == "host" || host.ipc_mode == "host";
         if reaches_node && !host.security_opt.iter().any(|option| option.starts_with("label")) {
             let disabled = ["label=disable".to_owned()];
-            keep("SecurityOpt", json!([&host.security_opt[..], &disabled].concat()));
+            record("SecurityOpt", json!([&host.security_opt[..], &disabled].concat()));
         }
         match NetworkMode::new(&host.network_mode) {
-            // Descriptions have the ID of the other container.
+            // Descriptions show the ID of the other container, even if the request has its name.
             NetworkMode::Container(_) => {}
-            NetworkMode::Listed => keep("NetworkMode", json!("bridge")),
-            _ if host.network_mode == "default" => keep("NetworkMode", json!("bridge")),
-            _ => keep("NetworkMode", json!(host.network_mode)),
+            NetworkMode::Listed => record("NetworkMode", json!("bridge")),
+            _ if host.network_mode == "default" => record("NetworkMode", json!("bridge")),
+            _ => record("NetworkMode", json!(host.network_mode)),
         }
         for name in STREAMS {
-            keep(name, json!(get(request, name) == Some(&Value::Bool(true))));
+            record(name, json!(get(request, name) == Some(&Value::Bool(true))));
         }
         let volumes = self.volumes.keys().map(|path| (path.clone(), json!(Empty {})));
-        keep("Volumes", Value::Object(volumes.collect()));
-        keep("Domainname", json!(self.domainname));
-        keep("NetworkDisabled", json!(self.network_disabled));
-        keep("ArgsEscaped", json!(self.args_escaped));
-        keep("OnBuild", json!(self.on_build));
-        keep("Shell", json!(self.shell));
-        keep("MacAddress", json!(self.mac_address));
+        record("Volumes", Value::Object(volumes.collect()));
+        record("Domainname", json!(self.domainname));
+        record("NetworkDisabled", json!(self.network_disabled));
+        record("ArgsEscaped", json!(self.args_escaped));
+        record("OnBuild", json!(self.on_build));
+        record("Shell", json!(self.shell));
+        record("MacAddress", json!(self.mac_address));
         requested
     }
 
-    /// The fields of `HostConfig` that a description only lacks together with another setting.
-    fn rare_host_fields(&self) -> Vec<(&'static str, Value)> {
+    /// The fields of `HostConfig` that the spec drops, because another setting disables them.
+    fn ineffective_host_fields(&self) -> Vec<(&'static str, Value)> {
         let host = &self.host_config;
         let mut fields = vec![];
         if host.log_config.driver == "none" && !host.log_config.options.is_empty() {
@@ -87,8 +87,8 @@ impl NewContainer {
         fields
     }
 
-    /// The fields of `HostConfig` that no update changes, without unknown keys and with Docker's
-    /// case.
+    /// The fields of `HostConfig` that no update changes. They are encoded again, which drops
+    /// unknown keys and gives the other keys Docker's capitalization.
     fn host_fields(&self) -> [(&'static str, Value); 25] {
         let host = &self.host_config;
         [
@@ -109,7 +109,7 @@ impl NewContainer {
             ("Isolation", json!(host.isolation)),
             ("Mounts", json!(host.mounts)),
             ("PortBindings", json!(host.port_bindings)),
-            ("Runtime", json!(crate::some(host.runtime.as_str()))),
+            ("Runtime", json!(crate::non_default(host.runtime.as_str()))),
             ("SecurityOpt", json!(host.security_opt)),
             ("StorageOpt", json!(host.storage_opt)),
             ("Sysctls", json!(host.sysctls)),

@@ -13,7 +13,8 @@ fn try_spec(mut body: Value) -> Result<LocalSpec, Error> {
 
 #[test]
 fn primary_network_is_the_first() {
-    for (mode, endpoints, expected_mode, expected) in [
+    // An empty expected mode is `NetworkMode::Listed`. The last column has the networks in order.
+    for (mode, endpoints, expected_mode, expected_networks) in [
         ("", json!(null), "bridge", ""),
         ("default", json!({"default": {}}), "bridge", ""),
         ("host", json!({"host": {}}), "host", ""),
@@ -29,7 +30,7 @@ fn primary_network_is_the_first() {
         let names: Vec<&str> = spec.networks.iter().map(|network| &*network.network).collect();
         assert_eq!(
             (&*spec.network_mode.to_string(), &*names.join(" ")),
-            (expected_mode, expected),
+            (expected_mode, expected_networks),
             "{mode}"
         );
     }
@@ -96,6 +97,7 @@ fn zero_keeps_a_limit() {
         let new: HostConfig = convert(body).unwrap();
         new.apply_resources(&mut stored).unwrap();
     }
+    // The quota is half of the default period, and `MemorySwap` includes the 64 MiB of memory.
     let limits = stored.limits;
     assert_eq!((limits.memory_bytes, limits.nano_cpus, limits.pids), (64 << 20, 500_000_000, 9));
     assert_eq!((stored.swap_bytes, stored.memory_swappiness), (Some(32 << 20), None));

@@ -1,5 +1,5 @@
-//! The settings of an existing container as they follow from its spec. Clients copy them when they
-//! replace it.
+//! Derives the `HostConfig` of an existing container from its spec. Clients copy it when they
+//! recreate the container.
 
 use types::container_spec::{
     AppArmorMode, BindRecursive, DOMAIN_NAME, Mount, MountKind, Privileges, Propagation, Relabel,
@@ -11,7 +11,7 @@ use types::volume::{ANONYMOUS_LABEL, VolumeOptions};
 use types::{ContainerSpec, LogDriver, TaskSpec};
 
 use super::{HostConfig, LogConfig, PortBinding, RestartPolicy, Ulimit, port_key};
-use crate::texts;
+use crate::to_strings;
 
 impl HostConfig {
     /// The settings of a task that publishes these ports on its node, without its networks.
@@ -27,7 +27,7 @@ impl HostConfig {
         for port in ports {
             let host_port = match port.published_port {
                 0 => String::new(),
-                number => number.to_string(),
+                published => published.to_string(),
             };
             config.add_binding(port, host_port);
         }
@@ -58,7 +58,7 @@ impl HostConfig {
             shm_size_bytes,
             devices,
             device_cgroup_rules,
-            // `Config` has these.
+            // Descriptions show these fields in `Config`.
             image: _,
             labels: _,
             command: _,
@@ -85,9 +85,9 @@ impl HostConfig {
             .filter(|(name, _)| name != DOMAIN_NAME);
         Self {
             binds: mounts.iter().filter_map(as_bind).collect(),
-            mounts: mounts.iter().filter(|mount| is_listed(mount)).map(Into::into).collect(),
-            cap_add: texts(capability_add),
-            cap_drop: texts(capability_drop),
+            mounts: mounts.iter().filter(|mount| is_in_mounts(mount)).map(Into::into).collect(),
+            cap_add: to_strings(capability_add),
+            cap_drop: to_strings(capability_drop),
             dns: dns.nameservers.clone(),
             dns_options: dns.options.clone(),
             dns_search: dns.search.clone(),
@@ -99,14 +99,14 @@ impl HostConfig {
             shm_size: *shm_size_bytes,
             sysctls: sysctls.collect(),
             devices: devices.clone(),
-            device_cgroup_rules: texts(device_cgroup_rules),
+            device_cgroup_rules: to_strings(device_cgroup_rules),
             ulimits: ulimits.iter().map(Into::into).collect(),
             init: init.then_some(true),
             ..Self::default()
         }
     }
 
-    /// Adds what only exists without a service.
+    /// Adds the settings that only local containers have.
     pub(crate) fn add_local(&mut self, spec: &LocalSpec) {
         let LocalSpec {
             port_ranges,
@@ -125,16 +125,16 @@ impl HostConfig {
             cgroupns_mode,
             system_paths,
             cpu_period_us,
-            // Tasks have these too.
+            // `of_task` has added these fields.
             task: _,
             ports: _,
-            // `Config` has them.
+            // Descriptions show these fields in `Config`.
             exposed_ports: _,
             stdin_once: _,
             // Only requests have these.
             shell: _,
             console_size: _,
-            // The document adds these.
+            // `ContainerDocument::add_local` adds these fields.
             network_mode: _,
             networks: _,
             links: _,
@@ -207,8 +207,8 @@ impl From<&types::container_spec::Ulimit> for Ulimit {
     }
 }
 
-/// Whether neither `Binds` nor the `Volumes` of `Config` have a mount.
-fn is_listed(mount: &Mount) -> bool {
+/// Whether a mount is shown in `Mounts`, and not in `Binds` or as an anonymous volume in `Config`.
+fn is_in_mounts(mount: &Mount) -> bool {
     as_bind(mount).is_none() && !mount.volume.labels.contains_key(ANONYMOUS_LABEL)
 }
 
@@ -216,10 +216,10 @@ fn is_listed(mount: &Mount) -> bool {
 fn as_bind(mount: &Mount) -> Option<String> {
     let bind = &mount.bind;
     let volume = &mount.volume;
-    let plain = VolumeOptions { no_copy: volume.no_copy, ..VolumeOptions::default() };
-    let fits = match mount.kind {
+    let plain_options = VolumeOptions { no_copy: volume.no_copy, ..VolumeOptions::default() };
+    let is_expressible = match mount.kind {
         MountKind::Bind => bind.create_mountpoint && bind.recursive == BindRecursive::Enabled,
-        MountKind::Volume => !mount.source.is_empty() && *volume == plain,
+        MountKind::Volume => !mount.source.is_empty() && *volume == plain_options,
         MountKind::Tmpfs | MountKind::Image => false,
     };
     let options = [
@@ -233,10 +233,10 @@ fn as_bind(mount: &Mount) -> Option<String> {
         (bind.propagation == Propagation::Rslave, "rslave"),
         (bind.propagation == Propagation::Slave, "slave"),
     ];
-    let set = options.into_iter().filter(|(is_set, _)| *is_set);
-    let options = set.map(|(_, name)| name).collect::<Vec<_>>().join(",");
+    let enabled = options.into_iter().filter(|(is_set, _)| *is_set);
+    let options = enabled.map(|(_, name)| name).collect::<Vec<_>>().join(",");
     let separator = if options.is_empty() { "" } else { ":" };
-    fits.then(|| format!("{}:{}{separator}{options}", mount.source, mount.target))
+    is_expressible.then(|| format!("{}:{}{separator}{options}", mount.source, mount.target))
 }
 
 fn security_options(privileges: &Privileges) -> Vec<String> {
@@ -256,6 +256,6 @@ fn security_options(privileges: &Privileges) -> Vec<String> {
         (!label.kind.is_empty(), "label=type:", &label.kind),
         (!label.level.is_empty(), "label=level:", &label.level),
     ];
-    let set = options.into_iter().filter(|(is_set, ..)| *is_set);
-    set.map(|(_, name, value)| format!("{name}{value}")).collect()
+    let enabled = options.into_iter().filter(|(is_set, ..)| *is_set);
+    enabled.map(|(_, name, value)| format!("{name}{value}")).collect()
 }

@@ -1,4 +1,4 @@
-//! The values of a spec that the fields of a request stand for.
+//! Converts the fields of `HostConfig` in a request to the values of a spec.
 
 use std::str::FromStr;
 
@@ -13,7 +13,7 @@ use super::{DeviceRequest, HostConfig, LogConfig, PortBinding, Ulimit};
 use crate::Error;
 
 /// Parses each text of a field.
-pub(crate) fn each<T>(
+pub(crate) fn parse_each<T>(
     field: &str,
     texts: impl IntoIterator<Item = impl AsRef<str>>,
     parse: impl Fn(&str) -> Result<T, String>,
@@ -38,7 +38,7 @@ impl HostConfig {
         })
     }
 
-    /// Checks the fields that a spec does not have, because they can only have one meaning.
+    /// Checks `Runtime` and `Isolation`. A spec lacks both, because only the default is supported.
     pub(crate) fn check(&self) -> Result<(), Error> {
         for (field, value, allowed) in [
             ("Runtime", &self.runtime, &["runc", "io.containerd.runc.v2"][..]),
@@ -52,8 +52,8 @@ impl HostConfig {
         Ok(())
     }
 
-    /// The protected paths, unless they are the defaults, which clients send when they copy a
-    /// container.
+    /// The masked and read-only paths, or `None` if they equal the defaults. Clients send the
+    /// defaults explicitly when they copy a container.
     pub(crate) fn system_paths(&self) -> Option<SystemPaths> {
         let mut defaults = SystemPaths::default();
         if !self.privileged {
@@ -67,13 +67,14 @@ impl HostConfig {
         (paths != defaults).then_some(paths)
     }
 
+    /// Adds the port bindings to `spec`. A port without a binding gets a free port of the host.
     pub(crate) fn publish(&self, spec: &mut LocalSpec) -> Result<(), Error> {
-        let any = [PortBinding::default()];
+        let free_port = [PortBinding::default()];
         let texts = self.port_bindings.iter().flat_map(|(target, bindings)| {
             let bindings = bindings.as_deref().filter(|bindings| !bindings.is_empty());
-            bindings.unwrap_or(&any).iter().map(move |binding| binding.text(target))
+            bindings.unwrap_or(&free_port).iter().map(move |binding| binding.text(target))
         });
-        for ports in each("HostConfig.PortBindings", texts, syntax::port::ports)? {
+        for ports in parse_each("HostConfig.PortBindings", texts, syntax::port::ports)? {
             spec.publish(ports);
         }
         Ok(())
@@ -81,7 +82,7 @@ impl HostConfig {
 
     pub(crate) fn storage_bytes(&self) -> Result<u64, Error> {
         let options = self.storage_opt.iter().map(|(name, value)| format!("{name}={value}"));
-        let sizes = each("HostConfig.StorageOpt", options, syntax::storage_size)?;
+        let sizes = parse_each("HostConfig.StorageOpt", options, syntax::storage_size)?;
         Ok(sizes.first().copied().unwrap_or_default())
     }
 
@@ -104,10 +105,10 @@ impl HostConfig {
     }
 
     pub(crate) fn all_mounts(&self) -> Result<Vec<Mount>, Error> {
-        let mut mounts =
-            each("HostConfig.Binds", &self.binds, |text| bind(text, &self.volume_driver))?;
+        let parse = |text: &str| parse_bind(text, &self.volume_driver);
+        let mut mounts = parse_each("HostConfig.Binds", &self.binds, parse)?;
         let tmpfs = self.tmpfs.iter().map(|(path, options)| format!("{path}:{options}"));
-        mounts.extend(each("HostConfig.Tmpfs", tmpfs, syntax::tmpfs::tmpfs)?);
+        mounts.extend(parse_each("HostConfig.Tmpfs", tmpfs, syntax::tmpfs::tmpfs)?);
         for (index, mount) in self.mounts.iter().enumerate() {
             mounts.push(mount.clone().into_stored(&format!("HostConfig.Mounts[{index}]"))?);
         }
@@ -116,9 +117,9 @@ impl HostConfig {
 
     pub(crate) fn privileges(&self) -> Result<Privileges, Error> {
         let mut privileges = Privileges::default();
-        // Clients send the profile instead of the name of its file.
+        // Clients send the content of a seccomp profile, so no file has to be read.
         let option = |text: &str| security_option(text, |profile| Ok(profile.to_owned()));
-        for option in each("HostConfig.SecurityOpt", &self.security_opt, option)? {
+        for option in parse_each("HostConfig.SecurityOpt", &self.security_opt, option)? {
             option.apply(&mut privileges);
         }
         Ok(privileges)
@@ -141,8 +142,8 @@ impl From<Ulimit> for container_spec::Ulimit {
 }
 
 /// Parses `SOURCE:TARGET[:OPTIONS]`.
-fn bind(text: &str, volume_driver: &str) -> Result<Mount, String> {
-    // The directory of the daemon means nothing to a client.
+fn parse_bind(text: &str, volume_driver: &str) -> Result<Mount, String> {
+    // A relative path would depend on the daemon's working directory, which clients do not know.
     if text.starts_with('.') {
         return Err("the source must be an absolute path or the name of a volume".to_owned());
     }

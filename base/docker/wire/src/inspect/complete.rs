@@ -1,5 +1,5 @@
-//! The JSON of a description: with the fields as they were requested, and with those that have only
-//! one value here. Templates fail on a missing field.
+//! Completes the JSON of a description with the fields as the client wrote them, and with Docker's
+//! fields that are constant here. Format templates of clients fail on a missing field.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ use crate::omitted::{is_blank, omit_blank};
 /// The fields of `Config` that tell how the client has attached.
 pub(crate) const STREAMS: [&str; 4] = ["AttachStdin", "AttachStdout", "AttachStderr", "StdinOnce"];
 
-/// The limits of block devices, of which a request only decides how their absence looks.
+/// The limits of block devices. If a request omits one, descriptions show `null` instead of `[]`.
 pub(crate) const BLOCK_LIMITS: [&str; 5] = [
     "BlkioWeightDevice",
     "BlkioDeviceReadBps",
@@ -24,16 +24,16 @@ impl ContainerDocument {
     pub fn to_json(&self) -> Value {
         let mut document = json!(self);
         for (name, value) in &self.requested {
-            let (part, is_shown) = match name.as_str() {
-                // The description also has the volumes of the image, and the requested quota can be
-                // outdated.
+            let (section, is_shown) = match name.as_str() {
+                // `Config.Volumes` already has the requested volumes, along with those of the
+                // image. `show_quota` handles the quota, which an update can have replaced.
                 "Volumes" | "CpuPeriod" | "CpuQuota" => continue,
                 "Domainname" | "OnBuild" => ("Config", true),
                 name if STREAMS.contains(&name) => ("Config", true),
                 "NetworkDisabled" | "MacAddress" | "ArgsEscaped" | "Shell" => {
                     ("Config", !is_blank(value))
                 }
-                // An update can have set a limit since.
+                // The requested value is outdated if an update has set a limit since the creation.
                 "MemorySwap" => ("HostConfig", self.host_config.memory == 0),
                 name if name == "PidsLimit" || BLOCK_LIMITS.contains(&name) => {
                     ("HostConfig", is_blank(&document["HostConfig"][name]))
@@ -41,10 +41,11 @@ impl ContainerDocument {
                 _ => ("HostConfig", true),
             };
             if is_shown {
-                document[part][name] = value.clone();
+                document[section][name] = value.clone();
             }
         }
-        // Templates for containers of `swarmctl` can rely on all fields.
+        // Only containers from Docker's clients have `AttachStdin` recorded, and omit blank values
+        // as Docker does. Those from `swarmctl` keep all fields, because templates rely on them.
         if self.requested.contains_key("AttachStdin") {
             omit_blank(&mut document, "/Config/Healthcheck", &[]);
             if self.config.env.is_empty() {

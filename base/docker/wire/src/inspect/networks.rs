@@ -6,21 +6,21 @@ use types::local::{LocalSpec, NetworkMode};
 use types::network::predefined;
 
 use super::ContainerDocument;
-use crate::some;
+use crate::non_default;
 
-const MODE: &str = "NetworkMode";
+const MODE_FIELD: &str = "NetworkMode";
 
 /// Records the network mode of a new container, which its description keeps when its networks
 /// change.
 pub fn keep_network_mode(spec: &mut LocalSpec) {
-    // The creation replaces the name of another container with its ID.
+    // `container:NAME` is not recorded, because descriptions must show the other container's ID.
     if !matches!(spec.network_mode, NetworkMode::Container(_)) {
-        let mode = present_mode(spec);
-        spec.requested.entry(MODE).or_insert(mode.into());
+        let mode = current_mode(spec);
+        spec.requested.entry(MODE_FIELD).or_insert(mode.into());
     }
 }
 
-fn present_mode(spec: &LocalSpec) -> String {
+fn current_mode(spec: &LocalSpec) -> String {
     match (&spec.network_mode, spec.networks.first()) {
         (NetworkMode::Listed, Some(first)) => first.network.clone(),
         (NetworkMode::Listed, None) => NetworkMode::Bridge.to_string(),
@@ -29,28 +29,27 @@ fn present_mode(spec: &LocalSpec) -> String {
 }
 
 impl ContainerDocument {
-    /// Adds the requested settings, and the networks if the container has no addresses at the
-    /// moment.
+    /// Adds the requested settings of each network, and lists the networks of a container that has
+    /// no addresses at the moment.
     pub(super) fn add_networks(&mut self, spec: &LocalSpec) {
-        let mode = spec.requested.get(MODE).and_then(Value::as_str);
-        self.host_config.network_mode = mode.map_or_else(|| present_mode(spec), str::to_owned);
-        // A container that has left its last network has this mode too.
+        let mode = spec.requested.get(MODE_FIELD).and_then(Value::as_str);
+        self.host_config.network_mode = mode.map_or_else(|| current_mode(spec), str::to_owned);
+        // A container that has left its last network has the mode `None`, but lists no network.
         let is_disconnected = spec.network_mode == NetworkMode::None
             && mode.is_some_and(|mode| NetworkMode::new(mode) != NetworkMode::None);
         if is_disconnected || matches!(spec.network_mode, NetworkMode::Container(_)) {
             return;
         }
         let networks = &mut self.network_settings.networks;
-        if networks.is_empty()
-            && (spec.network_mode != NetworkMode::Listed || spec.networks.is_empty())
-        {
-            networks.entry(present_mode(spec)).or_default();
+        let lists_networks = spec.network_mode == NetworkMode::Listed && !spec.networks.is_empty();
+        if networks.is_empty() && !lists_networks {
+            networks.entry(current_mode(spec)).or_default();
         }
         for endpoint in &spec.networks {
             let settings = networks.entry(endpoint.network.clone()).or_default();
-            settings.requested = some(endpoint.into());
-            settings.aliases = some(endpoint.aliases.clone());
-            settings.driver_opts = some(endpoint.driver_options.clone());
+            settings.requested = non_default(endpoint.into());
+            settings.aliases = non_default(endpoint.aliases.clone());
+            settings.driver_opts = non_default(endpoint.driver_options.clone());
             settings.gw_priority = endpoint.gateway_priority;
             if settings.addresses.mac_address.is_empty() {
                 let mac = &mut settings.addresses.mac_address;
@@ -78,13 +77,13 @@ impl ContainerDocument {
         }
         for (name, settings) in networks {
             if predefined::id(name).is_none() {
-                settings.links = some(spec.links.clone());
+                settings.links = non_default(spec.links.clone());
             }
         }
     }
 
-    /// Adds the names that the container has on its networks since its first start, and on those
-    /// that were `added` while it did not run.
+    /// Adds the container's DNS names on user-defined networks. They appear with its first start,
+    /// or at once on the networks in `added`, which were connected while it did not run.
     pub fn add_dns_names(&mut self, added: &[String]) {
         let short_id = self.id.get(..SHORT_ID_LEN).unwrap_or_default();
         for (network, settings) in &mut self.network_settings.networks {

@@ -11,7 +11,7 @@ use types::volume::ANONYMOUS_LABEL;
 use types::{ContainerSpec, Text};
 
 use super::{Config, ContainerDocument};
-use crate::{Empty, some};
+use crate::{Empty, non_default};
 
 impl From<&ContainerSpec> for Config {
     /// The settings without those of the image. [`HostConfig`](crate::host_config::HostConfig) has
@@ -25,14 +25,14 @@ impl From<&ContainerSpec> for Config {
             tty: spec.tty,
             open_stdin: spec.open_stdin,
             env: spec.env.clone(),
-            cmd: some(spec.args.clone()),
+            cmd: non_default(spec.args.clone()),
             healthcheck: spec.healthcheck.clone(),
             image: spec.image.to_string(),
             working_dir: spec.dir.to_string(),
-            entrypoint: some(spec.command.clone()),
+            entrypoint: non_default(spec.command.clone()),
             labels: spec.labels.clone(),
             stop_signal: spec.stop_signal.to_string(),
-            stop_timeout: spec.stop_grace_period.map(seconds),
+            stop_timeout: spec.stop_grace_period.map(stop_timeout),
             ..Self::default()
         }
     }
@@ -45,13 +45,13 @@ impl ContainerDocument {
         self.host_config.add_local(spec);
         let ports = spec.exposed_ports.iter().map(|port| (port.clone(), Empty {}));
         self.config.exposed_ports.extend(ports);
-        self.config.put_first(&spec.task.container.env);
+        self.config.put_env_first(&spec.task.container.env);
         self.add_volumes(&spec.task.container);
-        self.add_modes();
+        self.add_mount_modes();
         self.add_networks(spec);
     }
 
-    /// Adds the volumes without a name, except for those that were requested in `Mounts`.
+    /// Adds the anonymous volumes to `Config.Volumes`, except for those requested in `Mounts`.
     fn add_volumes(&mut self, spec: &ContainerSpec) {
         let paths: Vec<String> = match self.requested.get("Volumes") {
             Some(Value::Object(volumes)) => volumes.keys().cloned().collect(),
@@ -68,9 +68,9 @@ impl ContainerDocument {
         }
     }
 
-    /// Gives each mount the options of its entry in `Binds`, and removes those of `Tmpfs`, as in
-    /// Docker.
-    fn add_modes(&mut self) {
+    /// Sets the `Mode` of each mount to the options of its entry in `Binds`. As in Docker, the
+    /// mounts from `HostConfig.Tmpfs` are not listed.
+    fn add_mount_modes(&mut self) {
         let derived = json!(self.host_config);
         let field = |name: &str| self.requested.get(name).unwrap_or(&derived[name]);
         let tmpfs: Vec<String> = field("Tmpfs")
@@ -85,6 +85,7 @@ impl ContainerDocument {
         }
         for bind in field("Binds").as_array().into_iter().flatten() {
             let parts: Vec<&str> = bind.as_str().unwrap_or_default().split(':').collect();
+            // The forms are `SOURCE:TARGET:MODE`, `SOURCE:TARGET`, `TARGET:MODE` and `TARGET`.
             let (target, mode) = match parts[..] {
                 [_, target, mode] => (target, mode),
                 [_, target] if target.starts_with('/') => (target, ""),
@@ -108,7 +109,7 @@ impl ContainerDocument {
 
 impl Config {
     /// Moves the requested variables before those of the image.
-    fn put_first(&mut self, requested: &[String]) {
+    fn put_env_first(&mut self, requested: &[String]) {
         let name = |entry: &str| entry.split('=').next().unwrap_or_default().to_owned();
         let names: BTreeSet<String> = requested.iter().map(|entry| name(entry)).collect();
         self.env.retain(|entry| !names.contains(&name(entry)));
@@ -116,7 +117,8 @@ impl Config {
     }
 }
 
-fn seconds(grace: Duration) -> i64 {
+/// A grace period in seconds, or -1 if the container is never killed.
+fn stop_timeout(grace: Duration) -> i64 {
     let seconds = i64::try_from(grace.as_secs()).ok();
     seconds.filter(|_| grace < GRACE_PERIOD_MAX).unwrap_or(-1)
 }

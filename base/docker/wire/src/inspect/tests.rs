@@ -32,19 +32,20 @@ fn inspect(spec: &LocalSpec) -> Value {
     };
     document.add_local(spec);
     let shown = document.to_json();
-    // `swarmctl` reads it.
+    // `swarmctl` must be able to decode every description.
     convert::<ContainerDocument>(shown.clone()).unwrap();
     shown
 }
 
-fn copy(described: &Value) -> Value {
+/// The request with which a client recreates a container from its description.
+fn copy_request(described: &Value) -> Value {
     let mut body = described["Config"].clone();
     body["HostConfig"] = described["HostConfig"].clone();
     body["NetworkingConfig"] = json!({"EndpointsConfig": described["NetworkSettings"]["Networks"]});
     body
 }
 
-fn request() -> Value {
+fn full_request() -> Value {
     let mut body = json!({
         "Domainname": "example.test", "AttachStdout": true, "StopTimeout": -1,
         "Healthcheck": {"Test": ["CMD", "true"]}, "Volumes": {"/own": {}},
@@ -64,8 +65,8 @@ fn request() -> Value {
 
 #[test]
 fn description_has_the_requested_fields() {
-    let body = request();
-    let described = inspect(&create(request()));
+    let body = full_request();
+    let described = inspect(&create(full_request()));
     for (name, value) in body.as_object().unwrap() {
         if name != "HostConfig" {
             assert_eq!(&described["Config"][name], value, "{name}");
@@ -79,7 +80,7 @@ fn description_has_the_requested_fields() {
 
 #[test]
 fn mounts_have_the_options_of_their_binds() {
-    let described = inspect(&create(request()));
+    let described = inspect(&create(full_request()));
     let mounts = described["Mounts"].as_array().unwrap().iter();
     let modes: Vec<_> = mounts.map(|mount| json!([mount["Destination"], mount["Mode"]])).collect();
     let expected = [["/srv", "rw,z"], ["/data", "z"], ["/new", "z"], ["/b", ""], ["/own", ""]];
@@ -89,20 +90,21 @@ fn mounts_have_the_options_of_their_binds() {
 #[test]
 fn copy_has_an_equal_description() {
     let host = json!({"Binds": ["/a:/b:ro,z"], "Tmpfs": {"/run": "size=1m"}});
-    // Without any variable, `Env` is empty for `swarmctl` and null for Docker's clients.
+    // `Env` is set, because an empty one is `[]` for `swarmctl` but `null` for Docker's clients.
     let of_swarmctl = LocalSpec {
         requested: types::local::Requested::new(),
         ..create(json!({"Env": ["PATH=/bin"], "HostConfig": host}))
     };
-    for spec in [create(request()), of_swarmctl] {
+    for spec in [create(full_request()), of_swarmctl] {
         let described = inspect(&spec);
-        assert_eq!(inspect(&create(copy(&described))), described);
+        assert_eq!(inspect(&create(copy_request(&described))), described);
     }
 }
 
 #[test]
 fn updates_replace_the_requested_limits() {
     let mut spec = create(json!({"HostConfig": {"CpuQuota": 5000, "CpuPeriod": 10_000}}));
+    let shown_fields = ["CpuQuota", "CpuPeriod", "NanoCpus", "PidsLimit"];
     for (update, expected) in [
         (json!({"CpuQuota": 2000}), json!([2000, 10_000, 0, null])),
         (json!({"CpuPeriod": 3000}), json!([2000, 3000, 0, null])),
@@ -116,8 +118,7 @@ fn updates_replace_the_requested_limits() {
         let resources = &mut Arc::make_mut(&mut spec.task).resources;
         new.apply_resources(resources).unwrap();
         let described = inspect(&spec);
-        let names = ["CpuQuota", "CpuPeriod", "NanoCpus", "PidsLimit"];
-        let found = names.map(|name| described["HostConfig"][name].clone());
+        let found = shown_fields.map(|name| described["HostConfig"][name].clone());
         assert_eq!(json!(found), expected);
     }
 }
@@ -140,6 +141,7 @@ fn network_mode_stays_when_the_networks_change() {
 
 #[test]
 fn copy_does_not_request_a_mac_address_that_the_node_has_chosen() {
+    // The node derives the first MAC address from the IP address: `02:42`, then 10.0.0.5 in hex.
     for (mac, expected) in [("02:42:0a:00:00:05", ""), ("02:00:00:00:00:01", "02:00:00:00:00:01")] {
         let endpoints = json!({"front": {"IPAddress": "10.0.0.5", "MacAddress": mac}});
         let spec = create(json!({"NetworkingConfig": {"EndpointsConfig": endpoints}}));
@@ -149,7 +151,7 @@ fn copy_does_not_request_a_mac_address_that_the_node_has_chosen() {
 
 #[test]
 fn health_check_has_all_fields_without_a_request_of_docker() {
-    let mut spec = create(request());
+    let mut spec = create(full_request());
     spec.requested.clear();
     assert_eq!(inspect(&spec)["Config"]["Healthcheck"]["Retries"], 0);
 }

@@ -47,8 +47,8 @@ impl From<&NetworkEndpoint> for EndpointIpam {
 }
 
 impl EndpointSettings {
-    /// The MAC address, unless the node has derived it from the IP address of a copied container.
-    /// The next container with that IP address gets it too.
+    /// The requested MAC address. It is empty if the client has only copied the address that the
+    /// node derives from the IP address: the next owner of that IP address gets the same one.
     fn requested_mac(&self) -> String {
         let mac = self.mac_address.to_ascii_lowercase();
         let derived = self.assigned_address.parse::<Ipv4Addr>().map(|address| {

@@ -24,6 +24,7 @@ enum Target {
 }
 
 impl Target {
+    /// The only field that can be set: `FIELD` in `NAME.FIELD=VALUE`.
     fn field(self) -> &'static str {
         match self {
             Self::Variable | Self::Arguments => "value",
@@ -50,16 +51,16 @@ impl Settings {
     /// Applies changes of the form `NAME[.FIELD]=VALUE`.
     ///
     /// # Errors
-    /// The first invalid change. Only paths are quoted, because other values can be passwords.
+    /// If a change is invalid. The message only quotes paths: other values can be passwords.
     pub fn with(mut self, config: &Config, changes: &[String]) -> Result<Self, String> {
         let settable = settable(config);
         for change in changes {
             let (key, value) = change.split_once('=').unzip();
             let key = key.unwrap_or(change);
-            let is_meant = |(name, target): &&(&str, Target)| {
+            let matches_key = |(name, target): &&(&str, Target)| {
                 key == *name || key.rsplit_once('.') == Some((name, target.field()))
             };
-            let Some(&(name, target)) = settable.iter().find(is_meant) else {
+            let Some(&(name, target)) = settable.iter().find(matches_key) else {
                 let names: Vec<&str> = settable.iter().map(|(name, _)| *name).collect();
                 return Err(format!(
                     "{key:?} is not settable: the plugin has the settings {names:?}"
@@ -83,9 +84,9 @@ impl Settings {
     fn set(&mut self, name: &str, target: Target, value: &str) {
         let path = match target {
             Target::Variable => {
-                let start = format!("{name}=");
+                let prefix = format!("{name}=");
                 let variable = format!("{start}{value}");
-                match self.env.iter_mut().find(|variable| variable.starts_with(&start)) {
+                match self.env.iter_mut().find(|variable| variable.starts_with(&prefix)) {
                     Some(known) => *known = variable,
                     None => self.env.push(variable),
                 }

@@ -62,8 +62,10 @@ fn each_access_to_the_node_is_a_privilege() {
     assert_eq!(privileges.iter().map(line).collect::<Vec<_>>(), expected);
     let mut granted = privileges.clone();
     assert!(privileges.iter().all(|privilege| privilege.is_among(&granted)));
-    granted[4].value.pop();
-    assert!(!privileges[4].is_among(&granted));
+    // A grant that lacks one of the two capabilities is not enough.
+    let capabilities = 4;
+    granted[capabilities].value.pop();
+    assert!(!privileges[capabilities].is_among(&granted));
 }
 
 #[test]
@@ -79,6 +81,7 @@ fn only_settable_values_change() {
     assert_eq!(settings.args, ["-a", "-b"]);
     assert_eq!(settings.mounts[0].source.as_deref(), Some("/x"));
     assert_eq!(settings.devices[0].path.as_deref(), Some(""));
+    // `hunter2` stands for a password, which no error may repeat.
     for (change, expected) in [
         ("FIXED=hunter2", "\"FIXED\" is not settable"),
         ("OTHER=hunter2", "[\"DEBUG\", \"KEY\", \"state\", \"disk\", \"args\"]"),

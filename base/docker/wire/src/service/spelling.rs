@@ -1,7 +1,7 @@
-//! The form in which a client has written the spec of a service. Docker returns it, and clients
-//! update a service whose spec differs from their request.
+//! The spelling of a service: the form in which a client wrote its spec. Docker returns a spec as
+//! it was written, and clients update a service whose spec differs from their request.
 //!
-//! A spelling is only shown while it means the same as the spec, which other clients can change.
+//! Other clients can change the spec, so a spelling is only shown while it matches the spec.
 
 use std::sync::LazyLock;
 
@@ -35,8 +35,8 @@ const OPTIONAL: [&str; 10] = [
     ENDPOINT,
 ];
 
-/// Objects that answers also have if they are empty, unless the request lacks them. Docker's client
-/// always sends both, and programs in Go read their fields without a check.
+/// Objects that answers contain even if they are empty, unless the request omitted them. Docker's
+/// client always sends both, and Go programs dereference them without a nil check.
 const RESOURCES: [&str; 2] =
     ["/TaskTemplate/Resources/Limits", "/TaskTemplate/Resources/Reservations"];
 
@@ -83,7 +83,7 @@ impl ServiceSpec {
             }
         }
         let omitted =
-            OPTIONAL.into_iter().chain(RESOURCES).filter(|pointer| !has(request, pointer));
+            OPTIONAL.into_iter().chain(RESOURCES).filter(|pointer| !has_value(request, pointer));
         spelling.omitted = omitted.map(str::to_owned).collect();
         spec.spelling.0 =
             if is_default(&spelling) { String::new() } else { json!(spelling).to_string() };
@@ -92,7 +92,7 @@ impl ServiceSpec {
 }
 
 /// Whether a request has a value at a JSON pointer, with keys in any case.
-fn has(request: &Map<String, Value>, pointer: &str) -> bool {
+fn has_value(request: &Map<String, Value>, pointer: &str) -> bool {
     let mut names = pointer.split('/').skip(1);
     let first = names.next().and_then(|name| get(request, name));
     let found = names.fold(first, |value, name| get(value?.as_object()?, name));
@@ -112,6 +112,7 @@ pub(super) fn shown(spec: &StoredSpec, defaults: Defaults) -> Value {
     let mut shown = json!(ServiceSpec::from(spec));
     let spelling: Spelling = serde_json::from_str(&spec.spelling.0).unwrap_or_default();
     for pointer in OPTIONAL {
+        // A field that the client omitted stays hidden only while it still has its default.
         let is_omitted = spelling.omitted.iter().any(|omitted| omitted == pointer)
             && (!with_defaults || WITHOUT_DEFAULT.contains(&pointer))
             && shown.pointer(pointer) == DEFAULTS.pointer(pointer);
@@ -123,6 +124,7 @@ pub(super) fn shown(spec: &StoredSpec, defaults: Defaults) -> Value {
         }
     }
     for pointer in RESOURCES {
+        // The prefix test also covers a request that omitted the parent, `Resources`.
         if spelling.omitted.iter().all(|omitted| !pointer.starts_with(omitted))
             && let Some((parent, name)) = pointer.rsplit_once('/')
             && let Some(Value::Object(fields)) = shown.pointer_mut(parent)
@@ -134,7 +136,7 @@ pub(super) fn shown(spec: &StoredSpec, defaults: Defaults) -> Value {
     for (name, value) in spelling.container {
         let mut written = container.clone();
         written[name.as_str()] = value;
-        if AMBIGUOUS.contains(&name.as_str()) && is_same(&written, &spec.task.container) {
+        if AMBIGUOUS.contains(&name.as_str()) && changes_nothing(&written, &spec.task.container) {
             *container = written;
         }
     }
@@ -147,7 +149,7 @@ pub(super) fn shown(spec: &StoredSpec, defaults: Defaults) -> Value {
 }
 
 /// Whether an update with these settings would change nothing.
-fn is_same(written: &Value, stored: &types::ContainerSpec) -> bool {
+fn changes_nothing(written: &Value, stored: &types::ContainerSpec) -> bool {
     let mut updated = stored.clone();
     let written = convert::<ContainerSpec>(written.clone());
     written.is_ok_and(|written| written.apply(&mut updated).is_ok()) && updated == *stored

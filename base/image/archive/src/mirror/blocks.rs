@@ -10,6 +10,9 @@ use rustix::io::Errno;
 
 use super::frame::{BLOCK_BYTES, Block, Key, put_block, put_size};
 
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
+
 /// Compares blocks by their AES-GCM tags. That is several times faster than a cryptographic digest,
 /// and no program can construct a collision, because only the sender and the receiver see the key
 /// and the tags. The nonce can be constant, because the ciphertext is discarded.
@@ -29,28 +32,28 @@ impl Blocks {
         }
     }
 
-    /// Sends the blocks of a file and then its size. Blocks that equal those in `before` are sent
-    /// without data. Returns the blocks that the receiver has afterwards.
+    /// Sends the blocks of a file and then its size. Blocks that are among the `old_blocks` of the
+    /// previous pass are sent without data. Returns the blocks that the receiver has afterwards.
     pub(super) fn send(
         &mut self,
         file: &File,
         stat: &Stat,
-        before: &[Block],
+        old_blocks: &[Block],
         out: &mut impl Write,
     ) -> io::Result<Box<[Block]>> {
         let size = u64::try_from(stat.st_size).unwrap_or_default();
-        let has_holes = u64::try_from(stat.st_blocks).unwrap_or_default() * 512 < size;
-        // A long write sets the time of the file when it starts. Seeking data waits for the end of
-        // such a write, whereas reading does not.
+        let has_holes = u64::try_from(stat.st_blocks).unwrap_or_default() * STAT_BLOCK_BYTES < size;
+        // A write sets the file's time when it starts, so the next pass would miss the rest of a
+        // write in progress. Unlike a read, `SEEK_DATA` waits for that write to end.
         next_data(file, 0)?;
-        let mut before = before.iter().peekable();
+        let mut old_blocks = old_blocks.iter().peekable();
         let mut blocks = Vec::new();
         let mut offset = 0;
         loop {
             if has_holes {
-                // A hole in the place of an earlier block is sent as zeroes.
-                let known = before.peek().map_or(u64::MAX, |block| block.offset);
-                let start = next_data(file, offset)?.min(known);
+                // Holes are skipped, unless the copy has a block there, which must be zeroed.
+                let old_offset = old_blocks.peek().map_or(u64::MAX, |block| block.offset);
+                let start = next_data(file, offset)?.min(old_offset);
                 offset = start - start % BLOCK_BYTES as u64;
             }
             if offset >= size {
@@ -62,7 +65,7 @@ impl Blocks {
             let ciphertext = &mut self.ciphertext[..length];
             ciphertext.copy_from_slice(data);
             let block = Block { offset, tag: tag(&self.key, ciphertext) };
-            let is_new = before.next_if(|known| known.offset == offset) != Some(&block);
+            let is_new = old_blocks.next_if(|old| old.offset == offset) != Some(&block);
             put_block(out, block, data, is_new)?;
             blocks.push(block);
             offset += BLOCK_BYTES as u64;

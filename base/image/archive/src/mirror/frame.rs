@@ -1,5 +1,5 @@
-//! The format of a pass. Numbers have 8 bytes in little-endian order, and texts start with their
-//! length.
+//! The wire format of a pass (see the parent module). Numbers have 8 bytes in little-endian order,
+//! and texts start with their length. A frame starts with the number of its type.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -13,10 +13,16 @@ pub(super) const BLOCK_BYTES: usize = 64 << 10;
 const TEXT_BYTES_MAX: usize = XATTR_BYTES_MAX;
 /// Maximum size of all extended attributes of a file, as in an archive.
 const XATTRS_BYTES_MAX: usize = 1 << 20;
-/// Follows the last block of a file in the place of an offset.
+/// Takes the place of an offset after the last block of a file. The size of the file follows.
 const NO_BLOCK: u64 = u64::MAX;
 
-/// The secret of the tags of blocks.
+const CREATE: u64 = 1;
+const UPDATE: u64 = 2;
+const REMOVE: u64 = 3;
+const END: u64 = 4;
+const BEGIN: u64 = 5;
+
+/// The secret key with which the tags of blocks are computed.
 pub(super) type Key = [u8; 16];
 
 /// A change of the copy.
@@ -36,21 +42,21 @@ pub(super) enum Frame {
 impl Frame {
     pub(super) fn write(&self, out: &mut impl Write) -> io::Result<()> {
         match self {
-            Self::Create(entry) => put(out, 1).and_then(|()| put_entry(out, entry)),
-            Self::Update(entry) => put(out, 2).and_then(|()| put_entry(out, entry)),
-            Self::Remove(path) => put(out, 3).and_then(|()| put_text(out, path)),
-            Self::End => put(out, 4),
-            Self::Begin(key) => put(out, 5).and_then(|()| out.write_all(key)),
+            Self::Create(entry) => put_number(out, CREATE).and_then(|()| put_entry(out, entry)),
+            Self::Update(entry) => put_number(out, UPDATE).and_then(|()| put_entry(out, entry)),
+            Self::Remove(path) => put_number(out, REMOVE).and_then(|()| put_text(out, path)),
+            Self::End => put_number(out, END),
+            Self::Begin(key) => put_number(out, BEGIN).and_then(|()| out.write_all(key)),
         }
     }
 
     pub(super) fn read(input: &mut impl Read) -> io::Result<Self> {
-        Ok(match get(input)? {
-            1 => Self::Create(get_entry(input)?),
-            2 => Self::Update(get_entry(input)?),
-            3 => Self::Remove(get_text(input)?),
-            4 => Self::End,
-            5 => Self::Begin(get_array(input)?),
+        Ok(match get_number(input)? {
+            CREATE => Self::Create(get_entry(input)?),
+            UPDATE => Self::Update(get_entry(input)?),
+            REMOVE => Self::Remove(get_text(input)?),
+            END => Self::End,
+            BEGIN => Self::Begin(get_array(input)?),
             _ => return Err(invalid("type of change")),
         })
     }
@@ -63,15 +69,15 @@ pub(super) struct Block {
     pub(super) tag: [u8; 16],
 }
 
-/// Writes the tag and the length of a block, and its data if the receiver lacks it.
+/// Writes the offset, length and tag of a block, and its data if the receiver lacks it.
 pub(super) fn put_block(
     out: &mut impl Write,
     block: Block,
     data: &[u8],
     is_new: bool,
 ) -> io::Result<()> {
-    put(out, block.offset)?;
-    put(out, data.len() as u64)?;
+    put_number(out, block.offset)?;
+    put_number(out, data.len() as u64)?;
     out.write_all(&block.tag)?;
     out.write_all(&[u8::from(is_new)])?;
     if is_new {
@@ -82,8 +88,8 @@ pub(super) fn put_block(
 
 /// Ends the blocks of a file.
 pub(super) fn put_size(out: &mut impl Write, size: u64) -> io::Result<()> {
-    put(out, NO_BLOCK)?;
-    put(out, size)
+    put_number(out, NO_BLOCK)?;
+    put_number(out, size)
 }
 
 /// The next part of a file.
@@ -99,12 +105,12 @@ pub(super) enum Part<'a> {
 }
 
 pub(super) fn get_part<'a>(input: &mut impl Read, buffer: &'a mut [u8]) -> io::Result<Part<'a>> {
-    let offset = get(input)?;
-    let number = get(input)?;
+    let offset = get_number(input)?;
+    let size = get_number(input)?;
     if offset == NO_BLOCK {
-        return Ok(Part::Size(number));
+        return Ok(Part::Size(size));
     }
-    let length = usize::try_from(number).unwrap_or(usize::MAX);
+    let length = usize::try_from(size).unwrap_or(usize::MAX);
     let data = buffer.get_mut(..length).ok_or_else(|| invalid("size of a block"))?;
     let tag = get_array(input)?;
     let is_new = u8::from_le_bytes(get_array(input)?) != 0;
@@ -115,6 +121,7 @@ pub(super) fn get_part<'a>(input: &mut impl Read, buffer: &'a mut [u8]) -> io::R
 }
 
 fn put_entry(out: &mut impl Write, entry: &Entry) -> io::Result<()> {
+    // The kinds have the numbers of tar's type flags.
     let (kind, target, major, minor): (u32, &[u8], u32, u32) = match &entry.kind {
         Kind::File => (0, &[], 0, 0),
         Kind::Hardlink { target } => (1, target.as_slice(), 0, 0),
@@ -126,12 +133,12 @@ fn put_entry(out: &mut impl Write, entry: &Entry) -> io::Result<()> {
     };
     let time = entry.modified_at;
     for number in [kind, major, minor, entry.mode, entry.uid, entry.gid, time.nanos] {
-        put(out, number.into())?;
+        put_number(out, number.into())?;
     }
-    put(out, time.secs.cast_unsigned())?;
+    put_number(out, time.secs.cast_unsigned())?;
     put_text(out, &entry.path)?;
     put_text(out, target)?;
-    put(out, entry.xattrs.len() as u64)?;
+    put_number(out, entry.xattrs.len() as u64)?;
     for (name, value) in &entry.xattrs {
         put_text(out, name)?;
         put_text(out, value)?;
@@ -142,12 +149,12 @@ fn put_entry(out: &mut impl Write, entry: &Entry) -> io::Result<()> {
 fn get_entry(input: &mut impl Read) -> io::Result<Entry> {
     let mut numbers = [0_u32; 7];
     for number in &mut numbers {
-        // System calls interpret the highest ID as "do not change".
-        let valid = u32::try_from(get(input)?).ok().filter(|number| *number < u32::MAX);
+        // `chown` reads the ID `u32::MAX` as "do not change", and no other field needs it.
+        let valid = u32::try_from(get_number(input)?).ok().filter(|number| *number < u32::MAX);
         *number = valid.ok_or_else(|| invalid("number"))?;
     }
     let [kind, major, minor, mode, uid, gid, nanos] = numbers;
-    let secs = get(input)?.cast_signed();
+    let secs = get_number(input)?.cast_signed();
     let path = get_text(input)?;
     let target = get_text(input)?;
     let kind = match kind {
@@ -162,7 +169,7 @@ fn get_entry(input: &mut impl Read) -> io::Result<Entry> {
     };
     let mut xattrs = BTreeMap::new();
     let mut bytes = 0;
-    for _ in 0..get(input)? {
+    for _ in 0..get_number(input)? {
         let name = get_text(input)?;
         let value = get_text(input)?;
         bytes += size_of::<[Vec<u8>; 2]>() + name.len() + value.len();
@@ -182,11 +189,11 @@ fn get_entry(input: &mut impl Read) -> io::Result<Entry> {
     })
 }
 
-fn put(out: &mut impl Write, number: u64) -> io::Result<()> {
+fn put_number(out: &mut impl Write, number: u64) -> io::Result<()> {
     out.write_all(&number.to_le_bytes())
 }
 
-fn get(input: &mut impl Read) -> io::Result<u64> {
+fn get_number(input: &mut impl Read) -> io::Result<u64> {
     get_array(input).map(u64::from_le_bytes)
 }
 
@@ -197,12 +204,12 @@ fn get_array<const BYTES: usize>(input: &mut impl Read) -> io::Result<[u8; BYTES
 }
 
 fn put_text(out: &mut impl Write, text: &[u8]) -> io::Result<()> {
-    put(out, text.len() as u64)?;
+    put_number(out, text.len() as u64)?;
     out.write_all(text)
 }
 
 fn get_text(input: &mut impl Read) -> io::Result<Vec<u8>> {
-    let length = usize::try_from(get(input)?).unwrap_or(usize::MAX);
+    let length = usize::try_from(get_number(input)?).unwrap_or(usize::MAX);
     if length > TEXT_BYTES_MAX {
         return Err(invalid("length of a text"));
     }

@@ -28,7 +28,7 @@ impl Receiver {
         })
     }
 
-    /// Applies the next pass.
+    /// Applies the next pass. This thread creates the entries, and a second one fills them.
     pub fn pass(&mut self, input: &mut impl Read) -> Result<(), Error> {
         let Self { creator, writer } = self;
         let (queue, batches) = Queue::new();
@@ -38,6 +38,7 @@ impl Receiver {
                 .spawn_scoped(scope, || writer.run(batches))
                 .map_err(|error| Error::file("write", Path::new(&creator.what), error))?;
             let created = creator.pass(input, queue);
+            // The writer's error wins, because the creator only sees that the queue is closed.
             writing.join().unwrap_or_else(|panic| resume_unwind(panic)).and(created)
         })
     }
@@ -64,14 +65,14 @@ impl Creator {
                     let (_, name) = self.enter(&entry.path)?;
                     let file = self.tree.file(name)?;
                     queue.push(Step::Open { file, entry, size: Some(0) })?;
-                    self.content(input, &mut queue)?;
+                    self.queue_blocks(input, &mut queue)?;
                 }
                 Frame::Create(entry) => self.create_other(&entry)?,
                 Frame::Update(entry) => {
                     let (_, name) = self.enter(&entry.path)?;
                     let file = self.tree.existing_file(name)?;
                     queue.push(Step::Open { file, entry, size: None })?;
-                    self.content(input, &mut queue)?;
+                    self.queue_blocks(input, &mut queue)?;
                 }
                 Frame::Remove(path) => {
                     let (_, name) = self.enter(&path)?;
@@ -90,7 +91,8 @@ impl Creator {
         self.tree.create_other(&parents, name, entry)
     }
 
-    /// Changes to the directory of an entry. Returns its path, and the name of the entry.
+    /// Changes to the parent directory of an entry. Returns the components of that directory, and
+    /// the name of the entry.
     fn enter<'p>(&mut self, path: &'p [u8]) -> Result<(Vec<&'p [u8]>, &'p [u8]), Error> {
         let bad = |reason: &str| Error::BadEntry {
             what: self.what.clone(),
@@ -104,7 +106,7 @@ impl Creator {
     }
 
     /// Passes the blocks of a file to the writer.
-    fn content(&mut self, input: &mut impl Read, queue: &mut Queue) -> Result<(), Error> {
+    fn queue_blocks(&mut self, input: &mut impl Read, queue: &mut Queue) -> Result<(), Error> {
         loop {
             match get_part(input, &mut self.buffer)
                 .map_err(|error| unreadable(&self.what, error))?

@@ -10,14 +10,14 @@ use super::blocks::Blocks;
 use super::frame::{Block, Frame, Key};
 use super::{check_depth, is_copied};
 use crate::links::Links;
-use crate::packer::{at, child_path, is_gone};
+use crate::packer::{child_path, is_gone, with_path};
 use crate::{Descriptors, Entry, Kind, ModifiedAt, Node, xattrs};
 
 /// Ext4, XFS, Btrfs and F2FS, from `linux/magic.h`. They update the time of a file when a program
 /// first writes to its memory mapping after a sync. On other file systems, such as tmpfs, each pass
 /// reads all files.
 const FILE_SYSTEMS_WITH_TIMES: [u64; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
-/// A file that has changed so recently can change again without getting another time.
+/// File times are coarse: within this period after a change, another one can leave them the same.
 const RECENT_SECS: i64 = 2;
 
 /// Sends the passes for one copy. After an error, the copy is unusable.
@@ -28,7 +28,7 @@ pub struct Sender {
     root: Option<Sent>,
 }
 
-/// An entry of the copy.
+/// An entry as the previous pass has sent it.
 struct Sent {
     name: Box<[u8]>,
     /// `None` if the file can change without getting a new stamp, so that the next pass must read
@@ -41,16 +41,16 @@ struct Sent {
 type Stamp = (u64, i64, i64, u32);
 
 enum Content {
-    /// In the order of their names.
+    /// The children, sorted by name.
     Directory(Box<[Sent]>),
-    /// The first name of a regular file.
+    /// The blocks of a regular file. Its further hard links are `Other`.
     File(Box<[Block]>),
     /// Links and special files, which each pass creates again.
     Other,
 }
 
 impl Sender {
-    /// `key` must be random.
+    /// Creates a sender. `key` must be random, so that no program can construct colliding tags.
     pub fn new(key: &Key) -> io::Result<Self> {
         Ok(Self {
             descriptors: Descriptors::open()?,
@@ -60,8 +60,8 @@ impl Sender {
         })
     }
 
-    /// Sends the changes of a directory. `now_secs` is the time since 1970, or `None` for the last
-    /// pass.
+    /// Sends the changes of a directory. `now_secs` is the Unix time. The last pass gives `None`,
+    /// which skips the sync that only later passes rely on.
     pub fn pass(
         &mut self,
         directory: &Path,
@@ -91,102 +91,105 @@ struct Pass<'a, W> {
     descriptors: &'a Descriptors,
     blocks: &'a mut Blocks,
     links: Links,
-    /// Files that have not changed since this second get another stamp with their next change.
+    /// A file last changed before this Unix time surely gets a new stamp with its next change.
     settled_before: i64,
     out: &'a mut W,
 }
 
 impl<W: Write> Pass<'_, W> {
-    /// Sends a file and everything below it, as far as it differs from the entry `before`.
+    /// Sends a file and everything below it, as far as it differs from the `previous` pass.
     fn send(
         &mut self,
         path: &[u8],
         name: &[u8],
         node: &Node,
-        before: Option<Sent>,
+        previous: Option<Sent>,
         depth: usize,
     ) -> io::Result<Sent> {
         let stat = node.stat();
-        let is_unchanged = before.as_ref().is_some_and(|sent| sent.stamp == Some(stamp(stat)));
-        let first_name = if node.is_directory() { None } else { self.links.find(stat, path) };
-        let content = match (first_name, before.map(|sent| sent.content)) {
-            (Some(target), _) => self.other(path, stat, Kind::Hardlink { target })?,
+        let is_unchanged = previous.as_ref().is_some_and(|sent| sent.stamp == Some(stamp(stat)));
+        let link_target = if node.is_directory() { None } else { self.links.find(stat, path) };
+        let content = match (link_target, previous.map(|sent| sent.content)) {
+            (Some(target), _) => self.send_other(path, stat, Kind::Hardlink { target })?,
             (None, Some(Content::File(blocks))) if is_unchanged => Content::File(blocks),
-            (None, before) if node.is_directory() => {
-                let children = match before {
+            (None, previous) if node.is_directory() => {
+                let children = match previous {
                     Some(Content::Directory(children)) => Some(children),
                     Some(Content::File(_) | Content::Other) | None => None,
                 };
                 if !is_unchanged || children.is_none() {
-                    let directory = node.open_directory().map_err(|error| at(path, error))?;
+                    let directory =
+                        node.open_directory().map_err(|error| with_path(path, error))?;
                     let xattrs = xattrs::of_file(directory)?;
                     Frame::Create(entry(path, stat, Kind::Directory, xattrs)).write(self.out)?;
                 }
-                Content::Directory(self.children(
+                Content::Directory(self.send_children(
                     path,
                     node,
                     children.unwrap_or_default(),
                     depth,
                 )?)
             }
-            (None, before) if node.kind() == FileType::RegularFile => {
-                Content::File(self.file(path, node, before).map_err(|error| at(path, error))?)
-            }
-            (None, _) => self.other(path, stat, special_kind(node)?)?,
+            (None, previous) if node.kind() == FileType::RegularFile => Content::File(
+                self.send_file(path, node, previous).map_err(|error| with_path(path, error))?,
+            ),
+            (None, _) => self.send_other(path, stat, special_kind(node)?)?,
         };
         let is_settled = is_unchanged || stat.st_ctime < self.settled_before;
         Ok(Sent { name: name.into(), stamp: is_settled.then(|| stamp(stat)), content })
     }
 
-    fn children(
+    fn send_children(
         &mut self,
         path: &[u8],
         directory: &Node,
-        before: Box<[Sent]>,
+        previous: Box<[Sent]>,
         depth: usize,
     ) -> io::Result<Box<[Sent]>> {
         check_depth(depth)?;
         let names = match directory.names() {
             Err(error) if is_gone(&error) => Vec::new(),
-            names => names.map_err(|error| at(path, error))?,
+            names => names.map_err(|error| with_path(path, error))?,
         };
-        let mut before = before.into_vec().into_iter().peekable();
+        let mut previous = previous.into_vec().into_iter().peekable();
         let mut children = Vec::with_capacity(names.len());
         for name in names {
-            while let Some(removed) = before.next_if(|sent| *sent.name < *name.as_slice()) {
+            while let Some(removed) = previous.next_if(|sent| *sent.name < *name.as_slice()) {
                 Frame::Remove(child_path(path, &removed.name)).write(self.out)?;
             }
-            let known = before.next_if(|sent| *sent.name == *name.as_slice());
-            if known.as_ref().is_some_and(|sent| is_same_file(directory, sent)) {
-                children.extend(known);
+            let old_child = previous.next_if(|sent| *sent.name == *name.as_slice());
+            if old_child.as_ref().is_some_and(|sent| is_unchanged_file(directory, sent)) {
+                children.extend(old_child);
                 continue;
             }
             let path = child_path(path, &name);
             let node = match Node::at(directory, name.as_slice()) {
                 Err(error) if is_gone(&error) => None,
-                node => Some(node.map_err(|error| at(&path, error))?),
+                node => Some(node.map_err(|error| with_path(&path, error))?),
             };
             match node.filter(|node| is_copied(node.kind())) {
-                Some(node) => children.push(self.send(&path, &name, &node, known, depth + 1)?),
-                None if known.is_some() => Frame::Remove(path).write(self.out)?,
+                Some(node) => {
+                    children.push(self.send(&path, &name, &node, old_child, depth + 1)?)
+                }
+                None if old_child.is_some() => Frame::Remove(path).write(self.out)?,
                 None => {}
             }
         }
-        for removed in before {
+        for removed in previous {
             Frame::Remove(child_path(path, &removed.name)).write(self.out)?;
         }
         Ok(children.into())
     }
 
-    fn file(
+    fn send_file(
         &mut self,
         path: &[u8],
         node: &Node,
-        before: Option<Content>,
+        previous: Option<Content>,
     ) -> io::Result<Box<[Block]>> {
         let file = node.open_file(self.descriptors)?;
         let entry = entry(path, node.stat(), Kind::File, xattrs::of_file(&file)?);
-        let (frame, blocks) = match before {
+        let (frame, blocks) = match previous {
             Some(Content::File(blocks)) => (Frame::Update(entry), blocks),
             Some(Content::Directory(_) | Content::Other) | None => {
                 (Frame::Create(entry), Box::default())
@@ -196,7 +199,7 @@ impl<W: Write> Pass<'_, W> {
         self.blocks.send(&file, node.stat(), &blocks, self.out)
     }
 
-    fn other(&mut self, path: &[u8], stat: &Stat, kind: Kind) -> io::Result<Content> {
+    fn send_other(&mut self, path: &[u8], stat: &Stat, kind: Kind) -> io::Result<Content> {
         Frame::Create(entry(path, stat, kind, BTreeMap::new())).write(self.out)?;
         Ok(Content::Other)
     }
@@ -208,7 +211,7 @@ fn stamp(stat: &Stat) -> Stamp {
 }
 
 /// Recognizes most unchanged files with one system call.
-fn is_same_file(directory: &Node, sent: &Sent) -> bool {
+fn is_unchanged_file(directory: &Node, sent: &Sent) -> bool {
     matches!(sent.content, Content::File(_))
         && statat(directory, &*sent.name, AtFlags::SYMLINK_NOFOLLOW)
             .is_ok_and(|stat| stat.st_nlink == 1 && sent.stamp == Some(stamp(&stat)))

@@ -32,7 +32,8 @@ impl Mirror {
         }
     }
 
-    /// Copies the changes at the time of the last one, and returns their size.
+    /// Runs a pass, and returns the bytes sent. Its time is that of the last change of the root, so
+    /// all files count as recently changed.
     fn pass(&mut self) -> usize {
         let now = self.from.metadata().unwrap().ctime();
         let mut changes = vec![];
@@ -47,7 +48,7 @@ impl Mirror {
         let [original, copy] = both.each_ref().map(|path| fingerprint(path).unwrap());
         assert_eq!(copy, original, "{what}");
         let [original, copy] = both.each_ref().map(|path| {
-            // Unlike an exact archive, it does not depend on the places of small holes.
+            // A plain archive is compared, because an exact one depends on where small holes are.
             let mut packer = Packer::new(vec![], Descriptors::open().unwrap(), Ids::default());
             packer.content(&Node::at(CWD, path).unwrap()).unwrap();
             packer.finish().unwrap()
@@ -56,6 +57,7 @@ impl Mirror {
     }
 }
 
+/// Opens an existing file for writing.
 fn edit(path: PathBuf) -> File {
     File::options().write(true).open(path).unwrap()
 }
@@ -118,6 +120,7 @@ fn only_changed_blocks_are_sent() {
     let path = mirror.from.join("table");
     fs::write(&path, vec![1; 10 * BLOCK_BYTES]).unwrap();
     edit(path.clone()).set_len(200 * BLOCK_BYTES as u64).unwrap();
+    // The first pass skips the hole, and the second one sends only the block that was written.
     assert_eq!(mirror.pass() / BLOCK_BYTES, 10);
     edit(path).write_all_at(b"row", 300_000).unwrap();
     assert_eq!(mirror.pass() / BLOCK_BYTES, 1);
@@ -137,6 +140,7 @@ fn copy_keeps_holes_and_follows_attributes() {
     mirror.pass();
     let attributes = crate::xattrs::of_file(File::open(&copy).unwrap()).unwrap();
     assert_eq!(attributes, [(b"user.new".to_vec(), b"2".to_vec())].into());
+    // The hole of 8 MiB uses no space: the copy has less than 1024 blocks of 512 bytes.
     assert!(copy.metadata().unwrap().blocks() < 1024);
     mirror.assert_equal("attributes");
 }
@@ -145,6 +149,7 @@ fn copy_keeps_holes_and_follows_attributes() {
 fn last_pass_repairs_what_has_changed_during_the_others() {
     let mut mirror = Mirror::new();
     let from = mirror.from.clone();
+    // Each round removes a directory or replaces a file. The primes only vary names and sizes.
     let change = |round: usize| {
         let dir = from.join((round % 7).to_string());
         if round.is_multiple_of(5) && dir.exists() {

@@ -1,5 +1,5 @@
-//! Writes and verifies the content of files in a second thread, because this takes as long as
-//! creating them if they are small.
+//! Writes and verifies the content of files in a second thread. For small files, that takes as long
+//! as creating them, which the first thread does meanwhile.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -13,7 +13,8 @@ use super::blocks::Blocks;
 use super::frame::{Block, Key};
 use crate::{Entry, Error, Tree};
 
-/// Limits of a batch. At most three batches exist at a time, with their open files.
+/// Limits of a batch. They bound memory and open files, because at most three batches exist: one is
+/// filled, one is queued, and one is written.
 const STEPS_MAX: usize = 96;
 const BYTES_MAX: usize = 256 << 10;
 
@@ -56,7 +57,8 @@ impl Queue {
         self.flush()
     }
 
-    /// Sends the collected steps. Only fails if the writer has failed, whose error has the reason.
+    /// Sends the collected steps. This only fails after the writer has failed, so the caller
+    /// reports the error of the writer instead.
     pub(super) fn flush(&mut self) -> Result<(), Error> {
         self.bytes = 0;
         let sent = self.batches.send(std::mem::take(&mut self.steps));
@@ -83,13 +85,13 @@ impl Writer {
             |error: io::Error| Error::file("write a file of", Path::new(&self.what), error);
         // This key is never used, because each pass starts with `Step::Begin`.
         let mut blocks = Blocks::new(&[0; 16]);
-        let mut open = None;
+        let mut open_file = None;
         for step in batches.into_iter().flatten() {
             match step {
                 Step::Begin(key) => blocks = Blocks::new(&key),
-                Step::Open { file, entry, size } => open = Some((file, entry, size)),
+                Step::Open { file, entry, size } => open_file = Some((file, entry, size)),
                 Step::Block { block, length, data } => {
-                    let (file, entry, size) = open.as_mut().expect("blocks follow their file");
+                    let (file, entry, size) = open_file.as_mut().expect("blocks follow their file");
                     if let Some(data) = data {
                         file.write_all_at(&data, block.offset).map_err(failed)?;
                         let end = block.offset.saturating_add(length as u64);
@@ -104,7 +106,7 @@ impl Writer {
                     }
                 }
                 Step::Close(final_size) => {
-                    let (file, entry, size) = open.take().expect("the size follows its file");
+                    let (file, entry, size) = open_file.take().expect("the size follows its file");
                     if size != Some(final_size) {
                         file.set_len(final_size).map_err(failed)?;
                     }

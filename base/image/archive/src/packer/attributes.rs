@@ -1,4 +1,4 @@
-//! Extended attributes of files.
+//! Converts the extended attributes of files to the records of pax headers.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -7,14 +7,14 @@ use crate::{Ids, xattrs};
 
 const CAPABILITY: &[u8] = b"security.capability";
 
-/// The records of an extended header for the attributes of a file. Those of overlayfs and of the
-/// node's security policy do not belong to the file.
+/// The records for the user attributes and capabilities of a file. The attributes of overlayfs and
+/// the labels of the node's security policy are omitted.
 pub(super) fn attributes(file: impl AsFd, ids: Ids) -> io::Result<Vec<u8>> {
     let mut records = Vec::new();
     for name in xattrs::names(&file)? {
         let name = name.as_slice();
-        let is_own = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
-        if is_own || name == CAPABILITY {
+        let is_user_attribute = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
+        if is_user_attribute || name == CAPABILITY {
             // Another program may have removed the attribute since the names were read.
             let mut value = xattrs::value(&file, name)?.unwrap_or_default();
             if name == CAPABILITY {
@@ -48,6 +48,7 @@ fn without_namespace(mut value: Vec<u8>, ids: Ids) -> Vec<u8> {
     const VERSION_2: u8 = 2;
     const VERSION_3: u8 = 3;
     const VERSION_2_BYTES: usize = 20;
+    // In `vfs_cap_data`, byte 3 is the version, and version 3 appends the user ID of root.
     if value.get(3) == Some(&VERSION_3)
         && value.get(VERSION_2_BYTES..) == Some(&ids.first.to_le_bytes()[..])
     {
@@ -59,7 +60,8 @@ fn without_namespace(mut value: Vec<u8>, ids: Ids) -> Vec<u8> {
 
 /// A record of an extended header (POSIX, pax): its own length, a space, `key=value` and a newline.
 pub(super) fn record(key: &[u8], value: &[u8]) -> Vec<u8> {
-    let rest = key.len() + value.len() + 3;
+    let rest = key.len() + value.len() + " =\n".len();
+    // The length counts its own digits.
     let mut length = rest + 1;
     while length != rest + length.to_string().len() {
         length = rest + length.to_string().len();

@@ -1,4 +1,4 @@
-//! Headers of an archive.
+//! Writes tar headers, and the extension entries for long names and pax records.
 
 use std::io::{self, Write};
 
@@ -8,8 +8,8 @@ use tar::{EntryType, Header};
 use super::Packer;
 
 impl<W: Write> Packer<W> {
-    /// Writes the header of an entry, after those for a long path or link.
-    pub(super) fn header(
+    /// Writes the header of an entry, preceded by GNU extensions for a long path or link target.
+    pub(super) fn write_header(
         &mut self,
         path: &[u8],
         kind: EntryType,
@@ -17,16 +17,16 @@ impl<W: Write> Packer<W> {
         link: &[u8],
         size: u64,
     ) -> io::Result<()> {
-        self.fill_header(Header::new_gnu(), path, kind, stat, link, size)
+        self.fill_and_write(Header::new_gnu(), path, kind, stat, link, size)
     }
 
-    /// Writes the header of a sparse file. GNU tar applies its records only to a header of POSIX.
-    pub(super) fn sparse_header(&mut self, path: &[u8], stat: &Stat, size: u64) -> io::Result<()> {
+    /// Writes the header of a sparse file. GNU tar only applies sparse records to a ustar header.
+    pub(super) fn write_ustar(&mut self, path: &[u8], stat: &Stat, size: u64) -> io::Result<()> {
         let header = Header::new_ustar();
-        self.fill_header(header, path, EntryType::Regular, stat, b"", size)
+        self.fill_and_write(header, path, EntryType::Regular, stat, b"", size)
     }
 
-    fn fill_header(
+    fn fill_and_write(
         &mut self,
         mut header: Header,
         path: &[u8],
@@ -45,43 +45,44 @@ impl<W: Write> Packer<W> {
             header.set_device_major(major(stat.st_rdev))?;
             header.set_device_minor(minor(stat.st_rdev))?;
         }
-        self.text(path, EntryType::GNULongName, &mut header.as_old_mut().name)?;
+        self.set_text(path, EntryType::GNULongName, &mut header.as_old_mut().name)?;
         let linkname = &mut header.as_old_mut().linkname;
-        self.text(link, EntryType::GNULongLink, linkname)?;
+        self.set_text(link, EntryType::GNULongLink, linkname)?;
         header.set_cksum();
         self.out.write_all(header.as_bytes())
     }
 
-    /// Writes a text to a field, or completely to an entry of this kind if it is too long.
-    fn text(&mut self, text: &[u8], kind: EntryType, field: &mut [u8; 100]) -> io::Result<()> {
+    /// Copies a text into a header field. If it does not fit, an extension entry of type `kind`
+    /// with the complete text is written too.
+    fn set_text(&mut self, text: &[u8], kind: EntryType, field: &mut [u8; 100]) -> io::Result<()> {
         let length = text.len().min(field.len());
         field[..length].copy_from_slice(&text[..length]);
         if text.len() < field.len() {
             return Ok(());
         }
         // The entry includes the NUL that ends the text.
-        self.extension(b"././@LongLink", kind, &[text, b"\0"].concat())
+        self.write_extension(b"././@LongLink", kind, &[text, b"\0"].concat())
     }
 
     /// Writes the records of an extended header for the next entry, if there are any.
-    pub(super) fn extended(&mut self, records: &[u8]) -> io::Result<()> {
+    pub(super) fn write_records(&mut self, records: &[u8]) -> io::Result<()> {
         match records {
             [] => Ok(()),
-            records => self.extension(b"PaxHeaders/x", EntryType::XHeader, records),
+            records => self.write_extension(b"PaxHeaders/x", EntryType::XHeader, records),
         }
     }
 
-    /// Writes an empty file.
-    pub(super) fn marker(&mut self, path: &[u8]) -> io::Result<()> {
-        let mut header = plain(EntryType::Regular, 0);
+    /// Writes an empty file that marks a whiteout or an opaque directory.
+    pub(super) fn write_marker(&mut self, path: &[u8]) -> io::Result<()> {
+        let mut header = bare_header(EntryType::Regular, 0);
         header.set_mode(0);
-        self.text(path, EntryType::GNULongName, &mut header.as_old_mut().name)?;
+        self.set_text(path, EntryType::GNULongName, &mut header.as_old_mut().name)?;
         header.set_cksum();
         self.out.write_all(header.as_bytes())
     }
 
-    fn extension(&mut self, name: &[u8], kind: EntryType, data: &[u8]) -> io::Result<()> {
-        let mut header = plain(kind, data.len() as u64);
+    fn write_extension(&mut self, name: &[u8], kind: EntryType, data: &[u8]) -> io::Result<()> {
+        let mut header = bare_header(kind, data.len() as u64);
         header.as_old_mut().name[..name.len()].copy_from_slice(name);
         header.set_cksum();
         self.out.write_all(header.as_bytes())?;
@@ -91,7 +92,7 @@ impl<W: Write> Packer<W> {
 }
 
 /// A header without an owner and a time.
-fn plain(kind: EntryType, size: u64) -> Header {
+fn bare_header(kind: EntryType, size: u64) -> Header {
     let mut header = Header::new_gnu();
     header.set_entry_type(kind);
     header.set_mode(0o644);

@@ -36,10 +36,10 @@ fn extracted_files_are_equal() {
     std::fs::create_dir_all(from.join("sub")).unwrap();
     std::fs::create_dir(&to).unwrap();
     let long = format!("sub/{}", "long".repeat(60));
-    let bytes = Path::new(std::ffi::OsStr::from_bytes(b"sub/\xff\n"));
+    let not_utf8 = Path::new(std::ffi::OsStr::from_bytes(b"sub/\xff\n"));
     std::fs::write(from.join(&long), "text").unwrap();
     std::fs::hard_link(from.join(&long), from.join("same")).unwrap();
-    std::fs::write(from.join(bytes), vec![7; 300_000]).unwrap();
+    std::fs::write(from.join(not_utf8), vec![7; 300_000]).unwrap();
     symlink("/etc/passwd", from.join("link")).unwrap();
     mknodat(CWD, from.join("fifo"), FileType::Fifo, Mode::RUSR, 0).unwrap();
     let _socket = std::os::unix::net::UnixListener::bind(from.join("socket")).unwrap();
@@ -54,20 +54,18 @@ fn extracted_files_are_equal() {
     assert!(archive == pack(b"new", &from), "the order is fixed");
     unpack(&archive, &to, None).unwrap();
     let new = to.join("new");
-    for path in [Path::new("sub"), long.as_ref(), bytes, "same".as_ref(), "sparse".as_ref()] {
-        let before = from.join(path);
-        let after = new.join(path);
-        let before = before.metadata().unwrap();
-        let after = after.metadata().unwrap();
-        assert_eq!(before.mode(), after.mode(), "{path:?}");
-        assert_eq!(before.mtime(), after.mtime(), "{path:?}");
-        if before.is_file() {
-            assert_eq!(before.len(), after.len(), "{path:?}");
-            assert_eq!(before.nlink(), after.nlink(), "{path:?}");
+    for path in [Path::new("sub"), long.as_ref(), not_utf8, "same".as_ref(), "sparse".as_ref()] {
+        let original = from.join(path).metadata().unwrap();
+        let copy = new.join(path).metadata().unwrap();
+        assert_eq!(original.mode(), copy.mode(), "{path:?}");
+        assert_eq!(original.mtime(), copy.mtime(), "{path:?}");
+        if original.is_file() {
+            assert_eq!(original.len(), copy.len(), "{path:?}");
+            assert_eq!(original.nlink(), copy.nlink(), "{path:?}");
         }
     }
     assert_eq!(std::fs::read(new.join("same")).unwrap(), b"text");
-    assert_eq!(std::fs::read(new.join(bytes)).unwrap(), vec![7; 300_000]);
+    assert_eq!(std::fs::read(new.join(not_utf8)).unwrap(), vec![7; 300_000]);
     assert_eq!(std::fs::read_link(new.join("link")).unwrap(), Path::new("/etc/passwd"));
     assert!(new.join("fifo").metadata().unwrap().file_type().is_fifo());
     assert!(!new.join("socket").exists());
@@ -129,6 +127,7 @@ fn copies_replace_only_files_of_the_same_kind() {
     unpack(&pack(b"x", &from.join("f")), &to, None).unwrap();
     assert_eq!(std::fs::read(to.join("x")).unwrap(), b"new");
     let truncated = pack(b"x", &from.join("f"));
+    // The archive ends after its header and two bytes of content, so the existing file must stay.
     let error = unpack(&truncated[..514], &to, None).unwrap_err();
     assert!(error.to_string().contains("truncated"), "{error}");
     assert_eq!(std::fs::read(to.join("x")).unwrap(), b"new");
@@ -150,7 +149,7 @@ fn links_in_an_archive_do_not_lead_out_of_the_destination() {
         tar.append_link(&mut header, "link", target).unwrap();
         header.set_entry_type(EntryType::Regular);
         tar.append_data(&mut header, "link/file", io::empty()).unwrap();
-        // Its target is searched in the destination, where it does not exist.
+        // The link is resolved inside the destination. The result of the extraction is irrelevant.
         drop(unpack(&tar.into_inner().unwrap(), &to, None));
         assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0, "{target}");
     }
@@ -166,6 +165,7 @@ fn owners_are_those_of_the_user_namespace() {
         return;
     }
     let ids = Ids { first: 100_000, count: 65_536 };
+    // The host's root is outside of the namespace, so it becomes the overflow ID 65534.
     for (on_disk, in_archive) in [(100_000, 0), (100_999, 999), (0, 65_534)] {
         std::os::unix::fs::chown(&file, Some(on_disk), Some(on_disk)).unwrap();
         let mut packer = Packer::new(Vec::new(), Descriptors::open().unwrap(), ids);
@@ -181,11 +181,13 @@ fn owners_are_those_of_the_user_namespace() {
     }
 }
 
-/// Layers read their small files in another way than other archives.
+/// Layers read their small files in parallel batches, which must not change the archive.
 #[test]
 fn layer_has_the_same_bytes_as_a_copy() {
     let dir = tempfile::tempdir().unwrap();
     let mut expected = Packed::default();
+    // Files grow by 40 bytes, beyond the limit for small ones. Of every 50 entries, one each is a
+    // directory, a symbolic link, a hard link to `001`, and a file with an attribute.
     for number in 0..300_u16 {
         let path = dir.path().join(format!("{number:03}"));
         let mut bytes = u64::from(number) * 40;
@@ -208,6 +210,7 @@ fn layer_has_the_same_bytes_as_a_copy() {
     }
     let mut layer = Vec::new();
     let packer = Packer::new(&mut layer, Descriptors::open().unwrap(), Ids::default());
-    assert_eq!(packer.layer(&open(dir.path()), false).unwrap(), expected);
+    let is_opaque = false;
+    assert_eq!(packer.layer(&open(dir.path()), is_opaque).unwrap(), expected);
     assert!(layer == pack(b".", dir.path()));
 }

@@ -4,18 +4,19 @@
 //! The text has entries such as `user:33:rwx`. star and bsdtar add the ID after a name:
 //! `user:www-data:rwx:33`.
 
-/// The records of an extended header, and the attributes for them.
+/// The key of each pax record with an ACL, and the name of the extended attribute that stores it.
 pub(super) const RECORDS: [(&[u8], &[u8]); 2] = [
     (b"SCHILY.acl.access", b"system.posix_acl_access"),
     (b"SCHILY.acl.default", b"system.posix_acl_default"),
 ];
 
+/// `POSIX_ACL_XATTR_VERSION` of Linux.
 const VERSION: u32 = 2;
 /// The ID in entries for the owner, the group, the mask and others.
 const NO_ID: u32 = u32::MAX;
 
-/// The value of the attribute, which is empty for an empty list. The error is the reason, after the
-/// name of a file.
+/// Converts an ACL to the value of its attribute, which is empty for an empty list. The error
+/// continues a sentence that starts with the name of the file.
 pub(super) fn attribute(text: &[u8]) -> Result<Vec<u8>, String> {
     let text = String::from_utf8_lossy(text);
     let lines = text.lines().filter_map(|line| line.split('#').next());
@@ -25,7 +26,7 @@ pub(super) fn attribute(text: &[u8]) -> Result<Vec<u8>, String> {
     if entries.is_empty() {
         return Ok(vec![]);
     }
-    // The kernel requires the order of tags and IDs.
+    // The kernel requires entries that are sorted by tag, and then by ID.
     entries.sort_unstable();
     let mut value = VERSION.to_le_bytes().to_vec();
     for (tag, id, permissions) in entries {
@@ -56,7 +57,7 @@ fn entry(text: &str) -> Result<(u16, u32, u16), String> {
         ("other", "") => 0x20,
         _ => return Err(invalid()),
     };
-    // A name can stand for another ID here than on the machine that has written the archive.
+    // Names are never looked up: here, they can have other IDs than where the archive was written.
     let id = if name.is_empty() { Ok(NO_ID) } else { id.parse() };
     let id = id.map_err(|_| {
         format!(
@@ -85,6 +86,7 @@ mod tests {
         );
         let of_bsd = attribute(b"user::rwx,group::---,other::---,user:www-data:rw-:33,mask::r--");
         assert_eq!(of_gnu, of_bsd);
+        // After the version and one entry follows `user:33:rw-`: tag 2, permissions 6, ID 33.
         assert_eq!(of_gnu.unwrap()[12..20], [2, 0, 6, 0, 33, 0, 0, 0]);
         assert_eq!(attribute(b""), Ok(vec![]));
     }

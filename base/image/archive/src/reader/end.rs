@@ -6,7 +6,7 @@ use super::{BLOCK_BYTES, TarReader, fill};
 use crate::Error;
 
 impl<R: Read> TarReader<R> {
-    /// Reads the rest of the stream, so that its digest is complete.
+    /// Reads the rest of the stream, so that a caller that hashes the stream sees all of it.
     pub fn drain(&mut self) -> Result<(), Error> {
         io::copy(&mut self.inner, &mut io::sink()).map(drop).map_err(|e| self.read_error(e))
     }
@@ -17,11 +17,11 @@ impl<R: Read> TarReader<R> {
         if self.has_end_marker { Ok(()) } else { Err(self.truncated()) }
     }
 
-    /// Reads the stream behind the last entry, and rejects it if the end marker was only a block of
-    /// zeros in other data. Disk images begin with one, and damaged archives can contain one.
+    /// Reads the rest of the stream, and fails if it has anything except zeros. A block of zeros
+    /// looks like an end marker, but also starts disk images and can occur in damaged archives.
     pub fn require_only_padding(&mut self) -> Result<(), Error> {
-        // The count includes the end marker.
-        if self.entries <= 1 {
+        // The count includes the end marker, so such a stream has no entry at all.
+        if self.header_count <= 1 {
             return Err(Error::NotTar { what: self.what.clone() });
         }
         let mut block = [0; BLOCK_BYTES];

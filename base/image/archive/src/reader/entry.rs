@@ -37,7 +37,7 @@ pub struct Entry {
     pub xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-/// Values of extended headers for the next entry.
+/// The values from pax headers and GNU long names that apply to the next entry.
 #[derive(Default)]
 pub(super) struct Pending {
     pub(super) path: Option<Vec<u8>>,
@@ -64,7 +64,7 @@ impl Pending {
         Ok(())
     }
 
-    /// Extended attributes in the formats of Docker, GNU tar and star.
+    /// The extended attributes, which Docker, GNU tar and star write as `SCHILY.xattr.NAME`.
     pub(super) fn xattrs(self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         self.records
             .into_iter()

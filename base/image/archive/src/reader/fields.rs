@@ -2,20 +2,21 @@
 
 use super::ModifiedAt;
 
-/// The sum of the header bytes, with the checksum field as spaces. Old programs added signed bytes.
+/// Whether the checksum equals the sum of the header's bytes, with its own field counted as spaces.
+/// Old programs added the bytes as signed numbers, so both sums are valid.
 pub(super) fn checksum_is_right(header: &tar::Header) -> bool {
     const CHECKSUM_AT: std::ops::Range<usize> = 148..156;
-    let Some(written) = signed_number(&header.as_old().cksum) else {
+    let Some(stored) = signed_number(&header.as_old().cksum) else {
         return false;
     };
     let mut unsigned = 0_i64;
     let mut signed = 0_i64;
-    for (at, &byte) in header.as_bytes().iter().enumerate() {
-        let byte = if CHECKSUM_AT.contains(&at) { b' ' } else { byte };
+    for (offset, &byte) in header.as_bytes().iter().enumerate() {
+        let byte = if CHECKSUM_AT.contains(&offset) { b' ' } else { byte };
         unsigned += i64::from(byte);
         signed += i64::from(byte.cast_signed());
     }
-    written == unsigned || written == signed
+    stored == unsigned || stored == signed
 }
 
 /// Parses a number: octal text, blank for zero, or big-endian two's complement with the top bit set
@@ -24,8 +25,8 @@ pub(super) fn signed_number(field: &[u8]) -> Option<i64> {
     let first = *field.first()?;
     if first & 0x80 != 0 {
         // The top bit is the marker and the next one the sign.
-        let start = if first & 0x40 != 0 { -1_i128 } else { 0 };
-        let mut value = start << 6 | i128::from(first & 0x3f);
+        let sign_bits = if first & 0x40 != 0 { -1_i128 } else { 0 };
+        let mut value = sign_bits << 6 | i128::from(first & 0x3f);
         for &byte in &field[1..] {
             value = value.checked_mul(256)? | i128::from(byte);
         }
@@ -49,7 +50,8 @@ pub(super) fn until_nul(bytes: &[u8]) -> &[u8] {
 
 /// Returns key and value of the first record `<length> <key>=<value>\n`, and the remaining records.
 pub(super) fn next_record(records: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
-    let space = records.iter().take(20).position(|&byte| byte == b' ')?;
+    const LENGTH_DIGITS_MAX: usize = 19;
+    let space = records.iter().take(LENGTH_DIGITS_MAX + 1).position(|&byte| byte == b' ')?;
     let length: usize = std::str::from_utf8(&records[..space]).ok()?.parse().ok()?;
     let record = records.get(space + 1..length)?.strip_suffix(b"\n")?;
     let equals = record.iter().position(|&byte| byte == b'=')?;
@@ -64,6 +66,7 @@ pub(super) fn decimal_time(text: &str) -> Option<ModifiedAt> {
         return None;
     }
     let nanos: u32 = format!("{fraction:0<9.9}").parse().ok()?;
+    // Nanoseconds count forward, so -1.25 is -2 seconds and 0.75.
     if whole.starts_with('-') && nanos > 0 {
         let secs = secs.checked_sub(1)?;
         let nanos = 1_000_000_000 - nanos;

@@ -17,7 +17,7 @@ pub(super) struct Sparse {
     size: u64,
 }
 
-/// The next bytes of a sparse file.
+/// The next range of a sparse file, with its length in bytes.
 pub(super) enum Part {
     Hole(u64),
     Data(u64),
@@ -66,7 +66,7 @@ impl Sparse {
 
 impl<R: Read> TarReader<R> {
     /// Reads the map of a sparse file. Returns `None` for other files.
-    pub(super) fn sparse(
+    pub(super) fn read_sparse_map(
         &mut self,
         header: &tar::Header,
         pending: &Pending,
@@ -102,7 +102,8 @@ impl<R: Read> TarReader<R> {
         Ok(Some(sparse))
     }
 
-    /// The format of `tar --format=gnu`. Further blocks follow the header if necessary.
+    /// The format of `tar --format=gnu`: the header lists the parts, and extension blocks continue
+    /// the list. Returns the parts and the size of the file.
     fn parts_in_header(&mut self, header: &tar::Header) -> Result<(Vec<(u64, u64)>, u64), Error> {
         let gnu =
             header.as_gnu().ok_or_else(|| self.bad_header("a sparse file needs a GNU header"))?;
@@ -110,14 +111,14 @@ impl<R: Read> TarReader<R> {
         self.add_parts(&gnu.sparse, &mut parts)?;
         let mut is_extended = gnu.is_extended();
         while is_extended {
-            let mut more = tar::GnuExtSparseHeader::new();
-            let block = more.as_mut_bytes();
+            let mut extension = tar::GnuExtSparseHeader::new();
+            let block = extension.as_mut_bytes();
             let filled = fill(&mut self.inner, block).map_err(|e| self.read_error(e))?;
             if filled < block.len() {
                 return Err(self.truncated());
             }
-            self.add_parts(&more.sparse, &mut parts)?;
-            is_extended = more.is_extended();
+            self.add_parts(&extension.sparse, &mut parts)?;
+            is_extended = extension.is_extended();
         }
         Ok((parts, self.number(&gnu.realsize, "size")?))
     }
@@ -139,26 +140,29 @@ impl<R: Read> TarReader<R> {
         let numbers: Option<Vec<u64>> = map.split(|&byte| byte == b',').map(decimal).collect();
         let numbers = numbers.unwrap_or_default();
         self.check_count(numbers.len() as u64 / 2)?;
-        Ok(numbers.chunks_exact(2).map(|n| (n[0], n[1])).collect())
+        Ok(numbers.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect())
     }
 
     /// Version 1.0: the number of parts and all numbers are lines before the data.
     fn parts_in_data(&mut self) -> Result<Vec<(u64, u64)>, Error> {
-        let count = self.line()?;
+        let count = self.read_number_line()?;
         self.check_count(count)?;
-        let parts =
-            (0..count).map(|_| Ok((self.line()?, self.line()?))).collect::<Result<_, Error>>()?;
-        // The data starts with a new block.
+        let parts = (0..count)
+            .map(|_| Ok((self.read_number_line()?, self.read_number_line()?)))
+            .collect::<Result<_, Error>>()?;
+        // The map is padded to a block. The entry ends at a block boundary, so the remainder of its
+        // unread bytes is the size of that padding.
         let mut unused = [0; BLOCK_BYTES];
         let bytes = self.left.wrapping_add(self.padding) as usize % BLOCK_BYTES;
         self.read_contents(&mut unused[..bytes])?;
         Ok(parts)
     }
 
-    fn line(&mut self) -> Result<u64, Error> {
+    fn read_number_line(&mut self) -> Result<u64, Error> {
+        const DIGITS_MAX: usize = u64::MAX.ilog10() as usize + 1;
         let mut line = Vec::new();
         let mut byte = [0];
-        while line.len() <= 20 && self.read_contents(&mut byte)? == 1 && byte != *b"\n" {
+        while line.len() <= DIGITS_MAX && self.read_contents(&mut byte)? == 1 && byte != *b"\n" {
             line.push(byte[0]);
         }
         self.decimal(&line, "sparse map")

@@ -2,6 +2,11 @@
 
 use super::*;
 
+// Type flags of tar headers.
+const FILE: u8 = b'0';
+const PAX: u8 = b'x';
+const GNU_SPARSE: u8 = b'S';
+
 fn entries(bytes: &[u8]) -> Result<Vec<Entry>, Error> {
     let mut reader = TarReader::new(bytes, "it");
     let mut entries = Vec::new();
@@ -89,8 +94,8 @@ fn extended_headers_override_and_binary_attributes_survive() {
     ]
     .concat();
     let bytes = [
-        block(&header(b'x', "pax", records.len() as u64), &records),
-        block(&header(b'0', "short", 0), b"abc"),
+        block(&header(PAX, "pax", records.len() as u64), &records),
+        block(&header(FILE, "short", 0), b"abc"),
         vec![0; 1024],
     ]
     .concat();
@@ -112,7 +117,7 @@ fn extended_headers_override_and_binary_attributes_survive() {
 
 #[test]
 fn unreadable_archives_are_explained() {
-    let file = block(&header(b'0', "file", 3), b"abc");
+    let file = block(&header(FILE, "file", 3), b"abc");
     let mut flipped = file.clone();
     flipped[0] ^= 1;
     let table = [
@@ -120,11 +125,11 @@ fn unreadable_archives_are_explained() {
         (file[..300].to_vec(), "truncated"),
         (file[..514].to_vec(), "truncated"),
         ([file.clone(), flipped].concat(), "checksum"),
-        (block(&header(b'S', "file", 0), b""), "needs a GNU header"),
+        (block(&header(GNU_SPARSE, "file", 0), b""), "needs a GNU header"),
         (block(&header(b'Z', "file", 0), b""), "unsupported type `Z`"),
-        (block(&header(b'x', "pax", 4), b"9 a="), "malformed"),
-        (block(&header(b'x', "pax", u64::from(u32::MAX)), b""), "too large"),
-        (block(&header(b'x', "pax", 6), b"6 a=b\n"), "truncated"),
+        (block(&header(PAX, "pax", 4), b"9 a="), "malformed"),
+        (block(&header(PAX, "pax", u64::from(u32::MAX)), b""), "too large"),
+        (block(&header(PAX, "pax", 6), b"6 a=b\n"), "truncated"),
     ];
     for (row, (bytes, expected)) in table.into_iter().enumerate() {
         let error = entries(&bytes).expect_err("bad");
@@ -136,8 +141,8 @@ fn unreadable_archives_are_explained() {
 fn invalid_owner_ids_are_rejected() {
     let records = record("uid", b"4294967295");
     let bytes = [
-        block(&header(b'x', "pax", records.len() as u64), &records),
-        block(&header(b'0', "file", 0), b""),
+        block(&header(PAX, "pax", records.len() as u64), &records),
+        block(&header(FILE, "file", 0), b""),
     ]
     .concat();
     let error = entries(&bytes).expect_err("uid -1");
@@ -152,24 +157,25 @@ fn an_archive_may_be_empty_or_have_no_end_marker() {
         assert!(reader.next_entry().expect("good").is_none());
         assert_eq!(reader.require_end_marker().is_ok(), has_marker);
     }
-    let file = block(&header(b'0', "file", 3), b"abc");
+    let file = block(&header(FILE, "file", 3), b"abc");
     assert_eq!(entries(&file).expect("good").len(), 1);
 }
 
-/// A sparse file of 20 bytes with data at 5 and 12, in the formats of GNU tar.
+/// A sparse file of 20 bytes with 3 bytes of data each at the offsets 5 and 12, in three formats of
+/// GNU tar: with its map in the header, in a pax record, and before the data.
 fn sparse_files() -> Vec<Vec<u8>> {
-    let mut old = tar::Header::new_gnu();
-    old.set_path("file").expect("short");
-    old.set_entry_type(tar::EntryType::GNUSparse);
-    old.set_size(6);
-    old.as_old_mut().mode = *b"0000644\0";
-    let gnu = old.as_gnu_mut().expect("a GNU header");
+    let mut gnu_header = tar::Header::new_gnu();
+    gnu_header.set_path("file").expect("short");
+    gnu_header.set_entry_type(tar::EntryType::GNUSparse);
+    gnu_header.set_size(6);
+    gnu_header.as_old_mut().mode = *b"0000644\0";
+    let gnu = gnu_header.as_gnu_mut().expect("a GNU header");
     gnu.realsize = *b"00000000024\0";
     for (part, (offset, bytes)) in gnu.sparse.iter_mut().zip([(5, 3), (12, 3), (20, 0)]) {
         part.set_offset(offset);
         part.set_length(bytes);
     }
-    old.set_cksum();
+    gnu_header.set_cksum();
     let extended = |records: &[(&str, &str)], data: &[u8]| {
         let records = records
             .iter()
@@ -177,8 +183,8 @@ fn sparse_files() -> Vec<Vec<u8>> {
             .collect::<Vec<_>>()
             .concat();
         [
-            block(&header(b'x', "pax", records.len() as u64), &records),
-            block(&header(b'0', "GNUSparseFile.1/file", data.len() as u64), data),
+            block(&header(PAX, "pax", records.len() as u64), &records),
+            block(&header(FILE, "GNUSparseFile.1/file", data.len() as u64), data),
         ]
         .concat()
     };
@@ -190,13 +196,13 @@ fn sparse_files() -> Vec<Vec<u8>> {
     data.extend_from_slice(b"abcdef");
     let in_data =
         extended(&[name, ("GNU.sparse.major", "1"), ("GNU.sparse.realsize", "20")], &data);
-    vec![block(&old, b"abcdef"), in_record, in_data]
+    vec![block(&gnu_header, b"abcdef"), in_record, in_data]
 }
 
 #[test]
 fn holes_of_sparse_files_are_zeroes() {
     for (row, file) in sparse_files().into_iter().enumerate() {
-        let bytes = [file, block(&header(b'0', "next", 0), b""), vec![0; 1024]].concat();
+        let bytes = [file, block(&header(FILE, "next", 0), b""), vec![0; 1024]].concat();
         let mut reader = TarReader::new(&bytes[..], "it");
         let entry = reader.next_entry().expect("good").expect("an entry");
         assert_eq!((&entry.path[..], entry.kind), (&b"file"[..], Kind::File));
@@ -211,17 +217,18 @@ fn holes_of_sparse_files_are_zeroes() {
 
 #[test]
 fn inconsistent_sparse_files_are_an_error() {
+    // A file with 3 bytes of data. `map` lists the offset and length of each part.
     let map = |size: &str, map: &str| {
         let records =
             [record("GNU.sparse.size", size.as_bytes()), record("GNU.sparse.map", map.as_bytes())]
                 .concat();
         [
-            block(&header(b'x', "pax", records.len() as u64), &records),
-            block(&header(b'0', "file", 3), b"abc"),
+            block(&header(PAX, "pax", records.len() as u64), &records),
+            block(&header(FILE, "file", 3), b"abc"),
         ]
         .concat()
     };
-    let offsets = "0,0,".repeat(70_000) + "0,3";
+    let too_many_parts = "0,0,".repeat(70_000) + "0,3";
     for (bytes, expected) in [
         (map("2", "0,3"), "inconsistent"),
         (map("9", "0,2"), "inconsistent"),
@@ -229,7 +236,7 @@ fn inconsistent_sparse_files_are_an_error() {
         (map("9", "18446744073709551615,3"), "inconsistent"),
         (map("9", "x"), "inconsistent"),
         (map("2000000000", "0,3"), "1073741824 bytes of holes"),
-        (map("9", &offsets), "65536 parts"),
+        (map("9", &too_many_parts), "65536 parts"),
     ] {
         let error = entries(&bytes).expect_err("bad");
         assert!(error.to_string().contains(expected), "{expected}: {error}");

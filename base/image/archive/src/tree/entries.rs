@@ -28,13 +28,13 @@ impl Tree {
     ) -> Result<(), Error> {
         match &entry.kind {
             Kind::File => Err(self.bad_entry(&entry.path, "is a file")),
-            Kind::Directory => self.directory(name, entry),
+            Kind::Directory => self.create_directory(name, entry),
             Kind::Symlink { target } if target.is_empty() => {
                 Err(self.bad_entry(&entry.path, "is a symbolic link without a target"))
             }
-            Kind::Symlink { target } => self.symlink(name, target, entry),
+            Kind::Symlink { target } => self.create_symlink(name, target, entry),
             Kind::Hardlink { target } => match confined(target) {
-                Ok(target) => self.hardlink(parents, name, &target, entry),
+                Ok(target) => self.create_hardlink(parents, name, &target, entry),
                 Err(error) => {
                     let reason = format!("is a hard link whose target {}", error.reason());
                     Err(self.bad_entry(&entry.path, &reason))
@@ -42,17 +42,17 @@ impl Tree {
             },
             &Kind::CharDevice { major, minor } => {
                 let device = makedev(major, minor);
-                self.special(name, FileType::CharacterDevice, device, entry)
+                self.create_special(name, FileType::CharacterDevice, device, entry)
             }
             &Kind::BlockDevice { major, minor } => {
-                self.special(name, FileType::BlockDevice, makedev(major, minor), entry)
+                self.create_special(name, FileType::BlockDevice, makedev(major, minor), entry)
             }
-            Kind::Fifo => self.special(name, FileType::Fifo, 0, entry),
+            Kind::Fifo => self.create_special(name, FileType::Fifo, 0, entry),
         }
     }
 
     /// Creates a directory or uses an existing one, and sets its metadata.
-    fn directory(&mut self, name: &[u8], entry: &Entry) -> Result<(), Error> {
+    fn create_directory(&mut self, name: &[u8], entry: &Entry) -> Result<(), Error> {
         // Most directories are new, so look for an existing one only if this fails.
         let fd = match self.new_directory(name) {
             Err(Errno::EXIST) => match self.open_directory(name) {
@@ -62,20 +62,20 @@ impl Tree {
                 }
                 Err(Errno::NOTDIR | Errno::LOOP) => match self.clear(name)? {
                     Cleared::Whiteout => self.make_opaque_directory(name)?,
-                    Cleared::Other => self.make_directory(name)?,
+                    Cleared::Other => self.make_implied_dir(name)?,
                 },
                 opened => opened.map_err(|e| self.failed("open a directory in", e))?,
             },
             made => made.map_err(|e| self.failed("create a directory in", e))?,
         };
         self.finish_later(self.path_of(name), entry.mode, Some(entry.modified_at))?;
-        self.own_directory(fd.as_fd(), entry)
+        self.set_owner_and_xattrs(fd.as_fd(), entry)
     }
 
     /// Sets the metadata of the root directory.
     pub fn root_directory(&mut self, entry: &Entry) -> Result<(), Error> {
         self.finish_later(Vec::new(), entry.mode, Some(entry.modified_at))?;
-        self.own_directory(self.root.as_fd(), entry)
+        self.set_owner_and_xattrs(self.root.as_fd(), entry)
     }
 
     /// Creates an empty file. Call [`Tree::finish_file`] after writing it.
@@ -109,8 +109,8 @@ impl Tree {
             .map_err(|error| self.failed("open a file in", error))
     }
 
-    /// Creates a symbolic link. Its target is not checked, because it is never followed.
-    fn symlink(&mut self, name: &[u8], target: &[u8], entry: &Entry) -> Result<(), Error> {
+    /// Creates a symbolic link. Any target is safe, because links are resolved within the root.
+    fn create_symlink(&mut self, name: &[u8], target: &[u8], entry: &Entry) -> Result<(), Error> {
         self.create(name, "create a symbolic link in", |dir| {
             rustix::fs::symlinkat(target, dir, name)
         })?;
@@ -118,7 +118,7 @@ impl Tree {
     }
 
     /// Creates a device or named pipe.
-    fn special(
+    fn create_special(
         &mut self,
         name: &[u8],
         kind: FileType,
@@ -131,10 +131,8 @@ impl Tree {
         match made {
             Err(error) if error.os_error() == Some(Errno::PERM.raw_os_error()) => {
                 // As in Docker, a node in a user namespace omits the devices of images.
-                if this_process::is_in_user_namespace()
-                    && matches!(self.replaced, Replaced::Moved(_))
-                    && !self.is_exact
-                {
+                let is_layer = matches!(self.replaced, Replaced::Moved(_)) && !self.is_exact;
+                if is_layer && this_process::is_in_user_namespace() {
                     return Ok(());
                 }
                 Err(self.bad_entry(&entry.path, "is a device, which only root may create"))
@@ -144,15 +142,15 @@ impl Tree {
     }
 
     /// Creates the hard link `name` in the directory `parents`. The target must be in this layer.
-    fn hardlink(
+    fn create_hardlink(
         &mut self,
         parents: &[&[u8]],
         name: &[u8],
         target: &[&[u8]],
         entry: &Entry,
     ) -> Result<(), Error> {
-        let missing = "is a hard link to something that no earlier entry has created";
-        let missing = self.bad_entry(&entry.path, missing);
+        let reason = "is a hard link to something that no earlier entry has created";
+        let missing = self.bad_entry(&entry.path, reason);
         let Some((&target_name, target_parents)) = target.split_last() else {
             return Err(missing);
         };
@@ -167,15 +165,16 @@ impl Tree {
         if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
             return Err(self.bad_entry(&entry.path, "is a hard link to a directory"));
         }
-        let dir =
+        let target_dir =
             self.current().try_clone_to_owned().map_err(|e| Error::file("open", &self.path, e))?;
         self.enter(parents)?;
         let existing = rustix::fs::statat(self.current(), name, NO_FOLLOW);
-        if existing.is_ok_and(|e| e.st_ino == stat.st_ino && e.st_dev == stat.st_dev) {
+        // The name already refers to the target. Replacing it could remove the target itself.
+        if existing.is_ok_and(|old| old.st_ino == stat.st_ino && old.st_dev == stat.st_dev) {
             return Ok(());
         }
         self.create(name, "create a hard link in", |current| {
-            rustix::fs::linkat(&dir, target_name, current, name, AtFlags::empty())
+            rustix::fs::linkat(&target_dir, target_name, current, name, AtFlags::empty())
         })
     }
 
@@ -184,8 +183,8 @@ impl Tree {
         let made =
             rustix::fs::mknodat(self.current(), name, FileType::CharacterDevice, Mode::empty(), 0);
         match made {
-            // overlayfs merges directories, so mark it as opaque. Other entries already hide lower
-            // ones.
+            // This layer already has the name. A directory must become opaque, or overlayfs would
+            // merge it with lower ones. Any other entry hides them by itself.
             Err(Errno::EXIST) => match self.open_directory(name) {
                 Ok(fd) => self.set_opaque(fd.as_fd()),
                 Err(Errno::NOTDIR | Errno::LOOP) => Ok(()),
@@ -221,7 +220,7 @@ impl Tree {
         self.clear(name).map(drop)
     }
 
-    /// Removes an earlier entry.
+    /// Removes the entry `name`, and reports whether it was a whiteout.
     pub(super) fn clear(&mut self, name: &[u8]) -> Result<Cleared, Error> {
         let stat = rustix::fs::statat(self.current(), name, NO_FOLLOW)
             .map_err(|e| self.failed("look into", e))?;
@@ -261,13 +260,14 @@ impl Tree {
                 self.clear(to)?;
                 rename(self.current())
             }
+            // A mount point, such as a container's `/etc/hosts`, cannot be replaced by a rename.
             Err(Errno::BUSY) => self.overwrite(from, to),
             renamed => renamed,
         };
         renamed.map_err(|e| self.failed("replace a file in", e))
     }
 
-    /// Replaces the content of a file on which another one is mounted.
+    /// Copies the content of the file `from` into the mount point `to`, and removes `from`.
     fn overwrite(&self, from: &[u8], to: &[u8]) -> Result<(), Errno> {
         let dir = self.current();
         let open = |name: &[u8], flags: OFlags| -> Result<File, Errno> {

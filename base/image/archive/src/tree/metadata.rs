@@ -1,4 +1,4 @@
-//! Owners, modes, times and extended attributes.
+//! Sets the owners, modes, times and extended attributes of extracted entries.
 
 use std::fs::File;
 use std::os::fd::{AsFd as _, AsRawFd, BorrowedFd};
@@ -14,7 +14,7 @@ use crate::{Error, xattrs};
 /// Number of user and group IDs, without the one that means "do not change".
 const ALL_IDS: u32 = u32::MAX;
 
-/// User and group IDs on disk for those in an archive. They differ for a user namespace.
+/// Maps the user and group IDs of an archive to those on disk, which differ for a user namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ids {
     /// The ID on disk for ID 0.
@@ -34,8 +34,7 @@ impl Ids {
         (id < self.count).then(|| self.first.saturating_add(id))
     }
 
-    /// The ID in an archive. Users outside of a user namespace are the kernel's overflow user
-    /// there.
+    /// The ID in an archive for an ID on disk. An unmapped ID becomes the kernel's overflow ID.
     pub(crate) fn in_archive(self, id: u32) -> u32 {
         const OVERFLOW: u32 = 65534;
         let inside = id.checked_sub(self.first).filter(|id| *id < self.count);
@@ -68,7 +67,11 @@ impl Tree {
             .map_err(|e| self.failed("set the time of a file in", e))
     }
 
-    pub(super) fn own_directory(&self, fd: BorrowedFd<'_>, entry: &Entry) -> Result<(), Error> {
+    pub(super) fn set_owner_and_xattrs(
+        &self,
+        fd: BorrowedFd<'_>,
+        entry: &Entry,
+    ) -> Result<(), Error> {
         self.remove_other_xattrs(fd, entry)?;
         let (uid, gid) = self.owner(entry)?;
         rustix::fs::fchown(fd, uid, gid)
@@ -108,8 +111,10 @@ impl Tree {
                 .map_err(|e| self.failed("set the mode of a file in", e))?;
         }
         for (attribute, value) in &entry.xattrs {
-            let through = [format!("/proc/self/fd/{}/", dir.as_raw_fd()).as_bytes(), name].concat();
-            let set = rustix::fs::lsetxattr(&through, &attribute[..], value, XattrFlags::empty());
+            // `lsetxattr` takes no directory descriptor, so the path leads through `/proc`.
+            let proc_path =
+                [format!("/proc/self/fd/{}/", dir.as_raw_fd()).as_bytes(), name].concat();
+            let set = rustix::fs::lsetxattr(&proc_path, &attribute[..], value, XattrFlags::empty());
             self.check_xattr(attribute, set, entry)?;
         }
         rustix::fs::utimensat(dir, name, &times(entry.modified_at), NO_FOLLOW)
@@ -141,19 +146,19 @@ impl Tree {
         }
     }
 
-    /// Attributes that the file system or Linux does not support are lost, as in Docker: archives
-    /// of macOS contain some of its own. Missing capabilities are an error, because programs would
-    /// not work.
+    /// Checks the result of setting an attribute. As in Docker, unsupported attributes are dropped:
+    /// archives from macOS contain some. Lost capabilities are an error: programs need them.
     fn check_xattr(&self, name: &[u8], set: Result<(), Errno>, entry: &Entry) -> Result<(), Error> {
         // Linux permits user attributes on files and directories only.
-        let is_user =
+        let is_misplaced =
             name.starts_with(b"user.") && !matches!(entry.kind, Kind::File | Kind::Directory);
-        let is_of_host = name.starts_with(b"trusted.") && this_process::is_in_user_namespace();
+        // Only the host's root may set trusted attributes.
+        let needs_host_root = name.starts_with(b"trusted.") && this_process::is_in_user_namespace();
         match set {
             Ok(()) => Ok(()),
             Err(error)
                 if error == Errno::OPNOTSUPP && name != b"security.capability"
-                    || error == Errno::PERM && (is_user || is_of_host) =>
+                    || error == Errno::PERM && (is_misplaced || needs_host_root) =>
             {
                 tracing::debug!(
                     attribute = printable(name),
@@ -162,6 +167,7 @@ impl Tree {
                 );
                 Ok(())
             }
+            // A full disk is a problem of the node, so the error does not blame the entry.
             Err(error @ (Errno::NOSPC | Errno::DQUOT)) => {
                 Err(self.failed("set an extended attribute in", error))
             }

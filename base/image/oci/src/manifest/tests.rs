@@ -38,10 +38,11 @@ fn the_media_type_and_the_fields_must_agree() {
 
 #[test]
 fn the_best_platform_wins_and_build_records_are_skipped() {
-    let entry = |platform: &str, number: u8| {
+    // `id` gives each entry its own digest, by which the assertions recognize it.
+    let entry = |platform: &str, id: u8| {
         let mut parts = platform.split('/');
         let mut next = || parts.next().unwrap_or_default();
-        json!({"mediaType": OCI_MANIFEST, "digest": Digest::of(&[number]), "size": 1,
+        json!({"mediaType": OCI_MANIFEST, "digest": Digest::of(&[id]), "size": 1,
             "platform": {"os": next(), "architecture": next(), "variant": next()}})
     };
     let index = json!({"manifests": [
@@ -60,6 +61,7 @@ fn the_best_platform_wins_and_build_records_are_skipped() {
         variant: variant.to_owned(),
     };
     let best = |node: Platform| index.best(&node).map(|entry| entry.digest).ok();
+    // Of the two equal entries, the first wins.
     assert_eq!(best(node("arm", "v7")), Some(Digest::of(&[2])));
     assert_eq!(best(node("arm", "v6")), Some(Digest::of(&[1])));
     assert_eq!(best(node("arm64", "v8")), Some(Digest::of(&[4])));

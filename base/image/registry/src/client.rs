@@ -50,14 +50,14 @@ use self::token::Tokens;
 use self::transport::{Request, Response, Transport};
 use crate::{Credentials, Error};
 
-/// Number of attempts at a registry without progress.
+/// Default of `Client::attempts`.
 const ATTEMPTS_DEFAULT: u32 = 5;
-/// Maximum time to wait if a registry limits the rate of requests. Users and tasks should see the
-/// reason before they give up.
+/// Maximum time to wait if a registry limits the rate of requests. A longer pause fails the
+/// operation, so that users and tasks see the reason instead of an unexplained wait.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Replaces [`PAUSE_MAX`] while a blob is downloaded.
 const DOWNLOAD_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// Minimum time without a request before the same warning about settings is logged again.
+/// A warning about settings is only logged again after it has not occurred for this time.
 const WARNING_PAUSE: Duration = Duration::from_hours(1);
 
 /// Settings of a [`Client`].
@@ -66,9 +66,9 @@ pub struct Options {
     /// Directories with settings of registries (`certs.d`), in the layouts of containerd and
     /// Docker. They are read again for each operation.
     pub host_dirs: Vec<PathBuf>,
-    /// Registries that may use plain HTTP or invalid certificates: `host`, `host:port`, a URL or a
-    /// network such as `10.0.0.0/8`, which only matches addresses. Registries on this host always
-    /// may.
+    /// Registries that may use plain HTTP or invalid certificates: `host`, `host:port`, a URL, or a
+    /// network such as `10.0.0.0/8`, which only matches registries named by IP address. Registries
+    /// on a loopback address need no entry.
     pub insecure_registries: Vec<String>,
     /// Explains in an error how the user adds a registry to `insecure_registries`.
     pub insecure_advice: fn(registry: &str) -> String,
@@ -104,7 +104,7 @@ impl Default for Options {
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
-    /// Number of attempts at a registry without progress.
+    /// Maximum number of consecutive attempts at a registry that make no progress.
     attempts: u32,
     /// Maximum time to wait if a registry limits the rate of requests.
     pause_max: Duration,
@@ -114,7 +114,7 @@ pub struct Client {
 
 struct Inner {
     options: Options,
-    system: Arc<TrustedCertificates>,
+    system_certificates: Arc<TrustedCertificates>,
     session: Session,
 }
 
@@ -136,20 +136,19 @@ impl Client {
                 );
             }
         }
-        let system = Arc::new(tls_client::system_certificates());
-        let connector =
-            Connector::new(options.proxies.clone(), Tls::system(&system), options.insecure_advice);
+        let system_certificates = Arc::new(tls_client::system_certificates());
+        let tls = Tls::system(&system_certificates);
+        let connector = Connector::new(options.proxies.clone(), tls, options.insecure_advice);
         let transport = Transport::new(connector, &options.user_agent, options.timeouts);
         let session = Session { transport: Arc::new(transport), tokens: Tokens::default() };
         Self {
             connect_timeout: options.timeouts.connect,
-            inner: Arc::new(Inner { options, system, session }),
+            inner: Arc::new(Inner { options, system_certificates, session }),
             attempts: ATTEMPTS_DEFAULT,
             pause_max: PAUSE_MAX,
         }
     }
 
-    /// The settings of this client.
     #[must_use]
     pub fn options(&self) -> &Options {
         &self.inner.options
@@ -188,11 +187,11 @@ impl Client {
         access: &Access,
         request: &Request,
     ) -> Result<Response, Error> {
-        // The future is large, and callers hold several of them.
+        // The future is large. Boxing keeps the futures of all callers small.
         Box::pin(self.inner.session.send(host, access, request)).await
     }
 
-    /// The servers for a registry. This reads a few small files.
+    /// The mirrors and the registry to try for one operation. Reads their settings from disk.
     fn sources(&self, access: &Access, purpose: Purpose) -> Result<Sources, Error> {
         let options = &self.inner.options;
         let transport = &self.inner.session.transport;
@@ -200,7 +199,7 @@ impl Client {
             dirs: &options.host_dirs,
             insecure: &options.insecure_registries,
             hub_mirrors: &options.registry_mirrors,
-            system: &self.inner.system,
+            system_certificates: &self.inner.system_certificates,
             connect_timeout: self.connect_timeout,
             pause_max: self.pause_max,
             on_ignored: &|warning| {
@@ -209,8 +208,8 @@ impl Client {
                 }
             },
         };
-        let (first, registry) = hosts.load(&access.registry, purpose)?;
-        Ok(Sources::new(transport.clone(), first, registry, self.attempts, options.retry_delay))
+        let (mirrors, registry) = hosts.load(&access.registry, purpose)?;
+        Ok(Sources::new(transport.clone(), mirrors, registry, self.attempts, options.retry_delay))
     }
 }
 

@@ -24,13 +24,13 @@ pub enum Credentials {
 const AZURE_TOKEN_USER: &str = "00000000-0000-0000-0000-000000000000";
 
 impl Credentials {
-    /// A user name with a password. Like in Docker, there are no credentials if one is empty.
+    /// Password credentials. As in Docker, `None` if the name or the password is empty.
     pub(crate) fn password(username: String, password: String) -> Option<Self> {
         let is_complete = !username.is_empty() && !password.is_empty();
         is_complete.then_some(Self::Password { username, password })
     }
 
-    /// The user name, or an empty text.
+    /// The user name. Empty for a registry token, and for some identity tokens.
     pub fn username(&self) -> &str {
         match self {
             Self::Password { username, .. } | Self::IdentityToken { username, .. } => username,

@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 use self::helper::Helper;
 use crate::Credentials;
 
-/// The key of Docker Hub.
+/// The key of Docker Hub in `auths` and in credential helpers.
 const HUB_KEY: &str = "https://index.docker.io/v1/";
 
 /// Credentials cannot be read or stored.
@@ -27,7 +27,6 @@ pub enum ConfigError {
     #[error("cannot access {}", path.display())]
     File {
         path: PathBuf,
-        /// The error of the operating system.
         #[source]
         source: io::Error,
     },
@@ -50,7 +49,7 @@ pub enum ConfigError {
 pub struct DockerConfig {
     path: PathBuf,
     settings: Map<String, Value>,
-    /// The content of `DOCKER_AUTH_CONFIG`, which comes first.
+    /// The content of `DOCKER_AUTH_CONFIG`, which takes precedence over helpers and the file.
     environment: Map<String, Value>,
     /// Directories of credential helpers, separated by colons.
     search_path: OsString,
@@ -96,17 +95,17 @@ impl DockerConfig {
 
     /// The credentials of a registry: `docker.io`, `host` or `host:port`.
     pub fn credentials(&self, registry: &str) -> Result<Option<Credentials>, ConfigError> {
-        let from_file = |settings| match entry(settings, registry) {
+        let find_in = |settings| match entry(settings, registry) {
             Some((key, entry)) => self.parse_entry(key, entry),
             None => Ok(None),
         };
-        let found = from_file(&self.environment)?;
+        let found = find_in(&self.environment)?;
         if found.is_some() {
             return Ok(found);
         }
         match self.helper(registry)? {
             Some(helper) => helper.get(&key(registry)),
-            None => from_file(&self.settings),
+            None => find_in(&self.settings),
         }
     }
 
@@ -116,7 +115,7 @@ impl DockerConfig {
         let entry = match self.helper(registry)? {
             Some(helper) => {
                 helper.store(&key, credentials)?;
-                // Docker lists the registries of the helper like this.
+                // Like Docker, leave an empty entry, which shows that the helper has the login.
                 json!({})
             }
             None => to_entry(credentials),
@@ -153,16 +152,18 @@ impl DockerConfig {
         Ok(was_present)
     }
 
+    /// The registry's helper in `credHelpers`, or else the default one in `credsStore`.
     fn helper(&self, registry: &str) -> Result<Option<Helper<'_>>, ConfigError> {
         let mut helpers =
             self.settings.get("credHelpers").and_then(Value::as_object).into_iter().flatten();
-        let own = helpers.find(|(key, _)| is_same_registry(key, registry));
-        let name = own
+        let registry_helper = helpers.find(|(key, _)| is_same_registry(key, registry));
+        let name = registry_helper
             .map(|(_, name)| name)
             .or_else(|| self.settings.get("credsStore"))
             .filter(|name| !name.is_null());
         match name.map(Value::as_str) {
             None | Some(Some("")) => Ok(None),
+            // With a slash, the name could select a program outside of the search path.
             Some(Some(name)) if !name.contains('/') => {
                 Ok(Some(Helper::new(name, &self.search_path)))
             }
@@ -183,6 +184,7 @@ impl DockerConfig {
                 let pair = decoded.as_deref().and_then(|text| text.split_once(':'));
                 let (username, password) =
                     pair.ok_or_else(|| self.invalid(&format!("invalid `auth` of {key}")))?;
+                // Docker also ignores NUL bytes after the password.
                 (username.to_owned(), password.trim_end_matches('\0').to_owned())
             }
             None => {
@@ -225,8 +227,8 @@ impl std::fmt::Debug for DockerConfig {
 }
 
 fn parse(bytes: &[u8], origin: &str) -> Result<Map<String, Value>, ConfigError> {
-    let mark = types::text_file::MARK.as_bytes();
-    let bytes = bytes.strip_prefix(mark).unwrap_or(bytes);
+    let byte_order_mark = types::text_file::MARK.as_bytes();
+    let bytes = bytes.strip_prefix(byte_order_mark).unwrap_or(bytes);
     if bytes.trim_ascii().is_empty() {
         return Ok(Map::new());
     }
@@ -246,7 +248,7 @@ fn key(registry: &str) -> String {
     }
 }
 
-/// The entry of a registry: first the exact key, then URLs that old versions wrote.
+/// The key and value of a registry in `auths`: the exact key, or else another spelling of it.
 fn entry<'a>(settings: &'a Map<String, Value>, registry: &str) -> Option<(&'a str, &'a Value)> {
     let auths = settings.get("auths")?.as_object()?;
     let exact = auths.get_key_value(&key(registry));
@@ -258,7 +260,7 @@ fn is_same_registry(key: &str, registry: &str) -> bool {
     host(key).is_some_and(|key| Some(key) == host(registry))
 }
 
-/// The registry that a key means. Keys with a namespace, which Podman uses, mean none.
+/// The registry that a key names. `None` for Podman's keys that only cover a namespace in it.
 fn host(key: &str) -> Option<&str> {
     let rest = key.strip_prefix("https://").or(key.strip_prefix("http://")).unwrap_or(key);
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));

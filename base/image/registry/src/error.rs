@@ -7,18 +7,14 @@ use http::StatusCode;
 
 use oci::{Digest, InvalidDigest, manifest};
 
-/// A request to a registry failed. `subject` is the image, or `login`.
+/// A request to a registry failed. In all variants, `subject` is the image, `login` or `search`. If
+/// the registry has refused the request, `reason` is the explanation in its response.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The registry does not have the repository, tag, manifest or blob.
     #[error("{subject} not found in registry {registry}: {reason}")]
-    NotFound {
-        subject: String,
-        registry: String,
-        /// The explanation in the response.
-        reason: String,
-    },
+    NotFound { subject: String, registry: String, reason: String },
     /// The registry refuses access. Many registries also respond so if the repository is missing.
     #[error(
         "{action} access denied for {subject}, repository does not exist or may require \
@@ -28,32 +24,17 @@ pub enum Error {
         /// `pull` or `push`.
         action: &'static str,
         subject: String,
-        /// The explanation in the response.
         reason: String,
     },
     /// The registry refuses the user name, password or token.
     #[error("registry {registry} refused the credentials for {subject}: {reason}")]
-    InvalidCredentials {
-        /// The image, or `login`.
-        subject: String,
-        registry: String,
-        /// The explanation in the response.
-        reason: String,
-    },
+    InvalidCredentials { subject: String, registry: String, reason: String },
     /// The registry sent an unexpected status. 429 means that its rate limit is exceeded.
     #[error("registry {registry} responded to the request for {subject} with {status}: {reason}")]
-    Status {
-        /// The image, or `login`.
-        subject: String,
-        registry: String,
-        status: StatusCode,
-        /// The explanation in the response.
-        reason: String,
-    },
+    Status { subject: String, registry: String, status: StatusCode, reason: String },
     /// No connection, or an interrupted one.
     #[error("cannot reach registry {registry} for {subject}: {reason}")]
     Unreachable {
-        /// The image, or `login`.
         subject: String,
         registry: String,
         reason: String,
@@ -62,12 +43,7 @@ pub enum Error {
     },
     /// The response does not follow the protocol.
     #[error("registry {registry} sent an invalid response for {subject}: {reason}")]
-    InvalidResponse {
-        /// The image, or `login`.
-        subject: String,
-        registry: String,
-        reason: String,
-    },
+    InvalidResponse { subject: String, registry: String, reason: String },
     /// The content does not have the expected digest.
     #[error(
         "registry {registry} sent wrong content for {subject}: expected {expected}, got {actual}"
@@ -126,7 +102,6 @@ pub enum Error {
     #[error("cannot upload {}", path.display())]
     File {
         path: PathBuf,
-        /// The error of the operating system.
         #[source]
         source: io::Error,
     },
@@ -135,26 +110,26 @@ pub enum Error {
 impl Error {
     /// Whether the registry does not have the image.
     pub fn is_not_found(&self) -> bool {
-        matches!(self.of_registry(), Self::NotFound { .. })
+        matches!(self.without_mirrors(), Self::NotFound { .. })
     }
 
     /// Whether the registry refuses access or the credentials.
     pub fn is_denied(&self) -> bool {
-        matches!(self.of_registry(), Self::Denied { .. } | Self::InvalidCredentials { .. })
+        matches!(self.without_mirrors(), Self::Denied { .. } | Self::InvalidCredentials { .. })
     }
 
     /// Whether another source may have the content: the registry is unreachable, overloaded or
     /// limits requests.
     pub fn is_unavailable(&self) -> bool {
-        match self.of_registry() {
+        match self.without_mirrors() {
             Self::Unreachable { .. } => true,
-            Self::Status { status, .. } => is_temporary(*status),
+            Self::Status { status, .. } => is_temporary_status(*status),
             _other => false,
         }
     }
 
-    /// The error of the registry itself.
-    fn of_registry(&self) -> &Self {
+    /// The error of the registry itself, without the errors of mirrors.
+    fn without_mirrors(&self) -> &Self {
         match self {
             Self::WithMirrors { registry, .. } => registry,
             other => other,
@@ -162,7 +137,7 @@ impl Error {
     }
 
     /// Adds the errors of mirrors.
-    pub(crate) fn after_mirrors(self, mirrors: &[String]) -> Self {
+    pub(crate) fn with_mirrors(self, mirrors: &[String]) -> Self {
         if mirrors.is_empty() {
             return self;
         }
@@ -191,7 +166,7 @@ impl Error {
     }
 }
 
-fn is_temporary(status: StatusCode) -> bool {
+fn is_temporary_status(status: StatusCode) -> bool {
     status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED
         || status == StatusCode::TOO_MANY_REQUESTS
         || status == StatusCode::REQUEST_TIMEOUT

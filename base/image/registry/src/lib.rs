@@ -1,6 +1,7 @@
 //! A client of container registries.
 //!
-//! [`Client`] has one task per connection and no other ones.
+//! [`Client`] pulls and pushes content; its only background tasks drive its HTTP connections.
+//! [`DockerConfig`] reads and stores the logins of a user.
 
 mod client;
 mod credentials;

@@ -13,14 +13,14 @@ use crate::{Credentials, Error};
 /// Maximum size of an explanation in an error response.
 const EXPLANATION_LEN_MAX: u64 = 64 << 10;
 
-/// The subject of requests.
+/// The repository, rights and credentials that all requests of one operation share.
 #[derive(Clone)]
 pub(crate) struct Access {
     /// The domain in image references.
     pub(crate) registry: String,
-    /// The repository, or nothing for a login.
+    /// The repository; empty for a login or a search.
     pub(crate) repository: String,
-    /// The image in messages.
+    /// The name of the operation in error messages: the image, `login` or `search`.
     pub(crate) subject: String,
     credentials: Option<Credentials>,
     is_push: bool,
@@ -71,8 +71,8 @@ impl Access {
         self.credentials.as_ref().filter(|_| !host.is_mirror)
     }
 
-    /// The rights that a token needs. `offered` is the scope in the challenge: some registries use
-    /// their own names there, but placeholders for repositories.
+    /// The scopes that a token needs. `offered` has the scopes of the challenge. Its `repository:`
+    /// scopes are dropped, because some registries send placeholders there; the others are kept.
     pub(crate) fn scopes(&self, host: &Host, offered: &str) -> Vec<String> {
         let mut scopes = Vec::new();
         if !self.repository.is_empty() {
@@ -84,12 +84,13 @@ impl Access {
             scopes.push(format!("repository:{from}:pull"));
         }
         let offered = offered.split(' ');
-        let own = offered.filter(|scope| !scope.is_empty() && !scope.starts_with("repository:"));
-        scopes.extend(own.map(str::to_owned));
+        let registry_specific =
+            offered.filter(|scope| !scope.is_empty() && !scope.starts_with("repository:"));
+        scopes.extend(registry_specific.map(str::to_owned));
         scopes
     }
 
-    /// The response, or an error if its status is one.
+    /// Returns the response if its status is a success, and otherwise the matching error.
     pub(crate) async fn check(&self, host: &Host, response: Response) -> Result<Response, Error> {
         if response.status.is_success() {
             return Ok(response);
@@ -108,10 +109,12 @@ impl Access {
         }
     }
 
+    /// The error for a response with this failure status.
     pub(crate) fn refused(&self, registry: &str, status: StatusCode, reason: String) -> Error {
         let subject = self.subject.clone();
         let registry = registry.to_owned();
         match status {
+            // Without a repository, no rights are involved: the credentials themselves are wrong.
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if self.repository.is_empty() => {
                 Error::InvalidCredentials { subject, registry, reason }
             }
@@ -161,7 +164,8 @@ async fn explanation_in(response: Response) -> String {
     explain(status, &content.ok().flatten().unwrap_or_default())
 }
 
-/// The explanation in an error response. Web pages of proxies and storage servers have none.
+/// The reason in the body of an error response, which is JSON or plain text. HTML pages of proxies
+/// and storage servers are ignored; a text for the status replaces them.
 pub(crate) fn explain(status: StatusCode, content: &[u8]) -> String {
     let value: Value = serde_json::from_slice(content).unwrap_or_default();
     let error = value.pointer("/errors/0").unwrap_or(&value);
@@ -176,9 +180,9 @@ pub(crate) fn explain(status: StatusCode, content: &[u8]) -> String {
         (Some(code), None) => code,
         (None, None) => String::new(),
     };
-    let is_text = value.is_null() && !content.trim_ascii_start().starts_with(b"<");
+    let is_plain_text = value.is_null() && !content.trim_ascii_start().starts_with(b"<");
     let reason = match explanation(reason.as_bytes()) {
-        reason if reason.is_empty() && is_text => explanation(content),
+        reason if reason.is_empty() && is_plain_text => explanation(content),
         reason => reason,
     };
     match status {

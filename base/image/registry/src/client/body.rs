@@ -37,7 +37,7 @@ pub(crate) struct FileContent {
     pub(crate) path: PathBuf,
     pub(crate) size: u64,
     pub(crate) digest: Digest,
-    /// Number of bytes that have been sent.
+    /// Publishes the number of bytes that have been sent, for progress and the idle timeout.
     pub(crate) sent: Arc<watch::Sender<u64>>,
 }
 
@@ -60,7 +60,7 @@ impl Content {
 
     /// Waits for the response to a request with this content. Fails after a timeout, but an upload
     /// may take any time while it makes progress.
-    pub(crate) async fn watch<T>(
+    pub(crate) async fn await_response<T>(
         &self,
         response: impl Future<Output = T>,
         limits: &Timeouts,
@@ -74,7 +74,7 @@ impl Content {
             let is_complete = *sent.borrow_and_update() == file.size;
             let limit = if is_complete { limits.store } else { limits.idle };
             let progress = async {
-                // The sender lives as long as `self`.
+                // `changed` only fails without a sender, but `self` owns the sender.
                 if sent.changed().await.is_err() {
                     std::future::pending::<()>().await;
                 }
@@ -88,6 +88,7 @@ impl Content {
 }
 
 impl FileContent {
+    /// Streams the file from its start. Fails before the last frame if the digest is wrong.
     fn frames(self) -> impl Stream<Item = io::Result<Frame<Bytes>>> + Send + 'static {
         self.sent.send_replace(0);
         let start = (None::<tokio::fs::File>, Hasher::default(), 0_u64);
@@ -101,13 +102,16 @@ impl FileContent {
                     Some(file) => file,
                     None => tokio::fs::File::open(&content.path).await?,
                 };
-                let left = usize::try_from(content.size - sent).unwrap_or(usize::MAX);
-                let bytes = read_part(&mut file, left.min(READ_LEN)).await?;
+                let remaining = usize::try_from(content.size - sent).unwrap_or(usize::MAX);
+                let bytes = read_part(&mut file, remaining.min(READ_LEN)).await?;
                 let sent = sent + bytes.len() as u64;
                 hasher.update(&bytes);
                 // Some registries store a blob without comparing its digest.
-                if sent == content.size && hasher.clone().finish().0 != content.digest {
-                    return Err(io::Error::other("the file does not have the expected digest"));
+                if sent == content.size {
+                    let (digest, _len) = hasher.clone().finish();
+                    if digest != content.digest {
+                        return Err(io::Error::other("the file does not have the expected digest"));
+                    }
                 }
                 content.sent.send_replace(sent);
                 Ok(Some((Frame::data(bytes), (Some(file), hasher, sent))))

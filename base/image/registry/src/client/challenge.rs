@@ -15,9 +15,11 @@ pub(crate) enum Challenge {
 /// Where to get a token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Bearer {
+    /// The URL of the token server.
     pub(crate) realm: String,
-    /// Some registries have none.
+    /// The name of the registry at the token server. Some registries omit it.
     pub(crate) service: Option<String>,
+    /// The suggested scopes, separated by spaces. Can be empty.
     pub(crate) scope: String,
 }
 
@@ -44,7 +46,7 @@ impl Challenge {
     }
 }
 
-/// Parses a header as a response would. Only for tests with random input.
+/// Parses a `WWW-Authenticate` header and discards the result. Only for fuzz tests.
 pub fn parse_challenge(header: &str) {
     let mut headers = HeaderMap::new();
     if let Ok(value) = header.parse() {
@@ -53,6 +55,7 @@ pub fn parse_challenge(header: &str) {
     drop(Challenge::select(&headers));
 }
 
+/// The name of an authentication scheme, and its parameters as names and values.
 type Scheme = (String, Vec<(String, String)>);
 
 /// Splits a header into schemes with their parameters. A word without `=` starts a scheme.
@@ -132,20 +135,20 @@ mod tests {
 
     #[test]
     fn tokens_come_before_passwords() {
-        let found = bearer("https://a/t", None, "repository:a:pull,push");
+        let expected = bearer("https://a/t", None, "repository:a:pull,push");
         let scope = r#"scope="repository:a:pull,push""#;
-        let in_one = format!(r#"Basic realm="x", bearer  Realm = "https://a/t", {scope}"#);
-        assert_eq!(select(&[&in_one]), found);
-        let second = format!(r#"Bearer realm="https://a/t",{scope}"#);
-        assert_eq!(select(&["Negotiate", "Basic realm=x", &second]), found);
+        let combined_header = format!(r#"Basic realm="x", bearer  Realm = "https://a/t", {scope}"#);
+        assert_eq!(select(&[&combined_header]), expected);
+        let bearer_header = format!(r#"Bearer realm="https://a/t",{scope}"#);
+        assert_eq!(select(&["Negotiate", "Basic realm=x", &bearer_header]), expected);
     }
 
     #[test]
     fn deviations_are_tolerated() {
-        let found = bearer(r#"https://a/"t"#, Some("s"), "");
-        assert_eq!(select(&[r#"Bearer service=s,realm="https://a/\"t"#]), found);
-        for nothing in ["", "Negotiate abc==", "Bearer service=x", r#"realm="x""#, "=,="] {
-            assert_eq!(select(&[nothing]), None, "{nothing}");
+        let expected = bearer(r#"https://a/"t"#, Some("s"), "");
+        assert_eq!(select(&[r#"Bearer service=s,realm="https://a/\"t"#]), expected);
+        for unusable in ["", "Negotiate abc==", "Bearer service=x", r#"realm="x""#, "=,="] {
+            assert_eq!(select(&[unusable]), None, "{unusable}");
         }
     }
 

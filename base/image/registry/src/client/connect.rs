@@ -10,11 +10,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
 use super::failure::{Failure, Kind};
-use super::proxy::{Protocol, Proxies, Proxy, contains};
+use super::proxy::{Protocol, Proxies, Proxy, network_contains};
 use super::tls::Tls;
 use super::url::Origin;
 
-/// How far away a server is. A server must not refer the client to one that is closer.
+/// The kind of network that an address is in, ordered from farthest to closest. Against server-side
+/// request forgery, callers limit how close the target of a redirect or challenge may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Zone {
     Public,
@@ -36,12 +37,13 @@ impl Zone {
             (IpAddr::V4(Ipv4Addr::UNSPECIFIED), 8),
             (IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), 8),
             (IpAddr::V4(Ipv4Addr::new(169, 254, 0, 0)), 16),
+            // The prefix covers `::` and `::1`.
             (IpAddr::V6(Ipv6Addr::UNSPECIFIED), 127),
             (IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), 10),
         ];
         let ip = ip.to_canonical();
         let is_in = |networks: &[(IpAddr, u32)]| {
-            networks.iter().any(|(network, len)| contains(*network, *len, ip))
+            networks.iter().any(|(network, len)| network_contains(*network, *len, ip))
         };
         if is_in(&HOST) {
             Self::Host
@@ -77,7 +79,7 @@ pub(crate) struct Rules {
 }
 
 impl Rules {
-    /// Rules for a server to which a registry refers.
+    /// Rules for another server that a registry names, such as the target of a redirect.
     pub(crate) fn for_referred(&self, closest: Zone) -> Self {
         Self {
             tls: self.tls.without_client_certificate(),
@@ -98,7 +100,7 @@ pub(crate) struct Connected {
     /// The server, without `https` if plain HTTP replaced it.
     pub(crate) origin: Origin,
     pub(crate) zone: Zone,
-    /// The proxy that must be given complete URLs.
+    /// The HTTP proxy at the other end of `stream`, if requests must carry absolute URLs for it.
     pub(crate) forwarder: Option<Proxy>,
 }
 
@@ -113,7 +115,8 @@ pub(crate) struct Connector {
     pub(crate) system_tls: Tls,
     /// See [`crate::Options::insecure_advice`].
     insecure_advice: fn(&str) -> String,
-    plain: Mutex<HashSet<Origin>>,
+    /// HTTPS origins for which plain HTTP has worked. Further connections skip the TLS attempt.
+    plain_origins: Mutex<HashSet<Origin>>,
 }
 
 impl Connector {
@@ -122,12 +125,16 @@ impl Connector {
         system_tls: Tls,
         insecure_advice: fn(&str) -> String,
     ) -> Self {
-        Self { proxies, system_tls, insecure_advice, plain: Mutex::default() }
+        Self { proxies, system_tls, insecure_advice, plain_origins: Mutex::default() }
     }
 
-    /// Connects to a server.
-    pub(crate) async fn connect(&self, to: &Origin, rules: &Rules) -> Result<Connected, Failure> {
-        let (route, zone) = self.route(to, rules.closest).await?;
+    /// Connects to a server. Falls back from HTTPS to plain HTTP if the rules allow it.
+    pub(crate) async fn connect(
+        &self,
+        target: &Origin,
+        rules: &Rules,
+    ) -> Result<Connected, Failure> {
+        let (route, zone) = self.route(target, rules.closest).await?;
         let is_loopback = matches!(&route, Route::Direct(ips) if ips.iter().all(is_loopback));
         let may_be_plain = match rules.plain_http {
             PlainHttp::Never => false,
@@ -135,59 +142,61 @@ impl Connector {
             PlainHttp::Allowed => true,
         };
         let mut tls_failure = None;
-        if to.https && !(may_be_plain && self.plain.lock().contains(to)) {
-            let result = self.connect_tls(&route, to, &rules.tls, is_loopback).await;
+        let is_known_plain = may_be_plain && self.plain_origins.lock().contains(target);
+        if target.https && !is_known_plain {
+            let result = self.connect_tls(&route, target, &rules.tls, is_loopback).await;
             match result {
-                // A server with plain HTTP on the default port does not listen on port 443.
+                // A server with plain HTTP on port 80 does not listen on port 443, so any failure
+                // there leads to the fallback.
                 Err(failure)
-                    if may_be_plain && (failure.kind == Kind::NotTls || to.port == 443) =>
+                    if may_be_plain && (failure.kind == Kind::NotTls || target.port == 443) =>
                 {
                     tls_failure = Some(failure);
                 }
                 Err(mut failure) => {
                     if failure.kind == Kind::NotTls && rules.plain_http == PlainHttp::OnLoopback {
-                        let advice = (self.insecure_advice)(&to.to_string());
+                        let advice = (self.insecure_advice)(&target.to_string());
                         failure.text += &format!(": to allow plain HTTP, {advice}");
                     }
                     return Err(failure);
                 }
                 Ok(stream) => {
-                    return Ok(Connected { stream, origin: to.clone(), zone, forwarder: None });
+                    return Ok(Connected { stream, origin: target.clone(), zone, forwarder: None });
                 }
             }
         }
-        let origin = if to.https { to.without_tls() } else { to.clone() };
+        let origin = if target.https { target.without_tls() } else { target.clone() };
         let (stream, forwarder) = match self.open(&route, &origin).await {
             Ok(opened) => opened,
             Err(failure) => return Err(tls_failure.unwrap_or(failure)),
         };
-        if to.https {
-            self.plain.lock().insert(to.clone());
+        if target.https {
+            self.plain_origins.lock().insert(target.clone());
         }
         Ok(Connected { stream, origin, zone, forwarder })
     }
 
     /// Forgets that a registry uses plain HTTP, because a request failed.
     pub(crate) fn forget_plain(&self, origin: &Origin) {
-        self.plain.lock().remove(origin);
+        self.plain_origins.lock().remove(origin);
     }
 
     /// Resolves the name, unless a proxy does, and checks the zone.
-    async fn route(&self, to: &Origin, closest: Zone) -> Result<(Route, Zone), Failure> {
+    async fn route(&self, target: &Origin, closest: Zone) -> Result<(Route, Zone), Failure> {
         let too_close = || Failure {
-            text: format!("{to} is an internal address"),
+            text: format!("{target} is an internal address"),
             kind: Kind::InternalAddress,
         };
-        let proxy = self.proxies.select(to).map_err(Failure::permanent)?;
+        let proxy = self.proxies.select(target).map_err(Failure::permanent)?;
         if let Some(proxy) = proxy {
-            let zone = to.ip().map_or(Zone::Public, Zone::of);
+            let zone = target.ip().map_or(Zone::Public, Zone::of);
             return if zone <= closest {
                 Ok((Route::Proxy(proxy), zone))
             } else {
                 Err(too_close())
             };
         }
-        let mut ips = resolve(&to.host).await?;
+        let mut ips = resolve(&target.host).await?;
         ips.retain(|ip| Zone::of(*ip) <= closest);
         let zone = ips.iter().copied().map(Zone::of).min();
         Ok((Route::Direct(ips), zone.ok_or_else(too_close)?))
@@ -196,15 +205,15 @@ impl Connector {
     async fn connect_tls(
         &self,
         route: &Route,
-        to: &Origin,
+        target: &Origin,
         tls: &Tls,
         is_loopback: bool,
     ) -> Result<Box<dyn Io>, Failure> {
-        let (mut stream, forwarder) = self.open(route, to).await?;
+        let (mut stream, forwarder) = self.open(route, target).await?;
         if let Some(proxy) = forwarder {
-            proxy.tunnel(&mut stream, to).await?;
+            proxy.tunnel(&mut stream, target).await?;
         }
-        encrypt(stream, &to.host, tls, is_loopback).await
+        encrypt(stream, &target.host, tls, is_loopback).await
     }
 
     /// Connects to the server or its proxy. The proxy is returned if it needs complete URLs or a
@@ -212,11 +221,11 @@ impl Connector {
     async fn open(
         &self,
         route: &Route,
-        to: &Origin,
+        target: &Origin,
     ) -> Result<(Box<dyn Io>, Option<Proxy>), Failure> {
         let proxy = match route {
             Route::Direct(ips) => {
-                return Ok((Box::new(background::dial(ips, to.port).await?), None));
+                return Ok((Box::new(background::dial(ips, target.port).await?), None));
             }
             Route::Proxy(proxy) => proxy,
         };
@@ -228,11 +237,12 @@ impl Connector {
             Protocol::Http => Ok((stream, Some(proxy.clone()))),
             Protocol::Https => {
                 // The certificate of a proxy is verified even on a loopback address.
-                let stream = encrypt(stream, &proxy.origin.host, &self.system_tls, false).await;
-                Ok((stream.map_err(failed)?, Some(proxy.clone())))
+                let is_loopback = false;
+                let stream = encrypt(stream, &proxy.origin.host, &self.system_tls, is_loopback);
+                Ok((stream.await.map_err(failed)?, Some(proxy.clone())))
             }
             Protocol::Socks5 => {
-                proxy.tunnel(&mut stream, to).await?;
+                proxy.tunnel(&mut stream, target).await?;
                 Ok((stream, None))
             }
         }
@@ -291,6 +301,7 @@ mod tests {
             assert_eq!(Zone::of(ip.parse().expect("an address")), zone, "{ip}");
         }
     }
+
     #[tokio::test]
     async fn servers_must_not_refer_to_closer_ones() {
         let tls = Tls::system(&Arc::new(tls_client::TrustedCertificates::default()));
@@ -302,13 +313,13 @@ mod tests {
             timeout: Duration::from_secs(1),
             pause_max: Duration::ZERO,
         };
-        // Nothing listens here: only an allowed connection is refused by the kernel.
+        // Nothing listens on the port, so "refused" shows that the zone check let the attempt pass.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("bound").port();
         drop(listener);
         let connect = async |host: &str, closest| {
-            let to = Origin::parse(true, &format!("{host}:{port}")).expect("valid");
-            let result = connector.connect(&to, &rules.for_referred(closest)).await;
+            let target = Origin::parse(true, &format!("{host}:{port}")).expect("valid");
+            let result = connector.connect(&target, &rules.for_referred(closest)).await;
             result.err().map(|failure| failure.text).unwrap_or_default()
         };
         for host in ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]", "0.0.0.0"] {

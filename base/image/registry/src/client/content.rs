@@ -13,16 +13,16 @@ use super::transport::{Request, Response};
 use super::url::Url;
 use crate::{Credentials, Error};
 
-/// The manifest formats that are accepted. Registries convert or hide other ones.
-const ACCEPTED: &str = "application/vnd.oci.image.index.v1+json, \
+/// The `Accept` header for manifests. Registries convert or hide formats that it omits.
+const ACCEPTED_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, \
      application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.v2+json";
-/// Start of the media types of a format that no current program writes.
+/// Prefix of the media types of Docker's obsolete manifest format, schema 1.
 const SCHEMA_1: &str = "application/vnd.docker.distribution.manifest.v1+";
 /// Maximum size of a manifest, as the specification recommends.
 const MANIFEST_LEN_MAX: u64 = 4 << 20;
-/// Maximum size of a configuration.
+/// Maximum size of a blob that is read into memory, such as an image configuration.
 const DOCUMENT_LEN_MAX: u64 = 8 << 20;
 
 impl Client {
@@ -40,7 +40,7 @@ impl Client {
         loop {
             match self.resolve_at(sources.host(), &access, name, digest).await {
                 Ok(descriptor) => return Ok(descriptor),
-                Err(error) => sources.after(error).await?,
+                Err(error) => sources.prepare_retry(error).await?,
             }
         }
     }
@@ -54,7 +54,7 @@ impl Client {
     ) -> Result<Vec<u8>, Error> {
         let object = format!("manifests/{}", descriptor.digest);
         let access = Access::pull(image, credentials);
-        self.content(&access, &object, descriptor.digest, MANIFEST).await
+        self.content(&access, &object, descriptor.digest, MANIFEST_LIMIT).await
     }
 
     /// Gets the verified bytes of a small blob of at most 8 MiB, such as a configuration.
@@ -70,7 +70,7 @@ impl Client {
         self.content(&access, &object, descriptor.digest, limit).await
     }
 
-    /// Whether the registry itself has a blob.
+    /// Whether the registry has a blob. Mirrors are not consulted.
     pub async fn has_blob(
         &self,
         image: &Reference,
@@ -82,7 +82,7 @@ impl Client {
         loop {
             match self.has_blob_at(sources.host(), &access, digest).await {
                 Ok(has_blob) => return Ok(has_blob),
-                Err(error) => sources.after(error).await?,
+                Err(error) => sources.prepare_retry(error).await?,
             }
         }
     }
@@ -111,24 +111,24 @@ impl Client {
     ) -> Result<Descriptor, Error> {
         let url = host.object(&access.repository, &format!("manifests/{name}"));
         let response = self.send(host, access, &manifest_request(Method::HEAD, &url)).await?;
-        if let Some(descriptor) = described(&response, digest) {
+        if let Some(descriptor) = descriptor_in_headers(&response, digest) {
             return Ok(descriptor);
         }
         let status = response.status;
-        if status == StatusCode::UNAUTHORIZED
-            || status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED
-        {
+        let is_server_fault = status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED;
+        // GET would fail in the same way, so the error is returned at once.
+        if status == StatusCode::UNAUTHORIZED || is_server_fault {
             access.check(host, response).await?;
         }
         // Some registries refuse HEAD or omit headers, and only GET explains errors.
         let mut request = manifest_request(Method::GET, &url);
-        request.explains = status == StatusCode::TOO_MANY_REQUESTS;
+        request.ignores_pause = status == StatusCode::TOO_MANY_REQUESTS;
         let response = self.send(host, access, &request).await?;
         let response = access.check(host, response).await?;
         let media_type = media_type(&response);
-        let content = read(host, access, response, MANIFEST).await?;
+        let content = read(host, access, response, MANIFEST_LIMIT).await?;
         let actual = Digest::of(&content);
-        verify(host, access, digest.unwrap_or(actual), actual)?;
+        check_digest(host, access, digest.unwrap_or(actual), actual)?;
         if media_type.starts_with(SCHEMA_1) {
             let reason = "the image has the obsolete format `schema 1`: push it again with a \
                           current version of Docker";
@@ -153,7 +153,7 @@ impl Client {
         loop {
             match self.content_at(sources.host(), access, object, digest, limit).await {
                 Ok(content) => return Ok(content),
-                Err(error) => sources.after(error).await?,
+                Err(error) => sources.prepare_retry(error).await?,
             }
         }
     }
@@ -175,7 +175,7 @@ impl Client {
         let response = self.send(host, access, &request).await?;
         let response = access.check(host, response).await?;
         let content = read(host, access, response, limit).await?;
-        verify(host, access, digest, Digest::of(&content))?;
+        check_digest(host, access, digest, Digest::of(&content))?;
         Ok(content)
     }
 }
@@ -187,11 +187,11 @@ struct Limit {
     len: u64,
 }
 
-const MANIFEST: Limit = Limit { what: "the manifest", len: MANIFEST_LEN_MAX };
+const MANIFEST_LIMIT: Limit = Limit { what: "the manifest", len: MANIFEST_LEN_MAX };
 
 fn manifest_request(method: Method, url: &Url) -> Request {
     let mut request = Request::new(method, url.clone());
-    request.headers.insert(ACCEPT, HeaderValue::from_static(ACCEPTED));
+    request.headers.insert(ACCEPT, HeaderValue::from_static(ACCEPTED_TYPES));
     request
 }
 
@@ -212,7 +212,12 @@ async fn read(
     })
 }
 
-fn verify(host: &Host, access: &Access, expected: Digest, actual: Digest) -> Result<(), Error> {
+fn check_digest(
+    host: &Host,
+    access: &Access,
+    expected: Digest,
+    actual: Digest,
+) -> Result<(), Error> {
     if expected == actual {
         return Ok(());
     }
@@ -225,7 +230,7 @@ fn verify(host: &Host, access: &Access, expected: Digest, actual: Digest) -> Res
 }
 
 /// The descriptor in the headers of a response, if they are complete.
-fn described(response: &Response, expected: Option<Digest>) -> Option<Descriptor> {
+fn descriptor_in_headers(response: &Response, expected: Option<Digest>) -> Option<Descriptor> {
     if response.status != StatusCode::OK {
         return None;
     }
@@ -242,7 +247,7 @@ fn descriptor(media_type: String, digest: Digest, size: u64) -> Descriptor {
     Descriptor { media_type, digest, size, platform: None, annotations: Default::default() }
 }
 
-/// The media type without parameters. Types that do not say more than "a document" are omitted.
+/// The media type without parameters. Empty for generic types, which do not identify a format.
 fn media_type(response: &Response) -> String {
     let value = response.header(CONTENT_TYPE).unwrap_or_default();
     let value = value.split(';').next().unwrap_or_default().trim();

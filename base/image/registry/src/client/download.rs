@@ -24,6 +24,7 @@ pub struct Download {
     size: u64,
     /// Position of the next byte to deliver.
     offset: u64,
+    /// Loaded for the first request, so that creating a download cannot fail.
     sources: Option<Sources>,
     transfer: Option<Transfer>,
     was_resumed: bool,
@@ -34,9 +35,9 @@ pub struct Download {
 /// A response with a part of the blob.
 struct Transfer {
     response: Response,
-    /// Number of bytes before the next one to deliver.
+    /// Number of bytes to drop first, because the response starts before the requested offset.
     skip: u64,
-    /// ID of the mirror, until it has sent something.
+    /// ID of the mirror that responds. It moves to `Download::mirrors` with the first bytes.
     mirror: Option<String>,
 }
 
@@ -64,7 +65,7 @@ impl Download {
                 Err(error) => {
                     self.transfer = None;
                     if let Some(sources) = &mut self.sources {
-                        sources.after(error).await?;
+                        sources.prepare_retry(error).await?;
                     } else {
                         return Err(error);
                     }
@@ -85,7 +86,8 @@ impl Download {
         self.was_resumed || !self.mirrors.is_empty()
     }
 
-    /// Opens the next transfer, or returns the next bytes of the current one.
+    /// Returns the next bytes of the current transfer. Returns `None` if it has only opened a
+    /// transfer or skipped bytes; the caller then calls again.
     async fn advance(&mut self) -> Result<Option<Bytes>, Error> {
         let sources = match &mut self.sources {
             Some(sources) => sources,
@@ -112,9 +114,9 @@ impl Download {
         };
         let skipped = transfer.skip.min(bytes.len() as u64);
         transfer.skip -= skipped;
-        let left = self.size - self.offset;
+        let remaining = self.size - self.offset;
         let _ = bytes.split_to(usize::try_from(skipped).unwrap_or(bytes.len()));
-        bytes.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+        bytes.truncate(usize::try_from(remaining).unwrap_or(usize::MAX));
         if bytes.is_empty() {
             return Ok(None);
         }
@@ -154,7 +156,7 @@ impl BlobRequest<'_> {
             if part != Some(Part::Refused) {
                 return self.transfer(host, response, part).await;
             }
-            // The registry cannot send parts.
+            // The registry does not support ranges: request the whole blob, and skip its start.
             response.discard().await;
             request.headers.clear();
         }
@@ -196,7 +198,7 @@ fn range_from(offset: u64) -> HeaderValue {
     range.parse().expect("digits are valid in headers")
 }
 
-/// The content of a successful response.
+/// The part of the blob that a response contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     /// The blob from this byte on, with its complete size.
@@ -240,6 +242,7 @@ mod tests {
 
     #[test]
     fn responses_to_ranges_vary() {
+        let requested_offset = 50;
         let from = |start, total| Some(Part::From { start, total });
         for (status, range, len, expected) in [
             (206, Some("bytes 50-99/100"), Some(50), from(50, Some(100))),
@@ -254,7 +257,8 @@ mod tests {
             (404, None, None, None),
         ] {
             let status = StatusCode::from_u16(status).expect("valid");
-            assert_eq!(Part::new(status, range, len, 50), expected, "{status} {range:?}");
+            let part = Part::new(status, range, len, requested_offset);
+            assert_eq!(part, expected, "{status} {range:?}");
         }
     }
 }

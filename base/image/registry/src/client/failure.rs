@@ -1,4 +1,4 @@
-//! Failed connections and transfers, before the request adds registry and image.
+//! Failures of connections and transfers. `Access` turns them into errors with registry and image.
 
 use std::io;
 
@@ -21,7 +21,7 @@ pub(crate) enum Kind {
     NotTls,
     /// The server has an address that the request must not reach.
     InternalAddress,
-    /// The server has limited the rate of requests, and receives none for some time.
+    /// The server has limited the rate of requests, so the client sends it none for some time.
     Limited,
 }
 
@@ -39,6 +39,7 @@ impl Failure {
         Self {
             text: format!("proxy {proxy}: {}", self.text),
             kind: match self.kind {
+                // A proxy without TLS must not cause the fallback to plain HTTP for the server.
                 Kind::NotTls => Kind::Permanent,
                 kind => kind,
             },
@@ -73,10 +74,10 @@ impl From<io::Error> for Failure {
 impl From<hyper::Error> for Failure {
     fn from(error: hyper::Error) -> Self {
         // The last source has the reason, such as a reset connection.
-        let first: Option<&dyn std::error::Error> = Some(&error);
-        let chain: Vec<_> = std::iter::successors(first, |error| error.source()).collect();
+        let outermost: Option<&dyn std::error::Error> = Some(&error);
+        let chain: Vec<_> = std::iter::successors(outermost, |error| error.source()).collect();
         let reason = chain.last().map(ToString::to_string).unwrap_or_default();
-        // The server refuses the client certificate, or misses one.
+        // A TLS error after the handshake means that the client certificate is refused or missing.
         let is_tls = chain.iter().any(|error| {
             let error = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
             error.is_some_and(|error| error.is::<rustls::Error>())

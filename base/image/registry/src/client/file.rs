@@ -48,8 +48,9 @@ impl RemoteFile {
 }
 
 impl Client {
-    /// Requests a file, and follows redirects. Only the first server receives `authorization`.
-    /// Loopback and link-local addresses, where clouds serve credentials, need `allows_host`.
+    /// Requests a file, and follows redirects. Only the origin of `url` receives `authorization`.
+    /// Loopback and link-local addresses, where clouds serve credentials, are refused unless
+    /// `allows_host` is set.
     ///
     /// # Errors
     /// If the request is invalid, or no server provides the file.
@@ -60,7 +61,7 @@ impl Client {
         allows_host: bool,
     ) -> Result<RemoteFile, FileError> {
         let failed = |reason: &str| FileError::Other(reason.to_owned());
-        let first = Url::parse(url).ok_or_else(|| failed("the URL is invalid"))?;
+        let first_url = Url::parse(url).ok_or_else(|| failed("the URL is invalid"))?;
         let authorization = authorization
             .map(HeaderValue::from_str)
             .transpose()
@@ -73,10 +74,10 @@ impl Client {
             timeout: self.inner.options.timeouts.connect,
             pause_max: self.pause_max,
         };
-        let mut url = first.clone();
+        let mut url = first_url.clone();
         for _ in 0..=REDIRECTS_MAX {
             let mut request = Request::new(Method::GET, url);
-            if request.url.origin == first.origin {
+            if request.url.origin == first_url.origin {
                 let header = authorization.clone().map(|value| (AUTHORIZATION, value));
                 request.headers.extend(header);
             }
@@ -93,6 +94,7 @@ impl Client {
                 };
             };
             url = next.map_err(FileError::Other)?;
+            // Only a server on this host may redirect to this host.
             rules.closest = response.zone.max(Zone::Private);
             response.discard().await;
         }

@@ -24,10 +24,10 @@ use crate::Error;
 pub(crate) const DOCKER_HUB: &str = "docker.io";
 /// The server of Docker Hub.
 const DOCKER_HUB_SERVER: &str = "registry-1.docker.io";
-/// The directory with settings of all registries that have no own one.
+/// The directory in `certs.d` that applies to registries without their own `hosts.toml`.
 const DIR_DEFAULT: &str = "_default";
 
-/// A server with the protocol of registries.
+/// A registry or one of its mirrors, with the settings for requests to it.
 #[derive(Clone)]
 pub(crate) struct Host {
     /// The URL before the repository: `https://registry.example/v2`.
@@ -56,7 +56,8 @@ impl Host {
         }
     }
 
-    /// Identifies the server with its settings: a mirror with corrected ones is used again.
+    /// Identifies the server with its settings. Correcting the settings of a failed mirror changes
+    /// the ID, so the mirror is used again at once.
     pub(crate) fn id(&self) -> String {
         let rules = &self.rules;
         format!("{} {} {:?}", self.url, rules.tls.id, rules.timeout)
@@ -87,7 +88,7 @@ pub(crate) struct HostOptions<'a> {
     pub(crate) dirs: &'a [PathBuf],
     pub(crate) insecure: &'a [String],
     pub(crate) hub_mirrors: &'a [String],
-    pub(crate) system: &'a Arc<TrustedCertificates>,
+    pub(crate) system_certificates: &'a Arc<TrustedCertificates>,
     pub(crate) connect_timeout: Duration,
     pub(crate) pause_max: Duration,
     /// Receives a warning for each setting of a file that has no effect.
@@ -106,10 +107,10 @@ impl HostOptions<'_> {
             let path = path.display();
             (self.on_ignored)(format!("{path}: `{name}` is not supported and has no effect"));
         }
-        let own = base_url(domain, &file.settings, &path)?;
+        let domain_url = base_url(domain, &file.settings, &path)?;
         let server = match &file.server {
             Some(server) => base_url(server, &file.settings, &path)?,
-            None => own.clone(),
+            None => domain_url.clone(),
         };
         let sections: Vec<Section<'_>> = file
             .hosts
@@ -125,8 +126,8 @@ impl HostOptions<'_> {
             hosts.push(if url.is_same_server(&server) {
                 registry.clone()
             } else {
-                let is_own = url.origin.to_string() == own.origin.to_string();
-                self.host(url, &[settings], &dir, is_own.then_some(domain))?
+                let is_registry_domain = url.origin.to_string() == domain_url.origin.to_string();
+                self.host(url, &[settings], &dir, is_registry_domain.then_some(domain))?
             });
         }
         if domain == DOCKER_HUB {
@@ -141,7 +142,7 @@ impl HostOptions<'_> {
             Purpose::Pull => host.pulls,
             Purpose::Registry => false,
         });
-        // The registry always comes last.
+        // The caller tries the registry after this list anyway, so drop it from the list's end.
         while hosts.last().is_some_and(|host| host.url == registry.url) {
             hosts.pop();
         }
@@ -151,8 +152,8 @@ impl HostOptions<'_> {
         Ok((hosts, registry))
     }
 
-    /// The registry itself. Many files have its settings in a section of its own instead of at the
-    /// top level, and some only name the scheme there.
+    /// The registry itself. Besides the top level of the file, `[host]` sections with its address
+    /// configure it: many files have its settings there, or use one only to select plain HTTP.
     fn registry(
         &self,
         domain: &str,
@@ -161,15 +162,16 @@ impl HostOptions<'_> {
         sections: &[Section<'_>],
         dir: &Path,
     ) -> Result<Host, Error> {
-        let own = sections.iter().filter(|(url, _)| url.is_same_server(server));
+        let own_sections = sections.iter().filter(|(url, _)| url.is_same_server(server));
         let (mut urls, mut settings): (Vec<&Url>, Vec<&HostSettings>) =
-            own.map(|(url, settings)| (url, *settings)).unzip();
+            own_sections.map(|(url, settings)| (url, *settings)).unzip();
+        // Without an explicit `server`, the URLs of the sections alone decide the scheme.
         if urls.is_empty() || file.server.is_some() {
             urls.push(server);
         }
         settings.push(&file.settings);
-        let with_tls = urls.iter().find(|url| url.origin.https);
-        let url = with_tls.or(urls.first()).map_or(server, |url| *url);
+        let https_url = urls.iter().find(|url| url.origin.https);
+        let url = https_url.or(urls.first()).map_or(server, |url| *url);
         let mut registry = self.host(url.clone(), &settings, dir, Some(domain))?;
         if urls.iter().any(|url| !url.origin.https) {
             registry.rules.plain_http = PlainHttp::Allowed;
@@ -189,8 +191,8 @@ impl HostOptions<'_> {
         Ok(Default::default())
     }
 
-    /// The server at `url`. The first settings take precedence. The registry itself also uses the
-    /// certificates for its domain.
+    /// The server at `url`. Earlier entries of `settings` take precedence. `domain` is `None` for a
+    /// mirror; for the registry itself, the certificates in the domain's directories apply too.
     fn host(
         &self,
         url: Url,
@@ -225,7 +227,7 @@ impl HostOptions<'_> {
             pulls: can("pull"),
             headers,
             rules: Rules {
-                tls: certificates.into_tls(self.system, skip_verify)?,
+                tls: certificates.into_tls(self.system_certificates, skip_verify)?,
                 plain_http: if is_insecure { PlainHttp::Allowed } else { PlainHttp::OnLoopback },
                 closest: Zone::Host,
                 timeout,
@@ -237,7 +239,8 @@ impl HostOptions<'_> {
     }
 }
 
-/// The URL before the repository. HTTPS is the default. `path` has the setting.
+/// Parses a configured server into the URL that precedes repository names. HTTPS is the default.
+/// `path` names the origin of the setting in errors.
 fn base_url(text: &str, settings: &HostSettings, path: &Path) -> Result<Url, Error> {
     let url = if text.contains("://") {
         Url::parse(text)
@@ -252,14 +255,14 @@ fn base_url(text: &str, settings: &HostSettings, path: &Path) -> Result<Url, Err
     if !settings.override_path && !url.path.ends_with("/v2") {
         url.path.push_str("/v2");
     }
-    // These hosts only have web pages.
+    // Docker Hub serves the registry API under another name than these well-known ones.
     if [DOCKER_HUB, "index.docker.io"].contains(&url.origin.host.as_str()) {
         DOCKER_HUB_SERVER.clone_into(&mut url.origin.host);
     }
     Ok(url)
 }
 
-/// The directories in `certs.d` with settings of a registry. containerd also replaces the colon.
+/// The directories in `certs.d` for a registry: containerd's `host_port_`, then `host:port`.
 fn own_dirs(dir: &Path, domain: &str) -> Vec<PathBuf> {
     let mut dirs = vec![dir.join(domain)];
     if let Some((host, port)) = domain.rsplit_once(':') {

@@ -1,4 +1,4 @@
-//! Logins.
+//! Logins: checks credentials at a registry, and exchanges a password for an identity token.
 
 use http::Method;
 use types::image::Reference;
@@ -24,7 +24,7 @@ impl Client {
         loop {
             match self.login_at(sources.host(), &access, credentials).await {
                 Ok(credentials) => return Ok(credentials),
-                Err(error) => sources.after(error).await?,
+                Err(error) => sources.prepare_retry(error).await?,
             }
         }
     }
@@ -39,13 +39,13 @@ impl Client {
         let mut request = Request::new(Method::GET, host.url.clone());
         request.url.path.push('/');
         let response = session.follow(host, access, &request, None).await?;
-        let Some(challenged) = Challenged::by(&response) else {
+        let Some(challenged) = Challenged::of(&response) else {
             // A registry without authentication accepts any credentials.
             access.check(host, response).await?;
             return Ok(credentials.clone());
         };
         response.discard().await;
-        let mut stored = credentials.clone();
+        let mut to_store = credentials.clone();
         let header = match (registry_token(Some(credentials)), &challenged.challenge) {
             (Some(token), _) => Some(token.header),
             (None, Challenge::Basic) => basic(Some(credentials)).map(|basic| basic.header),
@@ -61,7 +61,7 @@ impl Client {
                 let mut grant =
                     exchange.token(&session.transport, &scopes, TokenUse::Login).await?;
                 if let Some(token) = grant.refresh_token.take().filter(|token| !token.is_empty()) {
-                    stored = Credentials::IdentityToken {
+                    to_store = Credentials::IdentityToken {
                         username: credentials.username().to_owned(),
                         token,
                     };
@@ -71,7 +71,7 @@ impl Client {
         };
         let response = session.follow(host, access, &request, header.as_ref()).await?;
         access.check(host, response).await?;
-        Ok(stored)
+        Ok(to_store)
     }
 }
 
@@ -83,12 +83,13 @@ pub(crate) fn domain(registry: &str) -> Result<String, Error> {
     if name.is_empty() && registry.is_empty() {
         return Ok(DOCKER_HUB.to_owned());
     }
-    // Only names that image references can have are useful.
+    // A registry is only usable if an image reference can name it, so parse it as part of one.
     let image: Reference = format!("{name}/image").parse().map_err(|_| invalid())?;
     let is_hub = ["index.docker.io", "registry-1.docker.io"].contains(&name);
     match image.domain() {
         _ if is_hub => Ok(DOCKER_HUB.to_owned()),
         domain if domain == name => Ok(domain.to_owned()),
+        // A name such as `myregistry` was parsed as a user of Docker Hub, not as a domain.
         _other => Err(invalid()),
     }
 }

@@ -1,4 +1,4 @@
-//! Proxies: the selection follows Go, so that settings mean the same as for Docker.
+//! HTTP and SOCKS proxies. They are selected as by Go's `net/http`, and therefore as by Docker.
 
 use std::fmt;
 use std::io;
@@ -66,7 +66,7 @@ fn is_exempt(exceptions: &str, target: &Origin) -> bool {
         let ip = target.ip().map(|ip| ip.to_canonical());
         if let Some((network, len)) = entry.split_once('/') {
             return match (network.parse(), len.parse(), ip) {
-                (Ok(network), Ok(len), Some(ip)) => contains(network, len, ip),
+                (Ok(network), Ok(len), Some(ip)) => network_contains(network, len, ip),
                 _no_address => false,
             };
         }
@@ -82,17 +82,18 @@ fn is_exempt(exceptions: &str, target: &Origin) -> bool {
         if ip.is_some() {
             return host.parse().ok() == ip;
         }
+        // `.example.com` and `*.example.com` match subdomains; `example.com` also matches itself.
         let (parent, is_parent_exempt) = match host.trim_start_matches('*').strip_prefix('.') {
             Some(parent) => (parent, false),
             None => (host.as_str(), true),
         };
-        let below = target.host.strip_suffix(parent);
-        below.is_some_and(|below| below.ends_with('.') || below.is_empty() && is_parent_exempt)
+        let prefix = target.host.strip_suffix(parent);
+        prefix.is_some_and(|prefix| prefix.ends_with('.') || prefix.is_empty() && is_parent_exempt)
     })
 }
 
 /// Whether `network/len` contains `ip`.
-pub(crate) fn contains(network: IpAddr, len: u32, ip: IpAddr) -> bool {
+pub(crate) fn network_contains(network: IpAddr, len: u32, ip: IpAddr) -> bool {
     let prefix = |bits: u128, width: u32| bits.checked_shr(width - len).unwrap_or(0);
     match (network, ip) {
         (IpAddr::V4(network), IpAddr::V4(ip)) if len <= Ipv4Addr::BITS => {
@@ -140,13 +141,14 @@ impl Proxy {
             None => (None, authority),
         };
         let mut origin = Origin::parse(protocol == Protocol::Https, authority)?;
+        // Without an explicit port, use the protocol's default: `Origin` does not know SOCKS.
         if !authority.ends_with(&format!(":{}", origin.port)) {
             origin.port = port;
         }
         Some(Self {
             protocol,
             origin,
-            user: user.map(|(name, password)| (decode(name), decode(password))),
+            user: user.map(|(name, password)| (percent_decode(name), percent_decode(password))),
         })
     }
 
@@ -212,6 +214,7 @@ impl Proxy {
             return failed("does not accept the authentication method");
         }
         if let Some((name, password)) = &self.user {
+            // Version 1 of the login, then both texts with their lengths. Status 0 is success.
             let mut request = vec![1];
             for text in [name, password] {
                 request.push(text.len().try_into().map_err(io::Error::other)?);
@@ -222,7 +225,7 @@ impl Proxy {
                 return failed("refused the user name or password");
             }
         }
-        // Version 5, CONNECT and a reserved byte. The address starts with its type.
+        // Version 5, CONNECT, a reserved byte, then the address type: 1 IPv4, 4 IPv6, 3 host name.
         let mut request = vec![5, 1, 0];
         match target.ip() {
             Some(IpAddr::V4(ip)) => request.extend([&[1], &ip.octets()[..]].concat()),
@@ -236,11 +239,12 @@ impl Proxy {
         stream.write_all(&request).await?;
         let mut reply = [0; 4];
         stream.read_exact(&mut reply).await?;
-        if reply[1] != 0 {
-            return failed(&format!("cannot connect: code {}", reply[1]));
+        let [_version, code, _reserved, address_type] = reply;
+        if code != 0 {
+            return failed(&format!("cannot connect: code {code}"));
         }
         // The reply ends with an address and a port, which are skipped.
-        let address_len = match reply[3] {
+        let address_len = match address_type {
             1 => 4,
             4 => 16,
             _name => usize::from(stream.read_u8().await?),
@@ -250,8 +254,8 @@ impl Proxy {
     }
 }
 
-/// Replaces `%XX`.
-fn decode(text: &str) -> String {
+/// Decodes `%XX` sequences. Invalid ones stay as they are.
+fn percent_decode(text: &str) -> String {
     let mut decoded = Vec::new();
     let mut rest = text.as_bytes();
     while let [first, tail @ ..] = rest {

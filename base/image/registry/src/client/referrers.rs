@@ -23,7 +23,7 @@ impl Client {
         let url = |host: &Host| host.object(&access.repository, &format!("referrers/{subject}"));
         let add_page = |page: Referrers| {
             add(page);
-            true
+            true // Continue with the next page.
         };
         match self.pages(&access, url, add_page).await {
             Ok(()) => Ok(true),

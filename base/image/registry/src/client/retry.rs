@@ -40,7 +40,8 @@ const MIRROR_PAUSE: Duration = Duration::from_mins(1);
 /// Replaces [`MIRROR_PAUSE`] for a mirror that has sent wrong content.
 const WRONG_MIRROR_PAUSE: Duration = Duration::from_mins(10);
 
-/// Servers that receive no requests for some time, with the reason.
+/// The end and the reason of a pause for each key: a server that receives no requests until then,
+/// or a warning that is not logged again.
 pub(crate) struct Pauses<K>(Mutex<HashMap<K, (Instant, String)>>);
 
 impl<K> Default for Pauses<K> {
@@ -63,37 +64,37 @@ impl<K: Clone + Eq + Hash> Pauses<K> {
 
     /// Adds the reason to the pause of a server.
     pub(crate) fn explain(&self, server: &K, reason: &str) {
-        if let Some((_, known)) = self.0.lock().get_mut(server) {
-            reason.clone_into(known);
+        if let Some((_, pause_reason)) = self.0.lock().get_mut(server) {
+            reason.clone_into(pause_reason);
         }
     }
 
     /// The rest of the pause of a server, and the reason.
-    pub(crate) fn rest(&self, server: &K) -> Option<(Duration, String)> {
+    pub(crate) fn remaining(&self, server: &K) -> Option<(Duration, String)> {
         let pauses = self.0.lock();
         let (until, reason) = pauses.get(server)?;
-        let rest = until.saturating_duration_since(Instant::now());
-        (!rest.is_zero()).then(|| (rest, reason.clone()))
+        let remaining = until.saturating_duration_since(Instant::now());
+        (!remaining.is_zero()).then(|| (remaining, reason.clone()))
     }
 }
 
 impl Pauses<Origin> {
-    /// Waits for the end of the pause of a server.
+    /// Waits for the end of the pause of a server. Fails at once if that takes longer than `limit`.
     pub(crate) async fn wait(&self, server: &Origin, limit: Duration) -> Result<(), Failure> {
-        while let Some((rest, reason)) = self.rest(server) {
-            if rest > limit {
+        while let Some((remaining, reason)) = self.remaining(server) {
+            if remaining > limit {
                 return Err(Failure {
-                    text: format!("{reason} (next request in {} s)", rest.as_secs() + 1),
+                    text: format!("{reason} (next request in {} s)", remaining.as_secs() + 1),
                     kind: Kind::Limited,
                 });
             }
-            sleep(rest).await;
+            sleep(remaining).await;
         }
         Ok(())
     }
 }
 
-/// The pause that an overloaded server asks for. The time is relative to the server's own clock.
+/// The pause in `Retry-After`. A date is compared with the `Date` header, not with the local clock.
 pub(crate) fn retry_after(status: StatusCode, headers: &HeaderMap) -> Option<Duration> {
     if !matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
         return None;
@@ -114,18 +115,19 @@ pub(crate) fn retry_after(status: StatusCode, headers: &HeaderMap) -> Option<Dur
 /// The servers that are asked for an object: each mirror once, then the registry several times.
 pub(crate) struct Sources {
     transport: Arc<Transport>,
-    /// The next servers to try once.
-    next: std::vec::IntoIter<Host>,
-    /// The server that is tried once now.
+    /// The servers that still get one attempt before the next attempt at the registry.
+    queued: std::vec::IntoIter<Host>,
+    /// The server from `queued` that is in use, or `None` while the registry is.
     current: Option<Host>,
     /// Mirrors that failed recently. They are only tried if the registry fails.
-    last: Vec<Host>,
+    deferred_mirrors: Vec<Host>,
     registry: Host,
-    /// The error of the registry while the last mirrors are tried.
+    /// The error of the registry while the deferred mirrors are tried.
     registry_error: Option<Error>,
     mirror_errors: Vec<String>,
     /// Whether the current mirror has sent something.
     is_mirror_alive: bool,
+    /// Failed attempts at the registry since the last progress.
     tries: u32,
     tries_max: u32,
     backoff: Backoff,
@@ -136,23 +138,23 @@ pub(crate) struct Sources {
 impl Sources {
     pub(crate) fn new(
         transport: Arc<Transport>,
-        first: Vec<Host>,
+        mirrors: Vec<Host>,
         registry: Host,
         tries_max: u32,
         first_delay: Duration,
     ) -> Self {
         let is_paused = |host: &Host| {
             host.is_mirror
-                && (transport.failed_mirrors.rest(&host.id()).is_some()
-                    || transport.pauses.rest(&host.url.origin).is_some())
+                && (transport.failed_mirrors.remaining(&host.id()).is_some()
+                    || transport.pauses.remaining(&host.url.origin).is_some())
         };
-        let (last, first): (Vec<_>, Vec<_>) = first.into_iter().partition(is_paused);
-        let mut next = first.into_iter();
+        let (deferred_mirrors, ready): (Vec<_>, Vec<_>) = mirrors.into_iter().partition(is_paused);
+        let mut queued = ready.into_iter();
         Self {
             transport,
-            current: next.next(),
-            next,
-            last,
+            current: queued.next(),
+            queued,
+            deferred_mirrors,
             registry,
             registry_error: None,
             mirror_errors: Vec::new(),
@@ -169,39 +171,42 @@ impl Sources {
         self.current.as_ref().unwrap_or(&self.registry)
     }
 
-    /// Selects the server for the next attempt, and waits if it is the registry again.
-    pub(crate) async fn after(&mut self, error: Error) -> Result<(), Error> {
+    /// Selects the server for the next attempt, and waits if it is the registry again. Returns the
+    /// final error if no attempt is left.
+    pub(crate) async fn prepare_retry(&mut self, error: Error) -> Result<(), Error> {
         if let Some(host) = self.current.take() {
             if host.is_mirror {
                 self.on_mirror_failure(&host, &error);
             }
         } else {
             self.tries += 1;
-            self.next = std::mem::take(&mut self.last).into_iter();
+            self.queued = std::mem::take(&mut self.deferred_mirrors).into_iter();
             self.registry_error = Some(error);
         }
         self.is_mirror_alive = false;
-        self.current = self.next.next();
+        self.current = self.queued.next();
         match self.registry_error.take_if(|_| self.current.is_none()) {
-            Some(error) => self.wait_after(error).await,
+            Some(error) => self.wait_for_retry(error).await,
             None => Ok(()),
         }
     }
 
-    /// Waits before the next attempt at the registry.
-    async fn wait_after(&mut self, error: Error) -> Result<(), Error> {
+    /// Waits before the next attempt at the registry, or returns `error` if there is none.
+    async fn wait_for_retry(&mut self, error: Error) -> Result<(), Error> {
         let origin = &self.registry.url.origin;
-        if let Some((pause, known)) = self.transport.pauses.rest(origin) {
+        if let Some((pause, pause_reason)) = self.transport.pauses.remaining(origin) {
             self.paused += pause;
+            // Other operations that hit this pause then report the registry's own explanation.
             if let Error::Status { reason, .. } = &error
-                && !reason.starts_with(&known)
+                && !reason.starts_with(&pause_reason)
             {
                 self.transport.pauses.explain(origin, reason);
             }
         }
         let is_too_long = self.paused > self.registry.rules.pause_max;
-        if !error.is_temporary() || self.tries >= self.tries_max || is_too_long {
-            return Err(error.after_mirrors(&self.mirror_errors));
+        let is_exhausted = self.tries >= self.tries_max || is_too_long;
+        if !error.is_temporary() || is_exhausted {
+            return Err(error.with_mirrors(&self.mirror_errors));
         }
         let delay = self.backoff.next_delay(failure::random());
         tracing::debug!(%error, ?delay, "request failed, next attempt follows");
@@ -226,6 +231,7 @@ impl Sources {
         let transport = &self.transport;
         let id = mirror.id();
         transport.failed_mirrors.set(&id, pause);
+        // A mirror need not have every image, so this is not worth reporting.
         if error.is_not_found() {
             return;
         }
@@ -263,7 +269,7 @@ mod tests {
         let limited = StatusCode::TOO_MANY_REQUESTS;
         let seconds = |headers| retry_after(limited, &headers).map(|pause| pause.as_secs());
         assert_eq!(seconds(headers(&[(RETRY_AFTER, " 7 ")])), Some(7));
-        assert_eq!(seconds(headers(&[(RETRY_AFTER, "86400")])), Some(300));
+        assert_eq!(seconds(headers(&[(RETRY_AFTER, "86400")])), Some(PAUSE_MAX.as_secs()));
         assert_eq!(seconds(headers(&[(RETRY_AFTER, "-1")])), None);
         assert_eq!(seconds(headers(&[])), None);
         let date = (DATE, "Sun, 06 Nov 1994 08:49:37 GMT");
@@ -292,8 +298,8 @@ mod tests {
         let reason = refused.expect_err("too long").text;
         assert!(reason.starts_with("too many requests"), "{reason}");
         assert_eq!(start.elapsed().as_secs(), 0);
-        let waiting = tokio::join!(pauses.wait(&paused, limit), pauses.wait(&paused, limit));
-        assert!(waiting.0.is_ok() && waiting.1.is_ok());
+        let (one, two) = tokio::join!(pauses.wait(&paused, limit), pauses.wait(&paused, limit));
+        assert!(one.is_ok() && two.is_ok());
         assert_eq!(start.elapsed().as_secs(), 9);
     }
 }

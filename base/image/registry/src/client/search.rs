@@ -9,7 +9,7 @@ use super::url::{Url, encode_query};
 use crate::{Credentials, Error};
 
 /// The server with the search of Docker Hub.
-const HUB_SEARCH: &str = "index.docker.io";
+const HUB_SEARCH_HOST: &str = "index.docker.io";
 
 /// A repository that a search has found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -54,10 +54,10 @@ impl Client {
         credentials: Option<&Credentials>,
     ) -> Result<Vec<FoundRepository>, Error> {
         let access = Access::search(registry, credentials);
-        let found = self.search_with(&access, text, count_max).await;
+        let found = self.search_v1(&access, text, count_max).await;
         let mut found = match found {
             Err(error) if error.is_not_found() && registry != DOCKER_HUB => {
-                self.list(&access, text, count_max).await?
+                self.search_catalog(&access, text, count_max).await?
             }
             found => found?,
         };
@@ -65,7 +65,7 @@ impl Client {
         Ok(found)
     }
 
-    async fn search_with(
+    async fn search_v1(
         &self,
         access: &Access,
         text: &str,
@@ -76,17 +76,17 @@ impl Client {
         loop {
             let mut host = sources.host().clone();
             if access.registry == DOCKER_HUB && host.url.origin.host.ends_with(DOCKER_HUB) {
-                HUB_SEARCH.clone_into(&mut host.url.origin.host);
+                HUB_SEARCH_HOST.clone_into(&mut host.url.origin.host);
             }
             let url = search_url(&host.url).with_query(&query);
             match self.page::<Results>(&host, access, &url).await {
                 Ok((page, _)) => return Ok(page.results),
-                Err(error) => sources.after(error).await?,
+                Err(error) => sources.prepare_retry(error).await?,
             }
         }
     }
 
-    async fn list(
+    async fn search_catalog(
         &self,
         access: &Access,
         text: &str,
@@ -108,7 +108,7 @@ impl Client {
     }
 }
 
-/// The search belongs to the first version of the protocol.
+/// The URL of the search, which only exists in version 1 of the registry API.
 fn search_url(registry: &Url) -> Url {
     let mut url = registry.clone();
     let path = url.path.strip_suffix("/v2").unwrap_or(&url.path);

@@ -1,8 +1,8 @@
 //! Requests with authorization and redirects.
 //!
 //! A registry names its token server in a challenge. The session remembers challenges and tokens,
-//! so only the first request needs the detour. Redirect targets outside of the registry receive no
-//! credentials.
+//! so only the first request is refused and repeated. Redirect targets outside of the registry
+//! receive no credentials.
 //!
 //! ```text
 //! GET registry/v2/web/manifests/1                   401, Bearer realm="https://auth/token"
@@ -53,21 +53,21 @@ impl Session {
     ) -> Result<Response, Error> {
         if let Some(token) = registry_token(access.credentials_for(host)) {
             let response = self.follow(host, access, request, Some(&token.header)).await?;
-            return self.accept(host, access, response, CheckedBy::Registry).await;
+            return self.check_credentials(host, access, response, CheckedBy::Registry).await;
         }
         let transport = &self.transport;
         let tokens = &self.tokens;
-        let known = tokens.challenge(host, access);
-        let first = match &known {
-            Some(known) => tokens.authorize(transport, host, access, known, None).await?,
+        let cached_challenge = tokens.challenge(host, access);
+        let first_authorization = match &cached_challenge {
+            Some(cached) => tokens.authorize(transport, host, access, cached, None).await?,
             None => None,
         };
-        let sent = first.as_ref().map(|first| &first.header);
-        let response = self.follow(host, access, request, sent).await?;
+        let sent_header = first_authorization.as_ref().map(|first| &first.header);
+        let response = self.follow(host, access, request, sent_header).await?;
         if !is_refusal(host, &response) {
             return Ok(response);
         }
-        let challenged = match Challenged::by(&response) {
+        let challenged = match Challenged::of(&response) {
             Some(challenged) => Some(challenged),
             None => self.ping(host, access).await?,
         };
@@ -80,23 +80,24 @@ impl Session {
         };
         tokens.remember(host, access, challenged.clone());
         // If the refused token was new, another one from the same server would have no more rights.
-        let is_final = first.as_ref().is_some_and(|first| first.is_new)
-            && known.is_some_and(|known| known.is_equivalent(&challenged));
+        let is_final = first_authorization.as_ref().is_some_and(|first| first.is_new)
+            && cached_challenge.is_some_and(|cached| cached.is_equivalent(&challenged));
         if is_final {
-            return self.accept(host, access, response, checked_by).await;
+            return self.check_credentials(host, access, response, checked_by).await;
         }
-        let second = tokens.authorize(transport, host, access, &challenged, sent).await?;
-        let Some(second) = second else {
+        let new_authorization =
+            tokens.authorize(transport, host, access, &challenged, sent_header).await?;
+        let Some(new_authorization) = new_authorization else {
             return Ok(response);
         };
         response.discard().await;
-        let response = self.follow(host, access, request, Some(&second.header)).await?;
-        self.accept(host, access, response, checked_by).await
+        let response = self.follow(host, access, request, Some(&new_authorization.header)).await?;
+        self.check_credentials(host, access, response, checked_by).await
     }
 
-    /// The response to a request with authorization. Without a token server, status 401 means that
-    /// the credentials are wrong, not that rights are missing.
-    async fn accept(
+    /// Passes on the response to an authorized request. If the registry itself checks the
+    /// credentials, status 401 means that they are wrong, and becomes an error.
+    async fn check_credentials(
         &self,
         host: &Host,
         access: &Access,
@@ -109,12 +110,12 @@ impl Session {
         Ok(response)
     }
 
-    /// The challenge for the whole registry. Some registries only send one there.
+    /// Fetches the challenge from `/v2/`. Some registries omit it in other 401 responses.
     async fn ping(&self, host: &Host, access: &Access) -> Result<Option<Challenged>, Error> {
         let mut request = Request::new(Method::GET, host.url.clone());
         request.url.path.push('/');
         let response = self.follow(host, access, &request, None).await?;
-        let challenged = Challenged::by(&response);
+        let challenged = Challenged::of(&response);
         response.discard().await;
         Ok(challenged)
     }
@@ -133,11 +134,13 @@ impl Session {
         own_headers.extend(authorization.map(|value| (AUTHORIZATION, value.clone())));
         let mut next = Request { headers: own_headers.clone(), ..request.clone() };
         let mut rules = host.rules.clone();
+        // Origin and zone of the first redirect's sender, which is the registry itself.
         let mut registry: Option<(Origin, Zone)> = None;
         for _ in 0..=REDIRECTS_MAX {
             let response = self.transport.send(&next, &rules).await;
             let name = next.url.origin.to_string();
             let response = response.map_err(|failure| access.unreachable(&name, failure))?;
+            // An insecure registry may redirect blobs to plain HTTP, because digests protect them.
             let plain_http = if request.is_blob { host.rules.plain_http } else { PlainHttp::Never };
             let Some(url) = redirect(&next.method, &response, plain_http) else {
                 return Ok(response);
@@ -171,7 +174,7 @@ pub(crate) fn is_registry(host: &Host, origin: &Origin) -> bool {
     [own, &own.without_tls()].contains(&origin)
 }
 
-/// The target of a redirect, or the reason why it is not followed.
+/// The target of a redirect, or the reason why it is refused. `None` for other responses.
 pub(super) fn redirect(
     method: &Method,
     response: &Response,
@@ -179,17 +182,21 @@ pub(super) fn redirect(
 ) -> Option<Result<Url, String>> {
     let is_redirect = match response.status.as_u16() {
         307 | 308 => true,
-        // These turn other methods into `GET`.
+        // Following these would turn other methods into `GET`, which drops an upload.
         301..=303 => matches!(*method, Method::GET | Method::HEAD),
         _other => false,
     };
     let location = response.header(LOCATION).filter(|_| is_redirect)?;
-    Some(referred(&response.url, location, plain_http))
+    Some(resolve_location(&response.url, location, plain_http))
 }
 
-/// A URL in a response. A server with HTTPS may only refer to a server without it if plain HTTP is
-/// always allowed.
-pub(crate) fn referred(base: &Url, location: &str, plain_http: PlainHttp) -> Result<Url, String> {
+/// Resolves the `Location` of a response from `base`. A step from HTTPS to plain HTTP requires
+/// [`PlainHttp::Allowed`].
+pub(crate) fn resolve_location(
+    base: &Url,
+    location: &str,
+    plain_http: PlainHttp,
+) -> Result<Url, String> {
     let url = base.join(location).ok_or_else(|| "it refers to an invalid URL".to_owned())?;
     if base.origin.https && !url.origin.https && plain_http != PlainHttp::Allowed {
         return Err(format!("it refers to {}, which does not use HTTPS", url.origin));
@@ -199,19 +206,20 @@ pub(crate) fn referred(base: &Url, location: &str, plain_http: PlainHttp) -> Res
 
 #[cfg(test)]
 mod tests {
-    use super::{PlainHttp, Url, referred};
+    use super::{PlainHttp, Url, resolve_location};
 
     #[test]
     fn references_leave_https_only_with_permission() {
         let url = |text| Url::parse(text).expect("a valid URL");
         let https = url("https://reg.example/v2/a");
         let plain = url("http://reg.example/v2/a");
-        assert!(referred(&https, "http://cdn.example/a", PlainHttp::Never).is_err());
-        assert!(referred(&https, "http://cdn.example/a", PlainHttp::Allowed).is_ok());
+        assert!(resolve_location(&https, "http://cdn.example/a", PlainHttp::Never).is_err());
+        assert!(resolve_location(&https, "http://cdn.example/a", PlainHttp::Allowed).is_ok());
         assert!(
-            referred(&https, "//cdn.example/a", PlainHttp::Never).is_ok_and(|url| url.origin.https)
+            resolve_location(&https, "//cdn.example/a", PlainHttp::Never)
+                .is_ok_and(|url| url.origin.https)
         );
-        assert!(referred(&plain, "http://cdn.example/a", PlainHttp::Never).is_ok());
-        assert!(referred(&plain, "ftp://cdn.example/a", PlainHttp::Allowed).is_err());
+        assert!(resolve_location(&plain, "http://cdn.example/a", PlainHttp::Never).is_ok());
+        assert!(resolve_location(&plain, "ftp://cdn.example/a", PlainHttp::Allowed).is_err());
     }
 }

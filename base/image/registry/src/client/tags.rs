@@ -19,7 +19,7 @@ const PAGE_LEN_MAX: u64 = 8 << 20;
 const PAGES_MAX: usize = 1000;
 
 #[derive(Deserialize)]
-struct Page {
+struct TagsPage {
     /// Some registries send `null` here or in the list.
     tags: Option<Vec<Option<String>>>,
 }
@@ -37,11 +37,11 @@ impl Client {
             url.with_query("n=100")
         };
         let mut tags = Vec::new();
-        let add = |page: Page| {
+        let add = |page: TagsPage| {
             let page = page.tags.unwrap_or_default().into_iter().flatten();
             // Some registries also list digests.
             tags.extend(page.filter(|tag| check_tag(tag).is_ok()));
-            true
+            true // Continue with the next page.
         };
         self.pages(&access, url, add).await?;
         Ok(tags)
@@ -51,19 +51,19 @@ impl Client {
     pub(super) async fn pages<P: DeserializeOwned>(
         &self,
         access: &Access,
-        url: impl Fn(&Host) -> Url,
+        first_url: impl Fn(&Host) -> Url,
         mut add: impl FnMut(P) -> bool,
     ) -> Result<(), Error> {
         let mut sources = self.sources(access, Purpose::Registry)?;
-        let mut url = url(sources.host());
-        let mut pages = 0;
+        let mut url = first_url(sources.host());
+        let mut page_count = 0;
         loop {
             match self.page(sources.host(), access, &url).await {
                 Ok((page, next)) => {
                     let needs_more = add(page);
-                    pages += 1;
+                    page_count += 1;
                     match next.filter(|_| needs_more) {
-                        Some(next) if pages < PAGES_MAX && next != url => url = next,
+                        Some(next) if page_count < PAGES_MAX && next != url => url = next,
                         None => return Ok(()),
                         Some(_) => {
                             let reason = "the list has no end".to_owned();
@@ -72,7 +72,7 @@ impl Client {
                     }
                     sources.on_progress();
                 }
-                Err(error) => sources.after(error).await?,
+                Err(error) => sources.prepare_retry(error).await?,
             }
         }
     }
@@ -96,8 +96,8 @@ impl Client {
     }
 }
 
-/// The URL of the next page. It stays at the registry: behind a proxy, a registry may not know its
-/// own name.
+/// The URL of the next page, from the `Link` header. The host in the link is ignored, because a
+/// registry behind a reverse proxy may not know its public name.
 fn next_page(headers: &HeaderMap, url: &Url) -> Option<Url> {
     let values = headers.get_all(LINK).iter().filter_map(|value| value.to_str().ok());
     let mut links = values.flat_map(|value| value.split('<').skip(1));

@@ -1,4 +1,5 @@
-//! Security rules against servers in this process: who receives credentials, and how much is read.
+//! Tests of the client with servers in this process: recipients of credentials, size limits,
+//! resumed downloads, proxies and search.
 
 mod server;
 
@@ -13,8 +14,8 @@ use super::{Client, Options, Proxies, Timeouts, Uploaded};
 use crate::{Credentials, Error};
 
 /// `alice:secret` in a `Basic` header.
-const BASIC: &str = "YWxpY2U6c2VjcmV0";
-const CONTENT: &str = r#"{"schemaVersion":2,"config":{},"layers":[]}"#;
+const ALICE_BASIC: &str = "YWxpY2U6c2VjcmV0";
+const MANIFEST: &str = r#"{"schemaVersion":2,"config":{},"layers":[]}"#;
 
 fn client() -> Client {
     client_with(|_| ())
@@ -76,10 +77,10 @@ fn registry(request: &str, address: std::net::SocketAddr, respond: impl Fn() -> 
 async fn tokens_are_fetched_once() {
     let server = Server::start("127.0.0.1", |address, request| {
         registry(request, address, || {
-            let digest = format!("Docker-Content-Digest: {}", Digest::of(CONTENT.as_bytes()));
+            let digest = format!("Docker-Content-Digest: {}", Digest::of(MANIFEST.as_bytes()));
             let media_type = format!("Content-Type: {OCI_MANIFEST}; charset=utf-8");
-            let content = if request.starts_with("HEAD") { "" } else { CONTENT };
-            let len = format!("Content-Length: {}", CONTENT.len());
+            let content = if request.starts_with("HEAD") { "" } else { MANIFEST };
+            let len = format!("Content-Length: {}", MANIFEST.len());
             format!("HTTP/1.1 200 OK\r\n{digest}\r\n{media_type}\r\n{len}\r\n\r\n{content}")
         })
     })
@@ -88,17 +89,18 @@ async fn tokens_are_fetched_once() {
     let image = image(&server);
     let alice = alice();
     let descriptor = client.resolve(&image, Some(&alice)).await.expect("resolved");
-    assert_eq!(descriptor, blob(CONTENT));
+    assert_eq!(descriptor, blob(MANIFEST));
     let content = client.manifest(&image, &descriptor, Some(&alice)).await;
-    assert_eq!(content.expect("found"), CONTENT.as_bytes());
+    assert_eq!(content.expect("found"), MANIFEST.as_bytes());
     let lines = server.requests();
     let lines: Vec<_> = lines.iter().filter_map(|request| request.lines().next()).collect();
     let by_digest = format!("GET /v2/team/web/manifests/{} HTTP/1.1", descriptor.digest);
+    // The refused HEAD, the token request, the same HEAD again, and a GET with the cached token.
     assert_eq!(lines.len(), 4, "{lines:?}");
     assert_eq!(lines[0], lines[2]);
     assert_eq!(lines[3], by_digest);
-    let with_password = server.requests().iter().filter(|r| r.contains(BASIC)).count();
-    assert_eq!(with_password, 1);
+    let password_uses = server.requests().iter().filter(|r| r.contains(ALICE_BASIC)).count();
+    assert_eq!(password_uses, 1);
 }
 
 #[tokio::test]
@@ -140,6 +142,7 @@ async fn endless_redirects_end() {
     let download = client().download(&image(&server), &blob("blob"), None);
     let error = read(download).await.expect_err("no end");
     assert!(error.to_string().contains("redirects too often"), "{error}");
+    // The first request and `REDIRECTS_MAX` redirects.
     assert_eq!(server.requests().len(), 11);
 }
 
@@ -150,7 +153,7 @@ async fn mirrors_get_no_credentials() {
     })
     .await;
     let server = Server::start("127.0.0.1", |address, request| {
-        registry(request, address, || response("200 OK", &[], CONTENT))
+        registry(request, address, || response("200 OK", &[], MANIFEST))
     })
     .await;
     let dir = tempfile::tempdir().expect("a directory");
@@ -158,10 +161,10 @@ async fn mirrors_get_no_credentials() {
     let settings = format!("host.'http://{}' = {{}}", mirror.address);
     std::fs::write(dir.path().join("_default/hosts.toml"), settings).expect("written");
     let client = client_with(|options| options.host_dirs = vec![dir.path().to_owned()]);
-    let content = client.manifest(&image(&server), &blob(CONTENT), Some(&alice())).await;
-    assert_eq!(content.expect("found at the registry"), CONTENT.as_bytes());
+    let content = client.manifest(&image(&server), &blob(MANIFEST), Some(&alice())).await;
+    assert_eq!(content.expect("found at the registry"), MANIFEST.as_bytes());
     assert!(mirror.received("?ns=") && !mirror.received("authorization"));
-    assert!(server.received(BASIC));
+    assert!(server.received(ALICE_BASIC));
 }
 
 #[tokio::test]
@@ -169,7 +172,7 @@ async fn foreign_upload_locations_get_no_credentials() {
     let storage = Server::start("127.0.0.1", |_, _| response("201 Created", &[], "")).await;
     let location = format!("Location: http://{}/upload?state=1", storage.address);
     let server = Server::start("127.0.0.1", move |_, request| {
-        if !request.contains(BASIC) {
+        if !request.contains(ALICE_BASIC) {
             response("401 Unauthorized", &["WWW-Authenticate: Basic realm=x"], "")
         } else if request.starts_with("HEAD") {
             response("404 Not Found", &[], "")
@@ -198,6 +201,7 @@ async fn foreign_upload_locations_get_no_credentials() {
 async fn documents_have_limits() {
     let server = Server::start("127.0.0.1", |_, request| {
         if request.contains("/manifests/") {
+            // 100 chunks of 64 KiB exceed the 4 MiB for manifests, without a declared length.
             let part = "10000\r\n".to_owned() + &" ".repeat(0x10000) + "\r\n";
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_owned() + &part.repeat(100)
         } else {
@@ -255,7 +259,7 @@ async fn errors_cannot_control_the_terminal() {
 
 #[tokio::test]
 async fn plain_registries_use_the_proxy_with_complete_urls() {
-    let proxy = Server::start("127.0.0.1", |_, _| response("200 OK", &[], CONTENT)).await;
+    let proxy = Server::start("127.0.0.1", |_, _| response("200 OK", &[], MANIFEST)).await;
     let dir = tempfile::tempdir().expect("a directory");
     std::fs::create_dir(dir.path().join("reg.example")).expect("created");
     let settings = dir.path().join("reg.example/hosts.toml");
@@ -265,26 +269,27 @@ async fn plain_registries_use_the_proxy_with_complete_urls() {
         options.proxies.http = format!("bob:hidden@{}", proxy.address);
     });
     let image = "reg.example/web".parse().expect("valid");
-    let content = client.manifest(&image, &blob(CONTENT), None).await;
-    assert_eq!(content.expect("found"), CONTENT.as_bytes());
+    let content = client.manifest(&image, &blob(MANIFEST), None).await;
+    assert_eq!(content.expect("found"), MANIFEST.as_bytes());
     assert!(proxy.received("GET http://reg.example/v2/web/manifests/sha256:"));
     assert!(proxy.received("\r\nhost: reg.example\r\n"));
+    // `bob:hidden` in Base64.
     assert!(proxy.received("\r\nproxy-authorization: basic Ym9iOmhpZGRlbg==\r\n"));
 }
 
 #[test]
 fn operations_can_move_between_threads() {
-    fn check(_: impl Send) {}
+    fn assert_send(_: impl Send) {}
     let client = client();
     let image = "web".parse().expect("valid");
     let blob = blob("x");
-    check(client.resolve(&image, None));
-    check(client.manifest(&image, &blob, None));
-    check(async { client.download(&image, &blob, None).chunk().await });
-    check(client.tags(&image, None));
-    check(client.upload(&image, &blob, "x".as_ref(), None, None, &|_| ()));
-    check(client.put_manifest(&image, "", b"", None));
-    check(client.login("", &alice()));
+    assert_send(client.resolve(&image, None));
+    assert_send(client.manifest(&image, &blob, None));
+    assert_send(async { client.download(&image, &blob, None).chunk().await });
+    assert_send(client.tags(&image, None));
+    assert_send(client.upload(&image, &blob, "x".as_ref(), None, None, &|_| ()));
+    assert_send(client.put_manifest(&image, "", b"", None));
+    assert_send(client.login("", &alice()));
 }
 
 #[tokio::test]

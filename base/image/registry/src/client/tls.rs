@@ -12,7 +12,7 @@ use crate::Error;
 /// Trusted certificates and the certificate of the client.
 #[derive(Clone)]
 pub(crate) struct Tls {
-    /// Distinguishes settings. Connections are only shared between equal ones.
+    /// A hash of the settings. Requests only share a connection if their IDs are equal.
     pub(crate) id: Digest,
     trusted: Arc<TrustedCertificates>,
     client: Option<Arc<SingleCertAndKey>>,
@@ -37,30 +37,31 @@ impl Tls {
         client: Option<&(PemFile, PemFile)>,
         skip_verify: bool,
     ) -> Result<Self, Error> {
-        let mut id = Hasher::default();
+        let mut hasher = Hasher::default();
         let mut trusted = system.clone();
         for file in ca {
-            id.update(Digest::of(file.content()).hex().as_bytes());
+            hasher.update(Digest::of(file.content()).hex().as_bytes());
             file.add_to(Arc::make_mut(&mut trusted))?;
         }
         let client = client.map(|(certificates, key)| {
-            id.update(b"client");
-            id.update(Digest::of(certificates.content()).hex().as_bytes());
+            hasher.update(b"client");
+            hasher.update(Digest::of(certificates.content()).hex().as_bytes());
             tls_client::client_certificate(certificates, key)
         });
-        id.update(&[u8::from(skip_verify)]);
-        Ok(Self { id: id.finish().0, trusted, client: client.transpose()?, skip_verify })
+        hasher.update(&[u8::from(skip_verify)]);
+        let (id, _len) = hasher.finish();
+        Ok(Self { id, trusted, client: client.transpose()?, skip_verify })
     }
 
     /// The settings for other servers that a registry refers to: they do not see the client
     /// certificate.
     pub(crate) fn without_client_certificate(&self) -> Self {
-        let mut id = Hasher::default();
-        id.update(self.id.hex().as_bytes());
-        Self { id: id.finish().0, client: None, ..self.clone() }
+        // A different ID keeps these requests off connections that have sent the certificate.
+        let id = Digest::of(self.id.hex().as_bytes());
+        Self { id, client: None, ..self.clone() }
     }
 
-    /// Settings for one connection. Connections to this host need no verification.
+    /// Settings for one connection. The certificate of a server on loopback is not verified.
     pub(crate) fn config(&self, is_loopback: bool) -> Result<Arc<ClientConfig>, rustls::Error> {
         let skip_verify = self.skip_verify || is_loopback;
         let mut config =

@@ -26,12 +26,14 @@ use crate::{Credentials, Error};
 const CLIENT_ID: &str = "swarm";
 /// Lifetime of tokens without a declared one, as the specification defines.
 const LIFETIME_DEFAULT: Duration = Duration::from_mins(1);
+/// The fraction of its lifetime after which a token is renewed, so that it does not expire in use.
+const RENEWAL_FRACTION: f64 = 0.75;
 /// Maximum size of a token response. Tokens with many rights have several KiB.
 const RESPONSE_LEN_MAX: u64 = 256 << 10;
-/// Number of tokens and challenges after which unused ones are removed.
+/// Maximum size of each cache. A full one drops all challenges, or all tokens that are not in use.
 const ENTRIES_MAX: usize = 1000;
 
-/// A challenge, and how the registry sent it.
+/// A challenge with the origin and zone of its sender, which restrict the token server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Challenged {
     pub(crate) challenge: Challenge,
@@ -41,7 +43,7 @@ pub(crate) struct Challenged {
 }
 
 impl Challenged {
-    pub(crate) fn by(response: &Response) -> Option<Self> {
+    pub(crate) fn of(response: &Response) -> Option<Self> {
         Some(Self {
             challenge: Challenge::select(&response.headers)?,
             registry: response.url.origin.clone(),
@@ -70,7 +72,7 @@ pub(crate) struct Authorization {
 
 /// Tokens are only shared between requests with equal credentials and rights.
 #[derive(PartialEq, Eq, Hash)]
-struct Key {
+struct CacheKey {
     registry: Origin,
     realm: String,
     credentials: Option<Digest>,
@@ -90,11 +92,11 @@ pub(crate) struct Tokens {
     challenges: Mutex<HashMap<(Origin, String), Challenged>>,
     /// The inner lock is held while a token is fetched, so that concurrent requests fetch it only
     /// once.
-    tokens: Mutex<HashMap<Key, Arc<tokio::sync::Mutex<Option<Token>>>>>,
+    tokens: Mutex<HashMap<CacheKey, Arc<tokio::sync::Mutex<Option<Token>>>>>,
 }
 
 impl Tokens {
-    /// The last challenge for similar requests. With it, requests have a token from the start.
+    /// The last challenge for this registry and project, so that a request can skip the 401.
     pub(crate) fn challenge(&self, host: &Host, access: &Access) -> Option<Challenged> {
         let challenges = self.challenges.lock();
         challenges.get(&challenge_key(host, access)).cloned()
@@ -108,7 +110,8 @@ impl Tokens {
         challenges.insert(challenge_key(host, access), challenged);
     }
 
-    /// The answer to a challenge. `refused` is the previous answer, if the registry refused it.
+    /// The `Authorization` for a challenge, or `None` if there is no password to try for `Basic`.
+    /// `refused` is a header that the registry has just refused; it is not taken from the cache.
     pub(crate) async fn authorize(
         &self,
         transport: &Arc<Transport>,
@@ -121,11 +124,11 @@ impl Tokens {
         let bearer = match &challenged.challenge {
             Challenge::Bearer(bearer) => bearer,
             Challenge::Basic => {
-                return Ok(basic(credentials).filter(|a| Some(&a.header) != refused));
+                return Ok(basic(credentials).filter(|basic| Some(&basic.header) != refused));
             }
         };
         let scopes = access.scopes(host, &bearer.scope);
-        let key = Key {
+        let key = CacheKey {
             registry: host.url.origin.clone(),
             realm: format!("{} {:?}", bearer.realm, bearer.service),
             credentials: credentials.map(fingerprint),
@@ -144,15 +147,15 @@ impl Tokens {
         let header = grant.header(host, access)?;
         *token = Some(Token {
             header: header.clone(),
-            renew_at: Instant::now() + grant.lifetime().mul_f64(0.75),
+            renew_at: Instant::now() + grant.lifetime().mul_f64(RENEWAL_FRACTION),
         });
         Ok(Some(Authorization { header, is_new: true }))
     }
 
-    fn entry(&self, key: Key) -> Arc<tokio::sync::Mutex<Option<Token>>> {
+    fn entry(&self, key: CacheKey) -> Arc<tokio::sync::Mutex<Option<Token>>> {
         let mut tokens = self.tokens.lock();
         if tokens.len() >= ENTRIES_MAX {
-            // Entries with other owners stay, because requests wait for their tokens.
+            // An entry with another `Arc` stays, because a request is using or fetching its token.
             tokens.retain(|_, token| Arc::strong_count(token) > 1);
         }
         tokens.entry(key).or_default().clone()
@@ -267,6 +270,7 @@ impl Exchange<'_> {
         let mut parameters = Vec::new();
         parameters.extend(self.bearer.service.as_deref().map(|service| ("service", service)));
         parameters.push(("client_id", CLIENT_ID));
+        // An identity token is an OAuth 2 refresh token, which is exchanged in a POST request.
         if let Some(token) = self.credentials.and_then(Credentials::identity_token) {
             let scopes = scopes.join(" ");
             parameters.extend([("grant_type", "refresh_token"), ("refresh_token", token)]);
@@ -304,7 +308,8 @@ fn realm(realm: &str, registry: &Origin) -> Result<Url, String> {
         .filter(|_| realm.contains("://"))
         .ok_or_else(|| format!("the token server `{shown}` has no valid URL"))?;
     let is_own_host = url.origin.host == registry.host;
-    if url.origin.https || !registry.https && is_own_host {
+    let may_be_plain = !registry.https && is_own_host;
+    if url.origin.https || may_be_plain {
         Ok(url)
     } else {
         Err(format!("it wants credentials sent to {shown}, which does not use HTTPS"))
@@ -315,7 +320,9 @@ fn realm(realm: &str, registry: &Origin) -> Result<Url, String> {
 #[derive(Deserialize)]
 pub(crate) struct Grant {
     token: Option<String>,
+    /// The OAuth 2 name of `token`. Servers send either or both.
     access_token: Option<String>,
+    /// In seconds.
     expires_in: Option<f64>,
     /// An identity token, after a login.
     pub(crate) refresh_token: Option<String>,

@@ -43,7 +43,7 @@ pub struct Timeouts {
     pub connect: Duration,
     /// For the headers of a response.
     pub response: Duration,
-    /// For the first bytes of a blob. Caches such as Nexus send none before they have all.
+    /// For the first bytes of a blob. Caches such as Nexus only respond when they have all of it.
     pub blob: Duration,
     /// For a transfer without progress.
     pub idle: Duration,
@@ -70,10 +70,10 @@ pub(crate) struct Request {
     pub(crate) url: Url,
     pub(crate) headers: HeaderMap,
     pub(crate) content: Content,
-    /// Whether the request only fetches the reason of a refusal, and is therefore also sent during
-    /// a pause.
-    pub(crate) explains: bool,
-    /// Whether this downloads a blob. Caches may first get it themselves.
+    /// Whether the request is sent even during a pause of the server. This is for a GET that
+    /// fetches the explanation of a rate limit, which the response to HEAD lacks.
+    pub(crate) ignores_pause: bool,
+    /// Whether this downloads a blob, which gets the longer time limit [`Timeouts::blob`].
     pub(crate) is_blob: bool,
 }
 
@@ -84,7 +84,7 @@ impl Request {
             url,
             headers: HeaderMap::new(),
             content: Content::Empty,
-            explains: false,
+            ignores_pause: false,
             is_blob: false,
         }
     }
@@ -104,7 +104,7 @@ struct Connection {
     /// The server, without `https` if plain HTTP replaced it.
     origin: Origin,
     zone: Zone,
-    /// Whether a proxy needs complete URLs, and its `Proxy-Authorization`.
+    /// Whether the peer is an HTTP proxy, which needs absolute URLs in requests.
     is_forwarded: bool,
     proxy_authorization: Option<HeaderValue>,
     idle_since: Instant,
@@ -124,13 +124,14 @@ impl From<SendError> for Failure {
     }
 }
 
+/// The connection pool, and the state of servers that all operations of a client share.
 pub(crate) struct Transport {
     pub(crate) connector: Connector,
     /// Servers that have asked for a pause.
     pub(crate) pauses: Pauses<Origin>,
-    /// Mirrors that are set aside.
+    /// IDs of mirrors that have failed recently, and are only tried after the registry.
     pub(crate) failed_mirrors: Pauses<String>,
-    /// Mirrors whose errors are in the log, and logged warnings.
+    /// Mirror IDs and warning texts that were logged recently, and are not logged again.
     pub(crate) reported: Pauses<String>,
     user_agent: HeaderValue,
     timeouts: Timeouts,
@@ -161,7 +162,7 @@ impl Transport {
         rules: &Rules,
     ) -> Result<Response, Failure> {
         let origin = &request.url.origin;
-        if !request.explains {
+        if !request.ignores_pause {
             self.pauses.wait(origin, rules.pause_max).await?;
         }
         let key = PoolKey {
@@ -170,7 +171,7 @@ impl Transport {
             plain_http: rules.plain_http,
             closest: rules.closest,
         };
-        if let Some(connection) = self.reuse(&key).await {
+        if let Some(connection) = self.take_idle(&key).await {
             let response = self.send_on(connection, &key, request).await;
             // Servers close idle connections at any time, also while a request arrives.
             if !matches!(response, Err(SendError::Closed(_))) {
@@ -225,13 +226,13 @@ impl Transport {
         let mut limits = self.timeouts;
         // Only the first request for a blob gets more time: a cache that has sent a part has the
         // whole blob.
-        let is_first = request.is_blob && !request.headers.contains_key(RANGE);
-        if is_first {
+        let is_blob_start = request.is_blob && !request.headers.contains_key(RANGE);
+        if is_blob_start {
             limits.response = limits.blob;
         }
         let response = request
             .content
-            .watch(response, &limits)
+            .await_response(response, &limits)
             .await
             .map_err(|()| SendError::Other(Failure::temporary("no response")))?;
         let (head, body) = response.map_err(|e| SendError::Closed(e.into()))?.into_parts();
@@ -246,7 +247,7 @@ impl Transport {
             url: Url { origin: connection.origin.clone(), path: request.url.path.clone() },
             zone: connection.zone,
             body,
-            first_timeout: is_first.then_some(limits.blob),
+            first_chunk_timeout: is_blob_start.then_some(limits.blob),
             idle_timeout: limits.idle,
             lease: Some((self.clone(), key.clone(), connection)),
         };
@@ -285,7 +286,7 @@ impl Transport {
     }
 
     /// An idle connection that is still open.
-    async fn reuse(&self, key: &PoolKey) -> Option<Connection> {
+    async fn take_idle(&self, key: &PoolKey) -> Option<Connection> {
         /// A connection is ready as soon as its task has seen the end of the previous response.
         const READY_TIMEOUT: Duration = Duration::from_secs(1);
         loop {
@@ -298,7 +299,7 @@ impl Transport {
         }
     }
 
-    fn keep(&self, key: PoolKey, mut connection: Connection) {
+    fn return_to_pool(&self, key: PoolKey, mut connection: Connection) {
         connection.idle_since = Instant::now();
         let mut idle = self.idle.lock();
         idle.retain(|_, connections| {
@@ -322,7 +323,7 @@ pub(crate) struct Response {
     pub(crate) zone: Zone,
     body: Incoming,
     /// Time limit for the first bytes, if it differs from `idle_timeout`.
-    first_timeout: Option<Duration>,
+    first_chunk_timeout: Option<Duration>,
     idle_timeout: Duration,
     /// The connection, until the content is complete.
     lease: Option<(Arc<Transport>, PoolKey, Connection)>,
@@ -342,7 +343,7 @@ impl Response {
     /// The next part of the content.
     pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, Failure> {
         loop {
-            let limit = self.first_timeout.take().unwrap_or(self.idle_timeout);
+            let limit = self.first_chunk_timeout.take().unwrap_or(self.idle_timeout);
             let Some(frame) = timeout(limit, self.body.frame())
                 .await
                 .map_err(|_| Failure::temporary("the transfer made no progress"))?
@@ -379,7 +380,8 @@ impl Response {
         let _ = self.read(DRAIN_LEN_MAX).await;
     }
 
-    /// The end of chunked content is only known when the next part is missing.
+    /// Returns the connection to the pool if the body has ended. The end of a chunked body only
+    /// shows in a further read, so [`Self::chunk`] handles that case.
     fn release_if_complete(&mut self) {
         if self.body.is_end_stream() {
             self.release();
@@ -388,7 +390,7 @@ impl Response {
 
     fn release(&mut self) {
         if let Some((transport, key, connection)) = self.lease.take() {
-            transport.keep(key, connection);
+            transport.return_to_pool(key, connection);
         }
     }
 }

@@ -26,7 +26,7 @@ use super::body::{Content, FileContent};
 use super::connect::{PlainHttp, Zone};
 use super::failure::Failure;
 use super::hosts::{Host, Purpose};
-use super::session::{is_registry, referred};
+use super::session::{is_registry, resolve_location};
 use super::transport::{Request, Response};
 use super::url::{Url, encode_query};
 use crate::{Credentials, Error};
@@ -34,6 +34,7 @@ use crate::{Credentials, Error};
 /// How a blob got into the repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Uploaded {
+    /// The repository already had it.
     Present,
     /// The registry took it from another repository.
     Mounted,
@@ -69,13 +70,13 @@ impl Client {
             digest: descriptor.digest,
             sent: Arc::new(watch::Sender::new(0)),
         };
-        check_file(&content).await?;
+        check_file_size(&content).await?;
         let mut sources = self.sources(&access, Purpose::Registry)?;
         loop {
             let host = sources.host();
             match self.upload_to(host, &access, &content, progress).await {
                 Ok(uploaded) => return Ok(uploaded),
-                Err(error) => sources.after(error).await?,
+                Err(error) => sources.prepare_retry(error).await?,
             }
         }
     }
@@ -104,7 +105,7 @@ impl Client {
             };
             match mounted.await {
                 Ok(is_mounted) => return Ok(is_mounted),
-                Err(error) => sources.after(error).await?,
+                Err(error) => sources.prepare_retry(error).await?,
             }
         }
     }
@@ -131,7 +132,7 @@ impl Client {
             };
             match uploaded.await {
                 Ok(()) => return Ok(()),
-                Err(error) => sources.after(error).await?,
+                Err(error) => sources.prepare_retry(error).await?,
             }
         }
     }
@@ -153,15 +154,17 @@ impl Client {
         let media_type: HeaderValue = media_type.parse().map_err(invalid)?;
         request.headers.insert(CONTENT_TYPE, media_type);
         request.content = Content::Bytes(Bytes::copy_from_slice(bytes));
+        let digest = Digest::of(bytes);
         loop {
-            match self.put(sources.host(), &access, &request, Digest::of(bytes)).await {
+            match self.put_manifest_at(sources.host(), &access, &request, digest).await {
                 Ok(()) => return Ok(()),
-                Err(error) => sources.after(error).await?,
+                Err(error) => sources.prepare_retry(error).await?,
             }
         }
     }
 
-    async fn put(
+    /// Sends a manifest, and checks the digest under which the registry has stored it.
+    async fn put_manifest_at(
         &self,
         host: &Host,
         access: &Access,
@@ -234,7 +237,8 @@ impl Client {
         access.check(host, response).await
     }
 
-    /// Sends a blob in one request. Several registries do not support parts.
+    /// Sends a blob in one request, because several registries do not support chunked uploads.
+    /// `session` is the response that has opened the upload.
     async fn send_blob(
         &self,
         host: &Host,
@@ -244,12 +248,12 @@ impl Client {
         content: Content,
     ) -> Result<(), Error> {
         let url = upload_url(session, digest).map_err(|reason| access.invalid(host, reason))?;
-        let is_own = is_registry(host, &url.origin);
+        let is_at_registry = is_registry(host, &url.origin);
         let mut request = Request::new(Method::PUT, url);
         let octets = HeaderValue::from_static("application/octet-stream");
         request.headers.insert(CONTENT_TYPE, octets);
         request.content = content;
-        let response = if is_own {
+        let response = if is_at_registry {
             self.send(host, access, &request).await?
         } else {
             // Another server receives the blob, but no credentials.
@@ -258,6 +262,7 @@ impl Client {
             let name = request.url.origin.to_string();
             response.map_err(|failure| access.unreachable(&name, failure))?
         };
+        // The registry no longer knows the upload. The error is temporary, so a new one starts.
         if matches!(response.status, StatusCode::NOT_FOUND | StatusCode::RANGE_NOT_SATISFIABLE) {
             let lost = Failure::temporary("it has lost the upload");
             return Err(access.unreachable(&host.url.origin.to_string(), lost));
@@ -290,10 +295,10 @@ fn upload_url(session: &Response, digest: Digest) -> Result<Url, String> {
     let location =
         session.header(LOCATION).ok_or_else(|| "it did not say where to upload".to_owned())?;
     let digest = encode_query(&[("digest", &digest.to_string())]);
-    Ok(referred(&session.url, location, PlainHttp::Never)?.with_query(&digest))
+    Ok(resolve_location(&session.url, location, PlainHttp::Never)?.with_query(&digest))
 }
 
-async fn check_file(content: &FileContent) -> Result<(), Error> {
+async fn check_file_size(content: &FileContent) -> Result<(), Error> {
     let failed = |source| Error::File { path: content.path.clone(), source };
     let metadata = tokio::fs::metadata(&content.path).await.map_err(failed)?;
     if metadata.len() == content.size {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 
-/// Scheme, host and port. Credentials never leave the origin for which they are meant.
+/// Scheme, host and port: the unit by which the client decides where credentials may go.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Origin {
     pub(crate) https: bool,
@@ -26,8 +26,8 @@ impl Origin {
             }
             None => authority.split_at(authority.find(':').unwrap_or(authority.len())),
         };
-        let is_host = |b: u8| b.is_ascii_alphanumeric() || b"-._:".contains(&b);
-        if host.is_empty() || !host.bytes().all(is_host) {
+        let is_host_byte = |b: u8| b.is_ascii_alphanumeric() || b"-._:".contains(&b);
+        if host.is_empty() || !host.bytes().all(is_host_byte) {
             return None;
         }
         let port = match port.strip_prefix(':') {
@@ -96,8 +96,8 @@ impl Url {
         Some(Self { origin: Origin::parse(https, authority)?, path: format!("{slash}{path}") })
     }
 
-    /// The URL that a response from this URL refers to. Registries behind a TLS proxy often write
-    /// `http` for themselves: such a URL stays on this origin.
+    /// Resolves a `Location` relative to this URL. Registries behind a TLS proxy often name
+    /// themselves with `http`: such a URL gets this origin, and so keeps HTTPS.
     pub(crate) fn join(&self, location: &str) -> Option<Self> {
         let location = location.trim();
         if let Some(rest) = location.strip_prefix("//") {
@@ -113,7 +113,8 @@ impl Url {
             let own = &self.origin;
             let other = &url.origin;
             let is_own_port = [own.port, HTTP_PORT].contains(&other.port);
-            if own.https && !other.https && own.host == other.host && is_own_port {
+            let drops_tls = own.https && !other.https;
+            if drops_tls && own.host == other.host && is_own_port {
                 url.origin = own.clone();
             }
             return Some(url);
@@ -152,11 +153,11 @@ impl fmt::Display for Url {
 
 /// Encodes parameters for a query or a form.
 pub(crate) fn encode_query(parameters: &[(&str, &str)]) -> String {
-    let pairs = parameters.iter().map(|(name, value)| format!("{name}={}", encode(value)));
+    let pairs = parameters.iter().map(|(name, value)| format!("{name}={}", percent_encode(value)));
     pairs.collect::<Vec<_>>().join("&")
 }
 
-fn encode(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     use fmt::Write as _;
     text.bytes().fold(String::new(), |mut encoded, byte| {
         if byte.is_ascii_alphanumeric() || b"-._~:/,".contains(&byte) {

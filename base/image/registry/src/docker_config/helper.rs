@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 use super::ConfigError;
 use crate::Credentials;
 
-/// Helpers can ask the user to unlock a keychain.
+/// Time limit for a helper. It is long, because the user may have to unlock a keychain.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a response.
 const OUTPUT_LEN_MAX: u64 = 1 << 20;
@@ -72,7 +72,7 @@ impl<'a> Helper<'a> {
         self.run("store", &input)?.map(|_| ()).map_err(|reason| self.error(reason))
     }
 
-    /// Erases the key. Like Docker, also removes forms that old versions stored.
+    /// Erases the entry. Like Docker, also erases the keys with a URL scheme of old versions.
     pub(super) fn erase(&self, key: &str) -> Result<(), ConfigError> {
         self.run("erase", key)?.map_err(|reason| self.error(reason))?;
         if !key.contains("://") {
@@ -84,8 +84,8 @@ impl<'a> Helper<'a> {
         Ok(())
     }
 
-    /// Runs the program. The inner error is its explanation: helpers print errors on standard
-    /// output.
+    /// Runs the program, and returns its output. The outer error means that it could not run or
+    /// finish. The inner error is the message of a failure, which helpers print on standard output.
     fn run(
         &self,
         verb: &str,
@@ -98,7 +98,7 @@ impl<'a> Helper<'a> {
                 _other => error.to_string(),
             })
         };
-        let program = self.find().map_err(failed)?;
+        let program = self.find_program().map_err(failed)?;
         let mut child = Command::new(program)
             .arg(verb)
             .stdin(Stdio::piped())
@@ -122,7 +122,7 @@ impl<'a> Helper<'a> {
         })
     }
 
-    fn find(&self) -> io::Result<std::path::PathBuf> {
+    fn find_program(&self) -> io::Result<std::path::PathBuf> {
         let dirs = std::env::split_paths(self.search_path);
         let mut candidates = dirs.map(|dir| dir.join(&self.program));
         candidates.find(|file| file.is_file()).ok_or(ErrorKind::NotFound.into())
@@ -138,7 +138,7 @@ fn exchange(child: &mut Child, input: &str) -> io::Result<(ExitStatus, Zeroizing
     let (Some(mut stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
         return Err(io::Error::other("no pipes"));
     };
-    // A program that needs no input may have ended.
+    // A program that ignores its input may have exited already, which breaks the pipe.
     if let Err(error) = stdin.write_all(input.as_bytes())
         && error.kind() != ErrorKind::BrokenPipe
     {

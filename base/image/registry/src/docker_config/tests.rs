@@ -1,4 +1,5 @@
-//! Configuration files and helper scripts in temporary directories.
+//! Tests with configuration files and helper scripts in temporary directories. In Base64, `YTpi` is
+//! `a:b` and `Yzpk` is `c:d`.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -16,8 +17,8 @@ fn password(username: &str, password: &str) -> Credentials {
     Credentials::Password { username: username.to_owned(), password: password.to_owned() }
 }
 
-/// Held by tests that run programs. A program cannot start while a process that another test starts
-/// still has it open for writing.
+/// Serializes tests that run helpers. A child forked by another test briefly inherits the open
+/// script file, and executing the script then fails with `ETXTBSY`.
 static RUNS_PROGRAMS: Mutex<()> = Mutex::new(());
 
 fn run_alone() -> MutexGuard<'static, ()> {
@@ -31,7 +32,7 @@ fn install_helper(config: &mut DockerConfig, dir: &Path, name: &str, script: &st
     config.search_path = dir.into();
 }
 
-/// Stores one entry in a file, and records its calls.
+/// A helper script that keeps one entry in the file `entry`, and logs its calls in `calls`.
 const WORKING_HELPER: &str = r#"
 input=$(cat)
 echo "$1 $input" >> calls
@@ -102,8 +103,9 @@ fn files_are_replaced_and_keep_unknown_settings() {
     let written: Value = serde_json::from_slice(&fs::read(&target).expect("read")).expect("JSON");
     let auths = json!({"reg.example": {"auth": "Yzpk"}});
     assert_eq!(written, json!({"psFormat": "x", "auths": auths}));
-    let again = DockerConfig::load_from(dir.path()).expect("valid");
-    assert_eq!(again.credentials("docker.io").expect("valid"), None);
+    let reloaded = DockerConfig::load_from(dir.path()).expect("valid");
+    assert_eq!(reloaded.credentials("docker.io").expect("valid"), None);
+    // Only the link and its target exist: no temporary file is left.
     assert_eq!(fs::read_dir(dir.path()).expect("listed").count(), 2);
 }
 

@@ -1,4 +1,7 @@
-//! Passwords, tokens and logins.
+//! Tests of passwords, tokens and logins.
+//!
+//! `add_fault` takes effects, such as `cut=N` (disconnect after N bytes), and conditions, such as
+//! `on=ENDPOINT` or `times=N`: see `test_registry::Fault`. Rights are `USER=REPOSITORY:ACTIONS`.
 
 use http::{Method, StatusCode};
 use registry::{Credentials, Error};
@@ -84,6 +87,7 @@ async fn tokens_are_renewed_before_they_expire() {
     let fixture = Fixture::with(bearer()).await;
     fixture.pull(None).await.unwrap();
     tokio::time::pause();
+    // The client renews a token after 75% of its lifetime.
     tokio::time::advance(Settings::default().token_lifetime.mul_f64(0.8)).await;
     tokio::time::resume();
     fixture.pull(None).await.unwrap();
@@ -117,6 +121,7 @@ async fn missing_rights_are_reported() {
             let error = fixture.pull(credentials.as_ref()).await.unwrap_err();
             assert!(matches!(error, Error::Denied { .. }), "{error:?}");
         }
+        // A denial is final: the client does not keep trying.
         assert!(fixture.registry.requests().len() <= 10);
     }
 }
@@ -126,7 +131,7 @@ async fn basic_registries_receive_the_password_after_a_challenge() {
     let fixture = Fixture::with(Settings { auth: Auth::Basic, ..bearer() }).await;
     assert_eq!(fixture.pull(Some(&alice())).await.unwrap(), fixture.content);
     assert!(!fixture.registry.requests()[0].has_credentials());
-    // This challenge exists only at `/v2/`.
+    // If the response to the manifest has no challenge, the client finds it at `/v2/`.
     let fixture = Fixture::with(Settings { auth: Auth::Basic, ..bearer() }).await;
     fixture.registry.add_fault("no-header=www-authenticate on=manifest");
     assert_eq!(fixture.pull(Some(&alice())).await.unwrap(), fixture.content);
@@ -160,7 +165,7 @@ async fn the_storage_cannot_request_the_password() {
     let thief = Registry::start(Settings::default()).await.unwrap();
     let fixture = Fixture::new().await;
     fixture.registry.add_fault("redirect on=blob");
-    // It has the same IP address as the registry, but another port.
+    // The named token server has the IP address of the registry, but another port.
     fixture.registry.add_fault(&format!(
         "status=401 header=www-authenticate:Bearer%20realm=http://{}/token on=storage",
         thief.host()
@@ -177,9 +182,9 @@ async fn a_login_returns_an_identity_token() {
     let token = fixture.client.login(&host, &alice()).await.unwrap();
     assert!(matches!(&token, Credentials::IdentityToken { username, .. } if username == "alice"));
     assert_eq!(fixture.pull(Some(&token)).await.unwrap(), fixture.content);
-    let last = fixture.requests(Endpoint::Token).pop().unwrap();
-    assert_eq!(last.method, Method::POST);
-    assert!(!last.has_credentials(), "an identity token is not a password");
+    let token_request = fixture.requests(Endpoint::Token).pop().unwrap();
+    assert_eq!(token_request.method, Method::POST);
+    assert!(!token_request.has_credentials(), "an identity token is not a password");
 
     let error = fixture.client.login(&host, &with_password("wrong")).await.unwrap_err();
     assert!(matches!(error, Error::InvalidCredentials { .. }), "{error:?}");

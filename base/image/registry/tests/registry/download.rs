@@ -1,4 +1,7 @@
-//! Downloads of layers with interruptions, wrong content and redirects.
+//! Tests of layer downloads with interruptions, wrong content and redirects.
+//!
+//! Faults of the registry (see `test_registry::Fault`): `cut=N` disconnects and `stall=N` stops
+//! after N bytes; `short` and `long` change the size; `skip=N` and `times=N` select requests.
 
 use std::time::{Duration, Instant};
 
@@ -15,8 +18,8 @@ fn with_storage() -> Settings {
 
 #[tokio::test]
 async fn interrupted_downloads_continue() {
-    for (faults, requests) in [
-        // More attempts than without progress.
+    for (faults, expected_requests) in [
+        // Progress resets the limit of five attempts.
         (vec!["cut=200000 times=7"], 8),
         (vec!["reset times=2"], 3),
         (vec!["status=503 times=4"], 5),
@@ -35,7 +38,7 @@ async fn interrupted_downloads_continue() {
         }
         let content = fixture.download(None).await;
         assert!(content.is_ok_and(|content| content == fixture.content), "{faults:?}");
-        assert_eq!(fixture.requests(Endpoint::Blob).len(), requests, "{faults:?}");
+        assert_eq!(fixture.requests(Endpoint::Blob).len(), expected_requests, "{faults:?}");
     }
 }
 
@@ -55,6 +58,7 @@ async fn only_missing_parts_are_requested() {
     fixture.registry.add_fault("cut=300000 times=2");
     let mut download = fixture.client.download(&fixture.image, &fixture.layer, None);
     while download.chunk().await.unwrap().is_some() {}
+    // `reject` recommends a second download, because this one was resumed.
     assert!(download.reject(), "a download without interruption can succeed");
     let requests = fixture.requests(Endpoint::Blob);
     let ranges: Vec<&str> = requests.iter().map(|request| request.header("range")).collect();
@@ -92,6 +96,7 @@ async fn downloads_without_progress_fail() {
         fixture.registry.add_fault(fault);
         let error = fixture.download(None).await.unwrap_err();
         assert!(error.is_unavailable(), "{fault}: {error:?}");
+        // The client gives up after five attempts.
         assert_eq!(fixture.requests(Endpoint::Blob).len(), 5, "{fault}");
     }
 }
@@ -130,7 +135,7 @@ async fn redirects_carry_no_credentials() {
         let requests = fixture.requests(Endpoint::Storage);
         assert!(!requests.is_empty());
         assert!(!requests.iter().any(|request| request.has_credentials()), "{faults:?}");
-        // One request receives the challenge.
+        // A first request without credentials may have been needed to get the challenge.
         let requests = fixture.requests(Endpoint::Blob).len();
         assert!(requests == blob_requests || requests == blob_requests + 1, "{faults:?}");
     }

@@ -1,4 +1,7 @@
-//! Mirrors, TLS and proxies.
+//! Tests of mirrors, TLS and proxies.
+//!
+//! `add_fault` makes a server misbehave (see `test_registry::Fault`): `flip` corrupts a byte,
+//! `cut=N` disconnects after N bytes, `html=N` sends a web page, `on=ENDPOINT` selects requests.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -15,7 +18,7 @@ use crate::{alice, download, image, impatient_options, options, pull};
 
 /// Docker Hub and a mirror, which have the same image.
 struct Hub {
-    hub: Registry,
+    upstream: Registry,
     mirror: Registry,
     client: Client,
     image: Reference,
@@ -29,13 +32,13 @@ impl Hub {
 
     async fn with(options: Options) -> Self {
         let start = |auth| Registry::start(Settings { auth, ..Settings::default() });
-        let hub = start(Auth::Basic).await.unwrap();
+        let upstream = start(Auth::Basic).await.unwrap();
         let mirror = start(Auth::None).await.unwrap();
-        for registry in [&hub, &mirror] {
+        for registry in [&upstream, &mirror] {
             registry.push("library/web", "latest", &image());
         }
         let settings = TempDir::new().unwrap();
-        let server = format!("server = \"http://{}\"", hub.host());
+        let server = format!("server = \"http://{}\"", upstream.host());
         write(&settings.path().join("docker.io/hosts.toml"), &server);
         let client = Client::new(Options {
             host_dirs: vec![settings.path().to_owned()],
@@ -43,7 +46,7 @@ impl Hub {
             ..options
         });
         let image = "web".parse().unwrap();
-        Self { hub, mirror, client, image, _settings: settings }
+        Self { upstream, mirror, client, image, _settings: settings }
     }
 }
 
@@ -56,7 +59,7 @@ fn write(path: &Path, content: &str) {
 async fn mirrors_come_first_and_receive_no_credentials() {
     let hub = Hub::new().await;
     pull(&hub.client, &hub.image, Some(&alice())).await.unwrap();
-    assert!(hub.hub.requests().is_empty());
+    assert!(hub.upstream.requests().is_empty());
     for request in hub.mirror.requests() {
         assert_eq!(request.query("ns").as_deref(), Some("docker.io"));
         assert!(!request.has_credentials());
@@ -81,7 +84,7 @@ async fn the_registry_replaces_mirrors_with_faults() {
         let credentials = alice();
         let found = pull(&hub.client, &hub.image, Some(&credentials)).await;
         assert!(found.is_ok(), "{fault}: {found:?}");
-        assert!(!hub.hub.requests().is_empty(), "{fault}");
+        assert!(!hub.upstream.requests().is_empty(), "{fault}");
         let requests = hub.mirror.requests();
         assert!(!requests.iter().any(|request| request.has_credentials()), "{fault}");
     }
@@ -103,11 +106,12 @@ async fn mirrors_that_sent_wrong_layers_are_set_aside() {
     let manifest: oci::manifest::Manifest = serde_json::from_slice(&manifest).unwrap();
     hub.mirror.add_fault("flip on=blob");
     let credentials = alice();
-    for is_rejected in [true, false] {
+    // `reject` returns whether the mirror took part. After the first call, it is no longer used.
+    for is_from_mirror in [true, false] {
         let layer = &manifest.layers[0];
         let mut download = hub.client.download(&hub.image, layer, Some(&credentials));
         while download.chunk().await.unwrap().is_some() {}
-        assert_eq!(download.reject(), is_rejected);
+        assert_eq!(download.reject(), is_from_mirror);
     }
 }
 
@@ -163,9 +167,9 @@ async fn registries_with_a_section_receive_credentials() {
     }
 }
 
-/// A proxy that leads to one registry, whatever the host is. Through it, registries have names that
-/// are not on this machine.
-async fn proxy(to: SocketAddr) -> (SocketAddr, JoinSet<()>) {
+/// A proxy that leads to one registry, whatever the host is. It lets tests use a name such as
+/// `reg.example`, which does not get the client's relaxed rules for loopback addresses.
+async fn proxy(target: SocketAddr) -> (SocketAddr, JoinSet<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     let mut tasks = JoinSet::new();
@@ -177,7 +181,7 @@ async fn proxy(to: SocketAddr) -> (SocketAddr, JoinSet<()>) {
                 while !head.ends_with(b"\r\n\r\n") {
                     head.push(client.read_u8().await?);
                 }
-                let mut server = TcpStream::connect(to).await?;
+                let mut server = TcpStream::connect(target).await?;
                 if head.starts_with(b"CONNECT ") {
                     client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
                 } else {
@@ -239,9 +243,9 @@ async fn insecure_registries_may_store_blobs_behind_plain_http() {
 #[tokio::test]
 async fn certificates_are_verified() {
     let authority = Authority::new();
-    let clients = Authority::new();
+    let client_ca = Authority::new();
     let settings = |name: &str| Settings {
-        tls: Some(Tls { identity: authority.issue(&[name]), client_ca: Some(clients.pem()) }),
+        tls: Some(Tls { identity: authority.issue(&[name]), client_ca: Some(client_ca.pem()) }),
         ..Settings::default()
     };
     let registry = Registry::start(settings("reg.example")).await.unwrap();
@@ -254,7 +258,7 @@ async fn certificates_are_verified() {
     write(&file("ca.crt"), &authority.pem());
     let error = pull_through_proxy(&registry, with_directory()).await;
     assert!(error.contains("CertificateRequired"), "{error}");
-    let identity = clients.issue(&["client"]);
+    let identity = client_ca.issue(&["client"]);
     write(&file("client.cert"), &identity.certificate);
     write(&file("client.key"), &identity.key);
     assert_eq!(pull_through_proxy(&registry, with_directory()).await, "");
@@ -291,8 +295,8 @@ async fn plain_http_needs_permission() {
     let registry = Registry::start(Settings::default()).await.unwrap();
     let error = pull_through_proxy(&registry, options()).await;
     assert!(error.contains("--insecure-registry reg.example"), "{error}");
-    let of_command = Options { insecure_advice: |_| "use --insecure".to_owned(), ..options() };
-    let error = pull_through_proxy(&registry, of_command).await;
+    let with_own_advice = Options { insecure_advice: |_| "use --insecure".to_owned(), ..options() };
+    let error = pull_through_proxy(&registry, with_own_advice).await;
     assert!(error.ends_with("plain HTTP, use --insecure"), "{error}");
     assert!(registry.requests().is_empty());
     let insecure =

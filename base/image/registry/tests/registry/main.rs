@@ -1,8 +1,8 @@
-//! The client with registries that have the habits and faults of real ones.
+//! Tests of the client against a fake registry that has the quirks and faults of real ones.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot continue should stop")]
 
-// Other crates use this name too.
+// Imports the crate under the short name that the rest of the workspace uses.
 extern crate swarm_registry as registry;
 
 mod access;
@@ -76,7 +76,8 @@ impl Fixture {
 
 /// An image whose layer needs several network packets.
 fn image() -> TestImage {
-    // Interruptions happen at positions that are no multiples of this period.
+    // The pattern repeats every 251 bytes. No test interrupts at a multiple of that, so a download
+    // that resumes at a wrong offset has wrong content.
     let content = (0..=250).collect::<Vec<u8>>().repeat(6400);
     TestImage::new().compression(Compression::None).layer(&[("data", content, 0o644)])
 }
@@ -104,7 +105,8 @@ fn options() -> Options {
     }
 }
 
-/// Settings for silent servers. Slow machines can exceed these time limits with others too.
+/// Short time limits, only for tests with silent servers: on a slow machine, even working servers
+/// can exceed them.
 fn impatient_options() -> Options {
     Options {
         timeouts: Timeouts {
@@ -140,9 +142,9 @@ async fn pull(
     image: &Reference,
     credentials: Option<&Credentials>,
 ) -> Result<Vec<u8>, Error> {
-    let found = client.resolve(image, credentials).await?;
-    let manifest = client.manifest(image, &found, credentials).await?;
-    let manifest = Document::parse(&manifest, &found.media_type, "the image").unwrap();
+    let descriptor = client.resolve(image, credentials).await?;
+    let manifest = client.manifest(image, &descriptor, credentials).await?;
+    let manifest = Document::parse(&manifest, &descriptor.media_type, "the image").unwrap();
     let Document::Manifest(manifest) = manifest else {
         panic!("the test image is not an index");
     };

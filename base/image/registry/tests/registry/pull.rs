@@ -1,4 +1,7 @@
-//! Manifests, configurations and tags.
+//! Tests of manifests, configurations and tags.
+//!
+//! `add_fault` makes the registry misbehave (see `test_registry::Fault`): `flip` corrupts a byte,
+//! `cut=N` disconnects after N bytes; `on=ENDPOINT`, `skip=N` and `times=N` select requests.
 
 use http::Method;
 use oci::Digest;
@@ -95,6 +98,7 @@ async fn silent_registries_time_out() {
     fixture.registry.add_fault("hang");
     let error = fixture.client.resolve(&fixture.image, None).await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
+    // The client gives up after five attempts.
     assert_eq!(fixture.registry.requests().len(), 5);
 }
 
@@ -102,15 +106,15 @@ async fn silent_registries_time_out() {
 async fn long_rate_limits_are_reported_at_once() {
     let fixture = Fixture::new().await;
     (fixture.registry).add_fault("status=429 header=retry-after:60 on=manifest times=2");
-    for pauses in [0, 1, 1] {
+    for pause_notes in [0, 1, 1] {
         let error = fixture.pull(None).await.unwrap_err();
         assert!(error.is_unavailable());
         let error = error.to_string();
-        // The text of the registry.
+        // Later pulls fail during the pause, and repeat the fake registry's explanation.
         assert!(error.contains("requested by a fault"), "{error}");
-        assert_eq!(error.matches("next request in").count(), pauses, "{error}");
+        assert_eq!(error.matches("next request in").count(), pause_notes, "{error}");
     }
-    // The other pulls do not disturb the registry.
+    // Only the first pull has sent requests: HEAD, and a GET for the explanation.
     assert_eq!(fixture.registry.requests().len(), 2);
 }
 
@@ -148,9 +152,9 @@ async fn an_index_leads_to_the_image_of_a_platform() {
     ] {
         fixture.registry.push_index("multi", tag, &images);
         let name = reference(&fixture.registry, &format!("multi:{tag}"));
-        let found = fixture.client.resolve(&name, None).await.unwrap();
-        let index = fixture.client.manifest(&name, &found, None).await.unwrap();
-        let index = Document::parse(&index, &found.media_type, "the index").unwrap();
+        let descriptor = fixture.client.resolve(&name, None).await.unwrap();
+        let index = fixture.client.manifest(&name, &descriptor, None).await.unwrap();
+        let index = Document::parse(&index, &descriptor.media_type, "the index").unwrap();
         let Document::Index(index) = index else {
             panic!("{index:?} is not an index");
         };

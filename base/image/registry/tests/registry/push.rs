@@ -1,4 +1,7 @@
-//! Uploads.
+//! Tests of uploads of blobs and manifests.
+//!
+//! `add_fault` makes the registry misbehave (see `test_registry::Fault`): `reset` drops the
+//! connection, `no-mount` refuses mounts; `on=ENDPOINT`, `method=` and `times=N` select requests.
 
 use std::io::Write as _;
 
@@ -11,7 +14,7 @@ use test_registry::{Auth, Endpoint, Settings};
 
 use crate::{Fixture, IMAGE, alice, reference};
 
-/// Content that is not in the registry.
+/// A blob that is not in the registry: its content, its descriptor, and a file with it.
 fn blob() -> (Vec<u8>, Descriptor, NamedTempFile) {
     let content = b"0123456789".repeat(100_000);
     let mut file = NamedTempFile::new().unwrap();
@@ -29,12 +32,12 @@ fn blob() -> (Vec<u8>, Descriptor, NamedTempFile) {
 impl Fixture {
     async fn upload(
         &self,
-        to: &str,
+        repository: &str,
         mount_from: Option<&str>,
         blob: &Descriptor,
         file: &NamedTempFile,
     ) -> Result<Uploaded, Error> {
-        let image = reference(&self.registry, to);
+        let image = reference(&self.registry, repository);
         let from = mount_from.map(|name| reference(&self.registry, name));
         let path = file.path();
         let credentials = alice();
@@ -58,8 +61,8 @@ async fn images_are_pushed_with_the_fewest_uploads() {
         let sent = fixture.upload("third", Some("new"), &layer, &file).await.unwrap();
         assert_eq!(sent, Uploaded::Sent);
         // A registry that does not mount starts a normal upload, which is used.
-        let starts = fixture.requests(Endpoint::Upload);
-        let starts = starts
+        let uploads = fixture.requests(Endpoint::Upload);
+        let starts = uploads
             .iter()
             .filter(|request| request.repository == "third")
             .filter(|request| request.method == Method::POST);
@@ -74,7 +77,8 @@ async fn images_are_pushed_with_the_fewest_uploads() {
             .put_manifest(&image, OCI_MANIFEST, &manifest, Some(&alice()))
             .await
             .unwrap();
-        assert_eq!(fixture.registry.manifest("new", "1").unwrap().1, manifest);
+        let (_media_type, stored) = fixture.registry.manifest("new", "1").unwrap();
+        assert_eq!(stored, manifest);
     }
 }
 

@@ -14,7 +14,7 @@ use crate::client::tls::Tls;
 #[derive(Default)]
 pub(super) struct Certificates {
     ca: Vec<PemFile>,
-    /// Certificate and key. The first pair is used.
+    /// The client certificate and its key. If several are configured, the first one is used.
     client: Option<(PemFile, PemFile)>,
 }
 
@@ -64,6 +64,7 @@ impl Certificates {
         }
         for client in settings.client.as_slice() {
             match client {
+                // `[certificate, key]`. Otherwise, each file has both a certificate and its key.
                 OneOrMany::Many(pair) if pair.len() == 2 && !pair[1].is_empty() => {
                     self.add_client(&dir.join(&pair[0]), &dir.join(&pair[1]))?;
                 }
@@ -93,15 +94,16 @@ impl Certificates {
     }
 }
 
-fn missing(missing: &Path, what: &str, other: &str, found: &Path) -> Error {
+/// The error for a client certificate without its key file, or the reverse.
+fn missing(missing: &Path, missing_kind: &str, found_kind: &str, found: &Path) -> Error {
     let name = |path: &Path| path.file_name().unwrap_or_default().display().to_string();
     let missing = name(missing);
     let file = name(found);
     invalid(
         found,
         format!(
-            "missing {what} {missing} for {other} {file}: CA certificates must use the extension \
-             .crt"
+            "missing {missing_kind} {missing} for {found_kind} {file}: CA certificates must use \
+             the extension .crt"
         ),
     )
 }

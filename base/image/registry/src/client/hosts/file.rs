@@ -15,7 +15,7 @@ use crate::Error;
 pub(super) struct HostsFile {
     pub(super) server: Option<String>,
     pub(super) settings: HostSettings,
-    /// The mirrors in order.
+    /// The `[host."URL"]` sections, usually mirrors, with their URLs and in file order.
     pub(super) hosts: Vec<(String, HostSettings)>,
 }
 
@@ -32,17 +32,19 @@ struct RawFile {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct HostSettings {
+    /// The allowed operations, such as `pull` and `resolve`. `None` allows all.
     capabilities: Option<Vec<String>>,
     pub(super) ca: OneOrMany<String>,
     /// Files with certificate and key, or pairs of files.
     pub(super) client: OneOrMany<OneOrMany<String>>,
     pub(super) skip_verify: bool,
+    /// Whether the URL is the complete API root, so that `/v2` is not appended.
     pub(super) override_path: bool,
     header: toml::Table,
     dial_timeout: Option<String>,
-    /// Settings without an effect here.
+    /// All remaining keys. They have no effect, and cause a warning.
     #[serde(flatten)]
-    other: toml::Table,
+    unsupported: toml::Table,
 }
 
 /// A value that can be a list.
@@ -79,6 +81,7 @@ impl HostsFile {
             }
             Err(error) => return Err(invalid(error.to_string())),
         };
+        // Editors on Windows can add a byte order mark.
         let text = types::text_file::without_mark(&text);
         Self::parse(text).map(Some).map_err(|error| {
             let line = text[..error.span().map_or(0, |span| span.start)].lines().count();
@@ -90,7 +93,7 @@ impl HostsFile {
     pub(super) fn ignored(&self) -> BTreeSet<&str> {
         let hosts = self.hosts.iter().map(|(_, settings)| settings);
         let settings = hosts.chain([&self.settings]);
-        let names = settings.flat_map(|settings| settings.other.keys());
+        let names = settings.flat_map(|settings| settings.unsupported.keys());
         names.map(String::as_str).collect()
     }
 

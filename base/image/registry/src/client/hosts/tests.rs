@@ -1,4 +1,4 @@
-//! Settings in temporary directories.
+//! Tests that load registry settings from `certs.d` directories in a temporary directory.
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -42,7 +42,7 @@ impl Fixture {
             dirs: &dirs.map(PathBuf::from),
             insecure: &self.insecure,
             hub_mirrors: &self.hub_mirrors,
-            system: &Arc::new(TrustedCertificates::default()),
+            system_certificates: &Arc::new(TrustedCertificates::default()),
             connect_timeout: Duration::from_secs(30),
             pause_max: Duration::ZERO,
             on_ignored,
@@ -50,10 +50,11 @@ impl Fixture {
         options.load(domain, purpose)
     }
 
+    /// The URL of the tag list of the repository `a/b` at each server, in the order of attempts.
     fn urls(&self, domain: &str, purpose: Purpose) -> Vec<String> {
-        let (first, registry) = self.load(domain, purpose).expect("valid settings");
+        let (mirrors, registry) = self.load(domain, purpose).expect("valid settings");
         assert!(!registry.is_mirror);
-        let all = first.iter().chain([&registry]);
+        let all = mirrors.iter().chain([&registry]);
         all.map(|host| host.object("a/b", "tags/list").to_string()).collect()
     }
 }
@@ -110,12 +111,12 @@ fn registries_can_have_their_settings_in_a_section() {
     const REG: &str = "https://reg.example:5000";
     const PLAIN: &str = "http://reg.example:5000";
     const HUB: &str = "https://registry-1.docker.io";
-    let both = format!("server = '{REG}'\n");
+    let server_line = format!("server = '{REG}'\n");
     for (domain, server, section, url) in [
-        ("reg.example:5000", both.as_str(), REG, REG),
+        ("reg.example:5000", server_line.as_str(), REG, REG),
         ("reg.example:5000", "", REG, REG),
         ("reg.example:5000", "", PLAIN, PLAIN),
-        ("reg.example:5000", both.as_str(), PLAIN, REG),
+        ("reg.example:5000", server_line.as_str(), PLAIN, REG),
         ("docker.io", "server = 'https://docker.io'\n", HUB, HUB),
         ("docker.io", "", "https://docker.io", HUB),
     ] {
@@ -123,12 +124,13 @@ fn registries_can_have_their_settings_in_a_section() {
             "{server}header = {{ a = 'top', b = 'top' }}\n[host.'{section}']\n\
              capabilities = ['pull', 'resolve']\ndial_timeout = '2s'\nheader.a = 'section'\n"
         );
+        // The second variant has a byte order mark and Windows line endings.
         for text in [section.clone(), format!("\u{feff}{}", section.replace('\n', "\r\n"))] {
             let file = format!("containerd/{domain}/hosts.toml");
             let fixture = Fixture::new(&[(&file, &text)]);
             for purpose in [Purpose::Pull, Purpose::Registry] {
-                let (first, registry) = fixture.load(domain, purpose).expect("valid");
-                assert!(first.is_empty(), "{text}");
+                let (mirrors, registry) = fixture.load(domain, purpose).expect("valid");
+                assert!(mirrors.is_empty(), "{text}");
                 assert_eq!(registry.url.to_string(), format!("{url}/v2"), "{text}");
                 assert!(!registry.is_mirror);
                 assert_eq!(registry.rules.timeout, Duration::from_secs(2));
@@ -150,14 +152,14 @@ fn sections_of_registries_keep_their_place() {
         [host."https://reg.example/cache"]
     "#;
     let fixture = Fixture::new(&[("docker/reg.example/hosts.toml", file)]);
-    let (first, _) = fixture.load("reg.example", Purpose::Pull).expect("valid");
-    let hosts = first.iter().map(|host| (host.url.to_string(), host.is_mirror));
+    let (hosts, _) = fixture.load("reg.example", Purpose::Pull).expect("valid");
+    let actual = hosts.iter().map(|host| (host.url.to_string(), host.is_mirror));
     let expected = [
         ("https://reg.example/v2", false),
         ("https://other.example/v2", true),
         ("https://reg.example/cache/v2", false),
     ];
-    assert!(hosts.eq(expected.map(|(url, is_mirror)| (url.to_owned(), is_mirror))));
+    assert!(actual.eq(expected.map(|(url, is_mirror)| (url.to_owned(), is_mirror))));
 }
 
 #[test]
@@ -168,8 +170,8 @@ fn default_settings_only_apply_without_own_ones() {
         ("containerd/_default/hosts.toml", default),
         ("docker/reg.example/hosts.toml", own),
     ]);
-    let own = ["http://other.example/v2/a/b/tags/list"];
-    assert_eq!(fixture.urls("reg.example", Purpose::Pull), own);
+    let own_urls = ["http://other.example/v2/a/b/tags/list"];
+    assert_eq!(fixture.urls("reg.example", Purpose::Pull), own_urls);
     assert_eq!(fixture.urls("x.example", Purpose::Pull).len(), 2);
 }
 
@@ -206,8 +208,8 @@ fn insecure_registries_have_names_or_networks() {
     ] {
         let (mirrors, registry) = fixture.load(domain, Purpose::Pull).expect("valid");
         assert_eq!(registry.rules.plain_http, rule, "{domain}");
-        let of_mirrors = mirrors.iter().map(|host| host.rules.plain_http);
-        assert!(of_mirrors.into_iter().all(|rule| rule == PlainHttp::OnLoopback));
+        // A mirror does not become insecure with its registry.
+        assert!(mirrors.iter().all(|host| host.rules.plain_http == PlainHttp::OnLoopback));
     }
 }
 
@@ -224,9 +226,10 @@ fn settings_without_effect_are_reported() {
     "#;
     let fixture = Fixture::new(&[("containerd/reg.example/hosts.toml", file)]);
     let warnings = RefCell::new(vec![]);
-    let note = |warning| warnings.borrow_mut().push(warning);
-    let loaded = fixture.load_with("reg.example", Purpose::Pull, &note);
-    assert_eq!(loaded.expect("valid").0.len(), 2);
+    let record_warning = |warning| warnings.borrow_mut().push(warning);
+    let loaded = fixture.load_with("reg.example", Purpose::Pull, &record_warning);
+    let (mirrors, _registry) = loaded.expect("valid");
+    assert_eq!(mirrors.len(), 2);
     let warnings = warnings.into_inner();
     let [first, second] = ["dial_addr", "plain_http"].map(|name| format!("hosts.toml: `{name}`"));
     assert_eq!(warnings.len(), 2, "{warnings:?}");

@@ -1,4 +1,4 @@
-//! Tables of Go's rules, and the handshakes with scripted proxies.
+//! Tests of the selection of proxies, which follows Go, and of handshakes with scripted proxies.
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -69,7 +69,7 @@ fn invalid_settings_are_errors_without_the_password() {
     assert!(!format!("{settings:?}").contains("secret"));
 }
 
-/// Runs the handshake with a proxy that sends `responses` after each of its requests.
+/// Runs the handshake with a fake proxy. `script` has each expected request with its response.
 async fn handshake(proxy: &str, script: &[(&[u8], &[u8])]) -> std::io::Result<()> {
     let proxy = Proxy::parse(proxy).expect("a valid proxy");
     let (mut client, mut server) = tokio::io::duplex(1024);
@@ -101,13 +101,16 @@ async fn http_proxies_tunnel_with_connect() {
 
 #[tokio::test]
 async fn socks_proxies_resolve_names() {
+    // Version 5, CONNECT, reserved, a host name of 11 bytes, port 443 (RFC 1928).
     let connect = b"\x05\x01\x00\x03\x0breg.example\x01\xbb";
+    // The proxy selects password authentication, accepts `a` with password `b`, and connects.
     let script: [(&[u8], &[u8]); 3] = [
         (b"\x05\x01\x02", b"\x05\x02"),
         (b"\x01\x01a\x01b", b"\x01\x00"),
         (connect, b"\x05\x00\x00\x01\x00\x00\x00\x00\x00\x00"),
     ];
     handshake("socks5://a:b@proxy.example", &script).await.expect("the proxy accepts");
+    // The proxy needs no authentication, and replies with code 5: connection refused.
     let script: [(&[u8], &[u8]); 2] =
         [(b"\x05\x01\x00", b"\x05\x00"), (connect, b"\x05\x05\x00\x01")];
     let result = handshake("socks5://proxy.example", &script).await;

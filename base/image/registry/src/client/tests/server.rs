@@ -8,7 +8,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-/// A request as received: the head, a blank line and the content.
+/// The first byte that a TLS client sends.
+const TLS_HANDSHAKE_RECORD: u8 = 0x16;
+
+/// The received requests, each with its head, a blank line and the content.
 pub(super) type Log = Arc<Mutex<Vec<String>>>;
 
 pub(super) struct Server {
@@ -28,11 +31,11 @@ impl Server {
         let log = Log::default();
         let respond = Arc::new(respond);
         let mut tasks = JoinSet::new();
-        let of_server = log.clone();
+        let server_log = log.clone();
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let log = of_server.clone();
+                let log = server_log.clone();
                 let respond = respond.clone();
                 connections.spawn(async move {
                     let respond = |request: &str| respond(address, request);
@@ -64,8 +67,8 @@ async fn serve(
     loop {
         let head_len = received.windows(4).position(|end| end == b"\r\n\r\n");
         let head = String::from_utf8_lossy(&received).to_lowercase();
-        if received.first() == Some(&0x16) {
-            // A TLS handshake: this server only knows plain HTTP.
+        if received.first() == Some(&TLS_HANDSHAKE_RECORD) {
+            // This server only knows plain HTTP, so the client has to fall back to it.
             return stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
         }
         let content_len = head
@@ -88,7 +91,7 @@ async fn serve(
     }
 }
 
-/// A response with a length.
+/// Formats an HTTP response, and adds `Content-Length`.
 pub(super) fn response(status: &str, headers: &[&str], content: &str) -> String {
     let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
     let len = content.len();

@@ -1,4 +1,4 @@
-//! Recipients of credentials, and how the credentials are sent.
+//! Tests of the allowed token servers, of fingerprints of credentials, and of token lifetimes.
 
 use super::*;
 
@@ -9,22 +9,22 @@ fn origin(url: &str) -> Origin {
 #[test]
 fn credentials_only_go_to_https_or_the_own_plain_host() {
     let [https, plain] = ["https://reg.example:5000", "http://reg.example:5000"].map(origin);
-    for (text, registry, allowed) in [
+    for (realm_text, registry, expected_url) in [
         ("https://auth.example/t", &https, Some("https://auth.example/t")),
         ("https://auth.example/t", &plain, Some("https://auth.example/t")),
         ("http://auth.example/t", &https, None),
         ("http://auth.example/t", &plain, None),
         ("http://reg.example:81/t", &plain, Some("http://reg.example:81/t")),
         ("http://reg.example:81/t", &https, None),
-        // A registry behind a TLS proxy.
+        // Behind a TLS proxy, a registry names itself with `http`; the URL is corrected.
         ("http://reg.example/t?a=b", &https, Some("https://reg.example:5000/t?a=b")),
         ("http://sub.reg.example/t", &plain, None),
         ("https://user@auth.example/t", &https, None),
         ("file:///etc/passwd", &https, None),
         ("/token", &https, None),
     ] {
-        let found = realm(text, registry).ok().map(|url| url.to_string());
-        assert_eq!(found.as_deref(), allowed, "{text} from {registry:?}");
+        let found = realm(realm_text, registry).ok().map(|url| url.to_string());
+        assert_eq!(found.as_deref(), expected_url, "{realm_text} from {registry:?}");
     }
 }
 
@@ -36,8 +36,8 @@ fn fingerprints_distinguish_all_parts() {
     };
     let token = Credentials::IdentityToken { username: "a".to_owned(), token: "b".to_owned() };
     let all = [password("a", "b"), password("a", "c"), password("b", "b"), token];
-    let different: std::collections::HashSet<_> = all.iter().map(fingerprint).collect();
-    assert_eq!(different.len(), 4);
+    let fingerprints: std::collections::HashSet<_> = all.iter().map(fingerprint).collect();
+    assert_eq!(fingerprints.len(), 4);
     assert_eq!(fingerprint(&password("a", "b")), fingerprint(&all[0]));
 }
 

@@ -12,8 +12,8 @@ use zeroize::Zeroizing;
 
 use crate::KeyError;
 
-/// Maximum product of the parameters of scrypt: 256 MiB of memory, four times as much as cosign
-/// uses.
+/// Maximum of N × r × p of scrypt, so that a key file cannot exhaust memory. It allows 256 MiB,
+/// four times as much as cosign uses.
 const COST_MAX: u64 = 1 << 21;
 const KEY_BYTES: usize = 32;
 const TAG_BYTES: usize = 16;
@@ -33,7 +33,7 @@ pub(crate) fn open(json: &[u8], password: &str) -> Result<Zeroizing<Vec<u8>>, Ke
     scrypt::scrypt(password.as_bytes(), &sealed.salt, &sealed.params, &mut *key)
         .expect("the length of the key is valid");
     let mut cipher = XSalsa20::new((&*key).into(), &sealed.nonce.into());
-    // The key stream starts with the key of the tag.
+    // In a secret box, the first 32 bytes of the key stream are the key of Poly1305.
     let mut tag_key = Zeroizing::new([0; KEY_BYTES]);
     cipher.apply_keystream(&mut *tag_key);
     let tag = Poly1305::new((&*tag_key).into()).compute_unpadded(&sealed.encrypted);
@@ -50,13 +50,13 @@ fn parse(json: &[u8]) -> Option<SecretBox> {
     let kdf = &file["kdf"];
     let cipher = &file["cipher"];
     let bytes = |value: &Value| BASE64_STANDARD.decode(value.as_str()?).ok();
-    let number = |name: &str| u32::try_from(kdf["params"][name].as_u64()?).ok();
-    let n = number("N")?;
-    let r = number("r")?;
-    let p = number("p")?;
+    let parameter = |name: &str| u32::try_from(kdf["params"][name].as_u64()?).ok();
+    let n = parameter("N")?;
+    let r = parameter("r")?;
+    let p = parameter("p")?;
     let cost = (u64::from(n) * u64::from(r)).checked_mul(p.into())?;
-    let is_known = kdf["name"] == "scrypt" && cipher["name"] == "nacl/secretbox";
-    if !is_known || !n.is_power_of_two() || cost > COST_MAX {
+    let is_supported = kdf["name"] == "scrypt" && cipher["name"] == "nacl/secretbox";
+    if !is_supported || !n.is_power_of_two() || cost > COST_MAX {
         return None;
     }
     let content = bytes(&file["ciphertext"])?;

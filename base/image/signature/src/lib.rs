@@ -30,11 +30,11 @@ pub enum KeyError {
     WrongPassword,
 }
 
-/// The only PEM block of a file.
+/// The PEM block of a file that must have exactly one. `expected` is the label for the error.
 fn pem_block(text: &str, expected: &'static str) -> Result<pem::Pem, KeyError> {
     let mut blocks = pem::parse_many(text).unwrap_or_default();
-    match (blocks.pop(), blocks.is_empty()) {
-        (Some(block), true) => Ok(block),
+    match blocks.pop() {
+        Some(block) if blocks.is_empty() => Ok(block),
         _ => Err(KeyError::NotPem(expected)),
     }
 }

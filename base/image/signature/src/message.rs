@@ -1,5 +1,4 @@
-//! The messages that are signed: "simple signing" of cosign 2, and the in-toto statement of cosign
-//! 3.
+//! Signed messages: cosign 2 signs a "simple signing" document, cosign 3 an in-toto statement.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -20,10 +19,10 @@ pub const BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
 pub const BUNDLE_V3: &str = "application/vnd.dev.sigstore.bundle.v0.3+json";
 
 const SIMPLE_SIGNING_TYPE: &str = "cosign container image signature";
-/// Statements with other predicates, such as the result of a scan, do not approve an image.
+/// The predicate of a statement that approves an image. Others, such as a scan result, do not.
 pub const SIGN_PREDICATE: &str = "https://sigstore.dev/cosign/sign/v1";
-/// Start of a message with an in-toto statement, in the encoding of DSSE. The length of the
-/// statement follows.
+/// Start of DSSE's pre-authentication encoding of a statement, which is the signed message. 28 is
+/// the length of the payload type. The length of the statement and the statement follow.
 const STATEMENT_PREFIX: &str = "DSSEv1 28 application/vnd.in-toto+json ";
 
 pub(crate) fn simple_signing(image: &Reference, digest: Digest) -> String {
@@ -45,7 +44,7 @@ pub fn from_bundle(bundle: &[u8]) -> Option<Signature> {
     let envelope = &bundle["dsseEnvelope"];
     let statement = BASE64_STANDARD.decode(envelope["payload"].as_str()?).ok()?;
     Some(Signature {
-        message: of_statement(std::str::from_utf8(&statement).ok()?),
+        message: encode_statement(std::str::from_utf8(&statement).ok()?),
         // A bundle has exactly one signature.
         value: envelope["signatures"][0]["sig"].as_str()?.to_owned(),
     })
@@ -76,17 +75,18 @@ pub(crate) fn approval(digest: Digest) -> String {
         "predicateType": SIGN_PREDICATE,
         "predicate": {},
     });
-    of_statement(&statement.to_string())
+    encode_statement(&statement.to_string())
 }
 
-pub(crate) fn of_statement(statement: &str) -> String {
+pub(crate) fn encode_statement(statement: &str) -> String {
     format!("{STATEMENT_PREFIX}{} {statement}", statement.len())
 }
 
 /// The manifest or index that a message approves.
-pub(crate) fn approved(message: &str) -> Option<Digest> {
+pub(crate) fn approved_digest(message: &str) -> Option<Digest> {
     if let Some(rest) = message.strip_prefix(STATEMENT_PREFIX) {
-        let statement: Value = serde_json::from_str(rest.split_once(' ')?.1).ok()?;
+        let (_len, json) = rest.split_once(' ')?;
+        let statement: Value = serde_json::from_str(json).ok()?;
         let digest = Digest::from_hex(statement["subject"][0]["digest"]["sha256"].as_str()?);
         return digest.filter(|_| statement["predicateType"] == SIGN_PREDICATE);
     }

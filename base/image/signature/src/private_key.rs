@@ -84,7 +84,7 @@ impl PrivateKey {
         PublicKey { point }
     }
 
-    /// Signs the manifest or index with this digest.
+    /// Signs the manifest or index with this digest, in the format of cosign 2.
     #[must_use]
     pub fn sign(&self, repository: &Reference, digest: Digest) -> Signature {
         self.sign_message(message::simple_signing(repository, digest))

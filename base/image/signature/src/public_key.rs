@@ -37,14 +37,14 @@ impl PublicKey {
         pem::encode_config(&Pem::new(LABEL, self.der()), config)
     }
 
-    /// Whether the private key has made the signature, whatever its message says.
-    pub(crate) fn has_made(&self, signature: &Signature) -> bool {
+    /// Whether the signature is valid for this key. The content of its message is not checked.
+    pub(crate) fn has_signed(&self, signature: &Signature) -> bool {
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &self.point);
         let value = BASE64_STANDARD.decode(&signature.value);
         value.is_ok_and(|value| key.verify(signature.message.as_bytes(), &value).is_ok())
     }
 
-    /// The name of the key in a bundle.
+    /// Identifies the key in a Sigstore bundle: the SHA-256 digest of its DER form, in Base64.
     pub(crate) fn hint(&self) -> String {
         BASE64_STANDARD.encode(ring::digest::digest(&ring::digest::SHA256, &self.der()))
     }

@@ -10,6 +10,7 @@ const COSIGN_PUBLIC: &str = include_str!("tests/cosign.pub");
 /// The key of cosign, encrypted again with fast parameters.
 const COSIGN_PRIVATE: &str = include_str!("tests/cosign.key");
 const OPENSSL_PRIVATE: &str = include_str!("tests/openssl.key");
+/// The digest that `tests/message.json` and `tests/bundle.json` approve.
 const SIGNED: &str = "sha256:8cfb339eaaf0a7f6fdad6a626c70151cfd54172ba95d7909624c8a623c4fa33a";
 
 fn open(text: &str, password: &str) -> Result<PrivateKey, KeyError> {
@@ -24,18 +25,18 @@ fn check(digest: Digest, signature: &Signature, key: &PublicKey) -> Result<Diges
 
 #[test]
 fn signatures_are_valid_only_for_their_image_and_key() {
-    let (key, digest): (PublicKey, Digest) =
-        (COSIGN_PUBLIC.parse().unwrap(), SIGNED.parse().unwrap());
+    let key: PublicKey = COSIGN_PUBLIC.parse().unwrap();
+    let digest: Digest = SIGNED.parse().unwrap();
     let other_key = open(OPENSSL_PRIVATE, "secret").unwrap().public_key();
-    let own = open(COSIGN_PRIVATE, "secret").unwrap();
-    let of_cosign_2 = Signature {
+    let private_key = open(COSIGN_PRIVATE, "secret").unwrap();
+    let cosign_2 = Signature {
         message: include_str!("tests/message.json").trim_end().to_owned(),
         value: include_str!("tests/message.sig").trim_end().to_owned(),
     };
-    let of_cosign_3 = from_bundle(include_bytes!("tests/bundle.json")).unwrap();
-    let own = own.sign(&"127.0.0.1:5000/aa:1".parse().unwrap(), digest);
-    assert_eq!(own.message, of_cosign_2.message);
-    for signature in [of_cosign_2, of_cosign_3, own] {
+    let cosign_3 = from_bundle(include_bytes!("tests/bundle.json")).unwrap();
+    let own_signature = private_key.sign(&"127.0.0.1:5000/aa:1".parse().unwrap(), digest);
+    assert_eq!(own_signature.message, cosign_2.message);
+    for signature in [cosign_2, cosign_3, own_signature] {
         assert_eq!(check(digest, &signature, &key), Ok(digest));
         let other = Digest::of(b"other");
         assert_eq!(check(other, &signature, &key), Err(Unverified::Unsigned));
@@ -51,11 +52,11 @@ fn signatures_are_valid_only_for_their_image_and_key() {
 
 #[test]
 fn bundles_are_written_as_by_cosign() {
-    let of_cosign = include_bytes!("tests/bundle.json");
+    let cosign_bundle = include_bytes!("tests/bundle.json");
     let key: PublicKey = COSIGN_PUBLIC.parse().unwrap();
-    let written = to_bundle(&from_bundle(of_cosign).unwrap(), &key).unwrap();
+    let written = to_bundle(&from_bundle(cosign_bundle).unwrap(), &key).unwrap();
     let parse = |bytes: &[u8]| serde_json::from_slice::<serde_json::Value>(bytes).unwrap();
-    assert_eq!(parse(&written), parse(of_cosign));
+    assert_eq!(parse(&written), parse(cosign_bundle));
 }
 
 #[test]
@@ -65,7 +66,7 @@ fn other_statements_of_a_trusted_key_approve_nothing() {
     let statement = |predicate: &str| {
         let subject = serde_json::json!([{"digest": {"sha256": digest.hex()}}]);
         let statement = serde_json::json!({"subject": subject, "predicateType": predicate});
-        message::of_statement(&statement.to_string())
+        message::encode_statement(&statement.to_string())
     };
     let simple = message::simple_signing(&"web".parse().unwrap(), digest);
     for (message, approves) in [
@@ -94,6 +95,7 @@ fn keys_from_windows_are_the_same() {
 fn wrong_keys_and_passwords_are_explained() {
     let public = |text: &str| text.parse::<PublicKey>().unwrap_err().to_string();
     let private = |text: &str, password| open(text, password).err().unwrap().to_string();
+    // Raises the parameter N of scrypt from 16 to 2^30, beyond the limit.
     let costly = {
         let block = pem::parse(COSIGN_PRIVATE).unwrap();
         let json = String::from_utf8_lossy(block.contents()).replace(":16,", ":1073741824,");
@@ -103,6 +105,7 @@ fn wrong_keys_and_passwords_are_explained() {
         (public(""), "expected one key in PEM format"),
         (public(&COSIGN_PUBLIC.repeat(2)), "expected one key"),
         (public(COSIGN_PRIVATE), "expected a public key, but found"),
+        // Changes a length in the DER prefix, which then no longer describes a P-256 key.
         (public(&COSIGN_PUBLIC.replace("MFkw", "MFow")), "P-256"),
         (private(COSIGN_PUBLIC, ""), "expected a private key"),
         (private(COSIGN_PRIVATE, "other"), "the password is wrong"),

@@ -14,8 +14,8 @@ pub struct Verified {
     pub digest: Digest,
 }
 
-/// The reason why an image has no valid signature. The texts follow the name of the image. Of two
-/// reasons, the greater one is more specific.
+/// The reason why an image has no valid signature. Each message completes a sentence that starts
+/// with the name of the image. The variants are ordered from least to most specific.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Unverified {
     #[error("is not signed")]
@@ -26,8 +26,8 @@ pub enum Unverified {
 
 /// Finds a signature of one of the keys for one of the digests of an image.
 ///
-/// The name in a signature is not compared, as in cosign: images keep their signatures in other
-/// registries.
+/// As in cosign, the repository named in a signature is ignored, so that an image stays signed when
+/// it is copied to another registry.
 pub fn verify(
     digests: &[Digest],
     signatures: &[Signature],
@@ -35,11 +35,11 @@ pub fn verify(
 ) -> Result<Verified, Unverified> {
     let mut reason = Unverified::Unsigned;
     for signature in signatures.iter().filter(|signature| signature.message.len() <= BYTES_MAX) {
-        let approved = message::approved(&signature.message);
+        let approved = message::approved_digest(&signature.message);
         let Some(digest) = approved.filter(|digest| digests.contains(digest)) else {
             continue;
         };
-        if let Some(key) = keys.iter().find(|key| key.has_made(signature)) {
+        if let Some(key) = keys.iter().find(|key| key.has_signed(signature)) {
             return Ok(Verified { signature: signature.clone(), key: key.clone(), digest });
         }
         reason = Unverified::OtherKeys;

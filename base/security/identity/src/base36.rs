@@ -8,6 +8,7 @@ const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 pub(crate) fn encode(bytes: &[u8], width: usize) -> String {
     let mut number = bytes.to_vec();
     let mut text = vec![b'0'; width];
+    // Each long division by 36 leaves the next digit, from the right, as its remainder.
     for digit in text.iter_mut().rev() {
         let mut remainder = 0_u32;
         for byte in &mut number {
@@ -25,9 +26,7 @@ pub(crate) fn encode(bytes: &[u8], width: usize) -> String {
     String::from_utf8(text).expect("digits are ASCII")
 }
 
-/// Decodes a big-endian number. Returns `None` if it needs more than `N` bytes.
-///
-/// All characters must be valid digits.
+/// Decodes a big-endian number. `None` for an invalid digit, or if it needs more than `N` bytes.
 pub(crate) fn decode<const N: usize>(text: &str) -> Option<[u8; N]> {
     let mut number = [0_u8; N];
     for c in text.bytes() {

@@ -19,6 +19,7 @@ const ROOTS_MAX: usize = 8;
 /// Maximum size of a bundle in bytes. A joining node receives it from an unauthenticated peer.
 const BUNDLE_LEN_MAX: usize = 64 * 1024;
 
+/// The name of a bundle in error messages.
 const WHAT: &str = "the root certificate bundle";
 
 /// The trusted root CA certificates: one, or two during a root rotation.
@@ -80,8 +81,8 @@ impl RootBundle {
             let keys = bundle.certs.iter().map(|cert| key_digest(cert));
             keys.filter_map(Result::ok).collect()
         };
-        let theirs = keys(other);
-        keys(self).iter().any(|key| theirs.contains(key))
+        let other_keys = keys(other);
+        keys(self).iter().any(|key| other_keys.contains(key))
     }
 
     pub(crate) fn certs(&self) -> &[CertificateDer<'static>] {
@@ -104,7 +105,7 @@ pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// SHA-256 of the whole bundle, so that an attacker cannot add another root CA.
+/// SHA-256. Join tokens hash the whole bundle, so that an attacker cannot add another root CA.
 pub(crate) fn digest(pem: &[u8]) -> [u8; 32] {
     Sha256::digest(pem).into()
 }

@@ -1,4 +1,4 @@
-//! Parsing of X.509 certificates and signing requests. The only module that uses `x509-parser`.
+//! Parsing of X.509 certificates and signing requests.
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -17,6 +17,7 @@ use crate::{ClientIdentity, Error, NodeIdentity, PeerCertificate, Subject};
 /// Maximum size of a request in bytes of PEM. Requests from nodes have about 400.
 pub(crate) const CSR_LEN_MAX: usize = 16 * 1024;
 
+// Names of certificates in error messages.
 pub(crate) const NODE: &str = "the node certificate";
 const CLIENT: &str = "the client certificate";
 pub(crate) const ROOT: &str = "the root certificate";
@@ -47,13 +48,13 @@ pub(crate) fn parse_leaf(der: &[u8]) -> Result<Leaf, Error> {
     let refuse = |why: String| Error::Certificate { what: NODE, why };
     let cert = parse(der).map_err(refuse)?;
     let name = cert.subject();
-    let cluster_id = only(name, "O", name.iter_organization())
+    let cluster_id = single_value(name, "O", name.iter_organization())
         .and_then(|o| o.parse().map_err(|e| format!("invalid cluster ID in O: {e}")))
         .map_err(refuse)?;
-    let role = only(name, "OU", name.iter_organizational_unit())
+    let role = single_value(name, "OU", name.iter_organizational_unit())
         .and_then(|ou| role_of(ou).ok_or_else(|| format!("invalid role in OU: {ou:?}")))
         .map_err(refuse)?;
-    let node_id = only(name, "CN", name.iter_common_name())
+    let node_id = single_value(name, "CN", name.iter_common_name())
         .and_then(|cn| cn.parse().map_err(|e| format!("invalid node ID in CN: {e}")))
         .map_err(refuse)?;
     if cert.is_ca() {
@@ -86,14 +87,14 @@ fn parse_peer(der: &[u8]) -> Result<PeerCertificate, Error> {
     let refuse = |why: String| Error::Certificate { what: CLIENT, why };
     let cert = parse(der).map_err(refuse)?;
     let name = cert.subject();
-    let unit = only(name, "OU", name.iter_organizational_unit()).map_err(refuse)?;
+    let unit = single_value(name, "OU", name.iter_organizational_unit()).map_err(refuse)?;
     let Some(role) = client_role_of(unit) else {
         return Ok(PeerCertificate::Node(parse_leaf(der)?.peer()));
     };
-    let cluster_id = only(name, "O", name.iter_organization())
+    let cluster_id = single_value(name, "O", name.iter_organization())
         .and_then(|o| o.parse().map_err(|e| format!("invalid cluster ID in O: {e}")))
         .map_err(refuse)?;
-    let client_id = only(name, "CN", name.iter_common_name())
+    let client_id = single_value(name, "CN", name.iter_common_name())
         .and_then(|cn| cn.parse().map_err(|e| format!("invalid client ID in CN: {e}")))
         .map_err(refuse)?;
     if cert.is_ca() {
@@ -187,7 +188,7 @@ pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, String> {
 /// Returns the value of an attribute that must occur exactly once.
 ///
 /// With two values, the signer and the verifier could each evaluate a different one.
-fn only<'a>(
+fn single_value<'a>(
     name: &X509Name<'_>,
     attribute: &str,
     mut values: impl Iterator<Item = &'a x509_parser::x509::AttributeTypeAndValue<'a>>,

@@ -7,6 +7,7 @@ use rustls::pki_types::CertificateDer;
 use crate::certificate::{certificates, parse};
 use crate::{ClientIdentity, Error, PeerCertificate, PrivateKey, RootBundle};
 
+/// The name of the certificate in error messages.
 const WHAT: &str = "the client certificate";
 
 /// A client certificate with its key, for connections to managers.
@@ -19,6 +20,7 @@ pub struct ClientCredential {
 }
 
 impl ClientCredential {
+    /// Checks that the certificate is a client's and matches the key. Its issuer is not verified.
     pub fn new(key: PrivateKey, certificate_pem: &str, roots: RootBundle) -> Result<Self, Error> {
         let chain = certificates(WHAT, certificate_pem.as_bytes())?;
         let refuse = |why: String| Error::Certificate { what: WHAT, why };
@@ -85,8 +87,9 @@ mod tests {
         let identity = credential.identity();
         assert_eq!(identity.client_id, subject.client_id);
         assert_eq!(identity.role, subject.role);
-        let left = identity.cert_not_after.since(now);
-        assert!(left > day - Duration::from_secs(2) && left <= day, "{left:?}");
+        let remaining = identity.cert_not_after.since(now);
+        // Certificates store whole seconds, so the end is rounded down.
+        assert!(remaining > day - Duration::from_secs(2) && remaining <= day, "{remaining:?}");
         let other = PrivateKey::generate().unwrap();
         let error = ClientCredential::new(other, &cert, root.bundle().clone()).unwrap_err();
         assert!(matches!(error, Error::KeyMismatch { .. }), "{error}");

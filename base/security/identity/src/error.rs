@@ -16,6 +16,7 @@ pub enum Error {
     /// The private key cannot be read, generated or used.
     #[error("cannot {doing} the private key")]
     Key {
+        /// The verb for the message, such as `read`.
         doing: &'static str,
         #[source]
         source: rcgen::Error,

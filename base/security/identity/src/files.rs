@@ -52,10 +52,7 @@ pub enum FilesError {
     },
     /// Some of the files exist, others are missing.
     #[error("{} is missing although other files of the node's identity are there", path.display())]
-    Missing {
-        /// The missing file.
-        path: PathBuf,
-    },
+    Missing { path: PathBuf },
     /// The key file is damaged.
     #[error("cannot use {}", path.display())]
     KeyFile {
@@ -79,6 +76,7 @@ pub enum FilesError {
 #[derive(Clone, Debug)]
 pub struct NodeFiles {
     dir: PathBuf,
+    /// Held during each change of the files.
     writer: Arc<Mutex<()>>,
     /// The unlock key of the key file, once it is known.
     unlock_key: Arc<Mutex<Option<UnlockKey>>>,
@@ -92,7 +90,7 @@ impl NodeFiles {
         files::create_private_dir(&files.dir)
             .map_err(|source| io_error("create directory", &files.dir, source))?;
         files.recover()?;
-        files.tighten_key()?;
+        files.restrict_key_mode()?;
         Ok(files)
     }
 
@@ -105,14 +103,14 @@ impl NodeFiles {
 
     /// True if the key file is locked and the unlock key is not known.
     pub fn is_locked(&self) -> Result<bool, FilesError> {
-        let is_encrypted = self.stored()?.is_some_and(|file| file.is_locked());
-        Ok(is_encrypted && self.current_key().is_none())
+        let is_encrypted = self.stored_key_file()?.is_some_and(|file| file.is_locked());
+        Ok(is_encrypted && self.known_unlock_key().is_none())
     }
 
     /// Unlocks the key file.
     pub fn unlock(&self, key: &UnlockKey) -> Result<(), FilesError> {
         let _writer = self.writer.lock();
-        let stored = self.stored()?;
+        let stored = self.stored_key_file()?;
         let opened = stored.map_or(Err(KeyFileError::NotLocked), |file| file.unlock(key));
         opened.map_err(|source| self.bad_key_file(source))?;
         *self.unlock_key.lock() = Some(key.clone());
@@ -142,10 +140,9 @@ impl NodeFiles {
             let chain = certificates("the node certificate", &chain)?;
             Ok::<_, Error>(parse_leaf(&chain[0])?.subject)
         };
-        subject().map(Some).map_err(|source| self.unusable(source))
+        subject().map(Some).map_err(|source| self.invalid_identity(source))
     }
 
-    /// Path of the directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -155,16 +152,16 @@ impl NodeFiles {
         let Some(key) = self.key_file()? else {
             return Ok(None);
         };
-        let need = |name| {
+        let read_required = |name| {
             self.read(name)?.ok_or_else(|| FilesError::Missing { path: self.dir.join(name) })
         };
-        let chain = need(NODE_CERT)?;
-        let roots = need(ROOT_CERT)?;
+        let chain = read_required(NODE_CERT)?;
+        let roots = read_required(ROOT_CERT)?;
         let identity = || {
             let key = PrivateKey::from_pem(&key.key_pem())?;
             Identity::new(key, &String::from_utf8_lossy(&chain), RootBundle::from_pem(&**roots)?)
         };
-        identity().map(Some).map_err(|source| self.unusable(source))
+        identity().map(Some).map_err(|source| self.invalid_identity(source))
     }
 
     /// Replaces the identity. The headers of the key file are preserved.
@@ -176,6 +173,7 @@ impl NodeFiles {
         for step in self.plan_save(identity)? {
             self.run(&step)?;
         }
+        // The key file of a worker was written without a lock.
         if identity.role() == NodeRole::Worker {
             *self.unlock_key.lock() = None;
         }
@@ -188,7 +186,7 @@ impl NodeFiles {
     /// # Errors
     /// The file cannot be read, is damaged, or is locked and the unlock key is not known.
     pub fn key_file(&self) -> Result<Option<KeyFile>, FilesError> {
-        let Some(file) = self.stored()? else {
+        let Some(file) = self.stored_key_file()? else {
             return Ok(None);
         };
         if !file.is_locked() {
@@ -202,7 +200,7 @@ impl NodeFiles {
     }
 
     /// The key file as stored on disk.
-    fn stored(&self) -> Result<Option<KeyFile>, FilesError> {
+    fn stored_key_file(&self) -> Result<Option<KeyFile>, FilesError> {
         let Some(bytes) = self.read(NODE_KEY)? else {
             return Ok(None);
         };
@@ -218,18 +216,18 @@ impl NodeFiles {
         change: impl FnOnce(&mut KeyFile) -> Result<(), KeyFileError>,
     ) -> Result<(), FilesError> {
         let _writer = self.writer.lock();
-        self.rewrite(self.current_key().as_ref(), change)
+        self.rewrite(self.known_unlock_key().as_ref(), change)
     }
 
     /// Replaces the key file with a changed version. The caller must hold the writer lock.
     fn rewrite(
         &self,
-        lock: Option<&UnlockKey>,
+        unlock_key: Option<&UnlockKey>,
         change: impl FnOnce(&mut KeyFile) -> Result<(), KeyFileError>,
     ) -> Result<(), FilesError> {
-        let mut file = self.need_key_file()?;
+        let mut file = self.require_key_file()?;
         change(&mut file).map_err(|source| self.bad_key_file(source))?;
-        for step in self.plan_key(&file, lock)? {
+        for step in self.plan_key_file(&file, unlock_key)? {
             self.run(&step)?;
         }
         Ok(())
@@ -248,9 +246,9 @@ impl NodeFiles {
 
     fn plan_save(&self, identity: &Identity) -> Result<Vec<Step>, FilesError> {
         let key_pem = identity.key().to_pem();
-        let before = self.key_file()?;
-        let is_new_key = before.as_ref().is_none_or(|before| before.key_pem() != key_pem);
-        let mut key = match before {
+        let old_file = self.key_file()?;
+        let is_new_key = old_file.as_ref().is_none_or(|old| old.key_pem() != key_pem);
+        let mut key = match old_file {
             Some(mut key) => key.set_key_pem(&key_pem).map(|()| key),
             None => KeyFile::parse(&key_pem),
         }
@@ -258,11 +256,11 @@ impl NodeFiles {
         if is_new_key {
             key.set_wants_renewal(false);
         }
-        let mut lock = self.current_key();
-        if lock.is_some() && identity.role() == NodeRole::Worker {
+        let mut unlock_key = self.known_unlock_key();
+        if unlock_key.is_some() && identity.role() == NodeRole::Worker {
             // Only managers use autolock. A worker must start without an operator.
             key.set_kek_version(0);
-            lock = None;
+            unlock_key = None;
         }
         let roots = identity.roots().pem();
         let chain = identity.chain_pem().as_bytes();
@@ -273,16 +271,20 @@ impl NodeFiles {
         steps.push(Step::SyncDir);
         steps.extend(step::replace(NODE_CERT, NODE_CERT_STAGED, CERT_MODE, chain));
         steps.push(Step::SyncDir);
-        steps.extend(self.plan_key(&key, lock.as_ref())?);
+        steps.extend(self.plan_key_file(&key, unlock_key.as_ref())?);
         steps.extend(put_in_place(ROOT_CERT_STAGED, ROOT_CERT));
         steps.extend(put_in_place(NODE_CERT_STAGED, NODE_CERT));
         Ok(steps)
     }
 
-    /// Replaces the key file, encrypted with `lock`.
-    fn plan_key(&self, key: &KeyFile, lock: Option<&UnlockKey>) -> Result<Vec<Step>, FilesError> {
-        let text = match lock {
-            Some(lock) => key.lock(lock).map(|locked| locked.to_text()),
+    /// The steps that replace the key file. It is encrypted if there is an unlock key.
+    fn plan_key_file(
+        &self,
+        key: &KeyFile,
+        unlock_key: Option<&UnlockKey>,
+    ) -> Result<Vec<Step>, FilesError> {
+        let text = match unlock_key {
+            Some(unlock_key) => key.lock(unlock_key).map(|locked| locked.to_text()),
             None => Ok(key.to_text()),
         }
         .map_err(|source| self.bad_key_file(source))?;
@@ -294,7 +296,7 @@ impl NodeFiles {
     /// The remaining steps of an interrupted change.
     fn plan_recovery(&self) -> Result<Vec<Step>, FilesError> {
         let mut steps: Vec<_> = [ROOT_CERT, NODE_CERT, NODE_KEY]
-            .map(|name| Step::Remove { name: step::tmp_of(name) })
+            .map(|name| Step::Remove { name: step::tmp_name(name) })
             .into();
         if self.is_locked()? {
             return Ok(steps);
@@ -311,8 +313,8 @@ impl NodeFiles {
             }
             steps.extend(put_in_place(NODE_CERT_STAGED, NODE_CERT));
         } else {
-            // The node certificate is removed first. Root CA certificates without one have no
-            // effect and are removed at the next start.
+            // The staged node certificate is removed first. If a crash follows, the staged root CA
+            // certificates alone have no effect, and the next start removes them.
             steps.extend([
                 Step::Remove { name: NODE_CERT_STAGED.to_owned() },
                 Step::SyncDir,
@@ -333,12 +335,12 @@ impl NodeFiles {
             let key = PrivateKey::from_pem(&key.key_pem())?;
             Ok::<_, Error>(leaf.public_key_bits == key.public_key_bits())
         };
-        belongs().map_err(|source| self.unusable(source))
+        belongs().map_err(|source| self.invalid_identity(source))
     }
 
     /// Restricts the key file to its owner. It can have a wider mode, for example after a manual
     /// copy.
-    fn tighten_key(&self) -> Result<(), FilesError> {
+    fn restrict_key_mode(&self) -> Result<(), FilesError> {
         let path = self.dir.join(NODE_KEY);
         match step::tighten(&path, KEY_MODE) {
             Ok(true) => {
@@ -364,11 +366,11 @@ impl NodeFiles {
             .map_err(|source| io_error(step.doing(), &self.dir.join(step.name()), source))
     }
 
-    fn need_key_file(&self) -> Result<KeyFile, FilesError> {
+    fn require_key_file(&self) -> Result<KeyFile, FilesError> {
         self.key_file()?.ok_or_else(|| FilesError::Missing { path: self.dir.join(NODE_KEY) })
     }
 
-    fn current_key(&self) -> Option<UnlockKey> {
+    fn known_unlock_key(&self) -> Option<UnlockKey> {
         self.unlock_key.lock().clone()
     }
 
@@ -376,7 +378,7 @@ impl NodeFiles {
         FilesError::KeyFile { path: self.dir.join(NODE_KEY), source }
     }
 
-    fn unusable(&self, source: Error) -> FilesError {
+    fn invalid_identity(&self, source: Error) -> FilesError {
         FilesError::Identity { dir: self.dir.clone(), source }
     }
 }

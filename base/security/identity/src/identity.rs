@@ -13,7 +13,7 @@ use crate::{
     BACKDATE, Error, Issuer, NodeIdentity, PrivateKey, RootBundle, Subject, crypto_provider,
 };
 
-/// Maximum length of a certificate chain: leaf, cross-signed intermediate, and reserve.
+/// Maximum length of a chain: the leaf, a cross-signed root CA, and two more intermediate CAs.
 pub(crate) const CHAIN_LEN_MAX: usize = 4;
 
 /// A matching set of key, certificate chain and root CAs. Cheap to clone.
@@ -69,12 +69,10 @@ impl Identity {
         Self::from_parts(Arc::clone(&self.key), chain_pem, roots)
     }
 
-    /// Subject of the certificate.
     pub fn subject(&self) -> Subject {
         self.leaf.subject
     }
 
-    /// ID of the cluster.
     pub fn cluster_id(&self) -> ClusterId {
         self.leaf.subject.cluster_id
     }
@@ -84,7 +82,6 @@ impl Identity {
         self.leaf.subject.role
     }
 
-    /// ID of this node.
     pub fn node_id(&self) -> NodeId {
         self.leaf.subject.node_id
     }
@@ -104,7 +101,6 @@ impl Identity {
         self.leaf.not_after
     }
 
-    /// True if the certificate has expired.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         now >= self.leaf.not_after
     }
@@ -113,14 +109,14 @@ impl Identity {
     /// lifetime counts from the time of issue, which is [`BACKDATE`] after the start of the
     /// validity period.
     ///
-    /// `random` is a random number. It prevents that nodes that joined together also renew
-    /// together.
+    /// `random` spreads the times, so that nodes that joined together do not renew together.
     pub fn renew_at(&self, random: u32) -> Timestamp {
         let backdated = self.leaf.not_before.plus(BACKDATE);
+        // A certificate of an external CA can be valid for less than `BACKDATE`.
         let issued = if backdated < self.leaf.not_after { backdated } else { self.leaf.not_before };
-        let life = self.leaf.not_after.since(issued);
+        let lifetime = self.leaf.not_after.since(issued);
         let share = 0.5 + 0.3 * (f64::from(random) / f64::from(u32::MAX));
-        issued.plus(life.mul_f64(share))
+        issued.plus(lifetime.mul_f64(share))
     }
 
     /// The trusted root CA and the certificate issuer, as reported to the managers.
@@ -155,7 +151,8 @@ impl Identity {
     }
 }
 
-/// Verifies the signatures of the chain, using the last second of its validity as the current time.
+/// Verifies that a root CA has issued the chain. The check runs as of the last second of the leaf's
+/// validity, so that an expired certificate passes.
 pub(crate) fn check_issuer(
     chain: &[CertificateDer<'static>],
     leaf: &Leaf,

@@ -33,15 +33,16 @@ impl Issuer {
         let trusted: Vec<_> = roots.certs().iter().filter_map(|cert| parse(cert).ok()).collect();
         let intermediates: Vec<_> =
             chain.get(1..)?.iter().filter_map(|cert| parse(cert).ok()).collect();
-        let mut below = parse(chain.first()?).ok()?;
+        let mut current_cert = parse(chain.first()?).ok()?;
+        // Walks from the leaf toward the root. The bound ends cycles in the chain.
         for _ in 0..=intermediates.len() {
-            let mut all = trusted.iter().chain(&intermediates);
-            let issuer = all.find(|candidate| has_signed(candidate, &below))?;
-            let identified = Self::new(issuer);
-            if trusted.iter().any(|root| Self::new(root) == identified) {
-                return Some(identified);
+            let mut candidates = trusted.iter().chain(&intermediates);
+            let issuer = candidates.find(|candidate| has_signed(candidate, &current_cert))?;
+            let issuer_id = Self::new(issuer);
+            if trusted.iter().any(|root| Self::new(root) == issuer_id) {
+                return Some(issuer_id);
             }
-            below = issuer.clone();
+            current_cert = issuer.clone();
         }
         None
     }

@@ -48,6 +48,7 @@ impl PrivateKey {
             PLAIN_KEY_TAG => Self::from_der(&der),
             ENCRYPTED_KEY_TAG => Err(Error::KeyEncrypted),
             EC_KEY_TAG | RSA_KEY_TAG if is_encrypted => Err(Error::KeyEncrypted),
+            // The curve is not parsed from the key; both supported ones are tried.
             EC_KEY_TAG => Self::from_bare_der(&der, EC_KEY, AnyRef::from(&P256))
                 .or_else(|_| Self::from_bare_der(&der, EC_KEY, AnyRef::from(&P384))),
             RSA_KEY_TAG => Self::from_bare_der(&der, RSA_KEY, AnyRef::NULL),

@@ -9,12 +9,13 @@ use zeroize::{Zeroize, Zeroizing};
 
 use crate::key::{ENCRYPTED_KEY_TAG, PLAIN_KEY_TAG};
 
+// Names of the headers. The accessors of `KeyFile` describe their meaning.
 const RAFT_DEK: &str = "raft-dek";
 const RAFT_DEK_PENDING: &str = "raft-dek-pending";
 const KEK_VERSION: &str = "kek-version";
 const DATA_KEY_EPOCH: &str = "raft-dek-epoch";
-const DATA_KEY_MADE: &str = "raft-dek-made";
-const RENEW: &str = "renew-key";
+const DATA_KEY_CREATED: &str = "raft-dek-made";
+const WANTS_RENEWAL: &str = "renew-key";
 
 mod lock;
 
@@ -29,16 +30,10 @@ pub enum KeyFileError {
     NotAKey(String),
     /// A data key is damaged.
     #[error("its header {header} is not a valid 32-byte key")]
-    DataKey {
-        /// Name of the header.
-        header: &'static str,
-    },
+    DataKey { header: &'static str },
     /// A number is damaged.
     #[error("its header {header} is not a valid number")]
-    Number {
-        /// Name of the header.
-        header: &'static str,
-    },
+    Number { header: &'static str },
     /// The file is locked, and the unlock key is not known.
     #[error("it is locked")]
     Locked,
@@ -67,7 +62,6 @@ pub enum KeyFileError {
 pub struct DataKey(Zeroizing<[u8; 32]>);
 
 impl DataKey {
-    /// Creates a key from existing bytes.
     #[must_use]
     pub fn new(bytes: [u8; 32]) -> Self {
         Self(Zeroizing::new(bytes))
@@ -79,7 +73,6 @@ impl DataKey {
         Ok(key)
     }
 
-    /// The bytes of the key.
     pub fn bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -134,7 +127,6 @@ impl KeyFile {
         Ok(())
     }
 
-    /// Value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).map(|value| value.as_str())
     }
@@ -159,56 +151,56 @@ impl KeyFile {
         self.set_data_key(RAFT_DEK_PENDING, key);
     }
 
-    /// Version of the unlock key (KEK) that this file has applied, including its removal; 0 before
-    /// the first.
+    /// Version of the last change of the unlock key (KEK) that was applied to this file. Removing
+    /// the lock is such a change too. 0 if there was none.
     pub fn kek_version(&self) -> Result<u64, KeyFileError> {
-        self.number(KEK_VERSION)
+        self.number_header(KEK_VERSION)
     }
 
     /// Sets the version of the unlock key.
     pub fn set_kek_version(&mut self, version: u64) {
-        self.put(KEK_VERSION, Some(Zeroizing::new(version.to_string())));
+        self.set_header(KEK_VERSION, Some(Zeroizing::new(version.to_string())));
     }
 
     /// The last data key rotation that was applied; 0 if there was none.
     pub fn data_key_epoch(&self) -> Result<u64, KeyFileError> {
-        self.number(DATA_KEY_EPOCH)
+        self.number_header(DATA_KEY_EPOCH)
     }
 
     /// Records that a data key rotation was applied.
     pub fn set_data_key_epoch(&mut self, epoch: u64) {
-        self.put(DATA_KEY_EPOCH, Some(Zeroizing::new(epoch.to_string())));
+        self.set_header(DATA_KEY_EPOCH, Some(Zeroizing::new(epoch.to_string())));
     }
 
     /// Creation time of the Raft log's encryption key in seconds since the epoch; 0 if unknown.
     pub fn data_key_made(&self) -> Result<u64, KeyFileError> {
-        self.number(DATA_KEY_MADE)
+        self.number_header(DATA_KEY_CREATED)
     }
 
     /// Records the creation time of the Raft log's encryption key.
     pub fn set_data_key_made(&mut self, seconds: u64) {
-        self.put(DATA_KEY_MADE, Some(Zeroizing::new(seconds.to_string())));
+        self.set_header(DATA_KEY_CREATED, Some(Zeroizing::new(seconds.to_string())));
     }
 
     /// True if the private key should be replaced soon, because it was stored unencrypted or
-    /// encrypted with a previous unlock key. Setting a new private key clears this flag.
+    /// encrypted with a previous unlock key. `NodeFiles::save` clears the flag for a new key.
     pub fn wants_renewal(&self) -> bool {
-        self.header(RENEW).is_some()
+        self.header(WANTS_RENEWAL).is_some()
     }
 
     /// Sets whether the private key should be replaced.
     pub fn set_wants_renewal(&mut self, wanted: bool) {
-        self.put(RENEW, wanted.then(|| Zeroizing::new("yes".to_owned())));
+        self.set_header(WANTS_RENEWAL, wanted.then(|| Zeroizing::new("yes".to_owned())));
     }
 
-    /// Removes all data of the Raft log when a manager becomes a worker.
+    /// Removes the headers about the Raft log's keys, for a manager that becomes a worker.
     pub fn forget_log(&mut self) {
-        for header in [RAFT_DEK, RAFT_DEK_PENDING, DATA_KEY_EPOCH, DATA_KEY_MADE] {
+        for header in [RAFT_DEK, RAFT_DEK_PENDING, DATA_KEY_EPOCH, DATA_KEY_CREATED] {
             self.headers.remove(header);
         }
     }
 
-    fn put(&mut self, header: &'static str, value: Option<Zeroizing<String>>) {
+    fn set_header(&mut self, header: &'static str, value: Option<Zeroizing<String>>) {
         match value {
             Some(value) => {
                 self.headers.insert(header.to_owned(), value);
@@ -219,7 +211,7 @@ impl KeyFile {
         }
     }
 
-    fn number(&self, header: &'static str) -> Result<u64, KeyFileError> {
+    fn number_header(&self, header: &'static str) -> Result<u64, KeyFileError> {
         self.header(header)
             .map_or(Ok(0), |text| text.parse().map_err(|_| KeyFileError::Number { header }))
     }
@@ -237,7 +229,7 @@ impl KeyFile {
 
     fn set_data_key(&mut self, header: &'static str, key: Option<&DataKey>) {
         let text = key.map(|key| Zeroizing::new(STANDARD.encode(key.bytes())));
-        self.put(header, text);
+        self.set_header(header, text);
     }
 }
 

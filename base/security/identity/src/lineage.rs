@@ -20,6 +20,7 @@ use crate::{Error, RootBundle};
 /// Maximum number of certificates to follow, because they come from an unauthenticated peer.
 pub const LINEAGE_MAX: usize = 16;
 
+/// The name of a lineage in error messages.
 const WHAT: &str = "the lineage of the root";
 
 impl RootBundle {
@@ -32,24 +33,24 @@ impl RootBundle {
         offered: RootBundle,
         now: Timestamp,
     ) -> Result<RootBundle, Error> {
-        let steps = steps(lineage, now)?;
+        let links = valid_links(lineage, now)?;
         let mut trusted: Vec<X509Certificate<'_>> =
-            self.certs().iter().map(read).collect::<Result<_, _>>()?;
-        let mut left: Vec<X509Certificate<'_>> =
-            steps.iter().map(read).collect::<Result<_, _>>()?;
+            self.certs().iter().map(parse_root).collect::<Result<_, _>>()?;
+        let mut unreached: Vec<X509Certificate<'_>> =
+            links.iter().map(parse_root).collect::<Result<_, _>>()?;
         // Each iteration follows the certificates that are signed by a key known so far.
         loop {
-            let (known, rest): (Vec<_>, Vec<_>) = left
+            let (reached, rest): (Vec<_>, Vec<_>) = unreached
                 .into_iter()
-                .partition(|step| trusted.iter().any(|root| has_signed(root, step)));
-            left = rest;
-            if known.is_empty() {
+                .partition(|link| trusted.iter().any(|root| has_signed(root, link)));
+            unreached = rest;
+            if reached.is_empty() {
                 break;
             }
-            trusted.extend(known);
+            trusted.extend(reached);
         }
         for root in offered.certs() {
-            let root = read(root)?;
+            let root = parse_root(root)?;
             let is_known = trusted.iter().any(|known| {
                 known.subject().as_raw() == root.subject().as_raw()
                     && known.public_key().raw == root.public_key().raw
@@ -65,22 +66,22 @@ impl RootBundle {
     }
 }
 
-fn read<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> {
+fn parse_root<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> {
     parse(der).map_err(|why| Error::Certificate { what: ROOT, why })
 }
 
 /// The certificates that can be followed: unexpired CA certificates.
-fn steps(lineage: &[String], now: Timestamp) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let mut steps = vec![];
+fn valid_links(lineage: &[String], now: Timestamp) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let mut links = vec![];
     for pem in lineage {
-        steps.extend(certificates(WHAT, pem.as_bytes())?);
-        if steps.len() > LINEAGE_MAX {
+        links.extend(certificates(WHAT, pem.as_bytes())?);
+        if links.len() > LINEAGE_MAX {
             return Err(Error::Certificate {
                 what: WHAT,
                 why: format!("it contains more than {LINEAGE_MAX} certificates"),
             });
         }
     }
-    steps.retain(|step| parse_authority(step).is_ok_and(|step| now < step.not_after));
-    Ok(steps)
+    links.retain(|link| parse_authority(link).is_ok_and(|link| now < link.not_after));
+    Ok(links)
 }

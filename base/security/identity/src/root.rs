@@ -24,11 +24,11 @@ pub use server::ServerCredential;
 /// Validity period of a root CA: 20 years of 365 days, as in SwarmKit (`RootCAExpiration`).
 pub const ROOT_VALIDITY: Duration = Duration::from_secs(630_720_000);
 /// Default validity period of node certificates: 90 days, as in Swarm.
-pub const NODE_VALIDITY_DEFAULT: Duration = Duration::from_secs(2160 * 3600);
-/// Minimum validity period. The default is used below it, as in SwarmKit (`MinNodeCertExpiration`).
+pub const NODE_VALIDITY_DEFAULT: Duration = Duration::from_secs(90 * 24 * 3600);
+/// Minimum validity period. A shorter request gets the default, as in SwarmKit.
 pub const NODE_VALIDITY_MIN: Duration = Duration::from_secs(3600);
-/// Start of the validity period before the time of issue, for peers whose clocks are slow (SwarmKit
-/// `CertBackdate`).
+/// How long before its issue a certificate becomes valid, so that peers whose clocks are slow
+/// accept it (SwarmKit's `CertBackdate`).
 pub const BACKDATE: Duration = Duration::from_secs(3600);
 
 /// The effective validity period for a requested one. `min` is [`NODE_VALIDITY_MIN`], except in
@@ -150,17 +150,17 @@ fn node_params(subject: &Subject) -> Result<CertificateParams, Error> {
     Ok(params)
 }
 
-/// From an hour ago until `now + validity`, but not beyond `latest`.
+/// From [`BACKDATE`] before `now` until `now + validity`, but not beyond `latest`; whole seconds.
 fn validity_period(
     now: Timestamp,
     validity: Duration,
     latest: Timestamp,
 ) -> (OffsetDateTime, OffsetDateTime) {
-    let since_epoch = |at: Timestamp| {
+    let to_date_time = |at: Timestamp| {
         OffsetDateTime::UNIX_EPOCH + Duration::from_secs(Duration::from_nanos(at.0).as_secs())
     };
     let begin = Timestamp(now.0.saturating_sub(Timestamp::default().plus(BACKDATE).0));
-    (since_epoch(begin), since_epoch(now.plus(validity).min(latest)))
+    (to_date_time(begin), to_date_time(now.plus(validity).min(latest)))
 }
 
 /// 128 random bits, so that no two certificates of an issuer have the same serial number.

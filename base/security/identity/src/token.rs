@@ -18,10 +18,9 @@ const SECRET_LEN: usize = 25;
 /// Length of a token in characters.
 const TOKEN_LEN: usize = PREFIX.len() + 1 + VERSION.len() + 1 + DIGEST_LEN + 1 + SECRET_LEN;
 
-/// The reason why a join token is invalid. Messages never contain the secret.
+/// The reason why a join token is invalid. Lengths count characters. Messages omit the secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The text is empty.
     #[error("not a valid join token: the text is empty")]
     Empty,
     /// The text is an unlock key.
@@ -29,10 +28,8 @@ pub enum TokenError {
         "not a valid join token: this is an unlock key, join tokens start with {PREFIX}-{VERSION}-"
     )]
     UnlockKey,
-    /// The prefix is wrong.
     #[error("not a valid join token: it does not start with {PREFIX}-{VERSION}-")]
     WrongPrefix,
-    /// The version is not supported.
     #[error("not a valid join token: version {0:?} is not supported, only version {VERSION} is")]
     UnsupportedVersion(String),
     /// A character is not a valid base 36 digit.
@@ -44,24 +41,16 @@ pub enum TokenError {
     },
     /// Characters are missing at the end.
     #[error("not a valid join token: it is incomplete, {found} of {TOKEN_LEN} characters")]
-    Truncated {
-        /// Actual length in characters.
-        found: usize,
-    },
+    Truncated { found: usize },
     /// There are additional characters at the end.
     #[error("not a valid join token: it is too long, {found} instead of {TOKEN_LEN} characters")]
-    TooLong {
-        /// Actual length in characters.
-        found: usize,
-    },
+    TooLong { found: usize },
     /// A part has the wrong length.
     #[error("not a valid join token: its {part} has {found} characters instead of {expected}")]
     PartLength {
         /// `digest` or `secret`.
         part: &'static str,
-        /// Actual length in characters.
         found: usize,
-        /// Expected length in characters.
         expected: usize,
     },
     /// A number exceeds its range.
@@ -152,20 +141,21 @@ fn split(text: &str) -> Result<(&str, &str), TokenError> {
     }
     let version = parts.next().unwrap_or_default();
     let Some(body) = parts.next() else {
-        let cut_off = VERSION.starts_with(version);
-        return Err(if cut_off { TokenError::Truncated { found } } else { unsupported(version) });
+        let is_cut = VERSION.starts_with(version);
+        return Err(if is_cut { TokenError::Truncated { found } } else { unsupported(version) });
     };
     if version != VERSION {
         return Err(unsupported(version));
     }
-    let body_at = TOKEN_LEN - DIGEST_LEN - 1 - SECRET_LEN;
-    let bad = |c: char| !base36::is_digit(c) && c != '-';
-    if let Some((index, c)) = body.chars().enumerate().find(|(_, c)| bad(*c)) {
-        return Err(TokenError::BadCharacter { at: body_at + index + 1, found: c });
+    // The body is `<digest>-<secret>`. Positions in errors count from 1.
+    let body_offset = TOKEN_LEN - DIGEST_LEN - 1 - SECRET_LEN;
+    let is_invalid = |c: char| !base36::is_digit(c) && c != '-';
+    if let Some((index, c)) = body.chars().enumerate().find(|(_, c)| is_invalid(*c)) {
+        return Err(TokenError::BadCharacter { at: body_offset + index + 1, found: c });
     }
     let Some((digest, secret)) = body.split_once('-') else {
-        let cut_off = body.len() <= DIGEST_LEN;
-        return Err(if cut_off {
+        let is_cut = body.len() <= DIGEST_LEN;
+        return Err(if is_cut {
             TokenError::Truncated { found }
         } else {
             TokenError::PartLength { part: "digest", found: body.len(), expected: DIGEST_LEN }
@@ -176,7 +166,7 @@ fn split(text: &str) -> Result<(&str, &str), TokenError> {
         return Err(TokenError::PartLength { part: "digest", found, expected: DIGEST_LEN });
     }
     if let Some(index) = secret.find('-') {
-        let at = body_at + DIGEST_LEN + 1 + index + 1;
+        let at = body_offset + DIGEST_LEN + 1 + index + 1;
         return Err(TokenError::BadCharacter { at, found: '-' });
     }
     match secret.len() {

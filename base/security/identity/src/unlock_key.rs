@@ -35,9 +35,9 @@ impl UnlockKey {
 
     /// The text of the key.
     pub fn reveal(&self) -> Zeroizing<String> {
-        let mut digits = STANDARD_NO_PAD.encode(self.0.as_slice());
-        let text = Zeroizing::new(format!("{PREFIX}{digits}"));
-        digits.zeroize();
+        let mut encoded = STANDARD_NO_PAD.encode(self.0.as_slice());
+        let text = Zeroizing::new(format!("{PREFIX}{encoded}"));
+        encoded.zeroize();
         text
     }
 
@@ -50,8 +50,8 @@ impl FromStr for UnlockKey {
     type Err = UnlockKeyError;
 
     fn from_str(text: &str) -> Result<Self, UnlockKeyError> {
-        let digits = text.trim().strip_prefix(PREFIX).ok_or(UnlockKeyError)?;
-        let bytes = STANDARD_NO_PAD.decode(digits).map_err(|_| UnlockKeyError)?;
+        let encoded = text.trim().strip_prefix(PREFIX).ok_or(UnlockKeyError)?;
+        let bytes = STANDARD_NO_PAD.decode(encoded).map_err(|_| UnlockKeyError)?;
         let bytes = Zeroizing::new(bytes);
         let key = bytes.as_slice().try_into().map_err(|_| UnlockKeyError)?;
         Ok(Self(Zeroizing::new(key)))
@@ -101,7 +101,8 @@ mod tests {
             &format!("{}=", *key),
         ] {
             let error = text.parse::<UnlockKey>().unwrap_err().to_string();
-            assert!(text.is_empty() || !error.contains(text) || text.len() < 10, "{error}");
+            // The message itself names the prefix.
+            assert!(PREFIX.starts_with(text) || !error.contains(text), "{error}");
         }
     }
 }

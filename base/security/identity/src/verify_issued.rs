@@ -31,19 +31,18 @@ pub fn check_issued(
     }
     let cert = parse(&chain[0]).map_err(refuse)?;
     let names = cert.subject_alternative_name().map_err(|error| refuse(error.to_string()))?;
-    let has = |wanted: &str| {
+    let has_dns_name = |wanted: &str| {
         names.as_ref().is_some_and(|names| {
             let mut names = names.value.general_names.iter();
             names.any(|name| matches!(name, GeneralName::DNSName(name) if *name == wanted))
         })
     };
-    if !has(organizational_unit(subject.role)) {
+    if !has_dns_name(organizational_unit(subject.role)) {
         let unit = organizational_unit(subject.role);
         return Err(refuse(format!("it does not contain the name {unit:?}")));
     }
-    // A worker certificate that also contains the manager name would be accepted as a manager
-    // certificate.
-    if subject.role == NodeRole::Worker && has(organizational_unit(NodeRole::Manager)) {
+    // TLS clients recognize a manager by this DNS name, so a worker with it could pose as one.
+    if subject.role == NodeRole::Worker && has_dns_name(organizational_unit(NodeRole::Manager)) {
         return Err(refuse("it contains the manager name".to_owned()));
     }
     check_issuer(&chain, &leaf, roots).map_err(Error::Untrusted)

@@ -50,6 +50,7 @@ pub enum Error {
     NewerFormat {
         /// Format of the file.
         found: u8,
+        /// Newest format that this release reads.
         known: u8,
     },
     /// The key does not decrypt the file.
@@ -115,13 +116,13 @@ fn encrypt_content(header: &Header, keys: &header::Keys, content: &[u8]) -> Resu
         keys.cipher.as_slice().into(),
         header.nonce.as_slice().into(),
     );
-    let chunks = content.len().div_ceil(CHUNK_BYTES).max(1);
-    let mut file = Vec::with_capacity(encoded.len() + content.len() + chunks * TAG_BYTES);
+    let chunk_count = content.len().div_ceil(CHUNK_BYTES).max(1);
+    let mut file = Vec::with_capacity(encoded.len() + content.len() + chunk_count * TAG_BYTES);
     file.extend_from_slice(&encoded);
     let payload = |msg| Payload { msg, aad: &encoded };
     let too_large = |_| Error::Key("the content is too large".to_owned());
-    let (rest, last) = content.split_at((chunks - 1) * CHUNK_BYTES);
-    for chunk in rest.chunks(CHUNK_BYTES) {
+    let (full_chunks, last) = content.split_at((chunk_count - 1) * CHUNK_BYTES);
+    for chunk in full_chunks.chunks(CHUNK_BYTES) {
         let chunk = cipher.encrypt_next(payload(chunk));
         file.extend(chunk.map_err(too_large)?);
     }
@@ -159,10 +160,10 @@ pub fn open<R: Read>(mut file: R, secret: &[u8]) -> Result<Opened<R>, Error> {
         return Err(too_large());
     }
     let size = usize::try_from(header.content_bytes).map_err(|_| too_large())?;
-    let chunks = size.div_ceil(CHUNK_BYTES).max(1);
-    let encrypted_bytes = size + chunks * TAG_BYTES;
+    let chunk_count = size.div_ceil(CHUNK_BYTES).max(1);
+    let encrypted_bytes = size + chunk_count * TAG_BYTES;
     let mut encrypted = Vec::new();
-    // One more byte detects additional data.
+    // Without images, the file must end here. Reading one more byte detects trailing data.
     let limit = encrypted_bytes as u64 + u64::from(!header.has_images);
     file.by_ref().take(limit).read_to_end(&mut encrypted)?;
     if encrypted.len() < encrypted_bytes {
@@ -181,8 +182,8 @@ pub fn open<R: Read>(mut file: R, secret: &[u8]) -> Result<Opened<R>, Error> {
     let payload = |msg| Payload { msg, aad: &encoded };
     let damaged = |_| Error::Damaged("decryption failed");
     let mut content = Zeroizing::new(Vec::with_capacity(size));
-    let (rest, last) = encrypted.split_at((chunks - 1) * (CHUNK_BYTES + TAG_BYTES));
-    for chunk in rest.chunks(CHUNK_BYTES + TAG_BYTES) {
+    let (full_chunks, last) = encrypted.split_at((chunk_count - 1) * (CHUNK_BYTES + TAG_BYTES));
+    for chunk in full_chunks.chunks(CHUNK_BYTES + TAG_BYTES) {
         let chunk = cipher.decrypt_next(payload(chunk)).map_err(damaged)?;
         content.extend_from_slice(&Zeroizing::new(chunk));
     }
@@ -197,6 +198,8 @@ mod tests {
     use super::header::Cost;
     use super::*;
 
+    /// Position of the format version, after the magic.
+    const FORMAT_AT: usize = 8;
     const FAST: Cost = Cost { memory_kib: 8, passes: 1 };
 
     fn encrypted(content: &[u8]) -> Vec<u8> {
@@ -208,6 +211,7 @@ mod tests {
         for size in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES] {
             let content: Vec<u8> = (0..size).map(|i| u8::try_from(i % 251).unwrap()).collect();
             let file = encrypted(&content);
+            // The plaintext does not appear in the file.
             assert!(size < 20 || !file.windows(20).any(|window| window == &content[..20]));
             let (header, decrypted) = decrypt(&*file, b"secret").unwrap();
             assert_eq!(*decrypted, content, "{size}");
@@ -241,24 +245,25 @@ mod tests {
         let wrong = decrypt(&*file, b"other").unwrap_err();
         assert!(matches!(wrong, Error::WrongKey), "{wrong}");
 
-        let chunk = header_bytes + CHUNK_BYTES + TAG_BYTES;
-        let positions = (0..header_bytes).chain([header_bytes, chunk - 1, chunk, file.len() - 1]);
+        let chunk_end = header_bytes + CHUNK_BYTES + TAG_BYTES;
+        let positions =
+            (0..header_bytes).chain([header_bytes, chunk_end - 1, chunk_end, file.len() - 1]);
         for position in positions {
             let mut damaged = file.clone();
             damaged[position] ^= 1;
             let error = decrypt(&*damaged, b"secret").unwrap_err();
             let is_expected = match position {
-                0..8 => matches!(error, Error::NotBackup),
-                8 => matches!(error, Error::NewerFormat { .. } | Error::Damaged(_)),
+                0..FORMAT_AT => matches!(error, Error::NotBackup),
+                FORMAT_AT => matches!(error, Error::NewerFormat { .. } | Error::Damaged(_)),
                 _ => matches!(error, Error::Damaged(_)),
             };
             assert!(is_expected, "byte {position}: {error}");
         }
-        for length in [0, 7] {
+        for length in [0, FORMAT_AT - 1] {
             let error = decrypt(&file[..length], b"secret").unwrap_err();
             assert!(matches!(error, Error::NotBackup), "{length}: {error}");
         }
-        for length in [8, 50, header_bytes, header_bytes + 5, chunk, file.len() - 1] {
+        for length in [FORMAT_AT, 50, header_bytes, header_bytes + 5, chunk_end, file.len() - 1] {
             let error = decrypt(&file[..length], b"secret").unwrap_err();
             assert!(matches!(error, Error::Truncated { .. }), "{length}: {error}");
         }
@@ -297,12 +302,13 @@ mod tests {
     fn damaged_images_are_detected() {
         let file = with_images(&vec![7; CHUNK_BYTES + 10]);
         decrypt(&*file, b"secret").unwrap();
-        let last = file.len() - 10 - TAG_BYTES;
+        let last_chunk_at = file.len() - 10 - TAG_BYTES;
         let mut changed = file.clone();
-        changed[last - 1] ^= 1;
+        changed[last_chunk_at - 1] ^= 1;
         let longer = [&*file, b"x"].concat();
-        let first = last - CHUNK_BYTES - TAG_BYTES;
-        let truncated = [first, last, file.len() - 1].map(|length| file[..length].to_vec());
+        let first_chunk_at = last_chunk_at - CHUNK_BYTES - TAG_BYTES;
+        let truncated =
+            [first_chunk_at, last_chunk_at, file.len() - 1].map(|length| file[..length].to_vec());
         for damaged in truncated.into_iter().chain([changed, longer]) {
             let error = decrypt(&*damaged, b"secret").unwrap_err();
             assert!(error.to_string().contains("its images"), "{error}");
@@ -311,13 +317,13 @@ mod tests {
 
     #[test]
     fn files_without_images_keep_the_first_format() {
-        assert_eq!((encrypted(b"content")[8], with_images(b"")[8]), (1, 2));
+        assert_eq!((encrypted(b"content")[FORMAT_AT], with_images(b"")[FORMAT_AT]), (1, 2));
     }
 
     #[test]
     fn newer_format_is_reported() {
         let mut file = encrypted(b"content");
-        file[8] = 9;
+        file[FORMAT_AT] = 9;
         let error = decrypt(&*file, b"secret").unwrap_err();
         assert!(error.to_string().contains("format 9"), "{error}");
     }

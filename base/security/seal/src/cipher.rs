@@ -6,8 +6,9 @@ use crate::{Error, KEY_LEN, NONCE_LEN, TAG_LEN};
 
 /// The cipher with one key.
 ///
-/// The library's code is generic, so it gets the optimization level of the crate that calls it.
-/// This crate is optimized in every profile; an unoptimized one encrypts about 2 MB per second.
+/// The library's code is generic, so it is compiled with the optimization level of its caller. This
+/// wrapper keeps it in this crate, which is optimized even in debug builds; unoptimized, it
+/// encrypts only about 2 MB per second.
 pub struct Cipher(XChaCha20Poly1305);
 
 impl Cipher {

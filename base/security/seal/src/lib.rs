@@ -3,16 +3,17 @@
 //! There are two kinds of envelopes. Both use XChaCha20-Poly1305 and authenticate a `context`,
 //! which identifies the content:
 //!
-//! - [`SealKey`] and [`OpenKey`] encrypt for a single receiver across a connection. Transports copy
-//!   data into their own buffers, so they only receive envelopes.
+//! - [`SealKey`] and [`OpenKey`] encrypt for a single receiver across a connection. HTTP/2 and TLS
+//!   copy data into buffers that are never wiped, so they must not see the plaintext.
 //! - [`StoreKey`] encrypts for the managers' store, log and snapshots.
 //!
 //! Content is encrypted and decrypted in place.
 //!
-//! Buffers with plaintext have their final size from the start, because growing leaves a copy, and
-//! the daemon locks its memory. Locking single buffers would miss those of HTTP/2 and TLS, and an
-//! allocator that wipes freed memory is slow and misses open connections. The envelopes cost two
-//! X25519 operations for each delivery.
+//! A buffer for plaintext is allocated with its final size, because growing would leave an unwiped
+//! copy. The daemon also locks all of its memory against swapping; locking single buffers would
+//! miss those of HTTP/2 and TLS. An allocator that wipes freed memory could not replace the
+//! envelopes: it is slow, and open connections keep their buffers. The envelopes cost two X25519
+//! operations for each delivery.
 
 pub mod backup;
 mod cipher;

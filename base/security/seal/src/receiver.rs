@@ -35,8 +35,8 @@ impl OpenKey {
     }
 
     pub fn open(&self, context: &[u8], sealed: &[u8]) -> Result<Plain, Error> {
-        let body = sealed.len().checked_sub(KEY_LEN + TAG_LEN);
-        let (content, trailer) = sealed.split_at(body.ok_or(Error::Unopened)?);
+        let content_len = sealed.len().checked_sub(KEY_LEN + TAG_LEN);
+        let (content, trailer) = sealed.split_at(content_len.ok_or(Error::Unopened)?);
         let (tag, sender) = trailer.split_first_chunk().ok_or(Error::Unopened)?;
         let sender: [u8; KEY_LEN] = sender.try_into().map_err(|_| Error::Unopened)?;
         let sender = PublicKey::from(sender);
@@ -137,10 +137,11 @@ mod tests {
     #[test]
     fn seal_key_roundtrips_and_rejects_weak_keys() {
         let key = OpenKey::generate().unwrap();
-        let sent = key.seal_key().to_bytes();
-        let sealed = SealKey::try_from(&sent[..]).unwrap().seal(b"", plain("x"));
+        let key_bytes = key.seal_key().to_bytes();
+        let sealed = SealKey::try_from(&key_bytes[..]).unwrap().seal(b"", plain("x"));
         assert_eq!(key.open(b"", &sealed.unwrap()).unwrap().as_slice(), b"x");
-        assert_eq!(SealKey::try_from(&sent[1..]), Err(Error::Key(31)));
+        assert_eq!(SealKey::try_from(&key_bytes[1..]), Err(Error::Key(31)));
+        // Zero is a point of small order.
         let weak = SealKey::try_from(&[0; 32][..]).unwrap();
         assert_eq!(weak.seal(b"", plain("x")), Err(Error::Unopened));
     }

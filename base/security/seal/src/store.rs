@@ -15,6 +15,7 @@ impl StoreKey {
     /// Difference in length between an envelope and its content, in bytes.
     pub const OVERHEAD_BYTES: usize = TAG_LEN + NONCE_LEN;
 
+    /// Generates the bytes of a new key, to be stored. `try_from` turns them into a `StoreKey`.
     pub fn generate() -> Result<Plain, Error> {
         let bytes = Zeroizing::new(random::<KEY_LEN>()?);
         Ok(Zeroizing::new(bytes.to_vec()))

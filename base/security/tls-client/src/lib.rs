@@ -27,7 +27,7 @@ const SYSTEM_BUNDLES: [&str; 6] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// The certificates that the system trusts.
+/// The certificates that the system trusts: `$SSL_CERT_FILE`, or the bundle of the distribution.
 #[must_use]
 pub fn system_certificates() -> TrustedCertificates {
     let configured = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
@@ -42,8 +42,8 @@ pub fn system_certificates() -> TrustedCertificates {
     trusted
 }
 
-/// Settings for connections with these trusted certificates and certificate of the client. They
-/// accept any certificate of the server if `skip_verify` is set.
+/// A TLS configuration with these trusted certificates and an optional client certificate. With
+/// `skip_verify`, it accepts any certificate of the server.
 pub fn config(
     trusted: Arc<TrustedCertificates>,
     client: Option<Arc<SingleCertAndKey>>,

@@ -36,7 +36,7 @@ impl PemFile {
 
     /// A file that is already in memory. Errors call it `name`.
     pub fn new(name: impl Into<PathBuf>, content: &[u8]) -> Self {
-        Self { path: name.into(), content: Zeroizing::new(on_own_lines(content)) }
+        Self { path: name.into(), content: Zeroizing::new(normalize_lines(content)) }
     }
 
     /// The text of the file.
@@ -84,11 +84,11 @@ impl PemFile {
     }
 }
 
-/// Starts a line at the beginning of each certificate and key, and removes the indentation of all
-/// lines. Editors on Windows write a byte order mark before the first one, `cat` joins files that
-/// do not end with a line break, and texts from YAML files are indented.
-fn on_own_lines(content: &[u8]) -> Vec<u8> {
-    // Growing would leave copies of keys behind.
+/// Puts each `-----BEGIN` on a new line, and removes all indentation. The parser needs both, but
+/// Windows editors write a byte order mark before the first block, `cat` joins files that lack a
+/// final line break, and texts from YAML files are indented.
+fn normalize_lines(content: &[u8]) -> Vec<u8> {
+    // Reserves room for the added line breaks: a reallocation would leave an unwiped copy of a key.
     let mut lines = Vec::with_capacity(content.len() + content.len() / 10);
     for (at, byte) in content.iter().enumerate() {
         if content[at..].starts_with(b"-----BEGIN ") {
@@ -110,8 +110,8 @@ pub fn certified_key(certificates: &PemFile, key: &PemFile) -> Result<CertifiedK
     let private = default_provider().key_provider.load_private_key(der).map_err(|_| {
         key.invalid(&"the key is damaged, or has another type than RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519")
     })?;
-    // rustls only compares keys with certificates of version 3. `openssl x509 -req` writes version
-    // 1 by default.
+    // The leaf is the certificate with this key. rustls can only compare keys with X.509 version 3,
+    // but `openssl x509 -req` writes version 1 by default, so the comparison is done here.
     let public = private.public_key();
     let has_key = |der: &CertificateDer<'_>| {
         parse_x509_certificate(der).is_ok_and(|(_, certificate)| {
@@ -122,6 +122,7 @@ pub fn certified_key(certificates: &PemFile, key: &PemFile) -> Result<CertifiedK
         let reason = format!("it does not belong to the key in {}", key.path.display());
         return Err(certificates.invalid(&reason));
     };
+    // TLS requires the leaf first.
     chain[..=leaf].rotate_right(1);
     Ok(CertifiedKey::new(chain, private))
 }

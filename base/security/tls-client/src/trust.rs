@@ -1,8 +1,8 @@
 //! Verifies the certificates of servers.
 //!
-//! rustls refuses two kinds of certificates that users of registries often have, and that Go
-//! accepts: CA certificates, which `openssl req -x509` creates, and certificates that are
-//! themselves trusted, although their issuer is not.
+//! rustls refuses two kinds of server certificates that are common for private registries, and that
+//! Go, and thus Docker, accepts: those marked as CA, which `openssl req -x509` creates, and those
+//! that are listed as trusted themselves, although their issuer is not. This verifier accepts both.
 
 use std::sync::Arc;
 
@@ -21,6 +21,7 @@ use x509_parser::prelude::{ASN1Time, X509Certificate, X509Version};
 pub struct TrustedCertificates {
     /// The certificates that can issue other certificates.
     authorities: RootCertStore,
+    /// Every added certificate, including those that only identify one server.
     all: Vec<CertificateDer<'static>>,
 }
 
@@ -46,22 +47,22 @@ impl TrustedCertificates {
 
     /// Whether a server may use a certificate that is itself trusted, or a CA certificate that a
     /// trusted CA has issued.
-    fn accept(&self, der: &CertificateDer<'_>, now: UnixTime) -> bool {
+    fn accepts_as_exception(&self, der: &CertificateDer<'_>, now: UnixTime) -> bool {
         let Some(certificate) = parse(der) else {
             return false;
         };
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let is_in_time =
+        let is_current =
             ASN1Time::from_timestamp(now).is_ok_and(|now| certificate.validity().is_valid_at(now));
         let is_for_servers = match certificate.extended_key_usage() {
             Ok(usage) => usage.is_none_or(|usage| usage.value.any || usage.value.server_auth),
             Err(_) => false,
         };
         let is_trusted = || {
-            let mut others = self.all.iter().filter_map(parse);
-            self.all.contains(der) || others.any(|issuer| has_issued(&issuer, &certificate))
+            let mut issuers = self.all.iter().filter_map(parse);
+            self.all.contains(der) || issuers.any(|issuer| has_issued(&issuer, &certificate))
         };
-        is_in_time && is_for_servers && is_trusted()
+        is_current && is_for_servers && is_trusted()
     }
 }
 
@@ -69,7 +70,8 @@ fn parse<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
     parse_x509_certificate(der).ok().map(|(_, certificate)| certificate)
 }
 
-/// Whether a CA without restrictions has issued a certificate.
+/// Whether `issuer` is a CA that has signed the certificate. CAs with name constraints never count,
+/// because the constraints are not evaluated here; nor do signatures with SHA-1.
 fn has_issued(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
     let algorithm = &certificate.signature_algorithm.algorithm;
     let may_issue = || match (issuer.key_usage(), issuer.name_constraints()) {
@@ -108,7 +110,7 @@ impl Verifier {
             self.algorithms.all,
         );
         if let Err(error) = issued
-            && !trusted.accept(certificate, now)
+            && !trusted.accepts_as_exception(certificate, now)
         {
             return Err(error);
         }
@@ -165,13 +167,13 @@ impl ServerCertVerifier for Verifier {
 /// it is not trusted.
 fn explain(error: Error, certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Error {
     if error == CertificateError::BadSignature.into() {
-        // A trusted CA has the name of the issuer, but another key: an older one of the same user.
+        // A trusted CA has the issuer's name but another key, usually because it was regenerated.
         return CertificateError::UnknownIssuer.into();
     }
     let is_unclear = matches!(error, Error::InvalidCertificate(CertificateError::Other(_)));
     match parse(certificate).filter(|_| is_unclear) {
         Some(certificate) if certificate.version() != X509Version::V3 => {
-            // Only version 3 has names of hosts.
+            // Before version 3, certificates have no subject alternative names, so no host matches.
             Error::InvalidCertificate(CertificateError::NotValidForNameContext {
                 expected: name.to_owned(),
                 presented: Vec::new(),

@@ -1,4 +1,4 @@
-//! Atomic file operations of which a change of the identity files consists.
+//! The file operations that make up a change of the identity files. Tests can stop between them.
 
 use std::fs::{OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-/// An atomic operation. Names are relative to the directory.
+/// One operation in the identity directory. Names are relative to that directory.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     /// Writes a complete file and syncs it. A crash can leave a partial file, so this is only used
@@ -62,13 +62,13 @@ impl Step {
 }
 
 /// Temporary name for the content of `name`.
-pub(super) fn tmp_of(name: &str) -> String {
+pub(super) fn tmp_name(name: &str) -> String {
     format!("{name}.tmp")
 }
 
 /// Writes content to a temporary file for `name`, and renames it to `target`.
 pub(super) fn replace(name: &str, target: &str, mode: u32, bytes: &[u8]) -> [Step; 2] {
-    let tmp = tmp_of(name);
+    let tmp = tmp_name(name);
     let bytes = Zeroizing::new(bytes.to_vec());
     [
         Step::Write { name: tmp.clone(), mode, bytes },

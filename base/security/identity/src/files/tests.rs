@@ -1,4 +1,4 @@
-//! Crashes at every step of a change.
+//! Tests of the identity files: crashes at every step of a change, modes, and earlier versions.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -36,13 +36,13 @@ impl Issuer {
 }
 
 fn worker_and_manager() -> (Identity, Identity) {
-    // Of different clusters, so that any mix of their files is detected.
+    // They have different root CAs, so that any mix of their files is detected.
     let worker = Issuer::new().issue(PrivateKey::generate().unwrap(), NodeRole::Worker);
     let manager = Issuer::new().issue(PrivateKey::generate().unwrap(), NodeRole::Manager);
     (worker, manager)
 }
 
-fn same(left: Option<&Identity>, right: Option<&Identity>) -> bool {
+fn is_same_identity(left: Option<&Identity>, right: Option<&Identity>) -> bool {
     match (left, right) {
         (None, None) => true,
         (Some(left), Some(right)) => {
@@ -54,7 +54,7 @@ fn same(left: Option<&Identity>, right: Option<&Identity>) -> bool {
     }
 }
 
-fn content(dir: &Path) -> BTreeMap<String, Vec<u8>> {
+fn file_contents(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap())
@@ -73,32 +73,34 @@ fn crash_in_step(files: &NodeFiles, steps: &[Step], done: usize) {
     }
 }
 
-/// Simulates a crash in each step of a change from `before` to `after`, and in each step of every
-/// subsequent recovery. Exactly one of the two identities must exist afterwards.
-fn crash_everywhere(before: Option<&Identity>, after: &Identity, after_from_step: Option<usize>) {
+/// Simulates a crash in each step of a change from `old` to `new`, and in each step of every
+/// subsequent recovery. Exactly one of the two identities must exist afterwards: `new` if at least
+/// `commit_step` steps were done. With `None`, either is accepted.
+fn crash_everywhere(old: Option<&Identity>, new: &Identity, commit_step: Option<usize>) {
     let dek = DataKey::new([5; 32]);
     let start = || {
         let dir = tempfile::tempdir().unwrap();
         let files = NodeFiles::open(dir.path()).unwrap();
-        if let Some(before) = before {
-            files.save(before).unwrap();
-            let set = |key: &mut KeyFile| {
+        if let Some(old) = old {
+            files.save(old).unwrap();
+            let change = |key: &mut KeyFile| {
                 key.set_raft_dek(Some(&dek));
                 Ok(())
             };
-            files.update_headers(set).unwrap();
+            files.update_headers(change).unwrap();
         }
-        let steps = files.plan_save(after).unwrap();
+        let steps = files.plan_save(new).unwrap();
         (dir, files, steps)
     };
     let check = |files: &NodeFiles, done: usize, step_name: &str| {
         let found = files.load().unwrap_or_else(|e| panic!("{step_name}: {e:?}"));
-        let is_after = same(found.as_ref(), Some(after));
-        assert!(is_after || same(found.as_ref(), before), "{step_name}: neither old nor new");
-        if let Some(from) = after_from_step {
-            assert_eq!(is_after, done >= from, "{step_name}");
+        let is_new = is_same_identity(found.as_ref(), Some(new));
+        let is_old = is_same_identity(found.as_ref(), old);
+        assert!(is_new || is_old, "{step_name}: neither old nor new");
+        if let Some(commit) = commit_step {
+            assert_eq!(is_new, done >= commit, "{step_name}");
         }
-        if before.is_some() {
+        if old.is_some() {
             let key = files.key_file().unwrap().unwrap();
             assert_eq!(
                 key.raft_dek().unwrap().as_ref(),
@@ -106,11 +108,11 @@ fn crash_everywhere(before: Option<&Identity>, after: &Identity, after_from_step
                 "{step_name}: the data key is missing"
             );
         }
-        let left = content(files.dir());
+        let remaining = file_contents(files.dir());
         assert!(
-            left.keys().all(|name| !name.ends_with(".new") && !name.ends_with(".tmp")),
+            remaining.keys().all(|name| !name.ends_with(".new") && !name.ends_with(".tmp")),
             "{step_name}: {:?} left behind",
-            left.keys()
+            remaining.keys()
         );
     };
     let (_dir, _files, steps) = start();
@@ -131,8 +133,8 @@ fn crash_everywhere(before: Option<&Identity>, after: &Identity, after_from_step
     }
 }
 
-/// The step after which the new key file is in place.
-fn commit_step(steps: &[Step]) -> usize {
+/// The number of steps after which the new key file is in place.
+fn steps_until_commit(steps: &[Step]) -> usize {
     let is_commit = |step: &Step| matches!(step, Step::Rename { to, .. } if to == NODE_KEY);
     steps.iter().position(is_commit).unwrap() + 1
 }
@@ -143,7 +145,7 @@ fn crash_during_replacement_leaves_old_or_new_identity() {
     let dir = tempfile::tempdir().unwrap();
     let files = NodeFiles::open(dir.path()).unwrap();
     files.save(&old).unwrap();
-    let commit = commit_step(&files.plan_save(&new).unwrap());
+    let commit = steps_until_commit(&files.plan_save(&new).unwrap());
     crash_everywhere(Some(&old), &new, Some(commit));
 }
 
@@ -151,7 +153,7 @@ fn crash_during_replacement_leaves_old_or_new_identity() {
 fn crash_during_first_save_leaves_none_or_new_identity() {
     let (_, new) = worker_and_manager();
     let dir = tempfile::tempdir().unwrap();
-    let commit = commit_step(&NodeFiles::open(dir.path()).unwrap().plan_save(&new).unwrap());
+    let commit = steps_until_commit(&NodeFiles::open(dir.path()).unwrap().plan_save(&new).unwrap());
     crash_everywhere(None, &new, Some(commit));
 }
 
@@ -159,9 +161,9 @@ fn crash_during_first_save_leaves_none_or_new_identity() {
 fn crash_during_renewal_with_same_key_leaves_old_or_new_identity() {
     let issuer = Issuer::new();
     let key = PrivateKey::generate().unwrap();
-    let again = PrivateKey::from_pem(&key.to_pem()).unwrap();
+    let same_key = PrivateKey::from_pem(&key.to_pem()).unwrap();
     let old = issuer.issue(key, NodeRole::Worker);
-    let new = issuer.issue(again, NodeRole::Manager);
+    let new = issuer.issue(same_key, NodeRole::Manager);
     // The new certificate already matches the key, so the change is complete as soon as it exists.
     crash_everywhere(Some(&old), &new, None);
 }
@@ -179,7 +181,7 @@ fn crash_during_header_update_leaves_old_or_new_headers() {
     for done in 0..=steps.len() {
         crash_in_step(&files, &steps, done);
         let reopened = NodeFiles::open(dir.path()).unwrap();
-        assert!(same(reopened.load().unwrap().as_ref(), Some(&identity)));
+        assert!(is_same_identity(reopened.load().unwrap().as_ref(), Some(&identity)));
         let version = reopened.key_file().unwrap().unwrap().kek_version().unwrap();
         assert_eq!(version, if done == steps.len() { 7 } else { 0 });
     }
@@ -197,6 +199,7 @@ fn key_file_is_readable_by_daemon_only() {
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode(&inner), 0o700);
     assert_eq!(mode(&inner.join(NODE_KEY)), 0o600);
+    // The umask can vary, but the certificate is never executable or writable by others.
     assert_eq!(mode(&inner.join(NODE_CERT)) & 0o133, 0);
     fs::set_permissions(inner.join(NODE_KEY), fs::Permissions::from_mode(0o644)).unwrap();
     NodeFiles::open(&inner).unwrap();
@@ -206,7 +209,7 @@ fn key_file_is_readable_by_daemon_only() {
 #[test]
 fn mismatched_files_are_rejected() {
     let (one, other) = worker_and_manager();
-    let put = |name: &str, bytes: &[u8]| {
+    let load_with_replaced = |name: &str, bytes: &[u8]| {
         let dir = tempfile::tempdir().unwrap();
         let files = NodeFiles::open(dir.path()).unwrap();
         files.save(&one).unwrap();
@@ -214,19 +217,19 @@ fn mismatched_files_are_rejected() {
         (files.load().unwrap_err(), dir)
     };
     let key = other.key().to_pem();
-    let (error, _dir) = put(NODE_KEY, key.as_bytes());
+    let (error, _dir) = load_with_replaced(NODE_KEY, key.as_bytes());
     assert!(
         matches!(&error, FilesError::Identity { source: Error::KeyMismatch { .. }, .. }),
         "{error:?}"
     );
-    let (error, _dir) = put(ROOT_CERT, other.roots().pem());
+    let (error, _dir) = load_with_replaced(ROOT_CERT, other.roots().pem());
     assert!(
         matches!(&error, FilesError::Identity { source: Error::Untrusted(_), .. }),
         "{error:?}"
     );
-    let (error, _dir) = put(NODE_CERT, b"\xff\xfe");
+    let (error, _dir) = load_with_replaced(NODE_CERT, b"\xff\xfe");
     assert!(matches!(&error, FilesError::Identity { .. }), "{error:?}");
-    let (error, _dir) = put(NODE_KEY, b"\xff\xfe");
+    let (error, _dir) = load_with_replaced(NODE_KEY, b"\xff\xfe");
     assert!(matches!(&error, FilesError::KeyFile { .. }), "{error:?}");
 }
 
@@ -251,10 +254,10 @@ fn remove_deletes_all_files_and_allows_new_identity() {
     files.remove().unwrap();
     files.save(&one).unwrap();
     files.remove().unwrap();
-    assert!(content(dir.path()).is_empty());
+    assert!(file_contents(dir.path()).is_empty());
     assert!(files.load().unwrap().is_none());
     files.save(&other).unwrap();
-    assert!(same(files.load().unwrap().as_ref(), Some(&other)));
+    assert!(is_same_identity(files.load().unwrap().as_ref(), Some(&other)));
 }
 
 #[test]
@@ -271,16 +274,16 @@ fn concurrent_renewal_and_header_update_keep_both() {
             }
         });
         for version in 1..=20 {
-            let set = |key: &mut KeyFile| {
+            let change = |key: &mut KeyFile| {
                 assert_eq!(key.kek_version()?, version - 1, "a renewal wrote an older header");
                 key.set_kek_version(version);
                 Ok(())
             };
-            files.update_headers(set).unwrap();
+            files.update_headers(change).unwrap();
         }
     });
     assert_eq!(files.key_file().unwrap().unwrap().kek_version().unwrap(), 20);
-    assert!(same(files.load().unwrap().as_ref(), Some(&one)));
+    assert!(is_same_identity(files.load().unwrap().as_ref(), Some(&one)));
 }
 
 #[test]

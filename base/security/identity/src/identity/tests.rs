@@ -4,6 +4,7 @@ use super::*;
 use crate::RootCa;
 
 const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
+const VALIDITY: Duration = Duration::from_hours(9);
 
 fn issue(root: &RootCa, key: &PrivateKey) -> String {
     let subject = Subject {
@@ -11,7 +12,7 @@ fn issue(root: &RootCa, key: &PrivateKey) -> String {
         role: NodeRole::Manager,
         node_id: NodeId::from_number(2),
     };
-    root.issue(&key.csr_pem().unwrap(), &subject, Duration::from_secs(9 * 3600), NOW).unwrap()
+    root.issue(&key.csr_pem().unwrap(), &subject, VALIDITY, NOW).unwrap()
 }
 
 fn bundle(roots: &[&RootCa]) -> RootBundle {
@@ -28,8 +29,8 @@ fn identity_exposes_certificate_fields() {
     assert_eq!(identity.cluster_id(), ClusterId::from_number(1));
     assert_eq!(identity.role(), NodeRole::Manager);
     assert_eq!(identity.node_id(), NodeId::from_number(2));
-    assert_eq!(identity.not_before(), Timestamp(NOW.0 - 3_600_000_000_000));
-    let end = NOW.plus(Duration::from_secs(9 * 3600));
+    assert_eq!(identity.not_before().plus(Duration::from_hours(1)), NOW);
+    let end = NOW.plus(VALIDITY);
     assert_eq!(identity.peer().cert_not_after, end);
     assert!(!identity.is_expired(Timestamp(end.0 - 1)));
     assert!(identity.is_expired(end));
@@ -41,13 +42,11 @@ fn renewal_time_is_between_50_and_80_percent_of_lifetime() {
     let key = PrivateKey::generate().unwrap();
     let chain = issue(&root, &key);
     let identity = Identity::new(key, &chain, bundle(&[&root])).unwrap();
-    // Valid for ten hours, starting one hour before it was issued.
+    // The lifetime counts from the time of issue, not from the backdated start of the validity.
     let after_issue = |random| identity.renew_at(random).since(NOW);
-    assert_eq!(after_issue(0), Duration::from_secs(9 * 3600 / 2));
-    assert_eq!(after_issue(u32::MAX), Duration::from_secs(9 * 3600 * 8 / 10));
-    assert!(
-        after_issue(u32::MAX / 2).abs_diff(Duration::from_secs(9 * 3600 * 65 / 100)).as_secs() < 2
-    );
+    assert_eq!(after_issue(0), VALIDITY / 2);
+    assert_eq!(after_issue(u32::MAX), VALIDITY * 8 / 10);
+    assert!(after_issue(u32::MAX / 2).abs_diff(VALIDITY * 65 / 100).as_secs() < 2);
 }
 
 #[test]
@@ -65,7 +64,8 @@ fn mismatched_parts_are_rejected() {
     let error = new(&issue(&root, &PrivateKey::generate().unwrap()), bundle(&[&root])).unwrap_err();
     assert!(matches!(error, Error::KeyMismatch { .. }), "{error}");
     let root_pem = std::str::from_utf8(root.bundle().pem()).unwrap();
-    for bad in ["", "nonsense", &chain[..chain.len() / 2], root_pem, &chain.repeat(5)] {
+    let too_long = chain.repeat(CHAIN_LEN_MAX + 1);
+    for bad in ["", "nonsense", &chain[..chain.len() / 2], root_pem, &too_long] {
         new(bad, bundle(&[&root])).unwrap_err();
     }
     let both = new(&chain, bundle(&[&other_root, &root])).unwrap();
@@ -78,8 +78,9 @@ fn mismatched_parts_are_rejected() {
 fn bundle_accepts_only_root_certificates() {
     let root = RootCa::generate(NOW).unwrap();
     let leaf = issue(&root, &PrivateKey::generate().unwrap());
-    let many = root.bundle().pem().repeat(9);
-    for bad in [&b""[..], b"nonsense", leaf.as_bytes(), &many, &vec![b'x'; 70_000]] {
+    let too_many = root.bundle().pem().repeat(9);
+    let too_long = vec![b'x'; 70_000];
+    for bad in [&b""[..], b"nonsense", leaf.as_bytes(), &too_many, &too_long] {
         assert!(RootBundle::from_pem(bad).is_err());
     }
     let commented = [b"# our root\n", root.bundle().pem()].concat();

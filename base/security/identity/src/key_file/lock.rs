@@ -16,8 +16,8 @@ use crate::key::{ENCRYPTED_KEY_TAG, PLAIN_KEY_TAG};
 
 /// Headers that contain keys. The others remain readable, because they are needed before unlocking.
 const SECRET_HEADERS: [&str; 2] = [RAFT_DEK, RAFT_DEK_PENDING];
-/// Authenticates the unlock key and the encrypted private key, which PBES2 does not.
-const SEAL: &str = "kek-seal";
+/// The header whose AEAD tag detects a wrong unlock key or a changed private key, as PBES2 cannot.
+const SEAL_HEADER: &str = "kek-seal";
 /// The unlock key consists of 256 random bits, so more iterations would not improve security.
 const PBKDF2_ROUNDS: u32 = 2048;
 const NONCE_BYTES: usize = 24;
@@ -51,12 +51,12 @@ impl KeyFile {
         let cipher = cipher(key);
         for name in SECRET_HEADERS {
             if let Some(value) = self.headers.get(name) {
-                let sealed = seal(&cipher, &context(name, version, &[]), value.as_bytes())?;
+                let sealed = seal(&cipher, &associated_data(name, version, &[]), value.as_bytes())?;
                 locked.headers.insert(name.to_owned(), sealed);
             }
         }
-        let proof = seal(&cipher, &context(SEAL, version, &locked.der), &[])?;
-        locked.headers.insert(SEAL.to_owned(), proof);
+        let proof = seal(&cipher, &associated_data(SEAL_HEADER, version, &locked.der), &[])?;
+        locked.headers.insert(SEAL_HEADER.to_owned(), proof);
         Ok(locked)
     }
 
@@ -67,8 +67,9 @@ impl KeyFile {
         let version = self.kek_version()?;
         let wrong = || KeyFileError::WrongKey { version };
         let cipher = cipher(key);
-        let proof = self.header(SEAL).ok_or_else(wrong)?;
-        open(&cipher, &context(SEAL, version, &self.der), proof).ok_or_else(wrong)?;
+        let proof = self.header(SEAL_HEADER).ok_or_else(wrong)?;
+        open(&cipher, &associated_data(SEAL_HEADER, version, &self.der), proof)
+            .ok_or_else(wrong)?;
         let der = EncryptedPrivateKeyInfo::try_from(self.der.as_slice())
             .and_then(|info| info.decrypt(key.reveal().as_bytes()))
             .map_err(|_| wrong())?;
@@ -77,10 +78,10 @@ impl KeyFile {
             der: Zeroizing::new(der.as_bytes().to_vec()),
             headers: self.headers.clone(),
         };
-        plain.headers.remove(SEAL);
+        plain.headers.remove(SEAL_HEADER);
         for name in SECRET_HEADERS {
             if let Some(value) = self.headers.get(name) {
-                let opened = open(&cipher, &context(name, version, &[]), value)
+                let opened = open(&cipher, &associated_data(name, version, &[]), value)
                     .and_then(|bytes| String::from_utf8(bytes.to_vec()).ok())
                     .map(Zeroizing::new)
                     .ok_or_else(wrong)?;
@@ -101,11 +102,12 @@ fn cipher(key: &UnlockKey) -> XChaCha20Poly1305 {
     XChaCha20Poly1305::new(derived.as_slice().into())
 }
 
-/// Authenticated data of a header: its name, the version of the unlock key, and the private key.
-fn context(name: &str, version: u64, der: &[u8]) -> Vec<u8> {
-    let mut context = format!("{name}\0{version}\0").into_bytes();
-    context.extend_from_slice(der);
-    context
+/// The data that a header's tag covers: its name, the version of the unlock key, and `der`, which
+/// is the encrypted private key for [`SEAL_HEADER`] and otherwise empty.
+fn associated_data(name: &str, version: u64, der: &[u8]) -> Vec<u8> {
+    let mut data = format!("{name}\0{version}\0").into_bytes();
+    data.extend_from_slice(der);
+    data
 }
 
 fn seal(
@@ -150,17 +152,17 @@ mod tests {
         let key = UnlockKey::generate().unwrap();
         let locked = file.lock(&key).unwrap();
         let text = locked.to_text();
-        let read = KeyFile::parse(&text).unwrap();
-        assert!(read.is_locked() && !file.is_locked());
-        assert_eq!(read.kek_version().unwrap(), 7);
-        assert_eq!(read.data_key_epoch().unwrap(), 4);
+        let parsed = KeyFile::parse(&text).unwrap();
+        assert!(parsed.is_locked() && !file.is_locked());
+        assert_eq!(parsed.kek_version().unwrap(), 7);
+        assert_eq!(parsed.data_key_epoch().unwrap(), 4);
         for secret in SECRET_HEADERS {
             let value = file.header(secret).unwrap();
             assert!(!text.contains(value), "{secret} is not encrypted");
         }
         assert!(text.contains("BEGIN ENCRYPTED PRIVATE KEY"));
-        assert!(PrivateKey::from_pem(&read.key_pem()).is_err());
-        assert_eq!(read.unlock(&key).unwrap(), file);
+        assert!(PrivateKey::from_pem(&parsed.key_pem()).is_err());
+        assert_eq!(parsed.unlock(&key).unwrap(), file);
         assert_ne!(file.lock(&key).unwrap().to_text(), text, "a nonce was reused");
         assert!(matches!(locked.lock(&key), Err(KeyFileError::Locked)));
         assert!(matches!(file.unlock(&key), Err(KeyFileError::NotLocked)));
@@ -171,30 +173,31 @@ mod tests {
         let file = plain();
         let key = UnlockKey::generate().unwrap();
         let locked = file.lock(&key).unwrap();
-        let refused = |file: &KeyFile, key: &UnlockKey| {
+        let assert_refused = |file: &KeyFile, key: &UnlockKey| {
             let error = file.unlock(key).unwrap_err();
             assert!(matches!(error, KeyFileError::WrongKey { .. }), "{error:?}");
         };
-        refused(&locked, &UnlockKey::generate().unwrap());
-        for header in [RAFT_DEK, RAFT_DEK_PENDING, SEAL] {
+        assert_refused(&locked, &UnlockKey::generate().unwrap());
+        // Overwrites each protected header, and then takes all headers from another file.
+        for header in [RAFT_DEK, RAFT_DEK_PENDING, SEAL_HEADER] {
             let mut changed = locked.clone();
             let other = plain().lock(&key).unwrap();
             changed.headers.insert(
                 header.to_owned(),
                 Zeroizing::new(locked.header(KEK_VERSION).unwrap().to_owned()),
             );
-            refused(&changed, &key);
-            if header == SEAL {
+            assert_refused(&changed, &key);
+            if header == SEAL_HEADER {
                 changed.headers = other.headers.clone();
-                refused(&changed, &key);
+                assert_refused(&changed, &key);
             }
         }
         let mut older = locked.clone();
         older.set_kek_version(6);
-        refused(&older, &key);
-        let mut without = locked.clone();
-        without.headers.remove(SEAL);
-        refused(&without, &key);
+        assert_refused(&older, &key);
+        let mut without_seal = locked.clone();
+        without_seal.headers.remove(SEAL_HEADER);
+        assert_refused(&without_seal, &key);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Reading and writing of key files.
+//! Reading and writing of key files. `AQEB` is the Base64 form of the bytes 1, 1, 1.
 
 use super::*;
 use crate::PrivateKey;
@@ -20,18 +20,18 @@ fn headers_survive_roundtrip_and_key_replacement() {
     let note = Zeroizing::new("kept as it is".to_owned());
     file.headers.insert("note".to_owned(), note);
 
-    let mut read = KeyFile::parse(&file.to_text()).unwrap();
-    assert_eq!(read, file);
+    let mut parsed = KeyFile::parse(&file.to_text()).unwrap();
+    assert_eq!(parsed, file);
     let other = PrivateKey::generate().unwrap();
-    read.set_key_pem(&other.to_pem()).unwrap();
-    assert_eq!(read.key_pem(), other.to_pem());
-    assert_eq!(read.raft_dek().unwrap(), Some(dek));
-    assert_eq!(read.raft_dek_pending().unwrap(), Some(pending));
-    assert_eq!(read.kek_version().unwrap(), 42);
-    assert_eq!(read.header("note"), Some("kept as it is"));
+    parsed.set_key_pem(&other.to_pem()).unwrap();
+    assert_eq!(parsed.key_pem(), other.to_pem());
+    assert_eq!(parsed.raft_dek().unwrap(), Some(dek));
+    assert_eq!(parsed.raft_dek_pending().unwrap(), Some(pending));
+    assert_eq!(parsed.kek_version().unwrap(), 42);
+    assert_eq!(parsed.header("note"), Some("kept as it is"));
 
-    read.set_raft_dek_pending(None);
-    assert_eq!(KeyFile::parse(&read.to_text()).unwrap().raft_dek_pending().unwrap(), None);
+    parsed.set_raft_dek_pending(None);
+    assert_eq!(KeyFile::parse(&parsed.to_text()).unwrap().raft_dek_pending().unwrap(), None);
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn damaged_files_are_rejected() {
     for value in ["AQEB", "not base64!", "="] {
         let mut file = key_file();
         for header in [RAFT_DEK, KEK_VERSION] {
-            file.put(header, Some(Zeroizing::new(value.to_owned())));
+            file.set_header(header, Some(Zeroizing::new(value.to_owned())));
         }
         assert!(matches!(file.raft_dek(), Err(KeyFileError::DataKey { header: RAFT_DEK })));
         assert!(matches!(file.kek_version(), Err(KeyFileError::Number { header: KEK_VERSION })));

@@ -18,8 +18,8 @@ use crate::{BACKDATE, Error, PrivateKey};
 /// Minimum remaining validity period of a new root CA, as in SwarmKit (`minRootExpiration`).
 pub const ROOT_VALIDITY_LEFT_MIN: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Validates a new root CA: a single self-signed CA certificate that is valid for at least a year,
-/// and the matching key if there is one.
+/// Validates a new root CA: a single self-signed CA certificate that is valid now and for at least
+/// a year, and its key. `key_pem` is empty if only an external CA has the key.
 pub fn check_next_root(cert_pem: &str, key_pem: &str, now: Timestamp) -> Result<(), Error> {
     let refuse = |why: String| Error::Certificate { what: ROOT, why };
     let certs = certificates(ROOT, cert_pem.as_bytes())?;
@@ -37,7 +37,8 @@ pub fn check_next_root(cert_pem: &str, key_pem: &str, now: Timestamp) -> Result<
             authority.not_after
         )));
     }
-    if cert.validity().not_before.timestamp() > i64::try_from(now.0 / 1_000_000_000).unwrap_or(0) {
+    let now_seconds = i64::try_from(Duration::from_nanos(now.0).as_secs()).unwrap_or(0);
+    if cert.validity().not_before.timestamp() > now_seconds {
         return Err(refuse(format!("it is not valid before {}", cert.validity().not_before)));
     }
     if !key_pem.is_empty() {
@@ -59,11 +60,11 @@ impl RootCa {
         let refuse = |why: String| Error::Certificate { what: ROOT, why };
         let certs = certificates(ROOT, next_pem.as_bytes())?;
         let authority = parse_authority(&certs[0])?;
-        let next = parse(&certs[0]).map_err(refuse)?;
-        let key = SubjectPublicKeyInfo::from_der(next.public_key().raw)
+        let next_root = parse(&certs[0]).map_err(refuse)?;
+        let key = SubjectPublicKeyInfo::from_der(next_root.public_key().raw)
             .map_err(|error| refuse(format!("unsupported key type: {error}")))?;
         let mut params = CertificateParams::default();
-        params.distinguished_name = name_of(&next).map_err(refuse)?;
+        params.distinguished_name = name_of(&next_root).map_err(refuse)?;
         params.serial_number = Some(random_serial()?);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -72,8 +73,9 @@ impl RootCa {
         let end = Duration::from_nanos(authority.not_after.min(self.not_after).0);
         params.not_after = OffsetDateTime::UNIX_EPOCH + Duration::from_secs(end.as_secs());
         let cross = params.signed_by(&key, &self.issuer).map_err(Error::Sign)?;
+        // Verifiers compare names byte by byte, so a name that was encoded differently is useless.
         let written = parse(cross.der()).map_err(refuse)?;
-        if written.subject().as_raw() == next.subject().as_raw() {
+        if written.subject().as_raw() == next_root.subject().as_raw() {
             Ok(cross.pem())
         } else {
             Err(refuse("failed to encode its name".to_owned()))
@@ -103,11 +105,12 @@ fn name_of(cert: &X509Certificate<'_>) -> Result<DistinguishedName, String> {
             .ok_or("failed to parse an attribute of its name")?
             .collect();
         let text = attribute.as_str().map_err(|error| format!("its name is not text: {error}"))?;
-        let unfit = |_| format!("its name contains {text:?}, which is invalid for its string type");
+        let invalid =
+            |_| format!("its name contains {text:?}, which is invalid for its string type");
         let value = match attribute.attr_value().tag() {
-            Tag::PrintableString => DnValue::PrintableString(text.try_into().map_err(unfit)?),
-            Tag::Ia5String => DnValue::Ia5String(text.try_into().map_err(unfit)?),
-            // The caller compares the result, so other string types are detected.
+            Tag::PrintableString => DnValue::PrintableString(text.try_into().map_err(invalid)?),
+            Tag::Ia5String => DnValue::Ia5String(text.try_into().map_err(invalid)?),
+            // Other string types change here. `cross_sign` detects that, and fails.
             _ => DnValue::Utf8String(text.to_owned()),
         };
         copy.push(DnType::from_oid(&oid), value);

@@ -11,7 +11,8 @@ use types::Timestamp;
 use super::{BACKDATE, RootCa, random_serial, validity_period};
 use crate::{Error, PrivateKey};
 
-/// Each certificate serves one handshake, so this only covers clients whose clocks are fast.
+/// Validity period after the time of issue. Each certificate serves one handshake, so it only has
+/// to cover clients whose clocks are fast.
 const VALIDITY: Duration = BACKDATE;
 
 /// A server certificate with its key.

@@ -13,6 +13,7 @@ use crate::certificate::CSR_LEN_MAX;
 
 const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
 const HOUR_S: i64 = 3600;
+const TWENTY_YEARS_S: i64 = 630_720_000;
 
 fn subject(role: NodeRole) -> Subject {
     Subject { cluster_id: ClusterId::from_number(11), role, node_id: NodeId::from_number(22) }
@@ -115,7 +116,7 @@ fn root_is_valid_for_twenty_years_and_only_signs() {
     let fields = fields(&root.bundle().certs()[0]);
     assert_eq!((fields.subject.as_str(), fields.issuer.as_str()), ("CN=swarm-ca", "CN=swarm-ca"));
     assert_eq!(fields.not_before, now_s() - HOUR_S);
-    assert_eq!(fields.not_after, now_s() + 630_720_000);
+    assert_eq!(fields.not_after, now_s() + TWENTY_YEARS_S);
     assert_eq!(fields.key_usage, "Key Cert Sign, CRL Sign");
     assert!(fields.is_ca);
     assert!(fields.names.is_empty());
@@ -149,8 +150,8 @@ fn validity_is_limited_by_root() {
         (60, 60),
         (3600, 3600),
         (7200, 7200),
-        (40 * 365 * 86_400, 630_720_000),
-        (u64::MAX, 630_720_000),
+        (40 * 365 * 86_400, TWENTY_YEARS_S),
+        (u64::MAX, TWENTY_YEARS_S),
     ] {
         assert_eq!(end_after_s(requested_s), expected_s, "{requested_s}");
     }
@@ -160,8 +161,8 @@ fn validity_is_limited_by_root() {
 fn validity_below_minimum_uses_default() {
     let hours = |hours: u64| Duration::from_secs(hours * 3600);
     for (duration, min, effective) in [
-        (Duration::ZERO, NODE_VALIDITY_MIN, hours(2160)),
-        (Duration::from_secs(3599), NODE_VALIDITY_MIN, hours(2160)),
+        (Duration::ZERO, NODE_VALIDITY_MIN, hours(90 * 24)),
+        (Duration::from_secs(3599), NODE_VALIDITY_MIN, hours(90 * 24)),
         (hours(1), NODE_VALIDITY_MIN, hours(1)),
         (Duration::from_secs(5), Duration::from_secs(5), Duration::from_secs(5)),
     ] {
@@ -230,17 +231,17 @@ fn invalid_requests_are_rejected() {
 fn root_roundtrips_as_pem() {
     let root = RootCa::generate(NOW).unwrap();
     let text = std::str::from_utf8(root.bundle().pem()).unwrap();
-    let again = RootCa::from_pem(text, &root.key_pem()).unwrap();
-    assert_eq!(again.bundle().digest(), root.bundle().digest());
+    let reloaded = RootCa::from_pem(text, &root.key_pem()).unwrap();
+    assert_eq!(reloaded.bundle().digest(), root.bundle().digest());
     let key = PrivateKey::generate().unwrap();
-    let chain = issue(&again, &key.csr_pem().unwrap(), NodeRole::Manager).unwrap();
+    let chain = issue(&reloaded, &key.csr_pem().unwrap(), NodeRole::Manager).unwrap();
     Identity::new(key, &chain, root.bundle().clone()).unwrap();
 
     let other = RootCa::generate(NOW).unwrap();
     let error = RootCa::from_pem(text, &other.key_pem()).unwrap_err();
     assert!(matches!(error, Error::KeyMismatch { .. }), "{error}");
-    let two = format!("{text}{}", std::str::from_utf8(other.bundle().pem()).unwrap());
-    let error = RootCa::from_pem(&two, &root.key_pem()).unwrap_err();
+    let two_roots = format!("{text}{}", std::str::from_utf8(other.bundle().pem()).unwrap());
+    let error = RootCa::from_pem(&two_roots, &root.key_pem()).unwrap_err();
     assert!(error.to_string().contains("found 2"), "{error}");
     let leaf_key = PrivateKey::generate().unwrap();
     let leaf = issue(&root, &leaf_key.csr_pem().unwrap(), NodeRole::Manager).unwrap();
@@ -278,19 +279,19 @@ fn openssl_verifies_issued_certificates() {
             .args([roots, &leaf_file])
             .output()
             .unwrap();
-        let words = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8_lossy(&words).into_owned())
+        let text = [output.stdout, output.stderr].concat();
+        (output.status.success(), String::from_utf8_lossy(&text).into_owned())
     };
     for role in [NodeRole::Worker, NodeRole::Manager] {
         let csr = PrivateKey::generate().unwrap().csr_pem().unwrap();
         let chain = root.issue(&csr, &subject(role), NODE_VALIDITY_DEFAULT, now).unwrap();
         std::fs::write(&leaf_file, chain).unwrap();
         for purpose in ["sslserver", "sslclient"] {
-            let (is_good, words) = verify(&root_file, purpose);
-            assert!(is_good, "{role} {purpose}: {words}");
+            let (is_valid, text) = verify(&root_file, purpose);
+            assert!(is_valid, "{role} {purpose}: {text}");
         }
-        let (is_good, words) = verify(&other_file, "sslclient");
-        assert!(!is_good, "{words}");
+        let (is_valid, text) = verify(&other_file, "sslclient");
+        assert!(!is_valid, "{text}");
     }
 }
 

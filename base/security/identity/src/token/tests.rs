@@ -11,6 +11,9 @@ use crate::RootCa;
 static BUNDLE: LazyLock<RootBundle> =
     LazyLock::new(|| RootCa::generate(Timestamp::now()).unwrap().bundle().clone());
 
+/// Position of the secret in the text of a token, after the digest and a hyphen.
+const SECRET_START: usize = TOKEN_LEN - SECRET_LEN;
+
 fn token(secret: [u8; 16]) -> JoinToken {
     JoinToken::new(&BUNDLE, secret)
 }
@@ -35,16 +38,16 @@ fn out_of_range_numbers_are_rejected() {
     let largest = JoinToken { digest: [0xff; 32], secret: Zeroizing::new([0xff; 16]) };
     let text = largest.reveal().to_string();
     assert_eq!(text.parse::<JoinToken>(), Ok(largest));
-    let z50 = "z".repeat(DIGEST_LEN);
-    let z25 = "z".repeat(SECRET_LEN);
+    let huge_digest = "z".repeat(DIGEST_LEN);
+    let huge_secret = "z".repeat(SECRET_LEN);
     let zeros = "0".repeat(DIGEST_LEN);
     let too_large = |text: String| text.parse::<JoinToken>().unwrap_err();
     assert_eq!(
-        too_large(format!("SWMTKN-1-{z50}-{}", "0".repeat(SECRET_LEN))),
+        too_large(format!("SWMTKN-1-{huge_digest}-{}", "0".repeat(SECRET_LEN))),
         TokenError::OutOfRange { part: "digest" }
     );
     assert_eq!(
-        too_large(format!("SWMTKN-1-{zeros}-{z25}")),
+        too_large(format!("SWMTKN-1-{zeros}-{huge_secret}")),
         TokenError::OutOfRange { part: "secret" }
     );
 }
@@ -100,9 +103,10 @@ fn assert_errors(cases: Vec<(String, TokenError)>) {
     for (text, expected) in cases {
         let found = text.parse::<JoinToken>().unwrap_err();
         assert_eq!(found, expected, "{text:?}");
-        let words = found.to_string();
-        assert!(words.contains("valid join token"), "{words}");
-        assert!(!words.contains("bbb"), "{words} repeats the secret");
+        let message = found.to_string();
+        assert!(message.contains("valid join token"), "{message}");
+        // The secrets in all cases consist of the letter `b`.
+        assert!(!message.contains("bbb"), "{message} repeats the secret");
     }
 }
 
@@ -124,18 +128,18 @@ fn rotation_replaces_either_secret_or_digest() {
     let old = token([7; 16]);
     let new_secret = JoinToken::generate(&BUNDLE).unwrap();
     assert_ne!(old, new_secret);
-    assert_eq!(old.reveal()[..60], new_secret.reveal()[..60]);
+    assert_eq!(old.reveal()[..SECRET_START], new_secret.reveal()[..SECRET_START]);
     let new_root = old.with_bundle(RootCa::generate(Timestamp::now()).unwrap().bundle());
     assert_ne!(old, new_root);
-    assert_eq!(old.reveal()[60..], new_root.reveal()[60..]);
+    assert_eq!(old.reveal()[SECRET_START..], new_root.reveal()[SECRET_START..]);
 }
 
 #[test]
 fn debug_output_omits_secret() {
     let token = token([7; 16]);
-    let secret = token.reveal()[60..].to_owned();
+    let secret = token.reveal()[SECRET_START..].to_owned();
     assert!(!format!("{token:?}").contains(&secret));
-    assert!(format!("{token:?}").contains(&token.reveal()[..59]));
+    assert!(format!("{token:?}").contains(&token.reveal()[..SECRET_START - 1]));
 }
 
 proptest! {

@@ -1,4 +1,4 @@
-//! The header of a backup file, and the keys that belong to it.
+//! The header of a backup file, and the keys that belong to it. The parent module has its layout.
 
 use std::io::Read;
 
@@ -14,8 +14,10 @@ const MAGIC: &[u8; 8] = b"SWARMBAK";
 const FORMAT: u8 = 2;
 /// The format of other files, which earlier releases can read.
 const FORMAT_WITHOUT_IMAGES: u8 = 1;
+/// Position of the format version, after the magic.
+const FORMAT_AT: usize = MAGIC.len();
 const DIGEST_BYTES: usize = 16;
-/// Size of all fields before the cluster ID.
+/// Size of magic, format, memory, passes, salt, nonce prefix, content size and length of the ID.
 const FIXED_BYTES: usize = 8 + 1 + 4 + 4 + 16 + 19 + 8 + 1;
 /// Limits for the cost in a file, which could otherwise exhaust memory and time.
 const MEMORY_KIB_MAX: u32 = 1 << 20;
@@ -33,10 +35,10 @@ impl Cost {
     pub(crate) const DEFAULT: Self = Self { memory_kib: 64 << 10, passes: 3 };
 }
 
-/// The readable part of a backup file.
+/// The unencrypted start of a backup file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The cluster from which the backup is.
+    /// The cluster that was backed up.
     pub cluster_id: String,
     /// Whether images follow the content.
     pub(crate) has_images: bool,
@@ -63,6 +65,7 @@ impl Header {
         secret: &[u8],
     ) -> Result<(Self, Keys), Error> {
         let mut header = Self {
+            // 63 characters have at most 252 bytes, which fits the length byte.
             cluster_id: cluster_id.chars().take(63).collect(),
             has_images: false,
             content_bytes,
@@ -89,8 +92,7 @@ impl Header {
         if !bytes.starts_with(MAGIC) {
             return Err(Error::NotBackup);
         }
-        // The format version follows the 8 bytes of the magic.
-        if let Some(found) = bytes.get(8).copied().filter(|found| *found > FORMAT) {
+        if let Some(found) = bytes.get(FORMAT_AT).copied().filter(|found| *found > FORMAT) {
             let known = FORMAT;
             return Err(Error::NewerFormat { found, known });
         }
@@ -107,9 +109,9 @@ impl Header {
         if digest(fields) != header_digest {
             return Err(Error::Damaged("its header has changed"));
         }
-        let mut fields = Fields(&fields[9..]);
+        let mut fields = Fields { unread: &fields[FORMAT_AT + 1..] };
         let header = Self {
-            has_images: bytes[8] > FORMAT_WITHOUT_IMAGES,
+            has_images: bytes[FORMAT_AT] > FORMAT_WITHOUT_IMAGES,
             cost: Cost {
                 memory_kib: u32::from_be_bytes(fields.next()),
                 passes: u32::from_be_bytes(fields.next()),
@@ -118,8 +120,9 @@ impl Header {
             nonce: fields.next(),
             content_bytes: u64::from_be_bytes(fields.next()),
             cluster_id: {
-                let (id, rest) = fields.0[1..].split_at(id_bytes);
-                fields.0 = rest;
+                let _id_length: [u8; 1] = fields.next();
+                let (id, rest) = fields.unread.split_at(id_bytes);
+                fields.unread = rest;
                 String::from_utf8_lossy(id).into_owned()
             },
             key_digest: fields.next(),
@@ -157,6 +160,7 @@ impl Header {
     fn derive(&self, secret: &[u8]) -> Result<Keys, Error> {
         let failed = |error: argon2::Error| Error::Key(error.to_string());
         let Cost { memory_kib, passes } = self.cost;
+        // One lane, and 64 bytes: half for the cipher, half to recognize a wrong passphrase.
         let params = Params::new(memory_kib, passes, 1, Some(64)).map_err(failed)?;
         let mut derived = Zeroizing::new([0; 64]);
         Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
@@ -170,12 +174,14 @@ impl Header {
 }
 
 /// Fields that were not read yet. Their total length was checked.
-struct Fields<'a>(&'a [u8]);
+struct Fields<'a> {
+    unread: &'a [u8],
+}
 
 impl Fields<'_> {
     fn next<const N: usize>(&mut self) -> [u8; N] {
-        let (field, rest) = self.0.split_first_chunk().expect("the length was checked");
-        self.0 = rest;
+        let (field, rest) = self.unread.split_first_chunk().expect("the length was checked");
+        self.unread = rest;
         *field
     }
 }

@@ -15,8 +15,9 @@ use super::{CHUNK_BYTES, Error, TAG_BYTES};
 /// Encrypts the images of a file.
 pub struct ImageEncryptor {
     cipher: EncryptorBE32<XChaCha20Poly1305>,
+    /// The encoded header of the file, which each chunk authenticates.
     header: Vec<u8>,
-    /// The start of the next chunk.
+    /// Plaintext that does not fill a chunk yet.
     pending: Vec<u8>,
 }
 
@@ -79,12 +80,12 @@ impl<R: Read> ImageDecryptor<R> {
         let Some(mut cipher) = self.cipher.take() else {
             return Ok(None);
         };
-        let full = CHUNK_BYTES + TAG_BYTES;
-        let mut encrypted = Vec::with_capacity(full);
-        self.file.by_ref().take(full as u64).read_to_end(&mut encrypted)?;
+        let full_chunk_bytes = CHUNK_BYTES + TAG_BYTES;
+        let mut encrypted = Vec::with_capacity(full_chunk_bytes);
+        self.file.by_ref().take(full_chunk_bytes as u64).read_to_end(&mut encrypted)?;
         let payload = Payload { msg: &encrypted, aad: &self.header };
         let damaged = || Error::Damaged("its images are incomplete or have changed");
-        if encrypted.len() < full {
+        if encrypted.len() < full_chunk_bytes {
             return cipher.decrypt_last(payload).map(Some).map_err(|_| damaged());
         }
         let chunk = cipher.decrypt_next(payload).map_err(|_| damaged())?;
@@ -99,7 +100,8 @@ impl<R: Read> ImageDecryptor<R> {
     }
 }
 
-/// A prefix for the nonces that differs from that of the content. Each file has its own key.
+/// The nonce prefix of the images: the inverse of the content's, so that no nonce repeats under the
+/// key. Other files cannot collide, because each has its own key.
 fn nonce(header: &Header) -> [u8; 19] {
     header.nonce.map(|byte| !byte)
 }

@@ -1,4 +1,4 @@
-//! Certificates as users create them with OpenSSL.
+//! Tests of the verifier with certificates as users create them with OpenSSL.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,7 +10,7 @@ use super::*;
 use crate::{PemFile, client_certificate};
 
 const HOUR: Duration = Duration::from_hours(1);
-const KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
+const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 
 struct Files(tempfile::TempDir);
 
@@ -44,27 +44,27 @@ impl Files {
         assert!(output.status.success(), "openssl {args}: {errors}");
     }
 
-    /// The documented command for registries with a self-signed certificate.
-    fn self_signed(&self, name: &str, host: &str) {
+    /// Writes a self-signed `NAME.crt` and `NAME.key`, with the command that registries document.
+    fn self_sign(&self, name: &str, host: &str) {
         self.openssl(&format!(
-            "req -x509 {KEY} -days 9 -keyout {name}.key -out {name}.crt -subj /CN={host} \
+            "req -x509 {NEW_KEY} -days 9 -keyout {name}.key -out {name}.crt -subj /CN={host} \
              -addext subjectAltName=DNS:{host}"
         ));
     }
 
-    /// A certificate from another CA, with these extensions.
-    fn issued(&self, name: &str, issuer: &str, extensions: &str) {
+    /// Writes `NAME.crt` and `NAME.key`, signed by `issuer`. Without extensions, it has version 1.
+    fn issue(&self, name: &str, issuer: &str, extensions: &str) {
         self.write("extensions", extensions);
-        self.openssl(&format!("req {KEY} -keyout {name}.key -out request -subj /CN={name}"));
-        let version = if extensions.is_empty() { "" } else { "-extfile extensions" };
+        self.openssl(&format!("req {NEW_KEY} -keyout {name}.key -out request -subj /CN={name}"));
+        let extension_option = if extensions.is_empty() { "" } else { "-extfile extensions" };
         self.openssl(&format!(
             "x509 -req -days 9 -in request -CA {issuer}.crt -CAkey {issuer}.key -CAcreateserial \
-             -out {name}.crt {version}"
+             -out {name}.crt {extension_option}"
         ));
     }
 
-    /// Connects to `reg.example`, which sends the certificates in the file `server`. The client
-    /// trusts those in the file `trusted`. Returns the error, or an empty text.
+    /// Verifies the chain in the file `server` for the host `reg.example`, trusting the
+    /// certificates in the file `trusted`. Returns the error, or an empty text on success.
     fn verify_at(&self, server: &str, trusted: &str, now: UnixTime) -> String {
         let mut certificates = TrustedCertificates::default();
         let file = PemFile::read(&self.path(trusted)).expect("read");
@@ -88,14 +88,15 @@ impl Files {
 #[test]
 fn self_signed_certificates_are_trusted_only_if_listed() {
     let Some(files) = Files::new() else { return };
-    files.self_signed("own", "reg.example");
-    files.self_signed("same-names", "reg.example");
-    files.self_signed("other", "other.example");
+    files.self_sign("own", "reg.example");
+    files.self_sign("same-names", "reg.example");
+    files.self_sign("other", "other.example");
     assert_eq!(files.verify("own.crt", "own.crt"), "");
     let error = files.verify("same-names.crt", "own.crt");
     assert!(error.ends_with("UnknownIssuer"), "{error}");
     let error = files.verify("other.crt", "other.crt");
     assert!(error.contains("not valid for name"), "{error}");
+    // The certificate is valid for 9 days, starting now.
     let now = UnixTime::now().as_secs();
     for (seconds, problem) in
         [(now - HOUR.as_secs(), "not valid yet"), (now + 240 * HOUR.as_secs(), "expired")]
@@ -110,12 +111,12 @@ fn self_signed_certificates_are_trusted_only_if_listed() {
 fn certificates_of_servers_only_vouch_for_themselves() {
     const NAME: &str = "subjectAltName=DNS:reg.example\n";
     let Some(files) = Files::new() else { return };
-    files.self_signed("ca", "Lab");
+    files.self_sign("ca", "Lab");
     let server = format!("{NAME}basicConstraints=CA:FALSE");
-    files.issued("own", "ca", &server);
-    files.issued("second", "ca", &server);
-    files.issued("fake", "own", NAME);
-    files.issued("client", "ca", &format!("{NAME}extendedKeyUsage=clientAuth"));
+    files.issue("own", "ca", &server);
+    files.issue("second", "ca", &server);
+    files.issue("fake", "own", NAME);
+    files.issue("client", "ca", &format!("{NAME}extendedKeyUsage=clientAuth"));
     assert_eq!(files.verify("own.crt", "own.crt"), "");
     for (server, trusted) in [("second.crt", "own.crt"), ("fake.crt", "own.crt")] {
         let error = files.verify(server, trusted);
@@ -131,10 +132,10 @@ fn chains_are_verified() {
     const CA: &str = "basicConstraints=critical,CA:TRUE\n";
     const SERVER: &str = "subjectAltName=DNS:reg.example\n";
     let Some(files) = Files::new() else { return };
-    files.self_signed("root", "Root");
-    files.self_signed("other", "Root");
-    files.issued("middle", "root", CA);
-    files.issued("server", "middle", SERVER);
+    files.self_sign("root", "Root");
+    files.self_sign("other", "Root");
+    files.issue("middle", "root", CA);
+    files.issue("server", "middle", SERVER);
     files.write("chain.crt", files.read("server.crt") + &files.read("middle.crt"));
     assert_eq!(files.verify("chain.crt", "root.crt"), "");
     assert_eq!(files.verify("server.crt", "middle.crt"), "");
@@ -143,21 +144,22 @@ fn chains_are_verified() {
         let error = files.verify(server, trusted);
         assert!(error.ends_with("UnknownIssuer"), "{server}: {error}");
     }
-    // `openssl req -x509 -CA` and extensions for CAs create such certificates.
-    files.issued("as-ca", "root", &format!("{CA}{SERVER}"));
+    // A server certificate that is marked as CA, as `openssl req -x509 -CA` creates it.
+    files.issue("as-ca", "root", &format!("{CA}{SERVER}"));
     assert_eq!(files.verify("as-ca.crt", "root.crt"), "");
     assert_ne!(files.verify("as-ca.crt", "other.crt"), "");
+    // That exception must not bypass the name constraints of the issuer.
     let restricted = format!("{CA}nameConstraints=permitted;DNS:other.example");
-    files.issued("restricted", "root", &restricted);
-    files.issued("outside", "restricted", &format!("{CA}{SERVER}"));
+    files.issue("restricted", "root", &restricted);
+    files.issue("outside", "restricted", &format!("{CA}{SERVER}"));
     assert_ne!(files.verify("outside.crt", "restricted.crt"), "");
 }
 
 #[test]
 fn certificates_without_names_are_explained() {
     let Some(files) = Files::new() else { return };
-    files.self_signed("ca", "Lab");
-    files.issued("reg.example", "ca", "");
+    files.self_sign("ca", "Lab");
+    files.issue("reg.example", "ca", "");
     let error = files.verify("reg.example.crt", "ca.crt");
     assert!(error.contains("not valid for any names"), "{error}");
 }
@@ -165,8 +167,8 @@ fn certificates_without_names_are_explained() {
 #[test]
 fn files_have_many_forms() {
     let Some(files) = Files::new() else { return };
-    files.self_signed("own", "reg.example");
-    files.self_signed("other", "other.example");
+    files.self_sign("own", "reg.example");
+    files.self_sign("other", "other.example");
     let own = files.read("own.crt");
     let other = files.read("other.crt");
     for content in [
@@ -185,8 +187,8 @@ fn files_have_many_forms() {
 #[test]
 fn client_certificates_of_version_1_are_used() {
     let Some(files) = Files::new() else { return };
-    files.self_signed("ca", "Lab");
-    files.issued("client", "ca", "");
+    files.self_sign("ca", "Lab");
+    files.issue("client", "ca", "");
     let combine = |certificate: &str, key: &str| {
         let [certificate, key] =
             [certificate, key].map(|name| PemFile::read(&files.path(name)).expect("read"));

@@ -7,7 +7,7 @@ fn manager() -> Identity {
 }
 
 /// Files of a locked manager, as a restarted daemon opens them.
-fn locked(identity: &Identity, key: &UnlockKey) -> (tempfile::TempDir, NodeFiles) {
+fn locked_files(identity: &Identity, key: &UnlockKey) -> (tempfile::TempDir, NodeFiles) {
     let dir = tempfile::tempdir().unwrap();
     let files = NodeFiles::open(dir.path()).unwrap();
     files.save(identity).unwrap();
@@ -32,7 +32,7 @@ fn reason(error: &FilesError) -> &KeyFileError {
 fn locked_files_require_the_unlock_key() {
     let identity = manager();
     let key = UnlockKey::generate().unwrap();
-    let (dir, files) = locked(&identity, &key);
+    let (dir, files) = locked_files(&identity, &key);
     assert!(files.is_locked().unwrap());
     assert_eq!(files.subject().unwrap(), Some(identity.subject()));
     assert!(matches!(reason(&files.load().unwrap_err()), KeyFileError::Locked));
@@ -45,7 +45,7 @@ fn locked_files_require_the_unlock_key() {
 
     files.unlock(&key).unwrap();
     assert!(!files.is_locked().unwrap());
-    assert!(same(files.load().unwrap().as_ref(), Some(&identity)));
+    assert!(is_same_identity(files.load().unwrap().as_ref(), Some(&identity)));
     assert!(NodeFiles::open(dir.path()).unwrap().is_locked().unwrap(), "unlocking writes nothing");
 }
 
@@ -53,10 +53,10 @@ fn locked_files_require_the_unlock_key() {
 fn writes_preserve_the_lock() {
     let identity = manager();
     let key = UnlockKey::generate().unwrap();
-    let (dir, files) = locked(&identity, &key);
+    let (dir, files) = locked_files(&identity, &key);
     files.unlock(&key).unwrap();
-    let next = manager();
-    files.save(&next).unwrap();
+    let renewed = manager();
+    files.save(&renewed).unwrap();
     files
         .update_headers(|file| {
             file.set_data_key_epoch(9);
@@ -66,7 +66,7 @@ fn writes_preserve_the_lock() {
     let reopened = NodeFiles::open(dir.path()).unwrap();
     assert!(reopened.is_locked().unwrap());
     reopened.unlock(&key).unwrap();
-    assert!(same(reopened.load().unwrap().as_ref(), Some(&next)));
+    assert!(is_same_identity(reopened.load().unwrap().as_ref(), Some(&renewed)));
 
     let rotated = UnlockKey::generate().unwrap();
     reopened.relock(Some(&rotated), |_| Ok(())).unwrap();
@@ -86,12 +86,12 @@ fn writes_preserve_the_lock() {
 fn demotion_removes_the_lock() {
     let identity = manager();
     let key = UnlockKey::generate().unwrap();
-    let (dir, files) = locked(&identity, &key);
+    let (dir, files) = locked_files(&identity, &key);
     files.unlock(&key).unwrap();
     let worker = Issuer::new().issue(PrivateKey::generate().unwrap(), NodeRole::Worker);
     files.save(&worker).unwrap();
     let reopened = NodeFiles::open(dir.path()).unwrap();
-    assert!(same(reopened.load().unwrap().as_ref(), Some(&worker)));
+    assert!(is_same_identity(reopened.load().unwrap().as_ref(), Some(&worker)));
     let version = reopened.key_file().unwrap().unwrap().kek_version().unwrap();
     assert_eq!(version, 0, "after a promotion it must be locked again");
 }
@@ -100,7 +100,7 @@ fn demotion_removes_the_lock() {
 fn only_a_new_private_key_clears_the_renewal_flag() {
     let identity = manager();
     let key = UnlockKey::generate().unwrap();
-    let (_dir, files) = locked(&identity, &key);
+    let (_dir, files) = locked_files(&identity, &key);
     files.unlock(&key).unwrap();
     files
         .update_headers(|file| {
@@ -108,11 +108,11 @@ fn only_a_new_private_key_clears_the_renewal_flag() {
             Ok(())
         })
         .unwrap();
-    let wants = || files.key_file().unwrap().unwrap().wants_renewal();
+    let wants_renewal = || files.key_file().unwrap().unwrap().wants_renewal();
     files.save(&identity).unwrap();
-    assert!(wants(), "the key is the same");
+    assert!(wants_renewal(), "the key is the same");
     files.save(&manager()).unwrap();
-    assert!(!wants());
+    assert!(!wants_renewal());
 }
 
 /// After each crash the file can be opened with exactly one of the two unlock keys.
@@ -120,6 +120,7 @@ fn only_a_new_private_key_clears_the_renewal_flag() {
 fn crash_during_relock_leaves_old_or_new_lock() {
     let identity = manager();
     let keys = [None, Some(UnlockKey::generate().unwrap()), Some(UnlockKey::generate().unwrap())];
+    // Indices into `keys`: lock the file, rotate the unlock key, remove the lock.
     for (before, after) in [(0, 1), (1, 2), (1, 0)] {
         let start = || {
             let dir = tempfile::tempdir().unwrap();
@@ -127,7 +128,7 @@ fn crash_during_relock_leaves_old_or_new_lock() {
             files.save(&identity).unwrap();
             files.relock(keys[before].as_ref(), |_| Ok(())).unwrap();
             let file = files.key_file().unwrap().unwrap();
-            let steps = files.plan_key(&file, keys[after].as_ref()).unwrap();
+            let steps = files.plan_key_file(&file, keys[after].as_ref()).unwrap();
             (dir, files, steps)
         };
         let opens = |dir: &Path, key: Option<&UnlockKey>| {
@@ -136,20 +137,20 @@ fn crash_during_relock_leaves_old_or_new_lock() {
                 Some(key) => files.unlock(key).is_ok(),
                 None => !files.is_locked().unwrap(),
             };
-            unlocked && same(files.load().unwrap().as_ref(), Some(&identity))
+            unlocked && is_same_identity(files.load().unwrap().as_ref(), Some(&identity))
         };
-        let steps = start().2.len();
-        let mut was_former = false;
-        for done in 0..=steps {
+        let (_dir, _files, all_steps) = start();
+        let mut has_seen_old_lock = false;
+        for done in 0..=all_steps.len() {
             let (dir, files, steps) = start();
             crash_in_step(&files, &steps, done);
-            let previous = opens(dir.path(), keys[before].as_ref());
-            let next = opens(dir.path(), keys[after].as_ref());
-            assert!(previous != next, "{before} to {after}, crash in step {done}");
-            was_former |= previous;
-            assert!(done < steps.len() || next);
+            let old_key_opens = opens(dir.path(), keys[before].as_ref());
+            let new_key_opens = opens(dir.path(), keys[after].as_ref());
+            assert!(old_key_opens != new_key_opens, "{before} to {after}, crash in step {done}");
+            has_seen_old_lock |= old_key_opens;
+            assert!(done < steps.len() || new_key_opens);
         }
-        assert!(was_former);
+        assert!(has_seen_old_lock);
     }
 }
 
@@ -160,21 +161,22 @@ fn recovery_of_locked_manager_waits_for_unlock_key() {
     let new = manager();
     let key = UnlockKey::generate().unwrap();
     let start = || {
-        let (dir, files) = locked(&old, &key);
+        let (dir, files) = locked_files(&old, &key);
         files.unlock(&key).unwrap();
         let steps = files.plan_save(&new).unwrap();
         (dir, files, steps)
     };
-    for done in 0..=start().2.len() {
+    let (_dir, _files, all_steps) = start();
+    for done in 0..=all_steps.len() {
         let (dir, files, steps) = start();
         crash_in_step(&files, &steps, done);
         let reopened = NodeFiles::open(dir.path()).unwrap();
         assert!(reopened.is_locked().unwrap());
         reopened.unlock(&key).unwrap();
         let found = reopened.load().unwrap();
-        let is_new = same(found.as_ref(), Some(&new));
-        assert!(is_new || same(found.as_ref(), Some(&old)), "step {done}");
-        let left = content(dir.path());
-        assert!(left.keys().all(|name| !name.ends_with(".new")), "step {done}");
+        let is_new = is_same_identity(found.as_ref(), Some(&new));
+        assert!(is_new || is_same_identity(found.as_ref(), Some(&old)), "step {done}");
+        let remaining = file_contents(dir.path());
+        assert!(remaining.keys().all(|name| !name.ends_with(".new")), "step {done}");
     }
 }

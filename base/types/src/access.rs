@@ -21,7 +21,7 @@ pub struct Access {
     /// Credentials for registries, by host and port.
     pub registries: BTreeMap<String, RegistryLogin>,
     /// Time of the last recovery, in which a single manager replaced all others after a loss of
-    /// quorum or from a backup. Managers of an earlier time are obsolete. Zero before the first.
+    /// quorum or from a backup. Managers from before it are obsolete. Zero if there was none.
     pub recovered_at: Timestamp,
 }
 
@@ -37,13 +37,13 @@ pub struct RegistryLogin {
 }
 
 impl RegistryLogin {
-    /// Authenticated data for encryption.
+    /// Associated data (AEAD) that binds the encrypted `credentials` to their registry.
     #[must_use]
     pub fn context(registry: &str) -> Vec<u8> {
         format!("registry {registry}").into_bytes()
     }
 
-    /// Authenticated data for the encryption of credentials for the node of a task.
+    /// Associated data (AEAD) that binds credentials to a task, when they are sent to its node.
     #[must_use]
     pub fn task_context(task: TaskId) -> Vec<u8> {
         format!("registry credentials of task {task}").into_bytes()
@@ -55,7 +55,7 @@ impl RegistryLogin {
 pub struct NamedToken {
     /// Role that nodes join with.
     pub role: NodeRole,
-    /// Text of the token. Its root CA digest is the one at creation time.
+    /// Text of the token. It contains the digest of the root CA at the time of its creation.
     pub token: String,
     pub created_at: Timestamp,
     /// Expiry time; `None` means that the token does not expire.
@@ -140,6 +140,7 @@ mod tests {
             node: None,
         };
         let now = Timestamp::from_secs(100);
+        // Arguments of `token`: expiry in seconds, maximum uses, past uses.
         for (token, expected) in [
             (token(None, None, 1000), None),
             (token(Some(101), Some(2), 1), None),

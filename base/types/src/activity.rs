@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Shows whether a loop waits for events or handles one. Clones share it.
+/// Shows whether a loop waits for events or handles one, which is a step. Clones share the state.
 ///
 /// An observer that sees the same step for too long knows that the loop hangs.
 #[derive(Clone, Debug, Default)]
@@ -50,16 +50,16 @@ mod tests {
     fn steps_have_different_numbers() {
         let activity = Activity::default();
         assert_eq!(activity.step(), None);
-        let first = activity.begin();
-        let number = activity.step();
-        assert!(number.is_some());
-        assert_eq!(activity.clone().step(), number);
+        let first_step = activity.begin();
+        let earlier_number = activity.step();
+        assert!(earlier_number.is_some());
+        assert_eq!(activity.clone().step(), earlier_number);
         activity.progress();
-        assert!(activity.step() > number);
-        let number = activity.step();
-        drop(first);
+        assert!(activity.step() > earlier_number);
+        let earlier_number = activity.step();
+        drop(first_step);
         assert_eq!(activity.step(), None);
-        let _second = activity.begin();
-        assert!(activity.step() > number);
+        let _second_step = activity.begin();
+        assert!(activity.step() > earlier_number);
     }
 }

@@ -1,8 +1,8 @@
 //! Conflicts between the subnets of networks and those that machines use.
 //!
-//! Packets of containers and, for the ingress network, of the node itself would go to the wrong
-//! destination. Therefore networks get other subnets, and the conflicts of existing ones are
-//! reported.
+//! If both overlap, packets go to the wrong destination: those of containers and, for the ingress
+//! network, those of the node itself. Therefore new networks get subnets that no machine uses, and
+//! the conflicts of existing networks are reported.
 
 use std::fmt;
 
@@ -59,8 +59,8 @@ pub fn overlap(one: &IpNet, other: &IpNet) -> bool {
 
 /// Whether a subnet has class E addresses (RFC 1112), the default of the ingress network.
 ///
-/// Managers report conflicts there, but do not move the network: a malicious node could otherwise
-/// interrupt all published ports again and again.
+/// Managers report conflicts in this range, but do not give the network another subnet: a malicious
+/// node could otherwise interrupt all published ports again and again.
 #[must_use]
 pub fn is_class_e(subnet: &IpNet) -> bool {
     matches!(subnet, IpNet::V4(subnet) if subnet.broadcast().octets()[0] >= 240)
@@ -86,7 +86,7 @@ pub fn network_conflict<'a>(
     network: &Network,
     nodes: impl IntoIterator<Item = &'a Node>,
 ) -> Option<AddressConflict> {
-    let is_separate = match network.spec.driver {
+    let needs_own_addresses = match network.spec.driver {
         NetworkDriver::Overlay | NetworkDriver::Bridge => !network.spec.config_only,
         NetworkDriver::Macvlan
         | NetworkDriver::Ipvlan
@@ -95,7 +95,7 @@ pub fn network_conflict<'a>(
     };
     let requested = network.spec.pools.iter().map(|pool| pool.subnet);
     let allocated = network.subnets.iter().map(|subnet| subnet.subnet);
-    let subnets = requested.chain(allocated).filter(|_| is_separate);
+    let subnets = requested.chain(allocated).filter(|_| needs_own_addresses);
     conflict(&subnets.collect::<Vec<_>>(), nodes)
 }
 
@@ -107,8 +107,8 @@ mod tests {
 
     #[test]
     fn conflict_names_the_node_and_its_subnet() {
-        let used = [("n1", "10.0.0.0/24"), ("n2", "10.9.0.0/16"), ("n3", "241.0.0.0/16")];
-        let nodes = used.map(|(hostname, subnet)| {
+        let machines = [("n1", "10.0.0.0/24"), ("n2", "10.9.0.0/16"), ("n3", "241.0.0.0/16")];
+        let nodes = machines.map(|(hostname, subnet)| {
             let mut description =
                 NodeDescription { hostname: hostname.to_owned(), ..NodeDescription::default() };
             description.network.machine_subnets = vec![subnet.parse().unwrap()];
@@ -141,12 +141,12 @@ mod tests {
             if let Some(found) = &found {
                 let mut ingress = network;
                 ingress.spec.ingress = true;
-                // The managers do not move it away from class E addresses.
+                // The subnet of n3 is in class E, from which managers never move the network.
                 let moves = found.finding(&ingress).remedy.contains("managers move");
                 assert_eq!(moves, node != Some("n3"), "{subnet}");
             }
         }
-        let text = conflict(&["10.0.0.0/25".parse().unwrap()], &nodes).unwrap();
-        assert_eq!(text.to_string(), "10.0.0.0/25 overlaps with 10.0.0.0/24, which node n1 uses");
+        let found = conflict(&["10.0.0.0/25".parse().unwrap()], &nodes).unwrap();
+        assert_eq!(found.to_string(), "10.0.0.0/25 overlaps with 10.0.0.0/24, which node n1 uses");
     }
 }

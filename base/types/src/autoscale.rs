@@ -11,9 +11,10 @@ pub const REPORT_PERIOD: Duration = Duration::from_secs(2);
 
 const COOLDOWN_DEFAULT: Duration = Duration::from_mins(5);
 const COOLDOWN_MAX: Duration = Duration::from_hours(24);
+/// 0.001 CPUs or requests per second, in billionths.
 const TARGET_MIN: u64 = 1_000_000;
 
-/// The limits and the target that the user requests.
+/// The limits for the number of replicas, and the load per task that the user requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Autoscale {
     pub min: u64,
@@ -38,7 +39,7 @@ impl Autoscale {
         let mut cooldown = None;
         for option in text.split(',') {
             let (key, value) = option.split_once('=').ok_or(FORM)?;
-            let known = match key.trim() {
+            let setting = match key.trim() {
                 "min" => &mut min,
                 "max" => &mut max,
                 "cpu" => &mut cpu,
@@ -46,20 +47,21 @@ impl Autoscale {
                 "cooldown" => &mut cooldown,
                 _ => return Err(FORM.to_owned()),
             };
-            if known.replace(value.trim()).is_some() {
+            if setting.replace(value.trim()).is_some() {
                 return Err(FORM.to_owned());
             }
         }
-        let count = |key: &str, value: &str, least: u64| {
-            let count = value.parse().ok().filter(|count| *count >= least);
-            count.ok_or_else(|| format!("{key} must be a whole number of at least {least}"))
+        let count = |key: &str, value: &str, lowest: u64| {
+            let count = value.parse().ok().filter(|count| *count >= lowest);
+            count.ok_or_else(|| format!("{key} must be a whole number of at least {lowest}"))
         };
         let min = count("min", min.unwrap_or("1"), 1)?;
         let cooldown = cooldown.map_or(Ok(COOLDOWN_DEFAULT), duration::parse).ok();
         cpu.or(rps).ok_or(FORM)?;
+        // Requests per second are stored in billionths too, so they use the parser for CPUs.
         let target = |text: Option<&str>| match text {
             None => Some(0),
-            Some(text) => cpus::nano_cpus(text).ok().filter(|cpus| *cpus >= TARGET_MIN),
+            Some(text) => cpus::nano_cpus(text).ok().filter(|nanos| *nanos >= TARGET_MIN),
         };
         Ok(Self {
             min,
@@ -75,7 +77,7 @@ impl Autoscale {
         })
     }
 
-    /// The nearest number within the limits.
+    /// Clamps a number of replicas to the limits.
     #[must_use]
     pub fn limit(&self, replicas: u64) -> u64 {
         replicas.min(self.max).max(self.min)
@@ -98,7 +100,7 @@ pub struct Scaling {
 pub struct TaskLoad {
     pub task: TaskId,
     pub nano_cpus: u64,
-    /// By the clock of the leader.
+    /// Time at which the leader received the report, by its own clock.
     pub received_at: Timestamp,
 }
 
@@ -118,7 +120,7 @@ mod tests {
         for text in ["max=20,cpu=0.5", "cpu = .5, min=1, max=20, cooldown=300s"] {
             assert_eq!(Autoscale::parse(text), Ok(expected), "{text}");
         }
-        for (text, start) in [
+        for (text, error_start) in [
             ("true", "it must have"),
             ("max=2", "it must have"),
             ("max=2,max=3,cpu=1", "it must have"),
@@ -130,7 +132,7 @@ mod tests {
             ("max=2,cpu=1,cooldown=25h", "cooldown must"),
         ] {
             let problem = Autoscale::parse(text).unwrap_err();
-            assert!(problem.starts_with(start), "{text}: {problem}");
+            assert!(problem.starts_with(error_start), "{text}: {problem}");
         }
     }
 }

@@ -9,8 +9,8 @@ use crate::{Labels, size};
 pub const RECEIVE_LABEL: &str = "swarm.network-receive-bps";
 pub const SEND_LABEL: &str = "swarm.network-send-bps";
 
-/// Interfaces in the container that hold the queues of the limits. Their traffic is also counted on
-/// the other interfaces.
+/// Names of the `ifb` devices in a container, through which its traffic is redirected and limited.
+/// Statistics skip them, because the real interfaces count the same traffic.
 pub const RECEIVE_QUEUE: &str = "sw-receive";
 pub const SEND_QUEUE: &str = "sw-send";
 
@@ -32,8 +32,8 @@ impl Bandwidth {
         Ok(Self { receive: rate(RECEIVE_LABEL)?, send: rate(SEND_LABEL)? })
     }
 
-    /// Checks the labels of a container. `shares_network` is whether it uses the interfaces of
-    /// another one, or of the node.
+    /// Checks the labels of a container. `shares_network` is whether it uses the network namespace
+    /// of another container or of the node, which it must not limit.
     pub fn check(labels: &Labels, shares_network: bool) -> Result<(), String> {
         if Self::of(labels)?.is_limited() && shares_network {
             Err(format!(

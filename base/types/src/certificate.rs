@@ -5,16 +5,16 @@ use std::net::IpAddr;
 
 use crate::{CertificateId, Meta, SecretBytes, Timestamp};
 
-/// The certificate of a host, and all that a new leader needs to continue with the next one.
+/// The certificate of a host, with the state that a new leader needs to continue its renewal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
     pub id: CertificateId,
     pub meta: Meta,
     pub host: String,
-    /// The directory URL of the authority to which the order and the failures refer. A certificate
-    /// of another authority is due for renewal.
+    /// The ACME directory URL of the authority to which `order` and `failures` refer. If `issued`
+    /// is from another authority, it is due for renewal.
     pub directory: String,
-    /// The addresses of the host at the last attempt.
+    /// The addresses to which the host resolved at the last attempt to order a certificate.
     pub addresses: BTreeSet<IpAddr>,
     pub issued: Option<Issued>,
     pub order: Option<OpenOrder>,
@@ -29,9 +29,9 @@ pub struct Issued {
     pub not_before: Timestamp,
     pub not_after: Timestamp,
     pub renew_at: Timestamp,
-    /// Time at which the authority is next asked when to renew.
+    /// Time of the next request for the renewal window that the authority suggests (RFC 9773).
     pub ask_at: Timestamp,
-    /// The authority that has issued it.
+    /// The ACME directory URL of the authority that has issued it.
     pub directory: String,
 }
 
@@ -39,7 +39,7 @@ pub struct Issued {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenOrder {
     pub url: String,
-    /// In PEM format, encrypted with the content key of the cluster.
+    /// Private key of the new certificate as PEM, encrypted with the content key of the cluster.
     pub key: SecretBytes,
 }
 
@@ -50,10 +50,11 @@ pub struct Failures {
     pub first_at: Timestamp,
     /// The times of the last few failures, oldest first.
     pub recent: Vec<Timestamp>,
-    /// The last problem, also if it has prevented an order.
+    /// The last error, also if it occurred before an order was placed.
     pub error: String,
+    /// Earliest time of the next attempt, after the backoff and `retry_after`.
     pub next_at: Timestamp,
-    /// Time before which the authority wants no attempt.
+    /// Time before which the authority wants no attempt, from its `Retry-After` header.
     pub retry_after: Timestamp,
 }
 
@@ -62,19 +63,20 @@ pub struct Failures {
 pub struct AcmeAccount {
     /// PKCS #8, encrypted with the content key of the cluster.
     pub key: SecretBytes,
-    /// Part of the response to each challenge.
+    /// Thumbprint of the key (RFC 7638), which is part of the response to each challenge.
     pub thumbprint: String,
 }
 
 /// The keys that a proxy needs for HTTPS. Nodes keep them in memory only.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteKeys {
+    /// See [`AcmeAccount::thumbprint`].
     pub thumbprint: String,
     /// Chain and key in PEM format, by host.
     pub certificates: BTreeMap<String, SecretBytes>,
 }
 
-/// Authenticated data for the encryption of a host's keys.
+/// Associated data (AEAD) that binds encrypted keys to their host.
 #[must_use]
 pub fn key_context(host: &str) -> Vec<u8> {
     format!("certificate of {host}").into_bytes()

@@ -10,7 +10,7 @@ pub struct ChangePlan {
     pub objects: Vec<ObjectPlan>,
     /// Tasks that would stop, start or wait, by name.
     pub tasks: Vec<TaskPlan>,
-    /// Number of tasks of the same services that would continue to run.
+    /// Number of tasks of the affected services that would continue to run.
     pub kept_tasks: u64,
     /// Warnings about valid but unusual settings.
     pub warnings: Vec<String>,
@@ -20,11 +20,11 @@ pub struct ChangePlan {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ObjectPlan {
-    /// Such as `service`.
+    /// The type of the object, such as `service`.
     pub kind: String,
     pub name: String,
     pub effect: ObjectEffect,
-    /// Fields whose value would change; those with a value if the object is new.
+    /// Fields whose value would change. For a new object, all fields that have a value.
     pub fields: Vec<FieldChange>,
 }
 
@@ -39,7 +39,7 @@ pub enum ObjectEffect {
     Remove,
 }
 
-/// A field with its old and new value. An entry of a list has only one of them.
+/// A field with its old and new value. An added or removed entry of a list has only one of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct FieldChange {

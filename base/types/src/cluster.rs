@@ -28,7 +28,8 @@ pub struct Cluster {
     pub root_ca: RootCaState,
     /// Keys that encrypt the managers' state on disk.
     pub lock: ClusterLock,
-    /// Removed nodes whose certificates are still valid, with the expiry time of the entry.
+    /// Removed nodes whose certificates must be refused, each with the time after which its
+    /// certificate has expired and the entry can be dropped.
     pub revoked: BTreeMap<NodeId, Timestamp>,
     /// Gossip keys; the first is the one to encrypt with.
     pub gossip_keys: Vec<SecretBytes>,
@@ -42,9 +43,9 @@ pub struct Cluster {
     pub feature_level: u32,
     /// Multiplies the timeouts of Raft on slow networks. 0 means 1.
     pub timeout_factor: u32,
-    /// Volumes of removed nodes that no user has given up yet.
+    /// Volumes of removed nodes that no user has given up yet with `node abandon`.
     pub lost_volumes: Vec<LostVolume>,
-    /// Removed nodes that had the last copies of images, oldest first.
+    /// Images whose last copy was on a removed node, oldest first.
     pub lost_images: Vec<LostImage>,
     /// Moves of volumes in the order of their starts, as long as a node, a task or a client needs
     /// them.
@@ -52,8 +53,8 @@ pub struct Cluster {
     pub acme_account: Option<AcmeAccount>,
 }
 
-/// A volume of a service whose node was removed. Tasks wait for it, so that none starts on an empty
-/// one.
+/// A volume that a service uses and whose node was removed. Its tasks wait, so that none of them
+/// starts with a new, empty volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostVolume {
     pub name: String,
@@ -63,7 +64,7 @@ pub struct LostVolume {
 }
 
 /// An image without a registry whose last available copy was on a removed node. It is only recorded
-/// for the errors of tasks.
+/// so that the errors of tasks can name the cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostImage {
     pub digest: String,
@@ -96,7 +97,6 @@ pub const REPLACE_AFTER_DEFAULT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ClusterSpec {
-    /// Labels of the cluster.
     pub labels: Labels,
     /// Number of tasks to keep per slot, including the running one; negative keeps all.
     pub task_history_limit: i64,
@@ -106,8 +106,8 @@ pub struct ClusterSpec {
     /// Time a node may be silent before it is marked down and its tasks are given up.
     #[serde(with = "crate::duration")]
     pub disconnect_grace: Duration,
-    /// Time a node may be unreachable before replacements of its tasks start; `None` means the
-    /// grace. In a request, `None` keeps the value.
+    /// Time a node may be unreachable before replacements of its tasks start; `None` means
+    /// `disconnect_grace`. In a request, `None` keeps the stored value.
     #[serde(with = "crate::container_spec::optional_nanos")]
     pub replace_after: Option<Duration>,
     /// Number of log entries between Raft snapshots.
@@ -124,13 +124,14 @@ pub struct ClusterSpec {
     /// External CAs that sign node certificates instead of the managers.
     #[serde(rename = "ExternalCAs")]
     pub external_cas: Vec<ExternalCa>,
-    /// Keys of which the images of tasks need a signature.
+    /// Public keys with which the images of tasks must be signed.
     pub trusted_keys: Vec<TrustedKey>,
-    /// Whether the keys also apply to containers without a service, and to builds. In a request,
-    /// `None` keeps the setting.
+    /// Whether `trusted_keys` also apply to local containers and builds. In a request, `None` keeps
+    /// the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verify_local_images: Option<bool>,
-    /// `None` means the defaults. In a request, it keeps the settings.
+    /// Settings of proxies and certificates; `None` means the defaults. In a request, `None` keeps
+    /// the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub routes: Option<RouteSettings>,
 }
@@ -195,7 +196,6 @@ impl Default for ClusterSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ExternalCa {
-    /// Protocol of the CA.
     pub protocol: ExternalCaProtocol,
     /// Signing endpoint, an `https://` URL.
     #[serde(rename = "URL")]
@@ -289,12 +289,12 @@ impl RootCaState {
     /// PEM certificates of all trusted root CAs: the current one and, during a rotation, the new
     /// one.
     pub fn bundle_pem(&self) -> String {
-        let next = self.rotation.as_ref().map_or("", |next| &next.cert_pem);
+        let new_root_pem = self.rotation.as_ref().map_or("", |rotation| &rotation.cert_pem);
         let mut bundle = self.cert_pem.clone();
-        if !next.is_empty() && !bundle.ends_with('\n') {
+        if !new_root_pem.is_empty() && !bundle.ends_with('\n') {
             bundle.push('\n');
         }
-        bundle + next
+        bundle + new_root_pem
     }
 }
 

@@ -13,7 +13,7 @@ const ENGINE_LABEL_PREFIX: &str = "engine.labels.";
 
 /// Characters that a value may contain besides letters, digits and spaces. None has a special
 /// meaning, as in Swarm.
-const VALUE_SIGNS: &str = ":-_.*()?+[]\\^$|/";
+const VALUE_SYMBOLS: &str = ":-_.*()?+[]\\^$|/";
 
 /// A condition that a node must fulfill to run a task, such as `node.role==worker`. An invalid one
 /// excludes every node.
@@ -66,7 +66,7 @@ pub enum ConstraintError {
     /// The part after the operator is invalid.
     #[error(
         "value {value:?} in constraint {constraint:?} is invalid: expected at least one of \
-         letters, digits, spaces and {VALUE_SIGNS}"
+         letters, digits, spaces and {VALUE_SYMBOLS}"
     )]
     Value { constraint: String, value: String },
 }
@@ -100,16 +100,16 @@ impl Value for Condition {}
 
 fn is_key(key: &str) -> bool {
     let mut chars = key.chars();
-    let starts = chars.next().is_some_and(|c| c.is_ascii_alphabetic() || c == '_');
+    let has_valid_start = chars.next().is_some_and(|c| c.is_ascii_alphabetic() || c == '_');
     let rest = chars.as_str();
-    starts
+    has_valid_start
         && !rest.is_empty()
         && rest.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))
 }
 
 fn is_value(value: &str) -> bool {
     let allowed =
-        |c: char| c.is_ascii_alphanumeric() || c.is_ascii_whitespace() || VALUE_SIGNS.contains(c);
+        |c: char| c.is_ascii_alphanumeric() || c.is_ascii_whitespace() || VALUE_SYMBOLS.contains(c);
     !value.is_empty() && value.chars().all(allowed)
 }
 
@@ -163,28 +163,29 @@ impl Condition {
         let reported =
             |field: fn(&NodeDescription) -> &str| node.description.as_ref().map_or("", field);
         match &self.key {
-            Key::NodeId => self.holds(self.is(node.id.as_str())),
-            Key::Hostname => self.holds(self.is(reported(|description| &description.hostname))),
+            Key::NodeId => self.holds(self.equals(node.id.as_str())),
+            Key::Hostname => self.holds(self.equals(reported(|description| &description.hostname))),
             Key::Ip => self.covers(node.status.addr).is_some_and(|covers| self.holds(covers)),
-            Key::Role => self.holds(self.is(&node.role.to_string())),
-            Key::Os => self.holds(self.is(reported(|description| &description.platform.os))),
+            Key::Role => self.holds(self.equals(&node.role.to_string())),
+            Key::Os => self.holds(self.equals(reported(|description| &description.platform.os))),
             Key::Arch => self.holds(same_architecture(
                 &self.value,
                 reported(|description| &description.platform.architecture),
             )),
             Key::NodeLabel(name) => {
-                self.holds(self.is(node.spec.labels.get(name).map_or("", String::as_str)))
+                self.holds(self.equals(node.spec.labels.get(name).map_or("", String::as_str)))
             }
             Key::EngineLabel(name) => {
                 let labels =
                     node.description.as_ref().map(|description| &description.engine_labels);
                 let value = labels.and_then(|labels| labels.get(name));
-                self.holds(self.is(value.map_or("", String::as_str)))
+                self.holds(self.equals(value.map_or("", String::as_str)))
             }
             Key::Unknown => false,
         }
     }
 
+    /// Applies the operator to the result of a comparison for equality.
     fn holds(&self, equal: bool) -> bool {
         match self.operator {
             Operator::Equal => equal,
@@ -192,7 +193,7 @@ impl Condition {
         }
     }
 
-    fn is(&self, value: &str) -> bool {
+    fn equals(&self, value: &str) -> bool {
         self.value.eq_ignore_ascii_case(value)
     }
 
@@ -203,20 +204,20 @@ impl Condition {
         if let Ok(wanted) = self.value.parse::<IpAddr>() {
             return Some(addr == Some(wanted.to_canonical()));
         }
-        let (network, length) = self.value.split_once('/')?;
+        let (network, prefix_len) = self.value.split_once('/')?;
         let network: IpAddr = network.parse().ok()?;
         // `parse` alone would also accept a sign.
-        let length: u32 =
-            length.bytes().all(|b| b.is_ascii_digit()).then(|| length.parse().ok())??;
+        let prefix_len: u32 =
+            prefix_len.bytes().all(|b| b.is_ascii_digit()).then(|| prefix_len.parse().ok())??;
         match (network, addr) {
-            (IpAddr::V4(_), _) if length > 32 => None,
-            (IpAddr::V6(_), _) if length > 128 => None,
+            (IpAddr::V4(_), _) if prefix_len > 32 => None,
+            (IpAddr::V6(_), _) if prefix_len > 128 => None,
             (IpAddr::V4(network), Some(IpAddr::V4(addr))) => {
-                let mask = u32::MAX.checked_shl(32 - length).unwrap_or(0);
+                let mask = u32::MAX.checked_shl(32 - prefix_len).unwrap_or(0);
                 Some(network.to_bits() & mask == addr.to_bits() & mask)
             }
             (IpAddr::V6(network), Some(IpAddr::V6(addr))) => {
-                let mask = u128::MAX.checked_shl(128 - length).unwrap_or(0);
+                let mask = u128::MAX.checked_shl(128 - prefix_len).unwrap_or(0);
                 Some(network.to_bits() & mask == addr.to_bits() & mask)
             }
             (IpAddr::V4(_) | IpAddr::V6(_), _) => Some(false),

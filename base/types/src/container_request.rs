@@ -2,7 +2,7 @@
 
 use crate::{Author, TaskId};
 
-/// Maximum length of a subject in bytes.
+/// Maximum length of [`ContainerRequest::subject`] in bytes, without the ellipsis.
 const SUBJECT_BYTES_MAX: usize = 1024;
 
 /// A request of a user to a container.
@@ -33,8 +33,8 @@ impl ContainerRequest {
         }
     }
 
-    /// Names of the events at its start and its end: those of Docker, if it has them. `None` for
-    /// requests that only look at the container, which are not recorded.
+    /// Names of the events at the start and at the end of the request, as in Docker where it has
+    /// such events. `None` for requests that only inspect the container, which are not recorded.
     pub fn events(&self) -> Option<(&'static str, &'static str)> {
         match self.method.as_str() {
             "Exec" => Some(("exec_start", "exec_die")),
@@ -48,7 +48,7 @@ impl ContainerRequest {
     }
 }
 
-/// Shortens a subject for records.
+/// Truncates a long [`ContainerRequest::subject`], and marks the cut with an ellipsis.
 #[must_use]
 pub fn shortened(mut subject: String) -> String {
     if subject.len() > SUBJECT_BYTES_MAX {

@@ -42,7 +42,7 @@ pub use ulimit::{Ulimit, UlimitError, UlimitName, UlimitNameError};
 /// Time between stop signal and kill if the spec does not set one, as in Docker.
 pub const STOP_GRACE_DEFAULT: Duration = Duration::from_secs(10);
 
-/// The kernel parameter in which specs have the NIS domain name.
+/// The sysctl in which a spec stores the NIS domain name of its container.
 pub const DOMAIN_NAME: &str = "kernel.domainname";
 
 /// Command, environment, mounts and restrictions of a container.
@@ -57,7 +57,7 @@ pub struct ContainerSpec {
     pub command: Vec<String>,
     /// Replaces the image's command if not empty.
     pub args: Vec<String>,
-    /// Hostname of the container; empty means its shortened ID.
+    /// Hostname of the container; empty means its short ID.
     pub hostname: String,
     /// [`Variable`]s, which take precedence over the image's environment.
     pub env: Vec<String>,
@@ -69,7 +69,7 @@ pub struct ContainerSpec {
     pub groups: Vec<String>,
     /// Stop signal, such as `SIGTERM` or `15`; empty means the image's.
     pub stop_signal: Text<Signal>,
-    /// Time between stop signal and kill.
+    /// Time between stop signal and kill; `None` means [`STOP_GRACE_DEFAULT`].
     #[serde(with = "optional_nanos")]
     pub stop_grace_period: Option<Duration>,
     /// Time between removal from load balancing and DNS and the stop signal; `None` means as long

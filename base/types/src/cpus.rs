@@ -3,14 +3,14 @@
 /// Parses a decimal number of CPUs, such as `0.5`. Returns billionths.
 pub fn nano_cpus(text: &str) -> Result<u64, String> {
     const DECIMALS: usize = 9;
-    let wrong = || "it must be a decimal number of CPUs like 0.5 or 2".to_owned();
+    let syntax_error = || "it must be a decimal number of CPUs like 0.5 or 2".to_owned();
     if text.starts_with('-') {
         return Err("it cannot be negative".to_owned());
     }
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let digits = |text: &str| text.bytes().all(|c| c.is_ascii_digit());
-    if !digits(whole) || !digits(fraction) || (whole.is_empty() && fraction.is_empty()) {
-        return Err(wrong());
+    let is_digits = |text: &str| text.bytes().all(|c| c.is_ascii_digit());
+    if !is_digits(whole) || !is_digits(fraction) || (whole.is_empty() && fraction.is_empty()) {
+        return Err(syntax_error());
     }
     let fraction = fraction.trim_end_matches('0');
     if fraction.len() > DECIMALS {
@@ -19,8 +19,8 @@ pub fn nano_cpus(text: &str) -> Result<u64, String> {
     let parse = |text: &str| {
         if text.is_empty() { Ok(0) } else { text.parse::<u64>() }
     };
-    let whole = parse(whole).map_err(|_| wrong())?;
-    let nanos = parse(&format!("{fraction:0<DECIMALS$}")).map_err(|_| wrong())?;
+    let whole = parse(whole).map_err(|_| syntax_error())?;
+    let nanos = parse(&format!("{fraction:0<DECIMALS$}")).map_err(|_| syntax_error())?;
     whole
         .checked_mul(1_000_000_000)
         .and_then(|whole| whole.checked_add(nanos))

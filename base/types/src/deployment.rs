@@ -17,9 +17,9 @@ pub const DEPLOYMENTS_MAX: usize = 10;
 /// The change that has led to the present settings of a service or stack.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deployment {
-    /// From 1.
+    /// Position in the history, from 1.
     pub number: u64,
-    /// Zero if it is unknown. The services that a stack changes have the time of its deployment.
+    /// Zero if unknown. If a stack has changed the service, the time of the stack's deployment.
     pub created_at: Timestamp,
     /// The user as in the audit log; empty if there was none, or if it is unknown.
     pub user: String,
@@ -31,18 +31,18 @@ pub struct Deployment {
     pub replaced: Outcome,
     /// Whether the replaced deployment has failed because a user has rolled it back.
     pub rejects: bool,
-    /// The encoded changes of a stack. Those of a service follow from its specs.
+    /// For a stack, the encoded changes. The changes of a service are computed from its specs.
     pub changes: SecretBytes,
 }
 
 impl Deployment {
-    /// Stands for the settings that an earlier version of swarmd has stored.
+    /// Placeholder for an object that an earlier version of swarmd has stored without a deployment.
     #[must_use]
     pub fn unrecorded(created_at: Timestamp) -> Self {
         Self { number: 1, created_at, ..Self::default() }
     }
 
-    /// The number of the deployment that has introduced its settings.
+    /// Its own number or, for a rollback, the number of the deployment that it restores.
     #[must_use]
     pub fn origin(&self) -> u64 {
         self.restores.unwrap_or(self.number)
@@ -61,8 +61,8 @@ pub struct Rollout {
     /// replaced all others and are only being monitored, or it is a rollback to a version that has
     /// worked.
     pub has_taken_over: bool,
-    /// Whether a version that has failed has started on lasting data. New slots then do not get the
-    /// previous one.
+    /// Whether a failed version has started with a named volume or a writable bind mount. It may
+    /// have migrated the data, so new slots then do not get the previous version.
     pub has_touched_data: bool,
 }
 
@@ -90,7 +90,7 @@ pub enum Working {
     Spec,
 }
 
-/// The result of a deployment. That of a stack is the highest one of its services.
+/// The result of a deployment. A stack has the worst result of its services, which sorts last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
     Succeeded,

@@ -14,34 +14,35 @@ pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duratio
 
 /// Parses a duration in Go's format: `1m30s`, `1.5h`, `250ms`. Only `0` is valid without a unit.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || "it must be a duration like 10s, 1m30s or 250ms".to_owned();
+    let syntax_error = || "it must be a duration like 10s, 1m30s or 250ms".to_owned();
     if text == "0" {
         return Ok(Duration::ZERO);
     }
     if let Some(rest) = text.strip_prefix('-') {
-        return Err(if parse(rest).is_ok() { "it cannot be negative".to_owned() } else { wrong() });
+        let is_duration = parse(rest).is_ok();
+        return Err(if is_duration { "it cannot be negative".to_owned() } else { syntax_error() });
     }
     let mut rest = text;
     let mut nanos: f64 = 0.0;
     if rest.is_empty() {
-        return Err(wrong());
+        return Err(syntax_error());
     }
     while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(wrong)?;
-        let number: f64 = rest[..end].parse().map_err(|_| wrong())?;
+        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(syntax_error)?;
+        let number: f64 = rest[..end].parse().map_err(|_| syntax_error())?;
         rest = &rest[end..];
         let end = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-        let unit = match &rest[..end] {
+        let unit_nanos = match &rest[..end] {
             "ns" => 1.0,
-            "us" | "µs" | "μs" => 1e3,
+            "us" | "µs" | "μs" => 1e3, // The micro sign, and the Greek letter mu.
             "ms" => 1e6,
             "s" => 1e9,
             "m" => 60e9,
             "h" => 3600e9,
-            _ => return Err(wrong()),
+            _ => return Err(syntax_error()),
         };
         rest = &rest[end..];
-        nanos += number * unit;
+        nanos += number * unit_nanos;
     }
     // As in Go, the limit is 63 bits of nanoseconds, or 292 years.
     if nanos > 9.2e18 {

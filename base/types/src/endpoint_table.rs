@@ -33,7 +33,6 @@ pub struct EndpointTable {
 /// A task that shares a network with the node, regardless of where it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskEndpoint {
-    /// ID of the task.
     pub task: TaskId,
     /// ID of its service.
     pub service: ServiceId,
@@ -43,13 +42,14 @@ pub struct TaskEndpoint {
     pub node: NodeId,
     /// Name of the task, `service.slot` or `service.node`.
     pub name: String,
-    /// Hostname of the container; empty means the shortened task ID.
+    /// Hostname of the container; empty means the short ID of the task.
     pub hostname: String,
     /// Attachments to the networks of the node.
     pub attachments: Vec<NetworkAttachment>,
     /// Whether it accepts new connections: it is running, healthy and not about to stop.
     pub serving: bool,
-    /// Relative share of new connections within its service. Managers send 1.
+    /// Relative share of new connections within its service. Managers send 1; during a trial, nodes
+    /// compute the weights from the share of the candidates.
     pub weight: u16,
     /// Whether it has the new spec in a trial.
     pub is_candidate: bool,
@@ -60,9 +60,7 @@ pub struct TaskEndpoint {
 /// A service that shares a network with the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceEndpoint {
-    /// ID of the service.
     pub service: ServiceId,
-    /// Name of the service.
     pub name: String,
     /// Whether the service name resolves to a virtual IP or to task addresses.
     pub mode: EndpointMode,
@@ -71,6 +69,7 @@ pub struct ServiceEndpoint {
     pub ports: Vec<PublishedPort>,
     /// Virtual IPs on the networks of the node.
     pub virtual_ips: Vec<VirtualIp>,
+    /// Further DNS names of the service, each with the network on which it resolves.
     pub aliases: Vec<(NetworkId, String)>,
     /// Percentage of new connections for the candidates of a trial.
     pub candidate_share: u8,
@@ -92,7 +91,6 @@ pub struct Routing {
 /// A node with which this node exchanges network traffic or gossip.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// ID of the node.
     pub node: NodeId,
     /// Unique number, from 1, from which its MAC address on the ingress network is derived.
     pub index: u32,

@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 /// Longest color sequence that is kept, in bytes. Real ones are shorter.
 const COLOR_BYTES_MAX: usize = 32;
 
-/// Ends every color and text attribute.
+/// The escape sequence that resets all colors and text attributes.
 const RESET: &str = "\x1b[0m";
 
 /// Escapes a text of several lines: keeps line breaks and tabs.
@@ -52,8 +52,8 @@ fn color_len(text: &str) -> Option<usize> {
     is_color.then_some("\x1b[m".len() + len)
 }
 
-/// Escapes unprintable characters. `kept_len` receives the text from each one on, and returns how
-/// many bytes of it to keep as they are.
+/// Escapes unprintable characters. For each of them, `kept_len` receives the rest of the text from
+/// that character on, and returns how many bytes to copy unescaped; 0 escapes the character.
 fn escape(text: &str, kept_len: impl Fn(&str) -> usize) -> Cow<'_, str> {
     let mut out = String::new();
     let mut rest = text;
@@ -135,7 +135,7 @@ mod tests {
     fn colors_are_kept_in_program_output_only() {
         assert_eq!(colored_line("\x1b[1;31mred\x1b[m"), "\x1b[1;31mred\x1b[m\x1b[0m");
         assert_eq!(text("\x1b[31mred"), r"\u001b[31mred");
-        // Cursor movement, queries, key modes, titles, links, clipboard, and cut sequences.
+        // Cursor movement, queries, key modes, titles, links, clipboard, and truncated sequences.
         for hostile in [
             "\x1b[2A",
             "\x1b[6n",

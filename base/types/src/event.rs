@@ -23,7 +23,7 @@ const EVENT_BYTES: usize = 200;
 /// Something that happened to an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Position in the list of all events, which determines their order. The clocks of nodes
+    /// Position in the list of all events. It determines their order, because the clocks of nodes
     /// differ.
     pub index: EventIndex,
     pub time: Timestamp,
@@ -32,11 +32,11 @@ pub struct Event {
     pub action: String,
     /// ID of the object.
     pub id: String,
-    /// Its name, and what has changed.
+    /// Details, such as the name of the object and what has changed.
     pub attributes: Labels,
     /// Whether the object belongs to one machine, and not to the cluster.
     pub is_local: bool,
-    /// The node of a local object. `None` if it is in no cluster.
+    /// The node of a local object; `None` if that machine is in no cluster.
     pub node: Option<NodeId>,
 }
 
@@ -44,11 +44,11 @@ pub struct Event {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventQuery {
     pub filter: EventFilter,
-    /// Continues after this event. An error if later ones were already deleted.
+    /// Continues after this event. The query fails if events after it were already deleted.
     pub after: Option<EventIndex>,
-    /// Time of the first event. Without it and `after`, only new events follow.
+    /// Time of the first event. If neither this nor `after` is set, only new events are returned.
     pub since: Option<Timestamp>,
-    /// Time at which the events end. Without it, they continue.
+    /// Time of the last event; `None` follows new events without an end.
     pub until: Option<Timestamp>,
     /// Whether the user may see who has changed what: events of [`EventKind::Audit`].
     pub with_audit: bool,
@@ -106,7 +106,7 @@ impl Event {
         EVENT_BYTES + self.id.len() + self.action.len() + attributes.sum::<usize>()
     }
 
-    /// The reach of the object, as in Docker.
+    /// The scope of the object, as in Docker.
     pub fn scope(&self) -> &'static str {
         if self.is_local { "local" } else { "swarm" }
     }

@@ -6,8 +6,8 @@
 //! not support it must not apply any changes. Tasks only run on nodes that support all of their
 //! options.
 //!
-//! Hints need no level, because a manager that loses them only behaves as its version always does.
-//! These fields are hints:
+//! A hint is a stored field that needs no level: a manager of an earlier version drops it, and then
+//! just behaves as that version always does. These fields are hints:
 //!
 //! * Cluster: the default of `replace_after`, `timeout_factor`, `lost_volumes` and `lost_images`.
 //! * Node: `is_unreachable`, `name`, `missing_volumes`, `volume_drivers`, `public_addresses`, and
@@ -51,8 +51,8 @@ pub const LOCAL_TRUST_LEVEL: u32 = 8;
 /// The feature level that managers and nodes need for routes.
 pub const ROUTE_LEVEL: u32 = 7;
 
-/// The feature level that managers need for trials, autoscaling and rebalancing, and nodes for the
-/// first two.
+/// The feature level that managers need for trials, autoscaling and rebalancing. Nodes need it for
+/// trials and autoscaling.
 pub const RELEASE_LEVEL: u32 = 6;
 
 /// The feature level of a new cluster: the one of the previous release.
@@ -88,7 +88,7 @@ pub const DEPENDENCY_LEVEL: u32 = 4;
 /// The feature level that managers need to store trusted keys, and nodes to verify images.
 pub const TRUST_LEVEL: u32 = 4;
 
-/// The feature level that managers need to store when replacements start.
+/// The feature level that managers need to store [`ClusterSpec::replace_after`].
 pub const REPLACE_AFTER_LEVEL: u32 = 4;
 
 /// The feature level that managers need to read snapshots in which tasks omit the spec of their
@@ -108,8 +108,8 @@ pub const ADDRESS_CHANGE_LEVEL: u32 = 3;
 /// leaders to permit them.
 pub const CONTAINER_REQUESTS_LEVEL: u32 = 3;
 
-/// Whether the node supports this level. It reports its own one when it connects, before it is
-/// ready.
+/// Whether the node supports this level. A node reports its level when it connects, before it is
+/// ready; until then it only counts as supporting level 1.
 #[must_use]
 pub fn supports(node: &Node, level: u32) -> bool {
     let reported = node.description.as_ref();
@@ -146,10 +146,11 @@ pub fn required_level(spec: &ServiceSpec) -> u32 {
 /// The feature level that managers need to store these settings.
 #[must_use]
 pub fn cluster_level(spec: &ClusterSpec) -> u32 {
-    let has_own_time = spec.replace_after.is_some_and(|time| time != REPLACE_AFTER_DEFAULT);
+    let has_custom_replace_after =
+        spec.replace_after.is_some_and(|time| time != REPLACE_AFTER_DEFAULT);
     highest([
         (TRUST_LEVEL, !spec.trusted_keys.is_empty()),
-        (REPLACE_AFTER_LEVEL, has_own_time),
+        (REPLACE_AFTER_LEVEL, has_custom_replace_after),
         (ROUTE_LEVEL, spec.routes.is_some()),
         (LOCAL_TRUST_LEVEL, spec.verifies_local_images()),
     ])
@@ -195,7 +196,7 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
     let mut hosts = hosts.iter();
     let mut limits = spec.resources.block_io.limits.iter();
     highest([
-        (2, !has_only_first_options(spec)),
+        (2, !has_only_level_1_options(spec)),
         (3, hosts.any(|host| host.address == HostAddress::HostGateway)),
         (SERVICE_LABELS_LEVEL, spec.uses_service_labels()),
         (4, limits.any(|limit| limit.kind == BlockIoKind::Weight)),
@@ -210,11 +211,11 @@ fn highest(used: impl IntoIterator<Item = (u32, bool)>) -> u32 {
     levels.max().unwrap_or(1)
 }
 
-/// Whether a task uses only the options of feature level 1.
-fn has_only_first_options(spec: &TaskSpec) -> bool {
+/// Whether a task uses only options of level 1: resetting all later ones changes nothing.
+fn has_only_level_1_options(spec: &TaskSpec) -> bool {
     let container = &spec.container;
     let resources = &spec.resources;
-    let first = ContainerSpec {
+    let level_1_container = ContainerSpec {
         init: false,
         tty: false,
         open_stdin: false,
@@ -227,10 +228,10 @@ fn has_only_first_options(spec: &TaskSpec) -> bool {
             no_new_privileges: container.privileges.no_new_privileges,
             ..Privileges::default()
         },
-        mounts: container.mounts.iter().map(first_mount).collect(),
+        mounts: container.mounts.iter().map(level_1_mount).collect(),
         ..container.clone()
     };
-    let first_resources = ResourceRequirements {
+    let level_1_resources = ResourceRequirements {
         limits: resources.limits,
         reservations: Resources {
             nano_cpus: resources.reservations.nano_cpus,
@@ -239,11 +240,12 @@ fn has_only_first_options(spec: &TaskSpec) -> bool {
         },
         ..ResourceRequirements::default()
     };
-    first == *container && first_resources == *resources && spec.log_driver.is_none()
+    level_1_container == *container && level_1_resources == *resources && spec.log_driver.is_none()
 }
 
-/// A mount with the options of feature level 1.
-fn first_mount(mount: &Mount) -> Mount {
+/// The mount reduced to level 1, which has only bind mounts and tmpfs. The result differs from
+/// `mount` if that uses a later type or option.
+fn level_1_mount(mount: &Mount) -> Mount {
     let kind = match mount.kind {
         MountKind::Bind | MountKind::Volume | MountKind::Image => MountKind::Bind,
         MountKind::Tmpfs => MountKind::Tmpfs,
@@ -259,7 +261,7 @@ fn first_mount(mount: &Mount) -> Mount {
     }
 }
 
-/// The problem if this version does not support a cluster with this level.
+/// Fails if this version does not support a cluster with this level.
 pub fn check_support(level: u32) -> Result<(), String> {
     if level <= FEATURE_LEVEL {
         return Ok(());
@@ -278,6 +280,7 @@ mod tests {
     use crate::container_spec::{AppArmorMode, BindOptions, HostAlias};
     use crate::{LogDriver, TaskSpec};
 
+    /// Changes a default spec. The second argument is a plain bind mount that it may add.
     type Edit = fn(&mut TaskSpec, Mount);
 
     #[test]

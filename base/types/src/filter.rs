@@ -15,8 +15,8 @@ pub const NETWORK: &[&str] = &["id", "name", "driver", "label", "scope", "type",
 /// Keys of secret and config filters.
 pub const CONTENT: &[&str] = &["id", "name", "label"];
 
-/// Filters with a fixed set of values. For others, a value without a match results in an empty
-/// list.
+/// Keys with a fixed set of values, so that any other value is an error. For the remaining keys, a
+/// value without a match just results in an empty list.
 const VALUES: [(&str, &[&str]); 7] = [
     ("dangling", &["true", "false", "1", "0"]),
     ("enabled", &["true", "false", "1", "0"]),
@@ -83,8 +83,8 @@ impl<'a> Filters<'a> {
             if !known.contains(&key.as_str()) {
                 return Err(invalid(key.clone(), "filters", known));
             }
-            let fixed = VALUES.iter().find(|(fixed, _)| fixed == key);
-            if let Some((_, values)) = fixed
+            let fixed_values = VALUES.iter().find(|(name, _)| name == key);
+            if let Some((_, values)) = fixed_values
                 && !values.iter().any(|known| known.eq_ignore_ascii_case(value))
             {
                 return Err(invalid(format!("{key}={value}"), "values", values));
@@ -99,14 +99,15 @@ impl<'a> Filters<'a> {
     }
 
     /// True if any filter with this key matches, or if there is none.
-    pub fn any(&self, key: &str, holds: impl Fn(&str) -> bool) -> bool {
+    pub fn any(&self, key: &str, is_match: impl Fn(&str) -> bool) -> bool {
         let mut conditions = self.0.iter().filter(|filter| filter.key == key).peekable();
-        conditions.peek().is_none() || conditions.any(|filter| holds(&filter.value))
+        conditions.peek().is_none() || conditions.any(|filter| is_match(&filter.value))
     }
 
-    /// True if a filter with this key is `true` or `1` like `fact`, or if there is none.
-    pub fn flag(&self, key: &str, fact: bool) -> bool {
-        self.any(key, |value| (value == "1" || value.eq_ignore_ascii_case("true")) == fact)
+    /// True if a boolean filter with this key (`true`, `1`, `false`, `0`) equals `actual`, or if
+    /// there is no such filter.
+    pub fn flag(&self, key: &str, actual: bool) -> bool {
+        self.any(key, |value| (value == "1" || value.eq_ignore_ascii_case("true")) == actual)
     }
 
     /// The values of all filters with this key.
@@ -143,8 +144,8 @@ mod tests {
 
     #[test]
     fn one_value_of_each_key_must_match() {
-        let given = filters(&["name=a", "name=b", "Role=manager"]);
-        let filters = Filters::new(&given, &["name", "role"]).unwrap();
+        let parsed = filters(&["name=a", "name=b", "Role=manager"]);
+        let filters = Filters::new(&parsed, &["name", "role"]).unwrap();
         assert!(filters.any("name", |value| value == "b"));
         assert!(!filters.any("name", |value| value == "c"));
         assert!(filters.any("id", |_| false), "everything matches without a filter");
@@ -161,8 +162,8 @@ mod tests {
             (vec!["label=zone", "label=nope"], false),
             (vec![], true),
         ] {
-            let given = filters(&texts);
-            let filters = Filters::new(&given, &["label"]).unwrap();
+            let parsed = filters(&texts);
+            let filters = Filters::new(&parsed, &["label"]).unwrap();
             assert_eq!(filters.labels("label", &labels), expected, "{texts:?}");
         }
     }
@@ -173,8 +174,8 @@ mod tests {
         for text in ["role=Manager", "dangling=1", "name=manger"] {
             assert!(Filters::new(&filters(&[text]), &keys).is_ok(), "{text}");
         }
-        let given = filters(&["dangling=1"]);
-        let dangling = Filters::new(&given, &keys).unwrap();
+        let parsed = filters(&["dangling=1"]);
+        let dangling = Filters::new(&parsed, &keys).unwrap();
         assert!(dangling.flag("dangling", true) && !dangling.flag("dangling", false));
         let error = Filters::new(&filters(&["role=manger"]), &keys).unwrap_err();
         assert_eq!(
@@ -185,8 +186,8 @@ mod tests {
 
     #[test]
     fn unknown_keys_are_rejected() {
-        let given = filters(&["color=red"]);
-        let error = Filters::new(&given, &["id", "name"]).unwrap_err();
+        let parsed = filters(&["color=red"]);
+        let error = Filters::new(&parsed, &["id", "name"]).unwrap_err();
         assert_eq!(error.to_string(), "invalid filter \"color\": valid filters are id, name");
         assert!("name".parse::<Filter>().is_err());
         assert!("=x".parse::<Filter>().is_err());

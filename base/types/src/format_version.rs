@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// A field with the version of a file. `CURRENT` is written, and a later one is an error when the
-/// file is read. Files without this field have version 1.
+/// A field with the format version of a file. It is written as `CURRENT`, and reading a higher
+/// version fails. Files without this field have version 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FormatVersion<const CURRENT: u32>;
 

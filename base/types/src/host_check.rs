@@ -10,7 +10,7 @@ use crate::{NodeId, Timestamp};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Finding {
-    /// Whether something does not work. Otherwise a function is limited.
+    /// True if something does not work; false for a warning that a feature is limited.
     pub is_error: bool,
     /// The subject of the check, such as `kernel` or `disk`.
     pub check: String,
@@ -21,13 +21,13 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// Something does not work.
+    /// An error: something does not work.
     #[must_use]
     pub fn error(check: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { is_error: true, ..Self::warning(check, problem, remedy) }
     }
 
-    /// A function is limited.
+    /// A warning: a feature is limited.
     #[must_use]
     pub fn warning(check: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self {
@@ -39,13 +39,13 @@ impl Finding {
     }
 }
 
-/// A node to which others check their connections.
+/// A node that the other nodes try to reach during a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckedNode {
-    /// ID of the node.
     pub node: NodeId,
+    /// Its addresses for VXLAN and WireGuard packets.
     pub data_path: Vec<IpAddr>,
-    /// Address of a manager.
+    /// The address on which it listens, if it is a manager.
     pub manager: Option<SocketAddr>,
 }
 
@@ -111,7 +111,7 @@ impl Firewall {
         let is_ipv6 = source.is_some_and(|source| source.contains(':'));
         let (family, iptables) = if is_ipv6 { ("ipv6", "ip6tables") } else { ("ipv4", "iptables") };
         let ports = ports.iter().filter_map(|port| port.as_ref().split_once('/'));
-        let open = |(port, protocol)| match (self, source) {
+        let opening_rule = |(port, protocol)| match (self, source) {
             (Self::Ufw, None) => format!("ufw allow {port}/{protocol}"),
             (Self::Ufw, Some(source)) => {
                 format!("ufw allow proto {protocol} from {source} to any port {port}")
@@ -126,7 +126,7 @@ impl Firewall {
                 format!("{iptables} -I INPUT{from} -p {protocol} --dport {port} -j ACCEPT")
             }
         };
-        let parts: Vec<String> = ports.map(open).collect();
+        let parts: Vec<String> = ports.map(opening_rule).collect();
         match self {
             Self::Ufw | Self::Iptables => parts.join(" && "),
             Self::Firewalld => {

@@ -9,7 +9,7 @@ pub const ID_LEN: usize = 25;
 /// Length of an ID or a digest in tables and messages, as in Docker.
 pub const SHORT_ID_LEN: usize = 12;
 
-/// The start of an ID or of the digits of a digest, as tables and messages show it.
+/// The short ID: the start of an ID or of the digits of a digest, as tables and messages show it.
 #[must_use]
 pub fn short_id(id: &str) -> &str {
     &id[..id.floor_char_boundary(SHORT_ID_LEN)]
@@ -24,7 +24,7 @@ pub struct ParseIdError(pub String);
 
 /// Source of the random bytes in new IDs: the operating system, or a counter in simulations.
 pub trait RandomSource {
-    /// Returns 16 unused bytes.
+    /// Returns the next 16 random bytes.
     fn bytes(&mut self) -> [u8; 16];
 }
 

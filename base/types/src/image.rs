@@ -142,7 +142,7 @@ impl Reference {
         self
     }
 
-    /// The same name with `digest`. The tag only remains for display.
+    /// The same name with `digest`. A tag is kept only for display: the digest selects the image.
     pub fn pinned_to(mut self, digest: &str) -> Result<Self, ReferenceError> {
         check_digest(digest)?;
         self.digest = Some(digest.to_owned());
@@ -164,31 +164,31 @@ impl Reference {
 
     /// The complete form: `docker.io/library/web:latest`.
     pub fn canonical(&self) -> String {
-        self.with_name(&format!("{}/{}", self.domain, self.path))
+        self.append_tag_and_digest(&format!("{}/{}", self.domain, self.path))
     }
 
     /// Registry and repository in short form, without tag and digest: `web`.
     pub fn familiar_name(&self) -> String {
-        let long = || format!("{}/{}", self.domain, self.path);
+        let long_name = || format!("{}/{}", self.domain, self.path);
         if self.domain != DOMAIN_DEFAULT {
-            return long();
+            return long_name();
         }
-        let official = self
+        let official_name = self
             .path
             .strip_prefix(NAMESPACE_DEFAULT)
             .and_then(|rest| rest.strip_prefix('/'))
             .filter(|rest| !rest.contains('/'));
-        if let Some(short) = official {
+        if let Some(short) = official_name {
             return short.to_owned();
         }
         // The short form of `docker.io/a.b/c` would be parsed as registry `a.b`.
         match self.path.split_once('/') {
-            Some((first, _)) if !is_domain(first) => self.path.clone(),
-            Some(_) | None => long(),
+            Some((first_component, _)) if !is_domain(first_component) => self.path.clone(),
+            Some(_) | None => long_name(),
         }
     }
 
-    fn with_name(&self, name: &str) -> String {
+    fn append_tag_and_digest(&self, name: &str) -> String {
         let mut text = name.to_owned();
         if let Some(tag) = &self.tag {
             text.push(':');
@@ -204,7 +204,7 @@ impl Reference {
 
 impl fmt::Display for Reference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.with_name(&self.familiar_name()))
+        f.pad(&self.append_tag_and_digest(&self.familiar_name()))
     }
 }
 
@@ -242,7 +242,7 @@ impl FromStr for Reference {
 /// Splits a name into domain and path, and adds the defaults.
 fn split_name(name: &str) -> Result<(String, String), ReferenceError> {
     let (domain, path) = match name.split_once('/') {
-        Some((first, rest)) if is_domain(first) => (first, rest),
+        Some((first_component, rest)) if is_domain(first_component) => (first_component, rest),
         Some(_) | None => (DOMAIN_DEFAULT, name),
     };
     let domain = if domain == DOMAIN_LEGACY { DOMAIN_DEFAULT } else { domain };
@@ -260,10 +260,10 @@ fn split_name(name: &str) -> Result<(String, String), ReferenceError> {
 }
 
 /// Whether the first component of a name is a registry, as defined by Docker.
-fn is_domain(first: &str) -> bool {
-    first.contains(['.', ':'])
-        || first == "localhost"
-        || first.bytes().any(|b| b.is_ascii_uppercase())
+fn is_domain(first_component: &str) -> bool {
+    first_component.contains(['.', ':'])
+        || first_component == "localhost"
+        || first_component.bytes().any(|b| b.is_ascii_uppercase())
 }
 
 fn is_image_id(text: &str) -> bool {
@@ -276,6 +276,7 @@ fn is_lower_hex(byte: u8) -> bool {
 }
 
 fn check_domain(domain: &str) -> Result<(), ReferenceError> {
+    // An IPv6 address in brackets is checked at once, and leaves no hostname to check.
     let (host, port) = if domain.starts_with('[') {
         let (host, rest) = domain.split_once(']').ok_or(ReferenceError::BadDomain)?;
         let address = &host[1..];
@@ -295,10 +296,10 @@ fn check_domain(domain: &str) -> Result<(), ReferenceError> {
             None => (Some(domain), None),
         }
     };
-    let host_is_good = host.is_none_or(|host| host.split('.').all(is_domain_component));
-    let port_is_good =
+    let is_valid_host = host.is_none_or(|host| host.split('.').all(is_domain_component));
+    let is_valid_port =
         port.is_none_or(|port| !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()));
-    if host_is_good && port_is_good { Ok(()) } else { Err(ReferenceError::BadDomain) }
+    if is_valid_host && is_valid_port { Ok(()) } else { Err(ReferenceError::BadDomain) }
 }
 
 fn is_domain_component(part: &str) -> bool {

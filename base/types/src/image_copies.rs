@@ -11,24 +11,23 @@ use crate::{Node, NodeId, TaskSpec};
 /// Number of nodes that keep an image without a registry.
 pub const COPIES: usize = 3;
 
-/// Maximum number of copies on a node. Its description must list them all, and the images that
-/// users add.
+/// Maximum number of copies on a node. Its description must list them all, so the limit leaves room
+/// for 64 images that users add.
 pub const NODE_COPIES_MAX: usize = NODE_IMAGES_MAX - 64;
 
 /// An image that a node must keep.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ImageCopy {
-    /// `REPOSITORY@DIGEST`. A copy has no tag, because it can be older than the image with this
-    /// tag. Only a copy for the move of a volume can have a tag, if the node has no image with that
-    /// tag.
+    /// `REPOSITORY@DIGEST`, without a tag, because the tag may already name a newer image. The
+    /// exception is a copy for the move of a volume, if the node has no image with that tag.
     pub name: Reference,
-    /// Nodes with the image, if this node lacks it or some of its signatures.
+    /// Nodes from which to download the image; empty if this node has it with all signatures.
     pub sources: Vec<(NodeId, IpAddr)>,
 }
 
 impl TaskSpec {
-    /// The image, if it was pinned to a digest without a registry. Only a registry provides
-    /// platforms.
+    /// The image, if it is pinned to a digest and no registry has it. Such a spec has no platforms,
+    /// because only a registry provides them.
     #[must_use]
     pub fn image_without_registry(&self) -> Option<&Reference> {
         let Ok(ImageName::Reference(name)) = self.container.image.value() else {
@@ -38,7 +37,8 @@ impl TaskSpec {
     }
 }
 
-/// Whether the copies on a node count. All nodes are unknown for a moment after an election.
+/// Whether the copies on a node count as available. After a leader election all nodes are `Unknown`
+/// for a moment, so that state counts unless the node is unreachable.
 #[must_use]
 pub fn is_available(node: &Node) -> bool {
     match node.status.state {
@@ -72,21 +72,21 @@ impl<'a> Holders<'a> {
         nodes: impl IntoIterator<Item = &'a Node>,
     ) -> BTreeMap<&'a str, Self> {
         let digests = names.into_iter().filter_map(Reference::digest);
-        let mut all: BTreeMap<&str, Self> =
+        let mut by_digest: BTreeMap<&str, Self> =
             digests.map(|digest| (digest, Self::default())).collect();
-        if all.is_empty() {
-            return all;
+        if by_digest.is_empty() {
+            return by_digest;
         }
         for node in nodes {
             for image in node.description.iter().flat_map(|description| &description.images) {
                 for digest in &image.digests {
-                    if let Some(holders) = all.get_mut(digest.as_str()) {
+                    if let Some(holders) = by_digest.get_mut(digest.as_str()) {
                         holders.0.insert(node.id, (node, image));
                     }
                 }
             }
         }
-        all
+        by_digest
     }
 
     #[must_use]
@@ -118,8 +118,8 @@ impl<'a> Holders<'a> {
 /// platform.
 #[must_use]
 pub fn has_same_platform(node: &Node, other: &Node) -> bool {
-    let both = node.description.as_ref().zip(other.description.as_ref());
-    both.is_some_and(|(own, others)| own.platform == others.platform)
+    let descriptions = node.description.as_ref().zip(other.description.as_ref());
+    descriptions.is_some_and(|(one, other)| one.platform == other.platform)
 }
 
 #[cfg(test)]

@@ -14,10 +14,10 @@ mod mode;
 
 pub use mode::{HostMode, IpcMode, ModeError, NetworkMode, PidMode};
 
-/// Period of a CPU quota without its own, in microseconds.
+/// Default period of a CPU quota, in microseconds.
 pub const CPU_PERIOD_DEFAULT: u64 = 100_000;
 
-/// The periods that the kernel accepts.
+/// The periods of a CPU quota that the kernel accepts, in microseconds.
 pub const CPU_PERIODS: RangeInclusive<u64> = 1000..=1_000_000;
 
 /// Fields of Docker's API as a client has written them, by name.
@@ -27,11 +27,11 @@ pub type Requested = serde_json::Map<String, serde_json::Value>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LocalSpec {
-    /// Container, resources and log driver. The rest has no effect.
+    /// Only its fields `container`, `resources` and `log_driver` have an effect.
     pub task: Arc<TaskSpec>,
     pub network_mode: NetworkMode,
     pub networks: Vec<NetworkEndpoint>,
-    /// A published port of 0 is a free one, which can be another one for each run.
+    /// The published port 0 selects any free port, which can differ for each run.
     pub ports: Vec<PublishedPort>,
     pub port_ranges: Vec<PortRange>,
     /// Whether all exposed ports are published.
@@ -39,7 +39,7 @@ pub struct LocalSpec {
     /// Such as `80/tcp`, in addition to those of the image.
     pub exposed_ports: Vec<String>,
     pub restart: RestartPolicy,
-    /// Whether it is removed with its unnamed volumes when it ends.
+    /// Whether it is removed with its anonymous volumes when it ends.
     pub auto_remove: bool,
     /// Whether its programs can control the node.
     pub privileged: bool,
@@ -49,9 +49,9 @@ pub struct LocalSpec {
     /// Containers whose mounts it receives when it is created, with `:ro` or `:rw`.
     pub volumes_from: Vec<String>,
     pub userns_mode: HostMode,
-    /// `CONTAINER[:ALIAS]`.
+    /// Legacy links to other containers (`--link`), as `CONTAINER[:ALIAS]`.
     pub links: Vec<String>,
-    /// Parent cgroup; empty for that of the node's containers.
+    /// Parent cgroup; empty for the node's default.
     pub cgroup_parent: String,
     /// Maximum size of the files that it writes; 0 means unlimited.
     pub storage_bytes: u64,
@@ -60,23 +60,23 @@ pub struct LocalSpec {
     /// Whether it sees the cgroups of the node.
     #[serde(skip_serializing_if = "HostMode::is_isolated")]
     pub cgroupns_mode: HostMode,
-    /// Whether its input ends with that of a client. Without a choice, it ends with that of a
-    /// client that has attached before the start.
+    /// Whether its standard input is closed when an attached client closes its own. With `None`,
+    /// only a client that has attached before the start closes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdin_once: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub system_paths: Option<SystemPaths>,
-    /// The period in which its limit of the CPU time applies, if it has chosen one.
+    /// The period of its CPU quota; `None` means [`CPU_PERIOD_DEFAULT`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu_period_us: Option<u64>,
-    /// Runs a health check of the form `CMD-SHELL`; empty for that of the image.
+    /// The shell that runs a `CMD-SHELL` health check; empty for the shell of the image.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shell: Vec<String>,
     /// Size of its terminal until a client sets another one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub console_size: Option<ConsoleSize>,
-    /// The fields as the client has sent them, because clients compare descriptions with their
-    /// requests. They have no effect, and are not part of protobuf messages.
+    /// The fields as the client has sent them, because clients compare the result of `inspect` with
+    /// their request. They have no effect, and are not part of protobuf messages.
     #[serde(skip_serializing_if = "Requested::is_empty")]
     pub requested: Requested,
 }
@@ -111,8 +111,8 @@ impl LocalSpec {
         keys.into_iter()
     }
 
-    /// Publishes the ports of one request on this node. Several ports of the node for the same port
-    /// of the container mean the first free one.
+    /// Publishes the ports of one request on this node. Several node ports for the same container
+    /// port, as in `8000-8010:80`, become a range of which the first free port is used.
     pub fn publish(&mut self, mut ports: Vec<PublishedPort>) {
         for port in &mut ports {
             port.mode = PublishMode::Host;
@@ -128,9 +128,9 @@ impl LocalSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PortRange {
-    /// With the first published port.
+    /// The mapping, whose `published_port` is the start of the range.
     pub port: PublishedPort,
-    /// The last published port.
+    /// The end of the range, inclusive.
     pub last: u16,
 }
 
@@ -181,7 +181,7 @@ pub struct ContainerAttachments {
     pub id: TaskId,
     /// Its attachments, in the order of the networks.
     pub attachments: Vec<NetworkAttachment>,
-    /// The reason if there are none.
+    /// The reason why there are no attachments; empty on success.
     pub problem: String,
 }
 

@@ -52,11 +52,11 @@ impl Default for LogDriver {
 pub struct LogDriverError {
     /// Path of the field.
     pub field: String,
-    /// The value, and the valid ones.
+    /// A message that names the invalid value and the valid ones.
     pub problem: String,
 }
 
-/// The meaning of a [`LogDriver`].
+/// The parsed options of a [`LogDriver`].
 #[derive(Clone, Debug)]
 pub struct LogSettings {
     /// Files on the node, which `service logs` reads.
@@ -107,8 +107,8 @@ pub enum LogReceiver {
 }
 
 impl LogDriver {
-    /// The driver of a task: that of its spec, or the node's. If both are the same, the options of
-    /// the node are defaults.
+    /// The driver of a task: the one in its spec, or else the node's. If both have the same name,
+    /// the options of the node fill in those that the spec lacks.
     #[must_use]
     pub fn of_task(requested: Option<&Self>, node: &Self) -> Self {
         let Some(requested) = requested else {
@@ -116,10 +116,10 @@ impl LogDriver {
         };
         let mut driver = requested.clone();
         if driver.name == node.name {
-            // Servers without TLS reject its options.
+            // TLS options are invalid for a syslog server without TLS, so it inherits none.
             let is_tls = syslog::has_tls(&requested.options, &node.options);
             let options = node.options.iter();
-            for (key, value) in options.filter(|(key, _)| is_tls || !syslog::is_of_tls(key)) {
+            for (key, value) in options.filter(|(key, _)| is_tls || !syslog::is_tls_option(key)) {
                 let value = || value.clone();
                 driver.options.entry(key.clone()).or_insert_with(value);
             }
@@ -184,30 +184,31 @@ impl LogDriver {
         })
     }
 
-    fn files(&self, [size, count, compress]: [&str; 3]) -> Result<LogFiles, LogDriverError> {
+    fn files(&self, keys: [&str; 3]) -> Result<LogFiles, LogDriverError> {
+        let [size_key, count_key, compress_key] = keys;
         let default = LogFiles::default();
-        let count_max = match self.options.get(count) {
+        let count_max = match self.options.get(count_key) {
             None => default.count_max,
             Some(text) => {
-                let number = text.parse().ok();
-                let number = number.filter(|number| (1..=FILES_MAX).contains(number));
+                let number = text.parse().ok().filter(|number| (1..=FILES_MAX).contains(number));
                 let problem = || format!("{text:?} is not a number from 1 to {FILES_MAX}");
-                number.ok_or_else(|| error(count, problem()))?
+                number.ok_or_else(|| error(count_key, problem()))?
             }
         };
-        let is_compressed = boolean(&self.options, compress)?;
+        let is_compressed = boolean(&self.options, compress_key)?;
         if is_compressed && count_max == 1 {
-            let problem = format!("only complete files are compressed: set {count} to 2 or more");
-            return Err(error(compress, problem));
+            let problem =
+                format!("only complete files are compressed: set {count_key} to 2 or more");
+            return Err(error(compress_key, problem));
         }
         Ok(LogFiles {
-            size_max: self.size(size, u64::MAX)?.unwrap_or(default.size_max),
+            size_max: self.size(size_key, u64::MAX)?.unwrap_or(default.size_max),
             count_max,
             compress: is_compressed,
         })
     }
 
-    /// The files of a driver that sends logs elsewhere.
+    /// The local copy of logs that a driver sends elsewhere; `None` if it is disabled.
     fn cache(&self) -> Result<Option<LogFiles>, LogDriverError> {
         let files = self.files(CACHE_OPTIONS)?;
         Ok((!boolean(&self.options, CACHE_DISABLED)?).then_some(files))

@@ -90,6 +90,6 @@ pub struct TaskLogLine {
 pub struct LogBatch {
     /// Ordered per task.
     pub lines: Vec<TaskLogLine>,
-    /// Tasks or nodes with missing output, one sentence each.
+    /// One error message for each task or node whose output is missing.
     pub incomplete: Vec<String>,
 }

@@ -40,14 +40,15 @@ pub const VNI_MAX: u32 = (1 << 24) - 1;
 /// Ports that are allocated for services without a published port number, as in Swarm.
 pub const PORTS_DYNAMIC: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 
-/// Seconds for which clients may cache the addresses of tasks. A stopping task serves for longer.
+/// Seconds for which clients may cache the addresses of tasks. A task that is to stop keeps serving
+/// for longer than this, so that cached addresses still work.
 pub const TASK_DNS_TTL_SECS: u32 = 1;
 
-/// Option of the ingress network: the address from which tasks see the requests of routes.
+/// Option of the ingress network: the source address that tasks see in requests from proxies.
 pub const PROXY_ADDRESS_OPTION: &str = "swarm.proxy-address";
 
-/// The value of [`PROXY_ADDRESS_OPTION`] in a new swarm. By default, applications accept forwarding
-/// headers from private addresses only.
+/// The value of [`PROXY_ADDRESS_OPTION`] in a new swarm. It is a private address, because by
+/// default applications trust forwarding headers only from such addresses.
 pub const PROXY_ADDRESS_DEFAULT: &str = "192.168.255.254";
 
 impl NetworkSpec {
@@ -79,7 +80,6 @@ pub struct Network {
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkSpec {
     pub name: String,
-    /// Labels of the network.
     pub labels: Labels,
     pub driver: NetworkDriver,
     /// Driver options (`parent`, `macvlan_mode`, `ipvlan_mode`, `mtu`…).
@@ -206,7 +206,6 @@ pub struct NetworkAttachmentSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NetworkAttachment {
-    /// ID of the network.
     #[serde(rename = "NetworkID")]
     pub network: NetworkId,
     /// Addresses with the prefix length of their subnet; at most one per address family.
@@ -217,8 +216,8 @@ pub struct NetworkAttachment {
 /// A locally administered MAC address.
 pub type Mac = [u8; 6];
 
-/// MAC address of the interface with the given first address on a network: `02:42` and the IPv4
-/// address, as in Docker, or `02:46` and the last four bytes of an IPv6 address.
+/// MAC address of an interface, derived from its first IP address: `02:42` and the IPv4 address, as
+/// in Docker, or `02:46` and the last four bytes of an IPv6 address.
 #[must_use]
 pub fn endpoint_mac(address: IpAddr) -> Mac {
     match address {
@@ -242,8 +241,8 @@ pub fn node_mac(index: u32) -> Mac {
 
 /// The unspecified address of the same family.
 #[must_use]
-pub fn unspecified(like: IpAddr) -> IpAddr {
-    match like {
+pub fn unspecified(address: IpAddr) -> IpAddr {
+    match address {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     }

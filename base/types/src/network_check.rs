@@ -52,9 +52,7 @@ pub struct NetworkDifference {
 /// Result of a node's comparison, and of the managers' comparison of its records with the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeCheck {
-    /// ID of the node.
     pub node: NodeId,
-    /// Hostname of the node.
     pub hostname: String,
     /// The reason why there is no result; empty on success.
     pub problem: String,

@@ -71,8 +71,8 @@ impl Node {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeCertificate {
     /// Digests of the public keys that identify the node: the key in its current certificate, and
-    /// the key that requested it, in case the response was lost. The node can use them to replace
-    /// an expired certificate.
+    /// the key with which it requested that certificate, in case the response was lost. With either
+    /// key, the node can replace an expired certificate.
     pub keys: Vec<KeyDigest>,
     /// Whether the node must renew immediately, because of a root rotation.
     pub renew_now: bool,
@@ -178,14 +178,14 @@ pub struct NodeDescription {
     /// Drivers of volumes, including `local`. Empty from nodes of earlier releases.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volume_drivers: Vec<String>,
-    /// The latest volumes that users have removed. Only the node sets it, and managers do not store
-    /// it.
+    /// The volumes that users have removed most recently, so that managers do not count them as
+    /// missing. Only the node sets this field, and managers do not store it.
     #[serde(skip)]
     pub removed_volumes: Vec<String>,
     /// Volumes that the node had, and has lost. Tasks wait for them. Only managers set it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing_volumes: Vec<String>,
-    /// Progress of the moves in which it takes part.
+    /// Progress of the volume moves in which the node takes part.
     #[serde(skip)]
     pub volume_moves: Vec<MoveReport>,
     /// Highest feature level that the daemon supports; 0 from the first releases.
@@ -203,16 +203,18 @@ pub const NODE_VOLUMES_MAX: usize = 512;
 /// Maximum number of public addresses that a node reports.
 pub const PUBLIC_ADDRESSES_MAX: usize = 16;
 
-/// Whether an address is routed on the internet. Those for documentation count as such.
+/// Whether an address is routed on the internet. The ranges for documentation count as public.
 #[must_use]
 pub fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => {
-            // Carrier-grade NAT and Tailscale use 100.64.0.0/10.
+            // "This network", loopback, multicast and above, and 100.64.0.0/10, which carrier-grade
+            // NAT and Tailscale use.
             let is_reserved =
                 matches!(address.octets(), [0 | 127 | 224.., ..] | [100, 64..128, ..]);
             !(is_reserved || address.is_private() || address.is_link_local())
         }
+        // Global unicast: 2000::/3.
         IpAddr::V6(address) => (0x2000..0x4000).contains(&address.segments()[0]),
     }
 }
@@ -259,7 +261,7 @@ pub struct NodeNetwork {
     /// routes and DNS servers. See [`crate::address_conflict`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub machine_subnets: Vec<IpNet>,
-    /// Why its proxy does not serve all ports.
+    /// Why its proxy does not serve all ports; empty without a problem.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub proxy_problem: String,
     /// Addresses of the machine that are routed on the internet, IPv4 first. At most

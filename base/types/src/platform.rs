@@ -26,7 +26,7 @@ impl Platform {
         Self { architecture: architecture.to_owned(), os: os.to_owned(), variant: String::new() }
     }
 
-    /// The platform that this program was compiled for, with the names of images.
+    /// The platform that this program was compiled for, named as in images (`amd64`, not `x86_64`).
     #[must_use]
     pub fn current() -> Self {
         let (architecture, variant) = match std::env::consts::ARCH {
@@ -62,20 +62,20 @@ impl Platform {
         }
         let (own, own_level) = self.normalized()?;
         let (offered, level) = other.normalized()?;
-        let (level_max, preference) = match (own.as_str(), offered.as_str()) {
-            (_, "") => return Some(OWN_ARCHITECTURE),
-            (own, offered) if own == offered => (own_level, OWN_ARCHITECTURE),
+        let (level_max, bonus) = match (own.as_str(), offered.as_str()) {
+            (_, "") => return Some(NATIVE_BONUS),
+            (own, offered) if own == offered => (own_level, NATIVE_BONUS),
             ("amd64", "386") => (own_level, 0),
-            ("arm64", "arm") => (8, 0),
+            ("arm64", "arm") => (8, 0), // 32-bit variants up to v8.
             _other => return None,
         };
-        (level <= level_max).then_some(preference + level)
+        (level <= level_max).then_some(bonus + level)
     }
 
-    /// The architecture under its name in Go, and the variant as a number. Each variant also runs
-    /// programs for lower ones.
+    /// The architecture under its name in Go, and the level: the variant as a number, 7 for `v7`.
+    /// Each level also runs programs for lower ones. `None` if the variant is not a number.
     fn normalized(&self) -> Option<(String, u32)> {
-        let (architecture, baseline) = normalized(&self.architecture);
+        let (architecture, baseline) = go_name_and_baseline(&self.architecture);
         let variant = self.variant.to_ascii_lowercase();
         let level = match variant.strip_prefix('v').unwrap_or(&variant) {
             "" => baseline,
@@ -85,8 +85,8 @@ impl Platform {
     }
 }
 
-/// The name of an architecture in Go, and the variant that applies if none is given.
-fn normalized(architecture: &str) -> (String, u32) {
+/// The name of an architecture in Go, and the level that applies without a variant.
+fn go_name_and_baseline(architecture: &str) -> (String, u32) {
     let name = architecture.to_ascii_lowercase();
     let (name, baseline) = match name.as_str() {
         "x86_64" | "x86-64" => ("amd64", 1),
@@ -103,17 +103,17 @@ fn normalized(architecture: &str) -> (String, u32) {
 /// indexes use `amd64` and `arm64`. Ignores case.
 #[must_use]
 pub fn same_architecture(a: &str, b: &str) -> bool {
-    let [(a, _), (b, _)] = [a, b].map(normalized);
+    let [(a, _), (b, _)] = [a, b].map(go_name_and_baseline);
     a == b
 }
 
 /// Added to the level of images that need no compatibility mode.
-const OWN_ARCHITECTURE: u32 = 1000;
+const NATIVE_BONUS: u32 = 1000;
 
 impl fmt::Display for Platform {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let named = |text: &str| if text.is_empty() { "?" } else { text }.to_owned();
-        write!(f, "{}/{}", named(&self.os), named(&self.architecture))?;
+        let or_unknown = |text: &str| if text.is_empty() { "?" } else { text }.to_owned();
+        write!(f, "{}/{}", or_unknown(&self.os), or_unknown(&self.architecture))?;
         if self.variant.is_empty() { Ok(()) } else { write!(f, "/{}", self.variant) }
     }
 }
@@ -148,11 +148,11 @@ mod tests {
             ("linux/386", "linux/386 - linux/amd64 unknown/unknown"),
         ] {
             let own = platform(own);
-            let (runs, others) = images.split_once(" - ").unwrap();
+            let (compatible, incompatible) = images.split_once(" - ").unwrap();
             let fits: Vec<_> =
-                runs.split(' ').map(|name| own.fit(&platform(name)).unwrap()).collect();
+                compatible.split(' ').map(|name| own.fit(&platform(name)).unwrap()).collect();
             assert!(fits.is_sorted_by(|a, b| a > b), "{own}: {fits:?}");
-            for other in others.split(' ') {
+            for other in incompatible.split(' ') {
                 assert!(!own.can_run(&platform(other)), "{own} {other}");
             }
         }
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn architectures_have_several_names() {
-        let own = |name: &str| platform(&format!("linux/{name}"));
+        let linux = |name: &str| platform(&format!("linux/{name}"));
         for names in [
             &["amd64", "x86_64", "X86-64", "amd64/v1"][..],
             &["386", "i386"],
@@ -169,12 +169,12 @@ mod tests {
             &["armel", "arm/v6"],
         ] {
             for name in names {
-                let fit = own(names[0]).fit(&own(name));
-                assert_eq!(fit, own(name).fit(&own(names[0])), "{name}");
-                assert!(fit >= Some(OWN_ARCHITECTURE), "{name}");
+                let fit = linux(names[0]).fit(&linux(name));
+                assert_eq!(fit, linux(name).fit(&linux(names[0])), "{name}");
+                assert!(fit >= Some(NATIVE_BONUS), "{name}");
             }
         }
-        assert!(own("amd64").can_run(&platform("")), "old archives have none");
+        assert!(linux("amd64").can_run(&platform("")), "old archives have none");
     }
 
     #[test]

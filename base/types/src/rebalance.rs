@@ -13,12 +13,12 @@ pub struct Rebalancing {
     pub moves: Vec<TaskMove>,
     /// Why the last moves were given up; empty if they were not.
     pub error: String,
-    /// After a failure, no move starts on its own before this time.
+    /// End of the cooldown after a failure. Until then, moves only start on the request of a user.
     pub rests_until: Timestamp,
 }
 
 impl Rebalancing {
-    /// The state after the request of a user, which also ends a rest.
+    /// The state after the request of a user, which also clears the error and the cooldown.
     #[must_use]
     pub fn requested(&self) -> Self {
         Self { is_requested: true, moves: self.moves.clone(), ..Self::default() }
@@ -39,7 +39,7 @@ impl Rebalancing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TaskMove {
-    /// The task that leaves.
+    /// The task that is replaced.
     pub task: TaskId,
     pub slot: u64,
     pub to: NodeId,

@@ -57,26 +57,26 @@ pub struct Resources {
 impl Resources {
     /// Whether these resources are sufficient for `requested`.
     pub fn cover(&self, requested: &Self) -> bool {
-        let has = |kind| self.generic.0.get(kind).copied().unwrap_or(0);
+        let available = |kind| self.generic.0.get(kind).copied().unwrap_or(0);
         self.nano_cpus >= requested.nano_cpus
             && self.memory_bytes >= requested.memory_bytes
-            && requested.generic.0.iter().all(|(kind, amount)| has(kind) >= *amount)
+            && requested.generic.0.iter().all(|(kind, amount)| available(kind) >= *amount)
     }
 
-    pub fn add(&mut self, more: &Self) {
-        self.nano_cpus = self.nano_cpus.saturating_add(more.nano_cpus);
-        self.memory_bytes = self.memory_bytes.saturating_add(more.memory_bytes);
-        for (kind, amount) in &more.generic.0 {
+    pub fn add(&mut self, added: &Self) {
+        self.nano_cpus = self.nano_cpus.saturating_add(added.nano_cpus);
+        self.memory_bytes = self.memory_bytes.saturating_add(added.memory_bytes);
+        for (kind, amount) in &added.generic.0 {
             let sum = self.generic.0.entry(kind.clone()).or_default();
             *sum = sum.saturating_add(*amount);
         }
     }
 
-    /// Subtracts resources, to zero at least.
-    pub fn subtract(&mut self, less: &Self) {
-        self.nano_cpus = self.nano_cpus.saturating_sub(less.nano_cpus);
-        self.memory_bytes = self.memory_bytes.saturating_sub(less.memory_bytes);
-        for (kind, amount) in &less.generic.0 {
+    /// Subtracts resources, saturating at zero.
+    pub fn subtract(&mut self, removed: &Self) {
+        self.nano_cpus = self.nano_cpus.saturating_sub(removed.nano_cpus);
+        self.memory_bytes = self.memory_bytes.saturating_sub(removed.memory_bytes);
+        for (kind, amount) in &removed.generic.0 {
             if let Some(rest) = self.generic.0.get_mut(kind) {
                 *rest = rest.saturating_sub(*amount);
             }
@@ -128,7 +128,7 @@ pub struct CpuOptions {
     pub shares: u64,
     /// Processors that it can use, such as `0-2,4`.
     pub cpuset_cpus: String,
-    /// Memory nodes that it can use.
+    /// NUMA memory nodes that it can use.
     pub cpuset_mems: String,
 }
 

@@ -25,18 +25,18 @@ const TIMEOUT_MAX: Duration = Duration::from_hours(24);
 /// A route such as `shop.example.com/api,port=9000`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// In lower case. A leading `*` stands for one label.
+    /// Host name in lower case. A leading `*` stands for one DNS label.
     pub host: String,
     /// Empty, or a prefix of whole segments without a final slash.
     pub path: String,
     /// The port in the container.
     pub port: u16,
     pub tls: Tls,
-    /// Whether tasks speak HTTP/2 instead of HTTP/1.1.
+    /// Whether the proxy reaches tasks with HTTP/2 without TLS (h2c) instead of HTTP/1.1.
     pub is_h2c: bool,
     /// Whether tasks receive the path without the prefix.
     pub strips: bool,
-    /// Time between a request and the headers of its response; zero has no limit.
+    /// Time limit from a request to the headers of its response; zero means unlimited.
     pub timeout: Duration,
 }
 
@@ -123,15 +123,16 @@ impl Route {
         Self { port: other.port, is_h2c: other.is_h2c, ..self }
     }
 
-    /// Whether its host is one name that DNS servers can know.
+    /// Whether public DNS can know its host: it is not a wildcard, IP address, single label or name
+    /// below `localhost`.
     #[must_use]
     pub fn is_in_dns(&self) -> bool {
-        let is_domain = |last: &str| last != "localhost" && last.parse::<u64>().is_err();
+        let is_domain = |tld: &str| tld != "localhost" && tld.parse::<u64>().is_err();
         !self.host.starts_with('*')
-            && self.host.rsplit_once('.').is_some_and(|(_, last)| is_domain(last))
+            && self.host.rsplit_once('.').is_some_and(|(_, tld)| is_domain(tld))
     }
 
-    fn set(&mut self, key: &str, value: &str) -> Result<(), &'static str> {
+    fn set_option(&mut self, key: &str, value: &str) -> Result<(), &'static str> {
         match (key, value) {
             ("port", _) => {
                 let port = value.parse().ok().filter(|port| *port > 0);
@@ -184,14 +185,14 @@ impl FromStr for Route {
             strips: false,
             timeout: TIMEOUT_DEFAULT,
         };
-        let mut keys = vec![];
+        let mut seen_keys = vec![];
         for option in parts.map(str::to_ascii_lowercase) {
             let (key, value) = option.split_once('=').unwrap_or((&option, ""));
-            route.set(key, value)?;
-            if keys.iter().any(|known| known == key) {
+            route.set_option(key, value)?;
+            if seen_keys.iter().any(|known| known == key) {
                 return Err(format!("option {key} is there twice"));
             }
-            keys.push(key.to_owned());
+            seen_keys.push(key.to_owned());
         }
         if route.tls == Tls::Auto && !route.is_in_dns() {
             return Err(format!(

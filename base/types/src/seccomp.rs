@@ -19,7 +19,7 @@ pub struct SeccompProfile {
     /// Architectures whose system calls are allowed in addition to those of the machine.
     #[serde(default, deserialize_with = "null_as_default")]
     pub architectures: Vec<String>,
-    /// The same for each architecture of the machine.
+    /// Like `architectures`, but with a separate list for each architecture of a machine.
     #[serde(default, deserialize_with = "null_as_default")]
     pub arch_map: Vec<ArchitectureMap>,
     /// Rules. The first one that matches applies.
@@ -74,8 +74,8 @@ pub struct SeccompRule {
     /// Error number for `SCMP_ACT_ERRNO`; `EPERM` by default.
     #[serde(default)]
     pub errno_ret: Option<u16>,
-    /// Conditions for the arguments. All must be true, except for conditions for the same argument:
-    /// then one of all conditions must be true.
+    /// Conditions for the arguments, which must all be true. But if two of them are about the same
+    /// argument, any one condition of the rule is enough.
     #[serde(default, deserialize_with = "null_as_default")]
     pub args: Vec<SeccompArgument>,
     /// The rule only applies if these are true.
@@ -141,22 +141,16 @@ pub enum SeccompAction {
 /// Comparison of an argument with a value, with the names of libseccomp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SeccompOperator {
-    /// Not equal.
     #[serde(rename = "SCMP_CMP_NE")]
     NotEqual,
-    /// Less than.
     #[serde(rename = "SCMP_CMP_LT")]
     Less,
-    /// Less than or equal.
     #[serde(rename = "SCMP_CMP_LE")]
     LessOrEqual,
-    /// Equal.
     #[serde(rename = "SCMP_CMP_EQ")]
     Equal,
-    /// Greater than or equal.
     #[serde(rename = "SCMP_CMP_GE")]
     GreaterOrEqual,
-    /// Greater than.
     #[serde(rename = "SCMP_CMP_GT")]
     Greater,
     /// Equal after masking.
@@ -200,7 +194,7 @@ mod tests {
         let profile: SeccompProfile = profile.parse().unwrap();
         assert_eq!(profile.syscalls[0].includes.caps, ["CAP_SYS_ADMIN"]);
         assert_eq!(profile.syscalls[1].action, SeccompAction::KillThread);
-        for (invalid, words) in [
+        for (invalid, expected) in [
             ("{}", "missing field `defaultAction`"),
             (r#"{"defaultAction": "ALLOW"}"#, "unknown variant `ALLOW`"),
             (
@@ -210,7 +204,7 @@ mod tests {
             ),
         ] {
             let error = invalid.parse::<SeccompProfile>().unwrap_err();
-            assert!(error.to_string().contains(words), "{error}");
+            assert!(error.to_string().contains(expected), "{error}");
         }
     }
 }

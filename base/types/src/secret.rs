@@ -58,7 +58,7 @@ pub struct ContentKey {
 }
 
 impl ContentKey {
-    /// Authenticated data for encryption. It prevents that one secret is passed off as another.
+    /// Associated data (AEAD) for encryption, so that one secret cannot be passed off as another.
     pub fn context(&self) -> Vec<u8> {
         let task = self.task.map_or_else(String::new, |task| task.to_string());
         format!("{} version {} task {task}", self.id, self.version).into_bytes()
@@ -83,7 +83,7 @@ impl<'a> ContentUse<'a> {
         ContentKey { id: self.id, version: self.version, task: None }
     }
 
-    /// The file and its absolute path in the container; `None` for an environment variable.
+    /// The absolute path in the container, and the file; `None` for an environment variable.
     pub fn file(&self) -> Option<(String, &'a FileTarget)> {
         let ReferenceTarget::File(file) = self.target else {
             return None;
@@ -163,13 +163,13 @@ impl<Id: Copy> Content<Id> {
 
     /// A copy without the data of the versions. Updates omit data that is already stored.
     pub fn without_data(&self) -> Self {
-        let version =
+        let emptied =
             |version: &ContentVersion| ContentVersion { data: SecretBytes::default(), ..*version };
         Self {
             id: self.id,
             meta: self.meta,
             spec: self.spec.clone(),
-            versions: self.versions.iter().map(version).collect(),
+            versions: self.versions.iter().map(emptied).collect(),
         }
     }
 }
@@ -202,7 +202,6 @@ pub struct ContentVersion {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Driver {
-    /// Name of the driver.
     pub name: String,
     pub options: Labels,
 }
@@ -211,7 +210,6 @@ pub struct Driver {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SecretReference {
-    /// ID of the secret.
     #[serde(rename = "SecretID")]
     pub secret_id: SecretId,
     /// Name at the time the reference was created.
@@ -225,7 +223,6 @@ pub struct SecretReference {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ConfigReference {
-    /// ID of the config.
     #[serde(rename = "ConfigID")]
     pub config_id: ConfigId,
     /// Name at the time the reference was created.

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// How long the work for a service belongs to the trace of the last request. Tasks that start later
-/// have another reason.
+/// are assumed to have another cause, such as a failure.
 const TRACE_PERIOD: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ pub struct Service {
     /// Allocated ports and addresses.
     pub endpoint: Endpoint,
     /// Credentials for the registry of the image, encrypted with the content key of the cluster;
-    /// empty to use those of the cluster.
+    /// empty to use the credentials that the cluster stores for that registry.
     #[serde(skip)]
     pub registry_auth: SecretBytes,
     /// The last request that created or updated the service, if it is traced.
@@ -100,21 +100,21 @@ impl Service {
         self.trial.filter(Trial::is_open)
     }
 
-    /// The number of the present step of its open trial, from 1, and that of the last step.
+    /// The number of the present step of its open trial, from 1, and the total number of steps.
     #[must_use]
     pub fn trial_step(&self) -> Option<(usize, usize)> {
         let trial = self.open_trial()?;
-        let last = self.spec.update_steps().len();
-        Some(((usize::from(trial.passed_steps) + 1).min(last), last))
+        let steps = self.spec.update_steps().len();
+        Some(((usize::from(trial.passed_steps) + 1).min(steps), steps))
     }
 
     /// Step and share of its open trial, such as `step 1/2: 5%`.
     #[must_use]
     pub fn trial_position(&self) -> Option<String> {
-        let (step, last) = self.trial_step()?;
+        let (step, steps) = self.trial_step()?;
         Some(match self.shadow_share() {
-            0 => format!("step {step}/{last}: {}%", self.trial?.share),
-            shadow => format!("step {step}/{last}: shadow-{shadow}%"),
+            0 => format!("step {step}/{steps}: {}%", self.trial?.share),
+            shadow => format!("step {step}/{steps}: shadow-{shadow}%"),
         })
     }
 
@@ -128,10 +128,10 @@ impl Service {
     /// tasks.
     #[must_use]
     pub fn candidate_share(&self) -> Option<u8> {
-        // A passed trial stops stable tasks. After a complete switch, no client returns to them
-        // meanwhile.
-        let divides = |trial: &Trial| trial.state != TrialState::Passed || trial.share == 100;
-        self.trial.filter(divides).map(|trial| trial.share)
+        // After a trial has passed, its stable tasks are stopped. If the candidates already had all
+        // connections, they keep them, so that no client returns to a stable task meanwhile.
+        let applies_share = |trial: &Trial| trial.state != TrialState::Passed || trial.share == 100;
+        self.trial.filter(applies_share).map(|trial| trial.share)
     }
 
     /// The percentage of requests that proxies copy to the candidates.
@@ -216,7 +216,7 @@ impl Service {
             Some(_) | None => status.next(now),
         };
         if spec.schedule != self.spec.schedule {
-            // Times before the change do not count.
+            // The new schedule starts no run for times before the change.
             updated.scheduled_at = now;
         }
         Some(updated)
@@ -227,7 +227,7 @@ impl Service {
         self.trace.filter(|_| now.since(self.meta.updated_at) < TRACE_PERIOD)
     }
 
-    /// Authenticated data for the encryption of [`Self::registry_auth`].
+    /// Associated data (AEAD) that binds the encrypted [`Self::registry_auth`] to its service.
     #[must_use]
     pub fn registry_context(id: ServiceId) -> Vec<u8> {
         format!("registry credentials of service {id}").into_bytes()
@@ -240,7 +240,6 @@ impl Service {
 pub struct ServiceSpec {
     /// Unique name, a valid DNS label.
     pub name: String,
-    /// Labels of the service.
     pub labels: Labels,
     /// Template for the tasks, which share it.
     #[serde(rename = "TaskTemplate")]
@@ -270,11 +269,11 @@ impl ServiceSpec {
     }
 }
 
-/// The form in which a client of Docker's API has written a spec, as JSON. Only answers to these
-/// clients use it.
+/// The JSON in which a client of Docker's API has written a spec, so that answers to these clients
+/// can repeat its notation.
 ///
-/// All spellings are equal, so that none of them counts as a change. Managers of earlier versions
-/// drop it, and must still come to the same decisions.
+/// All spellings compare as equal, so that none counts as a change: managers of earlier versions
+/// drop this field, and must still come to the same decisions.
 #[derive(Clone, Debug, Default)]
 pub struct Spelling(pub String);
 
@@ -346,7 +345,7 @@ pub struct JobStatus {
     pub job_iteration: JobIteration,
     /// Time at which this run was requested; zero before the first run of a schedule.
     pub last_execution: Timestamp,
-    /// The last time of the schedule that was started or skipped.
+    /// The latest scheduled time for which a run was started or skipped.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub scheduled_at: Timestamp,
     /// Number of runs before this one that may still be active.

@@ -1,6 +1,6 @@
-//! Proposals for misspelled names.
+//! Suggestions for misspelled names ("did you mean").
 
-/// Maximum number of changed characters.
+/// Maximum Levenshtein distance of a suggestion.
 const DISTANCE_MAX: usize = 2;
 
 /// The most similar of the known names, if there is one.
@@ -8,11 +8,12 @@ pub fn similar<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
     let name = name.to_lowercase();
     let distance = |known: &str| strsim::levenshtein(&name, &known.to_lowercase());
     let length = name.chars().count();
-    let known = known
+    let distances = known
         .into_iter()
         .filter(|known| known.chars().count().abs_diff(length) <= DISTANCE_MAX)
         .map(|known| (distance(known), known));
-    let near = known.filter(|(distance, known)| {
+    // Two names of two characters are not similar if both characters differ.
+    let near = distances.filter(|(distance, known)| {
         *distance <= DISTANCE_MAX && *distance < name.len().max(known.len()).max(2)
     });
     near.min_by_key(|(distance, _)| *distance).map(|(_, known)| known)

@@ -2,7 +2,8 @@
 
 /// Parses a number of bytes with an optional binary unit: `512`, `64m`, `1.5GiB`.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    let wrong = || "it must be a size like 512, 64m or 1.5g (units b, k, m, g, t)".to_owned();
+    let syntax_error =
+        || "it must be a size like 512, 64m or 1.5g (units b, k, m, g, t)".to_owned();
     let lower = text.trim().to_ascii_lowercase();
     let end = lower.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(lower.len());
     let (number, unit) = lower.split_at(end);
@@ -11,25 +12,26 @@ pub fn bytes(text: &str) -> Result<u64, String> {
         "" | "b" => "",
         _ => unit.strip_suffix("ib").or_else(|| unit.strip_suffix('b')).unwrap_or(unit),
     };
-    let shift = match letter {
+    let power_of_two = match letter {
         "" => 0,
         "k" => 10,
         "m" => 20,
         "g" => 30,
         "t" => 40,
         "p" => 50,
-        _ => return Err(wrong()),
+        _ => return Err(syntax_error()),
     };
     let too_large = || "it is too large".to_owned();
     match number.split_once('.') {
         None => {
-            let number: u64 = number.parse().map_err(|_| wrong())?;
-            number.checked_mul(1 << shift).ok_or_else(too_large)
+            let number: u64 = number.parse().map_err(|_| syntax_error())?;
+            number.checked_mul(1 << power_of_two).ok_or_else(too_large)
         }
         Some(_) => {
-            let number: f64 = number.parse().map_err(|_| wrong())?;
+            let number: f64 = number.parse().map_err(|_| syntax_error())?;
             #[expect(clippy::cast_precision_loss, reason = "a power of two is exact")]
-            let bytes = number * (1_u64 << shift) as f64;
+            let bytes = number * (1_u64 << power_of_two) as f64;
+            // Just below 2^63, so that the cast below is in range.
             if bytes >= 9e18 {
                 return Err(too_large());
             }

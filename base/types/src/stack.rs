@@ -14,11 +14,11 @@ pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 /// Label of a service that contains its image as written in the stack file, as in Docker.
 pub const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
 
-/// An application as its files describe it. The order is the one of the files.
+/// An application as its compose files describe it. All lists have the order of the files.
 ///
-/// Names are complete, such as `shop_db`. Services refer to networks, secrets and configs by name,
-/// no matter whether these belong to the stack: the ID in a reference to a secret or config is
-/// `MIN`, and its version 0, the newest one.
+/// Names include the stack, such as `shop_db`. Services refer to networks, secrets and configs by
+/// name, whether or not these belong to the stack. A reference to a secret or config therefore has
+/// the placeholder ID `MIN`, and the version 0, which means the newest one.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StackSpec {
     pub name: String,
@@ -32,7 +32,7 @@ pub struct StackSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StackContent {
     pub spec: ContentSpec,
-    /// `None` if a driver provides the content. Clients seal that of a secret before they send it.
+    /// `None` if a driver provides the content. Clients encrypt a secret's data before sending.
     pub data: Option<SecretBytes>,
 }
 
@@ -55,15 +55,15 @@ pub struct Stack {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StackObjects {
     pub networks: Vec<Network>,
-    /// With the data of their versions only if they were removed since.
+    /// Only secrets that were removed since then have their data here; the store has the others.
     pub secrets: Vec<Secret>,
-    /// As for secrets.
+    /// As for secrets, only removed configs have their data here.
     pub configs: Vec<Config>,
     pub services: Vec<ServiceSpec>,
     /// The credentials of those services that had some.
     pub credentials: Vec<ServiceCredentials>,
-    /// IDs of the objects that the change after this time removes. If one of them still exists,
-    /// that change was interrupted.
+    /// IDs of the objects that the following deployment removes. If one of them still exists, that
+    /// deployment was interrupted.
     pub removed: Vec<String>,
 }
 
@@ -73,5 +73,6 @@ pub struct ServiceCredentials {
     pub service_name: String,
     /// The ID to which the encryption is bound.
     pub service_id: ServiceId,
+    /// The credentials, encrypted with the content key of the cluster.
     pub sealed: SecretBytes,
 }

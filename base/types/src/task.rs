@@ -34,7 +34,6 @@ pub struct Task {
     pub id: TaskId,
     #[serde(flatten)]
     pub meta: Meta,
-    /// ID of its service.
     #[serde(rename = "ServiceID")]
     pub service_id: ServiceId,
     /// Name of the service when the task was created.
@@ -64,8 +63,8 @@ pub struct Task {
     /// Routes of the service when the task was created. The task keeps their ports and protocols.
     #[serde(skip)]
     pub routes: Vec<Route>,
-    /// Present in a deployment: the task fails unless it listens on all ports of its routes within
-    /// this time. Zero has no limit.
+    /// Set for a task that a deployment starts: it fails unless it listens on all ports of its
+    /// routes within this time. Zero means unlimited.
     #[serde(skip)]
     pub listen_timeout: Option<Duration>,
 }
@@ -94,8 +93,8 @@ impl Task {
         }
     }
 
-    /// Whether it is a container of its node, which no manager knows. Its service has no ID, and
-    /// the name of the container.
+    /// Whether it stands for a local container. Such a task has no service: `service_id` is `MIN`,
+    /// and `service_name` is the name of the container.
     pub fn is_local(&self) -> bool {
         self.service_id == ServiceId::MIN
     }
@@ -218,7 +217,7 @@ impl TaskSpec {
             && *log_driver == other.log_driver
     }
 
-    /// True if `other` has a restart or a version of a secret that this spec has not.
+    /// True if `other` has a higher `force_update`, or a later version of one of its secrets.
     #[must_use]
     pub fn is_behind(&self, other: &Self) -> bool {
         self.force_update < other.force_update || self.later_secrets(other).next().is_some()
@@ -248,8 +247,8 @@ impl TaskSpec {
         })
     }
 
-    /// A mount whose data is either missing on other nodes, or would be changed by two tasks of a
-    /// slot.
+    /// The first mount with data that outlives the task: a named volume or a writable bind mount.
+    /// Other nodes may lack this data, and two tasks of a slot would both change it.
     #[must_use]
     pub fn lasting_data(&self) -> Option<&Mount> {
         self.container.mounts.iter().find(|mount| match mount.kind {
@@ -259,14 +258,14 @@ impl TaskSpec {
         })
     }
 
-    /// The texts in which nodes replace placeholders, such as `{{.Task.Slot}}`, and their fields.
+    /// The texts with placeholders such as `{{.Task.Slot}}`, each after the path of its field.
     pub fn templates(&self) -> impl Iterator<Item = (String, &str)> {
         let container = &self.container;
         let hostname = std::iter::once(("ContainerSpec.Hostname", &*container.hostname));
         let options = self.log_driver.iter().map(|driver| &driver.options);
         let tag =
             options.filter_map(|options| Some(("LogDriver.Options.tag", &**options.get("tag")?)));
-        let single = hostname
+        let hostname_and_tag = hostname
             .chain(tag)
             .filter(|(_, text)| text.contains("{{"))
             .map(|(field, text)| (field.to_owned(), text));
@@ -281,7 +280,7 @@ impl TaskSpec {
                 .filter(|(_, text)| text.contains("{{"));
             texts.map(move |(name, text)| (format!("ContainerSpec.Mounts[{index}].{name}"), text))
         });
-        single.chain(env).chain(mounts)
+        hostname_and_tag.chain(env).chain(mounts)
     }
 
     /// Whether a text with placeholders contains a label of the service.

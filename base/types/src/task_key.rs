@@ -10,8 +10,8 @@ const CANDIDATES_MAX: usize = 10;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Selected<'a> {
     pub task: &'a Task,
-    /// No other node can have a better match: the key is its ID, or its name while it is the
-    /// running task of its slot.
+    /// Whether no other node can have a better match: the key is the ID of the task, or its name
+    /// while it is the running task of its slot.
     pub is_exact: bool,
 }
 
@@ -21,11 +21,11 @@ pub struct Selected<'a> {
 pub struct Ambiguous {
     pub key: String,
     pub count: usize,
-    /// The first of them, by name, or by ID if they share the name.
+    /// The first matching tasks in sorted order: their names, or their IDs if they share the name.
     pub candidates: Vec<String>,
 }
 
-/// Selects one of `tasks`. Running ones come first: the others only have logs and files.
+/// Selects one of `tasks`. Running tasks are preferred: the others only offer logs and files.
 pub fn select<'a>(tasks: &[&'a Task], key: &str) -> Result<Option<Selected<'a>>, Ambiguous> {
     let is_named = |task: &Task| task.name().eq_ignore_ascii_case(key);
     let is_of_service = |task: &Task| task.service_name.eq_ignore_ascii_case(key);
@@ -34,21 +34,22 @@ pub fn select<'a>(tasks: &[&'a Task], key: &str) -> Result<Option<Selected<'a>>,
     if let Some(task) = all.find(|task| task.id.as_str() == key) {
         return Ok(Some(Selected { task, is_exact: true }));
     }
-    let named = matching(tasks, is_named);
-    if !named.is_empty() {
-        let latest = named.iter().max_by_key(|task| task.meta.created_at);
-        let task = only(&named, key, |task| task.id.to_string())?.or(latest.copied());
+    let named_tasks = matching(tasks, is_named);
+    if !named_tasks.is_empty() {
+        let newest_task = named_tasks.iter().max_by_key(|task| task.meta.created_at);
+        let task =
+            only_running(&named_tasks, key, |task| task.id.to_string())?.or(newest_task.copied());
         return Ok(task.map(|task| Selected {
             task,
             is_exact: task.is_local() || task.is_runnable() && has_container(task),
         }));
     }
-    let of_service = only(&matching(tasks, is_of_service), key, Task::name)?;
-    let task = match of_service {
+    let task_of_service = only_running(&matching(tasks, is_of_service), key, Task::name)?;
+    let task = match task_of_service {
         Some(task) => Some(task),
         None => match matching(tasks, has_prefix)[..] {
             [task] => Some(task),
-            ref found => only(found, key, Task::name)?,
+            ref found => only_running(found, key, Task::name)?,
         },
     };
     Ok(task.map(|task| Selected { task, is_exact: false }))
@@ -59,8 +60,9 @@ fn matching<'a>(tasks: &[&'a Task], is_match: impl Fn(&Task) -> bool) -> Vec<&'a
     tasks.filter(|task| is_match(task)).collect()
 }
 
-/// The only running task. An update can run an old and a new task at once: the new one counts.
-fn only<'a>(
+/// The only running task; an error if there are several, which `name` describes. If an update runs
+/// an old and a new task at once, only the new one counts.
+fn only_running<'a>(
     tasks: &[&'a Task],
     key: &str,
     name: impl Fn(&Task) -> String,
@@ -92,10 +94,12 @@ mod tests {
     use super::*;
     use crate::{TaskStatus, Timestamp};
 
+    /// `number` is the creation time, and the high bits of the ID, so that ID prefixes differ.
     fn task(number: u128, name: (&str, u64), state: TaskState, desired_state: TaskState) -> Task {
+        let (service_name, slot) = name;
         let mut task = Task {
-            service_name: name.0.to_owned(),
-            slot: name.1,
+            service_name: service_name.to_owned(),
+            slot,
             desired_state,
             status: TaskStatus { state, ..TaskStatus::default() },
             ..crate::testing::task(number << 100)
@@ -121,6 +125,7 @@ mod tests {
         ];
         let id = |index: usize| tasks[index].id.as_str();
         let prefix = |index: usize| &id(index)[..12];
+        // A selection is the index in `tasks`, and whether the match is exact.
         for (key, expected) in [
             (id(0), Ok(Some((0, true)))),
             ("web.2", Ok(Some((1, true)))),

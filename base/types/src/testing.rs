@@ -1,4 +1,4 @@
-//! Objects for tests, which change the fields that matter to them.
+//! Default objects for tests. Each test changes the fields that matter to it.
 
 use std::sync::Arc;
 
@@ -40,13 +40,13 @@ pub fn service(number: u128) -> Service {
     Service::new(ServiceId::from_number(number), spec)
 }
 
-/// A new task in slot 1 of service 1, which is [`service`].
+/// A new task in slot 1 of `service(1)`.
 #[must_use]
 pub fn task(number: u128) -> Task {
     Task::new(TaskId::from_number(number), &service(1), 1)
 }
 
-/// A service on these networks that publishes these ports. Its name is `s` and the number.
+/// A service named `s{number}` that publishes these ports, on the networks with these numbers.
 #[must_use]
 pub fn service_on(number: u128, networks: &[u128], ports: &[PublishedPort]) -> Service {
     let networks = networks.iter().map(|id| NetworkAttachmentSpec {

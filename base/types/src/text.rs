@@ -9,8 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A value that specs contain as [`Text`].
 pub trait Value: FromStr<Err: Clone> + Clone {
-    /// The spelling that is stored for a valid text. If a value has only one, another spelling in a
-    /// request does not look like a change, which would replace all tasks.
+    /// The canonical spelling that is stored for a valid text. Without it, another spelling of the
+    /// same value in a request would look like a change, and replace all tasks.
     fn spelling(text: String) -> String {
         text
     }
@@ -19,7 +19,7 @@ pub trait Value: FromStr<Err: Clone> + Clone {
 /// A text of the user with its value, which is parsed once.
 ///
 /// The control API rejects an invalid text. The store and messages can contain one nevertheless,
-/// for example from another version. It is kept, and only those who need its value fail.
+/// for example from another version. It is kept, and only code that needs its value fails.
 #[derive(Clone)]
 pub struct Text<T: Value> {
     text: String,

@@ -19,7 +19,7 @@ impl Timestamp {
         Self(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
     }
 
-    /// Whole seconds since the epoch.
+    /// The time that is this many seconds after the epoch.
     #[must_use]
     pub fn from_secs(secs: u64) -> Self {
         Self(secs.saturating_mul(1_000_000_000))
@@ -86,18 +86,18 @@ impl<'de> serde::Deserialize<'de> for Timestamp {
     }
 }
 
-/// Parses a timestamp, Unix time in seconds with optional decimals, or a duration until `now`. The
-/// time and the time zone of a timestamp default to midnight and UTC.
+/// Parses an RFC 3339 timestamp, Unix time in seconds with optional decimals, or a duration before
+/// `now`. In a timestamp, the time defaults to midnight, the seconds to 0, and the zone to UTC.
 pub fn point(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     if let Ok(at) = text.parse::<Timestamp>() {
         return Ok(at);
     }
-    for zoned in [format!("{text}Z"), format!("{text}T00:00:00Z"), format!("{text}:00Z")] {
-        if let Ok(at) = zoned.parse::<Timestamp>() {
+    for completed in [format!("{text}Z"), format!("{text}T00:00:00Z"), format!("{text}:00Z")] {
+        if let Ok(at) = completed.parse::<Timestamp>() {
             return Ok(at);
         }
     }
-    if let Some(at) = seconds(text) {
+    if let Some(at) = parse_unix_time(text) {
         return Ok(at);
     }
     match crate::duration::parse(text) {
@@ -113,10 +113,10 @@ pub fn point(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     }
 }
 
-fn seconds(text: &str) -> Option<Timestamp> {
+fn parse_unix_time(text: &str) -> Option<Timestamp> {
     let (secs, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let digits = |text: &str| text.bytes().all(|c| c.is_ascii_digit());
-    if !digits(fraction) || !digits(secs) || fraction.len() > 9 {
+    let is_digits = |text: &str| text.bytes().all(|c| c.is_ascii_digit());
+    if !is_digits(fraction) || !is_digits(secs) || fraction.len() > 9 {
         return None;
     }
     let nanos: u64 = format!("{fraction:0<9}").parse().ok()?;

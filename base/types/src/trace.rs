@@ -1,6 +1,6 @@
 //! Positions in distributed traces.
 
-/// A span of a recorded trace, which work in other processes continues.
+/// Identifies a span of an OpenTelemetry trace, so that other processes can add spans below it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceContext {
     /// ID of the trace, not zero.

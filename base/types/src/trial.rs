@@ -27,9 +27,9 @@ const STEPS_MAX: usize = 20;
 pub struct Step {
     /// Percentage of new connections for the candidates.
     pub share: u8,
-    /// Percentage of requests that are copied to the candidates, instead of a share.
+    /// Percentage of requests that are copied to the candidates. If it is set, `share` is 0.
     pub shadow: u8,
-    /// `None` waits for a promotion.
+    /// How long the step lasts; `None` waits for a promotion.
     pub duration: Option<Duration>,
 }
 
@@ -42,17 +42,17 @@ pub fn steps(text: &str) -> Result<Vec<Step>, String> {
 }
 
 fn step(text: &str) -> Result<Step, String> {
-    let (share, time) = match text.split_once(':') {
+    let (share_text, time) = match text.split_once(':') {
         Some((share, time)) => (share, Some(time.trim())),
         None => (text, None),
     };
-    let shadow = share.trim().strip_prefix("shadow-");
-    let share = shadow
-        .unwrap_or(share)
+    let shadow = share_text.trim().strip_prefix("shadow-");
+    let percentage = shadow
+        .unwrap_or(share_text)
         .trim()
         .strip_suffix('%')
         .and_then(|number| number.trim_end().parse().ok());
-    let share = share.filter(|share| *share <= 100).ok_or(
+    let share = percentage.filter(|share| *share <= 100).ok_or(
         "each step must be a whole percentage from 0% to 100% with an optional duration, such as 5%:10m,50% or shadow-20%",
     )?;
     let duration = time
@@ -63,7 +63,7 @@ fn step(text: &str) -> Result<Step, String> {
     Ok(Step { share, shadow, duration })
 }
 
-/// The number of candidates for a share.
+/// The number of candidates for a share in percent: rounded up, and at least one.
 #[must_use]
 pub fn candidates(replicas: u64, share: u8) -> u64 {
     replicas.saturating_mul(share.into()).div_ceil(100).max(1)
@@ -78,7 +78,7 @@ pub struct Trial {
     pub passed_steps: u8,
     /// Percentage of new connections that the candidates receive now.
     pub share: u8,
-    /// Time at which all candidates of the step ran.
+    /// Time from which all candidates of the present step were running.
     pub reached_at: Timestamp,
     /// Time of the last promotion after a pause. Earlier failures no longer count.
     pub resumed_at: Timestamp,
@@ -90,18 +90,19 @@ pub struct Trial {
     pub stable_version: Version,
     /// The other tasks up to this spec version are withdrawn. Later ones are candidates.
     pub withdrawn_version: Version,
-    /// The requests since `reached_at`, as they were when their verdict last changed.
+    /// The counts of requests since `reached_at`. Only stored when their [`Verdict`] changes.
     pub requests: RequestCounts,
 }
 
-/// State of a trial. The last three only last until the superfluous tasks have their desired state.
+/// State of a trial. The last three are results, which are only stored until the tasks that are no
+/// longer needed have been marked to stop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TrialState {
     /// The candidates of the step start. The share is still that of the step before.
     #[default]
     Starting,
-    /// The duration of the step passes.
+    /// The candidates have their share, and the duration of the step has not elapsed yet.
     Running,
     /// The step waits for a promotion.
     Waiting,

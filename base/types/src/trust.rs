@@ -25,9 +25,9 @@ impl TrustedKey {
     pub fn applies_to(&self, image: &str) -> bool {
         match (self.scope.value(), image.parse()) {
             (Ok(scope), Ok(ImageName::Reference(name))) => scope.contains(&name),
-            // An ID is in no registry.
+            // An image ID belongs to no registry, so only the scope of all images contains it.
             (Ok(scope), _) => *scope == Scope::All,
-            // A scope of a newer version must not let unsigned images run.
+            // An invalid scope may come from a newer version. Unsigned images must not run then.
             (Err(_), _) => true,
         }
     }
@@ -56,18 +56,19 @@ pub struct InvalidScope(String);
 
 impl Scope {
     fn contains(&self, image: &Reference) -> bool {
-        let is_in = |registry: &str| image.domain().eq_ignore_ascii_case(registry);
+        let is_in_registry = |registry: &str| image.domain().eq_ignore_ascii_case(registry);
         match self {
             Self::All => true,
-            Self::Registry(registry) => is_in(registry),
+            Self::Registry(registry) => is_in_registry(registry),
             Self::Repository { registry, path } => {
-                let starts = |name: &str| {
+                let is_at_or_below_path = |name: &str| {
                     let rest = name.strip_prefix(path.as_str());
                     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
                 };
                 // On Docker Hub, `shop` is a namespace, and the short form of `library/shop`.
-                let is_short = image.domain() == "docker.io" && image.familiar_name() == *path;
-                is_in(registry) && (starts(image.path()) || is_short)
+                let is_official_image =
+                    image.domain() == "docker.io" && image.familiar_name() == *path;
+                is_in_registry(registry) && (is_at_or_below_path(image.path()) || is_official_image)
             }
         }
     }
@@ -80,12 +81,13 @@ impl FromStr for Scope {
         if text.is_empty() {
             return Ok(Self::All);
         }
-        // With two more components, the name gets no default namespace.
-        let below = format!("{text}/x/x")
+        // The text is parsed as the start of an image name. Two dummy components keep the parser
+        // from adding the default namespace `library`.
+        let padded_name = format!("{text}/x/x")
             .parse::<Reference>()
             .map_err(|_| InvalidScope(text.to_owned()))?;
-        let registry = below.domain().to_owned();
-        Ok(match below.path().strip_suffix("/x/x") {
+        let registry = padded_name.domain().to_owned();
+        Ok(match padded_name.path().strip_suffix("/x/x") {
             Some(path) => Self::Repository { registry, path: path.to_owned() },
             None => Self::Registry(registry),
         })

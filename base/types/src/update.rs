@@ -18,14 +18,12 @@ pub struct UpdateConfig {
     /// Time between the start of a new task and the update of the next slot.
     #[serde(with = "crate::duration")]
     pub delay: Duration,
-    /// Action on update failure.
     pub failure_action: FailureAction,
     /// Duration after each task update to monitor for failure.
     #[serde(with = "crate::duration")]
     pub monitor: Duration,
     /// Failure rate to tolerate during an update, from 0 to 1.
     pub max_failure_ratio: f32,
-    /// Update order.
     pub order: UpdateOrder,
 }
 
@@ -84,7 +82,7 @@ pub enum UpdateState {
     /// Slots are being updated or monitored.
     #[default]
     Updating,
-    /// Paused after failures; the next update continues.
+    /// Paused after failures, until a user retries the update, replaces it or rolls it back.
     Paused,
     /// All slots have the new spec.
     Completed,

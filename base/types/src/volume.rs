@@ -26,30 +26,30 @@ const ID_DIGITS: usize = 16;
 /// Whether a volume can have this name.
 #[must_use]
 pub fn is_valid_volume_name(name: &str) -> bool {
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
     let first = name.bytes().next();
     first.is_some_and(|byte| byte.is_ascii_alphanumeric())
         && name.len() <= VOLUME_NAME_BYTES_MAX
-        && name.bytes().all(fits)
+        && name.bytes().all(is_allowed)
 }
 
 /// The complete name of the managed plugin that a driver can mean: `rclone:latest` for `rclone`.
 #[must_use]
 pub fn plugin_name(driver: &str) -> Option<String> {
     let name = driver.parse::<Reference>().ok()?;
-    let is_tag = name.digest().is_none();
-    is_tag.then(|| name.with_default_tag().to_string())
+    let has_no_digest = name.digest().is_none();
+    has_no_digest.then(|| name.with_default_tag().to_string())
 }
 
-/// The name under which the source keeps its copy after a move.
+/// The name under which the source node keeps its copy of a volume after the move with this ID.
 #[must_use]
 pub fn old_copy_name(volume: &str, id: u64) -> String {
-    let room = VOLUME_NAME_BYTES_MAX - OLD_COPY_INFIX.len() - ID_DIGITS;
-    let start = &volume[..volume.floor_char_boundary(room)];
+    let name_bytes_max = VOLUME_NAME_BYTES_MAX - OLD_COPY_INFIX.len() - ID_DIGITS;
+    let start = &volume[..volume.floor_char_boundary(name_bytes_max)];
     // The part that was cut off is hashed into the ID, so that long names with the same start stay
     // different.
-    let cut = volume[start.len()..].bytes();
-    let id = cut.fold(id, |id, byte| id.wrapping_mul(257).wrapping_add(byte.into()));
+    let cut_bytes = volume[start.len()..].bytes();
+    let id = cut_bytes.fold(id, |id, byte| id.wrapping_mul(257).wrapping_add(byte.into()));
     format!("{start}{OLD_COPY_INFIX}{id:016x}")
 }
 
@@ -100,17 +100,17 @@ impl DriverConfig {
         matches!(self.name.as_str(), "" | LOCAL_DRIVER)
     }
 
-    /// Whether its files are in the directory of the daemon.
+    /// Whether the volume is a plain directory, without a plugin or a mounted file system.
     pub fn is_directory(&self) -> bool {
         self.is_local() && self.options.is_empty()
     }
 
-    /// Whether a volume of the built-in driver has data that only its node reaches. `None` for
-    /// plugins, which report it.
+    /// Whether a volume of the built-in driver ties its tasks to a node, because only that node
+    /// reaches its data. A tmpfs has no lasting data. `None` for plugins, which report this.
     pub fn binds_to_node(&self) -> Option<bool> {
         let fs_type = self.options.get("type").map_or("", String::as_str);
-        let is_free = fs_type == "tmpfs" || NETWORK_FILE_SYSTEMS.contains(&fs_type);
-        self.is_local().then_some(!is_free)
+        let is_independent_of_node = fs_type == "tmpfs" || NETWORK_FILE_SYSTEMS.contains(&fs_type);
+        self.is_local().then_some(!is_independent_of_node)
     }
 
     /// Checks the options of the built-in driver. Plugins check their own.
@@ -140,7 +140,8 @@ impl DriverConfig {
     }
 }
 
-/// Whether the source of a mount, which can contain placeholders, can result in this name.
+/// Whether the source of a mount can expand to this volume name. Placeholders match any text, but
+/// never the name of an old copy that a move has left.
 #[must_use]
 pub fn can_name(source: &str, name: &str) -> bool {
     match source.split_once("{{").zip(source.rsplit_once("}}")) {
@@ -208,6 +209,7 @@ mod tests {
 
     #[test]
     fn options_of_the_local_driver_are_checked() {
+        // The last column is a part of the error, or empty for valid options.
         for (driver, options, expected) in [
             ("local", &[][..], ""),
             ("local", &[("type", "nfs"), ("device", ":/x"), ("o", "ro")], ""),

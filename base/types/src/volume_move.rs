@@ -14,12 +14,12 @@ pub struct VolumeMove {
     pub from: NodeId,
     pub to: NodeId,
     pub phase: MovePhase,
-    /// The nodes, of source and target, that have not confirmed the last phase.
+    /// Those of `from` and `to` that have not yet confirmed the final phase.
     pub pending: BTreeSet<NodeId>,
     /// The tasks that had the volumes on the source. They stop, and their successors follow the
     /// volumes.
     pub tasks: BTreeSet<TaskId>,
-    /// The reason for its cancellation.
+    /// The reason why the move was canceled; empty otherwise.
     pub error: String,
     /// Time of the last change.
     pub changed_at: Timestamp,
@@ -32,9 +32,9 @@ pub enum MovePhase {
     Copying,
     /// The tasks stop, the source locks the volumes, and the target copies the rest.
     Stopping,
-    /// The copy on the target is the valid one. The source renames its own.
+    /// The copy on the target is the valid one. The source renames its copy, and keeps it.
     Switched,
-    /// The copy on the source stays the valid one. The target removes its own.
+    /// The copy on the source stays the valid one. The target removes its copy.
     Canceled,
 }
 
@@ -85,16 +85,16 @@ pub struct MoveReport {
     pub error: String,
 }
 
-/// The steps of a node. The source only reports the last one.
+/// The steps of a node in a move. The source only reports `Finished`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MoveStep {
     #[default]
     Copying,
     /// Little is left to copy.
     CaughtUp,
-    /// The source has locked the volumes, and the copy is equal and on disk.
+    /// The source has locked the volumes, and the copy of the target is identical and on disk.
     Verified,
     Failed,
-    /// The node has carried out the last phase.
+    /// The node has carried out the final phase, `Switched` or `Canceled`.
     Finished,
 }

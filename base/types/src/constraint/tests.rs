@@ -9,7 +9,7 @@ fn node() -> Node {
         pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
     };
     Node {
-        id: NodeId::from_number(35),
+        id: NodeId::from_number(35), // The digit `z` in base 36.
         meta: Meta::default(),
         spec: NodeSpec {
             labels: labels(&[("zone", "East"), ("Rack", "r1")]),
@@ -91,14 +91,14 @@ fn constraints_match_like_swarm() {
 
 #[test]
 fn node_without_description_matches_only_negations() {
-    let silent = Node { description: None, status: NodeStatus::default(), ..node() };
+    let undescribed = Node { description: None, status: NodeStatus::default(), ..node() };
     for key in
         ["node.hostname", "node.ip", "node.platform.os", "node.platform.arch", "engine.labels.x"]
     {
         let equal = Constraint::from(format!("{key}==10.0.0.1"));
         let different = Constraint::from(format!("{key}!=10.0.0.1"));
-        assert!(!equal.matches(&silent), "{key}");
-        assert!(different.matches(&silent), "{key}");
+        assert!(!equal.matches(&undescribed), "{key}");
+        assert!(different.matches(&undescribed), "{key}");
     }
 }
 
@@ -120,34 +120,35 @@ fn ipv6_nodes_match_addresses_and_networks() {
 
 #[test]
 fn syntax_errors_name_the_invalid_part() {
-    let key = |constraint: &str, key: &str| ConstraintError::Key {
+    let key_error = |constraint: &str, key: &str| ConstraintError::Key {
         constraint: constraint.into(),
         key: key.into(),
     };
-    let value = |constraint: &str, value: &str| ConstraintError::Value {
+    let value_error = |constraint: &str, value: &str| ConstraintError::Value {
         constraint: constraint.into(),
         value: value.into(),
     };
-    let operator = |constraint: &str| ConstraintError::Operator { constraint: constraint.into() };
+    let operator_error =
+        |constraint: &str| ConstraintError::Operator { constraint: constraint.into() };
     let table = [
-        ("", operator("")),
-        ("node.role", operator("node.role")),
-        ("node.role=manager", operator("node.role=manager")),
-        ("node.role>manager", operator("node.role>manager")),
-        ("node.role =! manager", operator("node.role =! manager")),
-        ("==manager", key("==manager", "")),
-        ("a==b", key("a==b", "a")),
-        ("1a==b", key("1a==b", "1a")),
-        ("-a==b", key("-a==b", "-a")),
-        ("no de==b", key("no de==b", "no de")),
-        ("nöde==b", key("nöde==b", "nöde")),
-        ("aa!=b==c", key("aa!=b==c", "aa!=b")),
-        ("node.role==", value("node.role==", "")),
-        ("node.role==  ", value("node.role==  ", "")),
-        ("node.role!=a,b", value("node.role!=a,b", "a,b")),
-        ("node.role==a@b", value("node.role==a@b", "a@b")),
-        ("node.role===a", value("node.role===a", "=a")),
-        ("node.role==é", value("node.role==é", "é")),
+        ("", operator_error("")),
+        ("node.role", operator_error("node.role")),
+        ("node.role=manager", operator_error("node.role=manager")),
+        ("node.role>manager", operator_error("node.role>manager")),
+        ("node.role =! manager", operator_error("node.role =! manager")),
+        ("==manager", key_error("==manager", "")),
+        ("a==b", key_error("a==b", "a")),
+        ("1a==b", key_error("1a==b", "1a")),
+        ("-a==b", key_error("-a==b", "-a")),
+        ("no de==b", key_error("no de==b", "no de")),
+        ("nöde==b", key_error("nöde==b", "nöde")),
+        ("aa!=b==c", key_error("aa!=b==c", "aa!=b")),
+        ("node.role==", value_error("node.role==", "")),
+        ("node.role==  ", value_error("node.role==  ", "")),
+        ("node.role!=a,b", value_error("node.role!=a,b", "a,b")),
+        ("node.role==a@b", value_error("node.role==a@b", "a@b")),
+        ("node.role===a", value_error("node.role===a", "=a")),
+        ("node.role==é", value_error("node.role==é", "é")),
     ];
     for (text, error) in table {
         assert_eq!(Constraint::from(text).value(), Err(&error), "{text}");

@@ -43,8 +43,8 @@ impl FromStr for Capability {
             return Ok(Self::All);
         }
         let name = upper.strip_prefix("CAP_").unwrap_or(&upper);
-        let number = (0..).zip(NAMES.split(' ')).find(|(_, known)| *known == name);
-        let capability = number.map(|(number, _)| Self::Number(number));
+        let entry = (0..).zip(NAMES.split(' ')).find(|(_, known)| *known == name);
+        let capability = entry.map(|(number, _)| Self::Number(number));
         capability.ok_or_else(|| CapabilityError(text.to_owned()))
     }
 }

@@ -80,6 +80,7 @@ fn parse_rule(text: &str) -> Option<DeviceRule> {
         return None;
     };
     let (major, minor) = numbers.split_once(':')?;
+    // The outer `None` is a syntax error, the inner one the wildcard.
     let number = |text: &str| match text {
         "*" => Some(None),
         text => text.parse().ok().map(Some),
@@ -98,8 +99,8 @@ fn parse_rule(text: &str) -> Option<DeviceRule> {
 }
 
 fn is_access(text: &str) -> bool {
-    let is_once = |c: char| text.matches(c).count() == 1;
-    !text.is_empty() && text.chars().all(|c| "rwm".contains(c) && is_once(c))
+    let occurs_once = |c: char| text.matches(c).count() == 1;
+    !text.is_empty() && text.chars().all(|c| "rwm".contains(c) && occurs_once(c))
 }
 
 #[cfg(test)]

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The protected paths of a container, instead of the lists below. The default protects nothing.
+/// The paths to protect in a container, instead of [`MASKED_PATHS`] and [`READONLY_PATHS`]. The
+/// default value has empty lists, and so protects nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SystemPaths {
@@ -11,7 +12,7 @@ pub struct SystemPaths {
 }
 
 /// Kernel paths that reveal or permit too much about the host: Docker's list, and the power
-/// readings of GHSA-7ww5-4wqc-m92c. `*` stands for each directory in its place.
+/// readings that allow side-channel attacks (GHSA-7ww5-4wqc-m92c). `*` matches any directory.
 pub const MASKED_PATHS: [&str; 14] = [
     "/proc/acpi",
     "/proc/asound",

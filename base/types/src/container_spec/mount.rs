@@ -13,8 +13,8 @@ pub struct Mount {
     /// Type of the mount.
     #[serde(rename = "Type")]
     pub kind: MountKind,
-    /// Path on the node for a bind mount, name of a volume or an image. Empty for a tmpfs, and for
-    /// a volume that is removed with its task.
+    /// Path on the node for a bind mount, or the name of a volume or an image. Empty for a tmpfs
+    /// and for an anonymous volume.
     pub source: String,
     /// Absolute path in the container.
     pub target: Text<MountTarget>,
@@ -46,7 +46,7 @@ pub struct Mount {
 pub struct BindOptions {
     /// Whether later mounts below the source or the target appear on the other side.
     pub propagation: Propagation,
-    /// Mounts below the source.
+    /// How mounts below the source are treated.
     pub recursive: BindRecursive,
     /// Whether a missing source is created as a directory.
     pub create_mountpoint: bool,
@@ -59,17 +59,17 @@ pub struct BindOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Relabel {
-    /// The present label, which containers usually cannot access.
+    /// The files keep their label, which containers usually cannot access.
     #[default]
     None,
-    /// A label that all containers can access.
+    /// A label that all containers can access (option `z`).
     Shared,
-    /// The label of the container.
+    /// A label that only this container can access (option `Z`).
     Private,
 }
 
-/// Propagation of later mounts. The names with and without `r` have the same effect: it also
-/// applies to mounts below the source.
+/// Mount propagation of a bind mount. Here it is always recursive, so the names with and without
+/// `r` have the same effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Propagation {

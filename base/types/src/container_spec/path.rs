@@ -45,9 +45,9 @@ pub fn check_bind_source(path: &str) -> Result<(), PathError> {
     }
 }
 
-fn check_absolute(path: &str, relative: fn(String) -> PathError) -> Result<(), PathError> {
+fn check_absolute(path: &str, relative_error: fn(String) -> PathError) -> Result<(), PathError> {
     if !path.starts_with('/') {
-        return Err(relative(path.to_owned()));
+        return Err(relative_error(path.to_owned()));
     }
     if path.contains('\0') { Err(PathError::Nul) } else { Ok(()) }
 }
@@ -95,8 +95,8 @@ impl From<WorkingDirectory> for String {
     }
 }
 
-/// An absolute path without empty components and `.`, so that equal paths have equal texts. `/` is
-/// empty.
+/// Removes empty components and `.` from an absolute path, so that equal paths have equal texts.
+/// The result for `/` is the empty text.
 #[must_use]
 pub fn plain_path(path: &str) -> String {
     let parts = path.split('/').filter(|part| !matches!(*part, "" | "."));
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn paths_must_be_absolute() {
-        for (path, target, directory) in [
+        for (path, target_or_error, is_absolute) in [
             ("/a/b", "/a/b", true),
             ("//a/./b/", "/a/b", true),
             ("/", "the target cannot be \"/\"", true),
@@ -144,9 +144,9 @@ mod tests {
         ] {
             let parsed = path.parse::<MountTarget>();
             let shown = parsed.map_or_else(|error| error.to_string(), |path| path.to_string());
-            assert_eq!(shown, target);
-            assert_eq!(path.parse::<WorkingDirectory>().is_ok(), directory);
-            assert_eq!(check_bind_source(path).is_ok(), directory);
+            assert_eq!(shown, target_or_error);
+            assert_eq!(path.parse::<WorkingDirectory>().is_ok(), is_absolute);
+            assert_eq!(check_bind_source(path).is_ok(), is_absolute);
         }
     }
 }

@@ -34,7 +34,8 @@ pub struct SeccompOptions {
 }
 
 impl SeccompOptions {
-    /// Parses the profile. `None` without the mode `custom`.
+    /// Parses the profile; `None` unless the mode is `custom`. A profile in another mode is an
+    /// error.
     pub fn parse(&self) -> Result<Option<SeccompProfile>, SeccompError> {
         match self.mode {
             SeccompMode::Custom => self.profile.parse().map(Some),
@@ -44,7 +45,7 @@ impl SeccompOptions {
     }
 }
 
-/// Filter for system calls.
+/// The source of the seccomp profile.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SeccompMode {
@@ -60,7 +61,7 @@ pub enum SeccompMode {
 #[serde(rename_all = "PascalCase", default)]
 pub struct AppArmorOptions {
     pub mode: AppArmorMode,
-    /// A profile that the node must have loaded, instead of the one for containers.
+    /// A profile to use instead of the default one; empty for none. The node must have loaded it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub profile: String,
 }
@@ -86,7 +87,7 @@ impl AppArmorOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AppArmorMode {
-    /// The profile for containers, if the node has loaded it.
+    /// [`AppArmorOptions::profile`], or else the default profile if the node has loaded it.
     #[default]
     Default,
     /// No profile.

@@ -37,11 +37,11 @@ impl Signal {
 
     /// The names of all signals.
     pub fn names() -> impl Iterator<Item = String> {
-        named().map(|(name, _)| format!("SIG{name}"))
+        names_with_numbers().map(|(name, _)| format!("SIG{name}"))
     }
 }
 
-fn named() -> impl Iterator<Item = (&'static str, u8)> {
+fn names_with_numbers() -> impl Iterator<Item = (&'static str, u8)> {
     NAMES.into_iter().zip(1..).chain(OTHER_NAMES)
 }
 
@@ -51,26 +51,28 @@ impl FromStr for Signal {
     fn from_str(text: &str) -> Result<Self, SignalError> {
         let upper = text.to_ascii_uppercase();
         let name = upper.strip_prefix("SIG").unwrap_or(&upper);
-        let found = number(text)
+        let found = parse_digits(text)
             .filter(|number| (1..=RTMAX).contains(number))
-            .or_else(|| named().find_map(|(known, number)| (known == name).then_some(number)))
-            .or_else(|| real_time(name));
+            .or_else(|| {
+                names_with_numbers().find_map(|(known, number)| (known == name).then_some(number))
+            })
+            .or_else(|| parse_real_time(name));
         let invalid = || SignalError(text.to_owned());
         found.map(Self).ok_or_else(invalid)
     }
 }
 
 /// Parses digits only, because `parse` alone would also accept a sign.
-fn number(text: &str) -> Option<u8> {
+fn parse_digits(text: &str) -> Option<u8> {
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|_| is_number)
 }
 
 /// Parses `RTMIN+3` or `RTMAX-1`.
-fn real_time(name: &str) -> Option<u8> {
+fn parse_real_time(name: &str) -> Option<u8> {
     let found = match name.strip_prefix("RTMIN+") {
-        Some(offset) => RTMIN.checked_add(number(offset)?),
-        None => RTMAX.checked_sub(number(name.strip_prefix("RTMAX-")?)?),
+        Some(offset) => RTMIN.checked_add(parse_digits(offset)?),
+        None => RTMAX.checked_sub(parse_digits(name.strip_prefix("RTMAX-")?)?),
     };
     found.filter(|number| (RTMIN..=RTMAX).contains(number))
 }

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use crate::text::Value;
 
-/// Parameters outside of `net.` and `fs.mqueue.`, from Docker's list.
+/// The permitted parameters in addition to `net.*` and `fs.mqueue.*`, as in Docker.
 const NAMES: [&str; 10] = [
     "kernel.domainname",
     "kernel.hostname",
@@ -23,7 +23,7 @@ const NAMES: [&str; 10] = [
 pub enum Sysctl {
     /// Every container has its own value.
     Own,
-    /// The value of the network, which can be the node's.
+    /// It belongs to the network namespace, which the container may share with the node.
     Network,
 }
 
@@ -33,10 +33,10 @@ pub enum Sysctl {
 pub struct SysctlError;
 
 impl Sysctl {
-    /// The names of all parameters that do not depend on the kernel.
+    /// Valid names for tests: the fixed list, and an example for each permitted prefix.
     pub fn names() -> impl Iterator<Item = &'static str> {
-        let others = ["fs.mqueue.msg_max", "net.core.somaxconn"];
-        NAMES.into_iter().chain(others)
+        let examples = ["fs.mqueue.msg_max", "net.core.somaxconn"];
+        NAMES.into_iter().chain(examples)
     }
 }
 
@@ -44,10 +44,10 @@ impl FromStr for Sysctl {
     type Err = SysctlError;
 
     fn from_str(name: &str) -> Result<Self, SysctlError> {
-        // The name becomes a path in `/proc/sys`.
+        // The name becomes a path in `/proc/sys`, so it must not contain `/` or `..`.
         let is_plain = name.split('.').all(|part| {
-            let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
-            !part.is_empty() && part.bytes().all(fits)
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+            !part.is_empty() && part.bytes().all(is_allowed)
         });
         if is_plain && name.starts_with("net.") {
             Ok(Self::Network)

@@ -4,6 +4,7 @@
 //! service:
 //!
 //! ```text
+//! phase     event             effect    result
 //! Idle      Version (web:2)   Begin     the service is Rolling, and web:1 is the previous spec
 //! Rolling   Failure           Fail      with the failure action pause, it is Paused
 //! Paused    Other (scale)     Share     web:1 and web:2 both get the new scale
@@ -32,7 +33,7 @@ pub enum Phase {
 /// A command of a user, or an observation of the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A write that needs other tasks.
+    /// A write of the spec that replaces tasks, such as a new image.
     Version,
     /// A write that changes how updates proceed.
     Settings,
@@ -40,7 +41,7 @@ pub enum Event {
     Same,
     /// Any other write, such as a scale, a label, a route or a new version of a secret.
     Other,
-    /// A service was updated with which this one restarts.
+    /// A dependency with the option `restart` was updated.
     Restart,
     Rollback,
     Promotion,
@@ -67,7 +68,7 @@ pub enum Effect {
     Adjust,
     /// The deployment is tried again, beginning with what has failed.
     Retry,
-    /// The sides change places, as in Docker. A version that was rejected gets a new trial.
+    /// Spec and previous spec are swapped, as in Docker. A rejected version gets a new trial.
     Exchange,
     /// The deployment fails, and the version that works returns.
     Reject,
@@ -115,6 +116,7 @@ mod tests {
     #[test]
     fn manual_shows_the_table() {
         let manual = include_str!("../../../../docs/design/updates.md");
+        // Skips the header and the separator line, and in each row the name of the event.
         let rows = manual
             .lines()
             .skip_while(|line| !line.contains("| idle |"))

@@ -1,6 +1,6 @@
-//! Users of changes, for the audit log.
+//! The authors of changes, for the audit log.
 
-/// The user of a change or of a request to a container, and the path of the request.
+/// The user who has made a change or a request to a container, and where the request came from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Author {
     /// The user, such as `client ci`.

@@ -3,7 +3,7 @@
 use super::{Event, EventKind};
 use crate::filter::{Filter, Filters, InvalidFilter};
 
-/// Valid keys. Docker also has `plugin`, which matches nothing.
+/// Valid keys. `plugin` is only accepted for compatibility with Docker, and matches nothing.
 const KEYS: &[&str] = &[
     "config",
     "container",
@@ -31,16 +31,17 @@ impl EventFilter {
     /// A key is unknown, or the value of `type` or `scope` matches no event.
     pub fn new(filters: Vec<Filter>) -> Result<Self, InvalidFilter> {
         for filter in &filters {
-            let known = |names: &[&str]| names.iter().map(ToString::to_string).collect();
+            let to_strings = |names: &[&str]| names.iter().map(ToString::to_string).collect();
             if !KEYS.contains(&filter.key.as_str()) {
                 return Err(InvalidFilter {
                     given: filter.key.clone(),
                     what: "filters",
-                    known: known(KEYS),
+                    known: to_strings(KEYS),
                 });
             }
             let kinds = EventKind::ALL.map(EventKind::name);
             let values: &[&str] = match filter.key.as_str() {
+                // Docker's type `plugin` is accepted, although no event has it.
                 "type" if filter.value != "plugin" => &kinds,
                 "scope" => &["local", "swarm"],
                 _ => continue,
@@ -49,7 +50,7 @@ impl EventFilter {
                 return Err(InvalidFilter {
                     given: format!("{}={}", filter.key, filter.value),
                     what: "values",
-                    known: known(values),
+                    known: to_strings(values),
                 });
             }
         }
@@ -70,7 +71,7 @@ impl EventFilter {
         types.any(|filter| filter.value == kind.name())
     }
 
-    /// The filters, for messages.
+    /// The filters, for the conversion to protobuf.
     pub fn filters(&self) -> &[Filter] {
         &self.0
     }
@@ -80,27 +81,27 @@ impl EventFilter {
             return true;
         }
         let filters = Filters::of_valid(&self.0);
-        let object = |key, kind: EventKind| {
+        let matches_object = |key, kind: EventKind| {
             filters.any(key, |value| {
                 event.kind == kind
                     && (event.id.starts_with(value) || event.attribute("name").starts_with(value))
             })
         };
         // As in Docker, the action matches with and without its details.
-        let action = event.action.split_once(':').map_or("", |(name, _)| name);
-        filters.any("event", |value| value == event.action || value == action)
+        let bare_action = event.action.split_once(':').map_or("", |(name, _)| name);
+        filters.any("event", |value| value == event.action || value == bare_action)
             && filters.any("type", |value| value == event.kind.name())
             && filters.any("scope", |value| value == event.scope())
             && filters.any("image", |value| has_image(event, value))
             && filters.any("node", |value| is_of_node(event, value))
-            && object("container", EventKind::Container)
-            && object("volume", EventKind::Volume)
-            && object("network", EventKind::Network)
-            && object("service", EventKind::Service)
-            && object("secret", EventKind::Secret)
-            && object("config", EventKind::Config)
-            && object("task", EventKind::Task)
-            && object("daemon", EventKind::Daemon)
+            && matches_object("container", EventKind::Container)
+            && matches_object("volume", EventKind::Volume)
+            && matches_object("network", EventKind::Network)
+            && matches_object("service", EventKind::Service)
+            && matches_object("secret", EventKind::Secret)
+            && matches_object("config", EventKind::Config)
+            && matches_object("task", EventKind::Task)
+            && matches_object("daemon", EventKind::Daemon)
             && filters.any("plugin", |_| false)
             && filters.labels("label", &event.attributes)
     }
@@ -152,6 +153,7 @@ mod tests {
         start.node = Some(node);
         let update =
             Event::of_cluster(Timestamp(1), EventKind::Service, "update", "9z").with("name", "web");
+        // Each row has the filters, and whether they match `start` and `update`.
         for (texts, expected) in [
             (&[][..], [true, true]),
             (&["type=container"], [true, false]),
@@ -185,7 +187,7 @@ mod tests {
     fn filters_without_a_possible_match_are_rejected() {
         for (text, expected) in [
             ("color=red", "valid filters are config, container"),
-            ("type=service ", ""),
+            ("type=service ", ""), // Valid, because values are trimmed.
             ("type=stack", "valid values are audit, builder"),
             ("scope=global", "valid values are local, swarm"),
         ] {

@@ -23,7 +23,7 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// All kinds by name.
+    /// All kinds, sorted by name.
     pub const ALL: [Self; 12] = [
         Self::Audit,
         Self::Builder,

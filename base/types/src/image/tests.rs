@@ -12,7 +12,7 @@ fn parse(text: &str) -> Result<Reference, ReferenceError> {
 
 #[test]
 fn names_are_normalized_and_shown_short() {
-    let long_path = format!("docker.io/library/web@sha256:{HEX}");
+    let canonical_with_digest = format!("docker.io/library/web@sha256:{HEX}");
     let with_digest = format!("web@sha256:{HEX}");
     // (input, canonical, shown)
     let table = [
@@ -32,7 +32,7 @@ fn names_are_normalized_and_shown_short() {
         ("docker.io/a.b/c", "docker.io/a.b/c", "docker.io/a.b/c"),
         ("a__b-----c.d_e", "docker.io/library/a__b-----c.d_e", "a__b-----c.d_e"),
         ("web:_x.-Y", "docker.io/library/web:_x.-Y", "web:_x.-Y"),
-        (&with_digest, &long_path, &with_digest),
+        (&with_digest, &canonical_with_digest, &with_digest),
     ];
     for (input, canonical, shown) in table {
         let reference = parse(input).unwrap_or_else(|e| panic!("{input}: {e}"));
@@ -106,7 +106,7 @@ fn only_a_bare_name_gets_the_default_tag() {
     let digest = format!("web@sha256:{HEX}");
     let table = [("web", "web:latest"), ("web:1", "web:1"), (digest.as_str(), digest.as_str())];
     for (input, expected) in table {
-        let shown = parse(input).map(|r| r.with_default_tag().to_string());
+        let shown = parse(input).map(|name| name.with_default_tag().to_string());
         assert_eq!(shown.as_deref(), Ok(expected));
     }
 }

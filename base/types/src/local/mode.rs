@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::network::predefined::canonical_key;
 
 /// Prefix of the modes that select another container, by name or ID.
-const CONTAINER: &str = "container:";
+const CONTAINER_PREFIX: &str = "container:";
 
 /// The network namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum NetworkMode {
     Named(String),
 }
 
-/// The process namespace.
+/// The PID namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum PidMode {
     #[default]
@@ -37,14 +37,14 @@ pub enum PidMode {
     Container(String),
 }
 
-/// The namespace of shared memory.
+/// The IPC namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum IpcMode {
-    /// A new container becomes private. Those of earlier versions have this mode, and are
-    /// shareable.
+    /// Creation replaces it with `Private`. Only containers that earlier versions have stored keep
+    /// this mode, and they are shareable.
     #[default]
     Unset,
-    /// Its own, which no other container can join.
+    /// A namespace of its own, which no other container can join.
     Private,
     /// Private, and without `/dev/shm`.
     None,
@@ -53,8 +53,8 @@ pub enum IpcMode {
     Container(String),
 }
 
-/// The namespace of the hostname, of users or of cgroups, which no containers share with each
-/// other.
+/// The mode of the UTS, user or cgroup namespace. Unlike the others, these cannot be joined with
+/// `container:KEY`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HostMode {
     /// Its own hostname or cgroups, or the users of the node's other containers.
@@ -76,7 +76,7 @@ impl NetworkMode {
             "bridge" => Self::Bridge,
             "host" => Self::Host,
             "none" => Self::None,
-            text => match text.strip_prefix(CONTAINER) {
+            text => match text.strip_prefix(CONTAINER_PREFIX) {
                 Some(key) => Self::Container(key.to_owned()),
                 None => Self::Named(text.to_owned()),
             },
@@ -95,7 +95,7 @@ impl HostMode {
         *self == Self::Isolated
     }
 
-    /// Parses the mode of the cgroup namespace, whose default has a name.
+    /// Parses the mode of the cgroup namespace, for which `private` also means the default.
     pub fn of_cgroups(text: &str) -> Result<Self, ModeError> {
         match text {
             "" | "private" => Ok(Self::Isolated),
@@ -106,8 +106,8 @@ impl HostMode {
 }
 
 /// The key in `container:KEY`.
-fn container(text: &str) -> Option<String> {
-    let key = text.strip_prefix(CONTAINER)?;
+fn container_key(text: &str) -> Option<String> {
+    let key = text.strip_prefix(CONTAINER_PREFIX)?;
     (!key.is_empty()).then(|| key.to_owned())
 }
 
@@ -126,9 +126,9 @@ impl FromStr for PidMode {
         match text {
             "" => Ok(Self::Own),
             "host" => Ok(Self::Host),
-            text => {
-                container(text).map(Self::Container).ok_or(ModeError("host or container:CONTAINER"))
-            }
+            text => container_key(text)
+                .map(Self::Container)
+                .ok_or(ModeError("host or container:CONTAINER")),
         }
     }
 }
@@ -143,7 +143,7 @@ impl FromStr for IpcMode {
             "none" => Ok(Self::None),
             "shareable" => Ok(Self::Shareable),
             "host" => Ok(Self::Host),
-            text => container(text)
+            text => container_key(text)
                 .map(Self::Container)
                 .ok_or(ModeError("private, none, shareable, host or container:CONTAINER")),
         }
@@ -169,7 +169,7 @@ impl fmt::Display for NetworkMode {
             Self::Bridge => f.write_str("bridge"),
             Self::Host => f.write_str("host"),
             Self::None => f.write_str("none"),
-            Self::Container(key) => write!(f, "{CONTAINER}{key}"),
+            Self::Container(key) => write!(f, "{CONTAINER_PREFIX}{key}"),
             Self::Named(network) => f.write_str(network),
         }
     }
@@ -180,7 +180,7 @@ impl fmt::Display for PidMode {
         match self {
             Self::Own => Ok(()),
             Self::Host => f.write_str("host"),
-            Self::Container(key) => write!(f, "{CONTAINER}{key}"),
+            Self::Container(key) => write!(f, "{CONTAINER_PREFIX}{key}"),
         }
     }
 }
@@ -193,7 +193,7 @@ impl fmt::Display for IpcMode {
             Self::None => f.write_str("none"),
             Self::Shareable => f.write_str("shareable"),
             Self::Host => f.write_str("host"),
-            Self::Container(key) => write!(f, "{CONTAINER}{key}"),
+            Self::Container(key) => write!(f, "{CONTAINER_PREFIX}{key}"),
         }
     }
 }
@@ -207,8 +207,8 @@ impl fmt::Display for HostMode {
     }
 }
 
-/// Stores modes as their texts. A container must open whatever another version has stored, so an
-/// unknown text selects the given mode, which shares nothing.
+/// Stores modes as their texts. A container that another version has stored must still load, so an
+/// unknown text selects the mode after `=>`, which shares nothing.
 macro_rules! stored_as_text {
     ($($mode:ty => $unknown:expr),+) => {$(
         impl Serialize for $mode {

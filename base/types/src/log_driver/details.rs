@@ -14,22 +14,23 @@ pub struct DetailSelector {
 }
 
 impl DetailSelector {
-    /// Reads an option with names, separated by commas, and one with a regular expression.
+    /// Reads the option `names_key`, a list separated by commas, and the regular expression in the
+    /// option `pattern_key`.
     pub(super) fn new(
         options: &BTreeMap<String, String>,
-        names: &str,
-        pattern: &str,
+        names_key: &str,
+        pattern_key: &str,
     ) -> Result<Self, LogDriverError> {
         let names = options
-            .get(names)
+            .get(names_key)
             .map_or("", String::as_str)
             .split(',')
             .map(str::trim)
             .filter(|name| !name.is_empty());
-        let text = options.get(pattern).filter(|text| !text.is_empty());
+        let text = options.get(pattern_key).filter(|text| !text.is_empty());
         let compile = |text: &String| {
             let invalid = |reason| format!("{text:?} is not a valid regular expression: {reason}");
-            Regex::new(text).map_err(|reason| error(pattern, invalid(reason)))
+            Regex::new(text).map_err(|reason| error(pattern_key, invalid(reason)))
         };
         Ok(Self {
             names: names.map(str::to_owned).collect(),

@@ -14,7 +14,7 @@ pub(super) const TLS_OPTIONS: [&str; 4] =
 const TLS_SCHEME: &str = "tcp+tls://";
 
 /// Default port of servers, as in Docker.
-const PORT: u16 = 514;
+const PORT_DEFAULT: u16 = 514;
 
 /// The facility `daemon`.
 const FACILITY_DEFAULT: usize = 3;
@@ -82,22 +82,22 @@ pub enum SyslogFormat {
     Rfc5424Micro,
 }
 
-/// Whether the address has TLS: that of the task, or of the node.
+/// Whether the server uses TLS, by the address in the options of the task, or else of the node.
 pub(super) fn has_tls(task: &BTreeMap<String, String>, node: &BTreeMap<String, String>) -> bool {
-    let [key, ..] = OPTIONS;
-    let address = task.get(key).or_else(|| node.get(key));
+    let [address_key, ..] = OPTIONS;
+    let address = task.get(address_key).or_else(|| node.get(address_key));
     address.is_some_and(|address| address.starts_with(TLS_SCHEME))
 }
 
 /// Whether an option only applies to servers with TLS.
-pub(super) fn is_of_tls(key: &str) -> bool {
+pub(super) fn is_tls_option(key: &str) -> bool {
     TLS_OPTIONS.contains(&key)
 }
 
 pub(super) fn receiver(options: &BTreeMap<String, String>) -> Result<LogReceiver, LogDriverError> {
-    let [address, facility, format] = OPTIONS;
+    let [address_key, facility_key, format_key] = OPTIONS;
     let text = |key| options.get(key).map(String::as_str);
-    let facility = match text(facility) {
+    let facility = match text(facility_key) {
         None => FACILITY_DEFAULT,
         Some(name) => {
             let number =
@@ -107,33 +107,33 @@ pub(super) fn receiver(options: &BTreeMap<String, String>) -> Result<LogReceiver
                 let names = FACILITIES.join(", ");
                 format!("{name:?} is not a facility: use a number below 24, or {names}")
             };
-            number.ok_or_else(|| error(facility, problem()))?
+            number.ok_or_else(|| error(facility_key, problem()))?
         }
     };
-    let format = match text(format) {
+    let format = match text(format_key) {
         None | Some("rfc3164") => SyslogFormat::Rfc3164,
         Some("rfc5424") => SyslogFormat::Rfc5424,
         Some("rfc5424micro") => SyslogFormat::Rfc5424Micro,
         Some(other) => {
             let problem =
                 format!("{other:?} is not a format: use rfc3164, rfc5424 or rfc5424micro");
-            return Err(error(format, problem));
+            return Err(error(format_key, problem));
         }
     };
-    let server = text(address).unwrap_or("unix:///dev/log");
+    let server = text(address_key).unwrap_or("unix:///dev/log");
     let problem = || {
         format!(
             "{server:?} is not an address: use udp://HOST[:PORT], tcp://HOST[:PORT], \
              tcp+tls://HOST[:PORT], unix:///PATH or unixgram:///PATH"
         )
     };
-    let server = parse_address(server).ok_or_else(|| error(address, problem()))?;
-    let unused = TLS_OPTIONS.iter().find(|key| options.contains_key(**key));
-    let server = match (server, unused) {
+    let server = parse_address(server).ok_or_else(|| error(address_key, problem()))?;
+    let tls_option = TLS_OPTIONS.iter().find(|key| options.contains_key(**key));
+    let server = match (server, tls_option) {
         (SyslogAddress::Tls(host, port, _), _) => SyslogAddress::Tls(host, port, tls(options)?),
         // Otherwise logs would be sent in plaintext although the user expects TLS.
         (_, Some(key)) => {
-            let problem = format!("it requires a {address} that starts with {TLS_SCHEME}");
+            let problem = format!("it requires a {address_key} that starts with {TLS_SCHEME}");
             return Err(error(key, problem));
         }
         (server, None) => server,
@@ -172,13 +172,13 @@ fn parse_address(text: &str) -> Option<SyslogAddress> {
     // IPv6 addresses have brackets.
     let (host, port) = match rest.rsplit_once(':') {
         Some((host, port)) if !port.contains(']') => (host, port.parse().ok()?),
-        _ => (rest, PORT),
+        _ => (rest, PORT_DEFAULT),
     };
-    let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    let is_host = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
-    let host = match inner {
+    let ipv6 = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let is_host_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
+    let host = match ipv6 {
         Some(address) => address.parse::<std::net::Ipv6Addr>().ok()?.to_string(),
-        None if !host.is_empty() && host.chars().all(is_host) => host.to_owned(),
+        None if !host.is_empty() && host.chars().all(is_host_char) => host.to_owned(),
         None => return None,
     };
     match scheme {

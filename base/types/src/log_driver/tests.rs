@@ -18,6 +18,7 @@ fn parsed(line: &str) -> LogSettings {
 
 #[test]
 fn files_have_limits() {
+    // Each row expects the maximum size and number of the files, if there are any.
     for (line, expected) in [
         ("json-file", Some((2 << 20, 5))),
         ("local", Some((2 << 20, 5))),
@@ -62,6 +63,7 @@ fn syslog_servers_have_defaults() {
     let tcp = |host: &str, port| SyslogAddress::Tcp(host.to_owned(), port);
     let unix = |path: &str| SyslogAddress::Unix(path.to_owned());
     let tls = |tls| SyslogAddress::Tls("logs.example".to_owned(), 6514, tls);
+    // Facilities by number: 0 is `kern`, 3 the default `daemon`, and 23 `local7`.
     for (options, address, facility, format) in [
         ("", unix("/dev/log"), 3, SyslogFormat::Rfc3164),
         (
@@ -103,6 +105,7 @@ fn syslog_servers_have_defaults() {
 
 #[test]
 fn invalid_options_are_explained() {
+    // Each line has a driver with its options and, after the first ": ", a part of the error.
     let rows = r#"
 fluentd a=b: Name: "fluentd" is not a log driver: use json-file, local, journald, syslog, none
 none tag=x: Options["tag"]: the log driver none has no options
@@ -132,9 +135,9 @@ syslog syslog-address=udp://fd00::1: is not an address
 syslog syslog-address=unix://log: is not an address
 journald cache-disabled=1: "1" is not true or false"#;
     for row in rows.trim().lines() {
-        let (line, words) = row.split_once(": ").unwrap();
+        let (line, expected) = row.split_once(": ").unwrap();
         let error = driver(line).parse().unwrap_err().to_string();
-        assert!(error.contains(words), "{line}: {error}");
+        assert!(error.contains(expected), "{line}: {error}");
     }
 }
 

@@ -42,7 +42,6 @@ pub enum Affinity {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PublishedPort {
-    /// Name of the port.
     pub name: String,
     pub protocol: Protocol,
     /// Port in the container.
@@ -56,7 +55,7 @@ pub struct PublishedPort {
     pub host_ip: Option<IpAddr>,
     /// Listen only on this interface of a node; empty means all.
     pub interface: String,
-    /// Whether a node prefers its own tasks.
+    /// Whether a node sends connections to its own tasks first, instead of those on other nodes.
     pub prefer_local: bool,
 }
 
@@ -112,7 +111,6 @@ pub struct Endpoint {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct VirtualIp {
-    /// ID of the network.
     #[serde(rename = "NetworkID")]
     pub network: NetworkId,
     /// Address with the prefix length of its subnet.

@@ -13,11 +13,12 @@ pub fn id(name: &str) -> Option<NetworkId> {
     digit.to_string().repeat(ID_LEN).parse().ok()
 }
 
-/// Replaces the ID of a predefined network with its name, and keeps other keys.
+/// Replaces the ID or short ID of a predefined network with its name, and keeps other keys.
 pub fn canonical_key(key: &str) -> &str {
     let is_id = |digit| {
-        // Shorter keys never select a predefined network, because `1` can be a name.
-        (SHORT_ID_LEN..=ID_LEN).contains(&key.len()) && key.chars().all(|given| given == digit)
+        // A prefix below the length of a short ID does not count, because `1` can be a name.
+        (SHORT_ID_LEN..=ID_LEN).contains(&key.len())
+            && key.chars().all(|character| character == digit)
     };
     let known = NETWORKS.into_iter().find(|(_, digit)| is_id(*digit));
     known.map_or(key, |(name, _)| name)

@@ -15,9 +15,8 @@ pub enum NetworkTarget {
     None,
     /// The default bridge of the node.
     Bridge,
-    /// A name or the prefix of an ID. The control API replaces it by one of the others. If the
-    /// store contains one nevertheless, no network matches it, and tasks that request it do not
-    /// start.
+    /// A name or the prefix of an ID. The control API replaces it with another variant. If it is
+    /// stored nevertheless, no network matches it, and tasks that request it do not start.
     Unresolved(String),
 }
 

@@ -11,7 +11,8 @@ impl Cluster {
         self.spec.routes.as_ref().map(|settings| settings.proxy.clone()).unwrap_or_default()
     }
 
-    /// Whether a node runs a proxy while routes exist.
+    /// Whether a node runs a proxy while routes exist: the nodes that meet the constraints do, or
+    /// the managers if there are no constraints.
     #[must_use]
     pub fn has_proxy(&self, node: &Node) -> bool {
         let constraints =
@@ -22,7 +23,7 @@ impl Cluster {
             && all_match(constraints, node)
     }
 
-    /// Its settings, if they name an ACME authority.
+    /// The route settings, if they name an ACME authority.
     #[must_use]
     pub fn acme(&self) -> Option<&RouteSettings> {
         self.spec.routes.as_ref().filter(|settings| !settings.acme_directory.is_empty())

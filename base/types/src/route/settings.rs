@@ -11,7 +11,7 @@ pub struct RouteSettings {
     pub proxy: ProxySettings,
     /// Constraints for the nodes that run a proxy. Without any, the managers do.
     pub constraints: Vec<Constraint>,
-    /// URL of the authority's directory. While it is empty, no authority is contacted.
+    /// URL of the ACME authority's directory. While it is empty, no authority is contacted.
     #[serde(rename = "ACMEDirectory")]
     pub acme_directory: String,
     /// PEM certificates that are trusted for this URL instead of those of the system.
@@ -29,7 +29,7 @@ pub struct ProxySettings {
     pub http_port: u16,
     #[serde(rename = "HTTPSPort")]
     pub https_port: u16,
-    /// Clients whose forwarding headers are kept.
+    /// Addresses of upstream proxies, whose headers such as `X-Forwarded-For` are kept.
     pub trusted_proxies: Vec<IpNet>,
 }
 

@@ -22,10 +22,10 @@ pub struct RouteStatus {
     pub service: String,
     pub running_tasks: u64,
     pub desired_tasks: u64,
-    /// The validity of its certificate; not set without one.
+    /// Start of the validity of its certificate. Both times are zero without a certificate.
     pub not_before: Timestamp,
     pub not_after: Timestamp,
-    /// Time of the next order; not set if it is not known.
+    /// Time of the next order of a certificate; zero if it is unknown.
     pub next_order_at: Timestamp,
     /// Why the certificate is missing or was not renewed.
     pub certificate_problem: String,
@@ -34,8 +34,8 @@ pub struct RouteStatus {
 }
 
 impl RouteStatus {
-    /// Start of the last sixth of the certificate's lifetime, at which it should have been
-    /// replaced.
+    /// The time from which the renewal counts as overdue: the start of the last sixth of the
+    /// certificate's lifetime.
     #[must_use]
     pub fn late_at(&self) -> Timestamp {
         self.not_before.plus(self.not_after.since(self.not_before) / 6 * 5)
@@ -48,11 +48,12 @@ pub struct ProxyStatus {
     pub hostname: String,
     pub addr: Option<IpAddr>,
     pub is_down: bool,
-    /// Why it does not serve all ports.
+    /// Why it does not serve all ports; empty without a problem.
     pub problem: String,
 }
 
-/// Requests to the sides of a service. Errors have the status 5xx or no response.
+/// Numbers of requests to the stable tasks and to the candidates of a service. An error is a
+/// request with the status 5xx or without a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RequestCounts {
@@ -63,7 +64,7 @@ pub struct RequestCounts {
 }
 
 impl RequestCounts {
-    /// Combines each of its numbers with that of `other`.
+    /// Combines each counter with the same counter of `other`.
     #[must_use]
     pub fn zip(self, other: Self, combine: fn(u64, u64) -> u64) -> Self {
         Self {

@@ -13,30 +13,32 @@ impl Service {
     /// The service after a user has written this spec.
     #[must_use]
     pub fn with_spec(&self, spec: ServiceSpec) -> Self {
-        let mut changed = self.scaled_like(spec);
+        let mut changed = self.with_spec_at_present_scale(spec);
         match self.phase().effect(self.event_of(&changed.spec)) {
             Effect::TakeOver if !self.is_working_version(&changed.spec) => {
-                self.taken_over().deployed(changed, Trials::Apply)
+                self.taken_over().begin_deployment(changed, Trials::Apply)
             }
-            // A rollback to a version that has worked gives up the one before it.
+            // The write interrupts a rollback to a version that has worked. That version becomes
+            // the target of the next rollback, instead of the previous spec.
             Effect::Begin
                 if self.rollout().has_taken_over && !self.is_working_version(&changed.spec) =>
             {
                 let mut base = self.clone();
                 base.rollout = Some(Rollout { working: Working::Spec, ..self.rollout() });
-                base.deployed(changed, Trials::Apply)
+                base.begin_deployment(changed, Trials::Apply)
             }
             Effect::Begin | Effect::Replace | Effect::TakeOver => {
-                self.deployed(changed, Trials::Apply)
+                self.begin_deployment(changed, Trials::Apply)
             }
             Effect::Share | Effect::Adjust => self.continued_with(changed),
             Effect::Retry if self.gains_trial(&changed.spec) => {
-                self.deployed(changed, Trials::Apply)
+                self.begin_deployment(changed, Trials::Apply)
             }
             Effect::Retry => self.continued_with(changed).with_status(None),
             _ => {
                 if !self.is_changing() {
-                    // Clients that wait must not see the end of an earlier update.
+                    // The write changes nothing. A client that now waits for its result must not
+                    // see the status of an earlier update.
                     changed.update_status = None;
                 }
                 changed
@@ -44,15 +46,15 @@ impl Service {
         }
     }
 
-    /// The service after the update of a dependency with which it restarts. A restart is not a
-    /// deployment, so both specs get it.
+    /// The service after the update of a dependency with the option `restart`. A restart is not a
+    /// deployment, so `force_update` increases in both the spec and the previous spec.
     #[must_use]
     pub fn restarted(&self) -> Self {
-        let mut changed = self.scaled_like(self.spec.clone());
+        let mut changed = self.with_spec_at_present_scale(self.spec.clone());
         let previous = self.previous_spec.as_ref().unwrap_or(&self.spec);
-        let count = previous.task.force_update.max(self.spec.task.force_update);
+        let highest_counter = previous.task.force_update.max(self.spec.task.force_update);
         for spec in std::iter::once(&mut changed.spec).chain(&mut changed.previous_spec) {
-            Arc::make_mut(&mut spec.task).force_update = count.saturating_add(1);
+            Arc::make_mut(&mut spec.task).force_update = highest_counter.saturating_add(1);
         }
         changed.update_status.take_if(|_| !self.is_changing());
         changed
@@ -72,12 +74,12 @@ impl Service {
         {
             return self.with_spec(earlier);
         }
-        let mut changed = self.scaled_like(earlier);
+        let mut changed = self.with_spec_at_present_scale(earlier);
         if changed.spec != self.spec {
-            changed = self.deployed(changed, Trials::Skip);
+            changed = self.begin_deployment(changed, Trials::Skip);
         }
         if self.phase().effect(Event::Rollback) == Effect::Reject {
-            self.reject(&mut changed);
+            self.record_rejection(&mut changed);
         }
         changed.job_status = self.updated_job(&changed.spec, now);
         // A job gets no update status, because it starts again instead.
@@ -89,7 +91,8 @@ impl Service {
         }))
     }
 
-    /// The service after a promotion, which repeats a paused step. `None` if no step can end now.
+    /// The service after a promotion, which ends the present step of its trial, repeats a paused
+    /// step, or with `skips_all` passes the whole trial. `None` if no promotion is possible now.
     #[must_use]
     pub fn promoted(&self, skips_all: bool, now: Timestamp) -> Option<Self> {
         let trial = self.open_trial()?;
@@ -102,8 +105,8 @@ impl Service {
         Some(self.clone().with_trial(next))
     }
 
-    /// The service with another status. A pause is the failure of a deployment that has not
-    /// succeeded.
+    /// The service with another update status. Unless the deployment has already succeeded, a pause
+    /// marks it as failed, and any other status as unfinished.
     #[must_use]
     pub fn with_status(mut self, status: Option<UpdateStatus>) -> Self {
         let mut rollout = self.rollout();
@@ -116,8 +119,8 @@ impl Service {
         self
     }
 
-    /// The service with another state of its trial. The status message is reset, because clients
-    /// that wait must not see that of the earlier state.
+    /// The service with another state of its trial. The status message is reset, because a client
+    /// that waits must not see the message of the earlier state.
     fn with_trial(mut self, trial: Trial) -> Self {
         if self.trial.replace(trial) == Some(trial) {
             return self;
@@ -133,24 +136,26 @@ impl Service {
         self.with_status(status)
     }
 
-    /// Takes the number of replicas from `present`, within the limits, if the autoscaler owns it.
+    /// If the autoscaler owns the number of replicas, replaces the number in the spec with the one
+    /// in `present`, clamped to the limits. `scaling` is the reason for the present number.
     pub fn keep_scale(&mut self, present: ServiceMode, scaling: Option<&Scaling>) {
-        let Some((autoscale, before)) = self.spec.autoscale().zip(present.replicas()) else {
+        let Some((autoscale, present_replicas)) = self.spec.autoscale().zip(present.replicas())
+        else {
             self.scaling = None;
             return;
         };
-        let replicas = autoscale.limit(before);
+        let replicas = autoscale.limit(present_replicas);
         self.spec.mode = ServiceMode::Replicated { replicas };
-        let new = |reason: &str| Scaling { reason: reason.to_owned(), ..Scaling::default() };
+        let because_of = |reason: &str| Scaling { reason: reason.to_owned(), ..Scaling::default() };
         self.scaling = Some(match scaling {
-            _ if replicas > before => new("the minimum"),
-            _ if replicas < before => new("the maximum"),
+            _ if replicas > present_replicas => because_of("the minimum"),
+            _ if replicas < present_replicas => because_of("the maximum"),
             Some(scaling) => scaling.clone(),
-            None => new("the number at the start of autoscaling"),
+            None => because_of("the number at the start of autoscaling"),
         });
     }
 
-    fn scaled_like(&self, spec: ServiceSpec) -> Self {
+    fn with_spec_at_present_scale(&self, spec: ServiceSpec) -> Self {
         let mut changed = Self { spec, rollout: Some(self.rollout()), ..self.clone() };
         changed.keep_scale(self.spec.mode, self.scaling.as_ref());
         changed
@@ -180,7 +185,8 @@ impl Service {
         }
     }
 
-    /// The service whose candidates have become its stable tasks.
+    /// The service whose candidates have become its stable tasks. The closed trial remains, so that
+    /// the former stable tasks count as withdrawn.
     fn taken_over(&self) -> Self {
         let trial = self.trial.map(|trial| Trial {
             state: TrialState::RolledBack,
@@ -191,46 +197,49 @@ impl Service {
         Self { trial, rollout: Some(self.rollout().succeeded()), ..self.clone() }
     }
 
-    /// Begins the deployment of `changed`, and withdraws the present candidates.
-    fn deployed(&self, mut changed: Self, trials: Trials) -> Self {
-        let before = self.rollout();
+    /// Begins the deployment of `changed`, and withdraws the present candidates. The new spec is
+    /// compared with `base`, the version that works.
+    fn begin_deployment(&self, mut changed: Self, trials: Trials) -> Self {
+        let old_rollout = self.rollout();
         let base = self.fallback().unwrap_or(&self.spec);
-        let is_new = base.needs_other_tasks(&changed.spec);
-        let is_tried = trials == Trials::Apply && needs_trial(base, &changed.spec);
-        changed.previous_spec = Some(if is_new { base } else { &self.spec }.clone());
-        changed.trial = self.next_trial(match (is_tried, is_new) {
+        let needs_new_tasks = base.needs_other_tasks(&changed.spec);
+        let starts_trial = trials == Trials::Apply && needs_trial(base, &changed.spec);
+        changed.previous_spec = Some(if needs_new_tasks { base } else { &self.spec }.clone());
+        changed.trial = self.next_trial(match (starts_trial, needs_new_tasks) {
             (true, _) => TrialState::Starting,
             (false, true) => TrialState::Replaced,
             (false, false) => TrialState::RolledBack,
         });
         changed.update_status = None;
+        // Mere scaling adds no deployment to the history.
         if changed.spec.is_same_deployment(&self.spec) {
             return changed;
         }
         let present = self.present_deployment();
-        let keeps_tasks = !is_new && self.fallback().is_none() && self.job_status.is_none();
+        let keeps_tasks =
+            !needs_new_tasks && self.fallback().is_none() && self.job_status.is_none();
         changed.rollout = Some(Rollout {
-            outcome: if keeps_tasks { before.outcome } else { Outcome::Unfinished },
-            working: match before.working {
-                _ if is_tried => Working::Previous,
+            outcome: if keeps_tasks { old_rollout.outcome } else { Outcome::Unfinished },
+            working: match old_rollout.working {
+                _ if starts_trial => Working::Previous,
                 Working::Neither => Working::Neither,
-                _ if !is_new => Working::Spec,
+                _ if !needs_new_tasks => Working::Spec,
                 Working::Spec | Working::Previous => Working::Previous,
             },
             previous_number: match self.fallback() {
-                Some(_) if is_new => before.previous_number,
+                Some(_) if needs_new_tasks => old_rollout.previous_number,
                 Some(_) | None => present.origin(),
             },
             has_taken_over: false,
-            has_touched_data: before.has_touched_data && is_new,
+            has_touched_data: old_rollout.has_touched_data && needs_new_tasks,
         });
         changed.deployment = Some(Deployment {
             number: present.number + 1,
-            replaced: before.outcome,
+            replaced: old_rollout.outcome,
             ..Deployment::default()
         });
         if self.is_working_version(&changed.spec) {
-            self.reject(&mut changed);
+            self.record_rejection(&mut changed);
         }
         changed
     }
@@ -249,7 +258,7 @@ impl Service {
     }
 
     /// Notes in the next deployment that it gives up the present one before its end.
-    fn reject(&self, changed: &mut Self) {
+    fn record_rejection(&self, changed: &mut Self) {
         let number = self.present_deployment().number;
         if let Some(next) = &mut changed.deployment
             && next.number > number

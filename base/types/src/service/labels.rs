@@ -1,8 +1,8 @@
 //! Settings of a service that Docker has no field for. They are stored as labels, which every
 //! client writes and keeps.
 //!
-//! The control API rejects invalid values, but an earlier version may have stored one for another
-//! program. Such a value has no effect: it is read like a missing label.
+//! The control API rejects invalid values. But an earlier version, to which the label meant
+//! nothing, may have stored one. Such a value has no effect: it is read like a missing label.
 
 use std::time::Duration;
 
@@ -40,22 +40,22 @@ pub const ALL: [&str; 7] = [
 pub fn check(key: &str, value: &str) -> Result<(), String> {
     match key {
         _ if value.trim().is_empty() => Ok(()),
-        UPDATE_LISTEN_TIMEOUT => time(value).map(drop),
+        UPDATE_LISTEN_TIMEOUT => parse_duration(value).map(drop),
         UPDATE_STEPS => trial::steps(value).map(drop),
         UPDATE_MATCH => trial::matches(value).map(drop),
         UPDATE_MAX_ERROR_RATE => trial::error_rate(value).map(drop),
         ROUTE => route::list(value).map(drop),
         AUTOSCALE => Autoscale::parse(value).map(drop),
-        REBALANCE => boolean(value).map(drop),
+        REBALANCE => parse_boolean(value).map(drop),
         _ => Ok(()),
     }
 }
 
-fn time(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     crate::duration::parse(text.trim())
 }
 
-fn boolean(text: &str) -> Result<bool, String> {
+fn parse_boolean(text: &str) -> Result<bool, String> {
     let parsed = text.trim().to_ascii_lowercase().parse();
     parsed.map_err(|_| "it must be true or false".to_owned())
 }
@@ -94,11 +94,11 @@ impl ServiceSpec {
         self.setting(UPDATE_STEPS, trial::steps).unwrap_or_default()
     }
 
-    /// Time in which the tasks of a new version must listen on the ports of its routes; zero has no
-    /// limit.
+    /// Time within which the tasks of a new version must listen on the ports of its routes; zero
+    /// means unlimited.
     #[must_use]
     pub fn listen_timeout(&self) -> Duration {
-        self.setting(UPDATE_LISTEN_TIMEOUT, time).unwrap_or(LISTEN_TIMEOUT_DEFAULT)
+        self.setting(UPDATE_LISTEN_TIMEOUT, parse_duration).unwrap_or(LISTEN_TIMEOUT_DEFAULT)
     }
 
     #[must_use]
@@ -109,7 +109,7 @@ impl ServiceSpec {
     /// Whether the rebalancer moves its tasks without a request of a user.
     #[must_use]
     pub fn rebalances(&self) -> bool {
-        self.setting(REBALANCE, boolean) == Some(true)
+        self.setting(REBALANCE, parse_boolean) == Some(true)
     }
 
     /// The conditions under which a request reaches the candidates of a trial, whatever their

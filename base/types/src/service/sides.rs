@@ -16,8 +16,8 @@ use crate::update::UpdateState;
 use crate::{Task, TaskSpec};
 
 impl Service {
-    /// The state of its deployment. If an earlier version has stored the service, it follows from
-    /// the status.
+    /// The state of its deployment. Earlier versions do not store it, so for their services it is
+    /// derived from the trial and the update status.
     #[must_use]
     pub fn rollout(&self) -> Rollout {
         if let Some(stored) = self.rollout {
@@ -91,43 +91,48 @@ impl Service {
         if task.spec_version == self.spec_version || !self.spec.labels.contains_key(ROUTE) {
             return vec![];
         }
-        // A route can be newer than the task, or than the version of swarmd that has created it.
+        // The task has not recorded routes that were added later, and none at all if an earlier
+        // swarmd has created it. The routes of the working version fill the gaps, unless their
+        // ports or protocols contradict those of the task.
         let fallback = self
             .fallback()
             .map(ServiceSpec::routes)
             .filter(|routes| !has_other_target(routes, &task.routes));
-        let own = || task.routes.iter().chain(fallback.iter().flatten());
+        let task_routes = || task.routes.iter().chain(fallback.iter().flatten());
         let routes = self.spec.routes();
-        let known = |route: &Route| own().find(|own| own.has_name_of(route));
-        let other = |route: &Route| {
-            // A route that the task does not know can be a further name for a port that it knows.
+        let in_task = |route: &Route| task_routes().find(|own| own.has_name_of(route));
+        let with_task_target = |route: &Route| {
+            // For an unknown route, the task uses the port of a known route with the same target.
             let mut siblings = routes.iter().filter(|other| other.has_target_of(route));
-            let own = known(route).or_else(|| siblings.find_map(known))?;
+            let own = in_task(route).or_else(|| siblings.find_map(in_task))?;
             (!own.has_target_of(route)).then(|| route.clone().with_target_of(own))
         };
-        routes.iter().filter_map(other).collect()
+        routes.iter().filter_map(with_task_target).collect()
     }
 
-    /// Whether this spec gives up the deployment in progress for the tasks before it.
+    /// Whether a deployment is in progress, and `spec` runs the same tasks as the working version.
+    /// Writing such a spec gives up the deployment.
     pub(super) fn is_working_version(&self, spec: &ServiceSpec) -> bool {
         self.fallback().is_some_and(|working| !working.needs_other_tasks(spec))
     }
 
-    /// The kind of a write of this spec.
+    /// Classifies the write of the spec `new`.
     pub(super) fn event_of(&self, new: &ServiceSpec) -> Event {
         let old = &self.spec;
-        let mut with_secrets = old.clone();
-        with_secrets.task = rotated(&old.task, &old.task, &new.task);
-        // The version that works may not be able to use a secret that is being deployed.
+        let mut old_with_new_secrets = old.clone();
+        old_with_new_secrets.task = with_rotated_secrets(&old.task, &old.task, &new.task);
+        // A further version of a secret that is being deployed is not shared with the working
+        // version, which may be unable to use it.
         let is_deployed_secret = self.fallback().is_some_and(|working| {
             let mut deployed = working.task.later_secrets(&old.task);
             deployed.any(|(id, _)| old.task.later_secrets(&new.task).any(|(other, _)| other == id))
         });
-        // A first route or port replaces tasks, like a restart. During a deployment, both sides
+        // The first route or ingress port replaces the tasks, because they need the ingress
+        // network. During a deployment it is nevertheless not a new version, because both sides
         // need it.
         let is_version = match self.fallback() {
-            Some(_) => with_secrets.is_other_version(new),
-            None => with_secrets.needs_other_tasks(new),
+            Some(_) => old_with_new_secrets.is_other_version(new),
+            None => old_with_new_secrets.needs_other_tasks(new),
         };
         if new == old {
             Event::Same
@@ -156,7 +161,8 @@ impl ServiceSpec {
             || !host_ports(self).eq(host_ports(new))
     }
 
-    /// Whether visitors get the same from both, so that a trial of one also speaks for the other.
+    /// Whether both specs serve visitors in the same way, so that a trial of one is valid for the
+    /// other. They may differ in placement and in restarts.
     #[must_use]
     pub fn is_same_release(&self, other: &Self) -> bool {
         let unforced =
@@ -164,23 +170,23 @@ impl ServiceSpec {
         unforced.is_same_work(&self.task) && !has_other_target(&self.routes(), &other.routes())
     }
 
-    /// Applies the differences between `old` and `new` that are neither a version nor settings of
-    /// its deployment.
+    /// Applies to this spec the changes from `old` to `new` that both sides share: all except a new
+    /// version and the update settings.
     pub(super) fn share(&mut self, old: &Self, new: &Self) {
-        fn follow<T: Clone + PartialEq>(own: &mut T, old: &T, new: &T) {
+        fn copy_if_changed<T: Clone + PartialEq>(own: &mut T, old: &T, new: &T) {
             if old != new {
                 own.clone_from(new);
             }
         }
-        self.task = rotated(&self.task, &old.task, &new.task);
-        follow(&mut self.mode, &old.mode, &new.mode);
-        follow(&mut self.depends_on, &old.depends_on, &new.depends_on);
+        self.task = with_rotated_secrets(&self.task, &old.task, &new.task);
+        copy_if_changed(&mut self.mode, &old.mode, &new.mode);
+        copy_if_changed(&mut self.depends_on, &old.depends_on, &new.depends_on);
         let config = &mut self.rollback_config;
-        follow(config, &old.rollback_config, &new.rollback_config);
+        copy_if_changed(config, &old.rollback_config, &new.rollback_config);
         let endpoint = &mut self.endpoint;
-        follow(&mut endpoint.mode, &old.endpoint.mode, &new.endpoint.mode);
+        copy_if_changed(&mut endpoint.mode, &old.endpoint.mode, &new.endpoint.mode);
         let affinity = &mut endpoint.affinity;
-        follow(affinity, &old.endpoint.affinity, &new.endpoint.affinity);
+        copy_if_changed(affinity, &old.endpoint.affinity, &new.endpoint.affinity);
         share_ports(&mut endpoint.ports, &old.endpoint.ports, &new.endpoint.ports);
         for key in old.labels.keys().chain(new.labels.keys()) {
             match new.labels.get(key) {
@@ -196,18 +202,20 @@ impl ServiceSpec {
     /// its own ports and protocols.
     fn share_routes(&mut self, old: &[Route], new: &[Route]) {
         let own = self.routes();
-        let is_changed = |route: &Route| find(old, route) != find(new, route);
+        let is_changed = |route: &Route| find_by_name(old, route) != find_by_name(new, route);
         let kept = own.iter().filter(|route| !is_changed(route));
         let mut routes: Vec<Route> = kept.cloned().collect();
         for route in new.iter().filter(|route| is_changed(route)) {
-            // A further name for a port of the other side leads to the corresponding one of this
-            // side.
+            // A new route with the same target as an existing route gets the target that the
+            // existing route has on this side.
             let mut siblings = old.iter().filter(|other| other.has_target_of(route));
-            let like = find(&own, route).or_else(|| siblings.find_map(|other| find(&own, other)));
+            let matching = find_by_name(&own, route)
+                .or_else(|| siblings.find_map(|other| find_by_name(&own, other)));
+            // All routes of a host must have the same TLS setting.
             for other in routes.iter_mut().filter(|other| other.host == route.host) {
                 other.tls = route.tls.clone();
             }
-            routes.push(route.clone().with_target_of(like.unwrap_or(route)));
+            routes.push(route.clone().with_target_of(matching.unwrap_or(route)));
         }
         self.set_routes(&routes);
     }
@@ -223,18 +231,19 @@ fn host_ports(spec: &ServiceSpec) -> impl Iterator<Item = &PublishedPort> {
     ports.filter(|port| port.mode == PublishMode::Host)
 }
 
-fn find<'r>(routes: &'r [Route], like: &Route) -> Option<&'r Route> {
-    routes.iter().find(|route| route.has_name_of(like))
+fn find_by_name<'r>(routes: &'r [Route], wanted: &Route) -> Option<&'r Route> {
+    routes.iter().find(|route| route.has_name_of(wanted))
 }
 
 /// Whether a route is in both lists, with another port or protocol.
 fn has_other_target(routes: &[Route], others: &[Route]) -> bool {
-    let differs = |route| find(others, route).is_some_and(|other| !other.has_target_of(route));
+    let differs =
+        |route| find_by_name(others, route).is_some_and(|other| !other.has_target_of(route));
     routes.iter().any(differs)
 }
 
-/// `own` with the secrets of which `new` has a later version than `old`.
-fn rotated(own: &Arc<TaskSpec>, old: &TaskSpec, new: &TaskSpec) -> Arc<TaskSpec> {
+/// `own`, in which each secret that has a later version in `new` than in `old` gets that version.
+fn with_rotated_secrets(own: &Arc<TaskSpec>, old: &TaskSpec, new: &TaskSpec) -> Arc<TaskSpec> {
     let mut own = Arc::clone(own);
     for (id, version) in old.later_secrets(new) {
         let secrets = Arc::make_mut(&mut own).container.secrets.iter_mut();
@@ -245,17 +254,19 @@ fn rotated(own: &Arc<TaskSpec>, old: &TaskSpec, new: &TaskSpec) -> Arc<TaskSpec>
     own
 }
 
-/// Adds and removes published ports. Each side keeps its own target of a port that stays.
+/// Applies to `own` the ports that were added or removed between `old` and `new`. A port that stays
+/// keeps its target in `own`.
 fn share_ports(own: &mut Vec<PublishedPort>, old: &[PublishedPort], new: &[PublishedPort]) {
-    let has = |ports: &[PublishedPort], port: &PublishedPort| {
+    let contains = |ports: &[PublishedPort], port: &PublishedPort| {
         ports.iter().any(|other| match port.published_port {
+            // Without a number, only a port with equal settings is the same one.
             0 => other == port,
             number => other.published_port == number && other.protocol == port.protocol,
         })
     };
-    own.retain(|port| has(new, port) || !has(old, port));
+    own.retain(|port| contains(new, port) || !contains(old, port));
     for port in new {
-        if !has(old, port) && !has(own, port) {
+        if !contains(old, port) && !contains(own, port) {
             own.push(port.clone());
         }
     }

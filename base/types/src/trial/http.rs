@@ -7,13 +7,15 @@ use std::str::FromStr;
 use crate::route::RequestCounts;
 
 const MATCHES_MAX: usize = 10;
-/// Number of requests to candidates from which their error rate counts.
+/// Minimum number of requests to candidates before their error rate is judged.
 pub const REQUESTS_MIN: u64 = 100;
+/// Candidates with fewer errors never fail, whatever their error rate.
 const ERRORS_MIN: u64 = 5;
 
 /// A cookie or header with which a request always reaches the candidates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Match {
+    /// Whether `name` is a cookie; otherwise it is a header.
     pub is_cookie: bool,
     pub name: String,
     pub value: String,
@@ -73,7 +75,7 @@ impl RequestCounts {
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "a ratio, not a count")]
     pub fn error_rates(&self) -> (f64, f64) {
-        let rate = |errors: u64, all: u64| 100.0 * errors as f64 / all.max(1) as f64;
+        let rate = |errors: u64, requests: u64| 100.0 * errors as f64 / requests.max(1) as f64;
         (rate(self.candidate_errors, self.candidate), rate(self.stable_errors, self.stable))
     }
 
@@ -107,7 +109,8 @@ mod tests {
             (1000, 121, 1000, 100, Verdict::Bad),
         ] {
             let counts = RequestCounts { stable, stable_errors, candidate, candidate_errors };
-            assert_eq!(counts.verdict(2.0), verdict, "{counts:?}");
+            let max_error_rate = 2.0;
+            assert_eq!(counts.verdict(max_error_rate), verdict, "{counts:?}");
         }
     }
 

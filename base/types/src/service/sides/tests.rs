@@ -15,22 +15,23 @@ fn write(service: &Service, edit: impl FnOnce(&mut ServiceSpec)) -> Service {
     service.with_spec(spec)
 }
 
-fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
+fn set_label(spec: &mut ServiceSpec, key: &str, value: &str) {
     spec.labels.insert(key.to_owned(), value.to_owned());
 }
 
-fn image(spec: &mut ServiceSpec, image: &str) {
+fn set_image(spec: &mut ServiceSpec, image: &str) {
     Arc::make_mut(&mut spec.task).container.image = image.into();
 }
 
-fn rotate(spec: &mut ServiceSpec) {
+fn rotate_secret(spec: &mut ServiceSpec) {
     Arc::make_mut(&mut spec.task).container.secrets[0].version += 1;
 }
 
-fn working() -> Service {
+/// A service whose deployment has succeeded, with the image `v1`, two routes and a secret.
+fn working_service() -> Service {
     let mut service = crate::testing::service(1);
-    image(&mut service.spec, "v1");
-    label(&mut service.spec, ROUTE, "a.example b.example");
+    set_image(&mut service.spec, "v1");
+    set_label(&mut service.spec, ROUTE, "a.example b.example");
     Arc::make_mut(&mut service.spec.task).container.secrets = vec![SecretReference {
         secret_id: SecretId::from_number(1),
         secret_name: "pw".to_owned(),
@@ -41,64 +42,70 @@ fn working() -> Service {
     service
 }
 
-fn paused(edit: Edit) -> Service {
-    write(&working(), edit)
+fn paused_after(edit: Edit) -> Service {
+    write(&working_service(), edit)
         .with_status(Some(UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::default() }))
 }
 
 /// Another image, which listens on another port.
-fn release(spec: &mut ServiceSpec) {
-    image(spec, "v2");
-    label(spec, ROUTE, "a.example,port=81 b.example,port=81");
+fn new_release(spec: &mut ServiceSpec) {
+    set_image(spec, "v2");
+    set_label(spec, ROUTE, "a.example,port=81 b.example,port=81");
 }
 
 #[test]
 fn changes_that_are_no_version_reach_both_sides_and_leave_the_pause() {
-    let same: [Edit; 5] = [
+    let shared_edits: [Edit; 5] = [
         |spec| spec.mode = ServiceMode::Replicated { replicas: 3 },
-        |spec| label(spec, "team", "shop"),
+        |spec| set_label(spec, "team", "shop"),
         |spec| spec.endpoint.ports = vec![PublishedPort::default()],
         |spec| spec.rollback_config.parallelism = 0,
-        rotate,
+        rotate_secret,
     ];
-    let routes: [(Edit, Edit); 2] = [
-        (|spec| label(spec, ROUTE, "a.example,port=81"), |spec| label(spec, ROUTE, "a.example")),
+    // An edit of the new spec, and its effect on the working version, which keeps port 80.
+    let route_edits: [(Edit, Edit); 2] = [
         (
-            |spec| label(spec, ROUTE, "b.example,port=81,strip c.example,port=81"),
-            |spec| label(spec, ROUTE, "b.example,strip=true c.example"),
+            |spec| set_label(spec, ROUTE, "a.example,port=81"),
+            |spec| set_label(spec, ROUTE, "a.example"),
+        ),
+        (
+            |spec| set_label(spec, ROUTE, "b.example,port=81,strip c.example,port=81"),
+            |spec| set_label(spec, ROUTE, "b.example,strip=true c.example"),
         ),
     ];
-    for (edit, of_working) in same.map(|edit| (edit, edit)).into_iter().chain(routes) {
-        let before = paused(release);
-        let changed = write(&before, edit);
-        let mut expected = working().spec;
-        of_working(&mut expected);
+    for (edit, edit_of_working) in
+        shared_edits.map(|edit| (edit, edit)).into_iter().chain(route_edits)
+    {
+        let paused = paused_after(new_release);
+        let changed = write(&paused, edit);
+        let mut expected = working_service().spec;
+        edit_of_working(&mut expected);
         assert_eq!(changed.fallback(), Some(&expected));
         assert_eq!(changed.phase(), Phase::Paused);
-        assert_eq!(changed.deployment, before.deployment);
+        assert_eq!(changed.deployment, paused.deployment);
     }
 }
 
 #[test]
 fn further_attempts_keep_the_version_that_works() {
     let table: [(Edit, Edit, u64); 5] = [
-        (release, |_| {}, 2),
-        (release, |spec| spec.update_config.parallelism = 2, 2),
-        (release, |spec| image(spec, "v3"), 3),
-        (release, |spec| label(spec, ROUTE, "a.example,port=82"), 3),
-        (rotate, rotate, 3),
+        (new_release, |_| {}, 2),
+        (new_release, |spec| spec.update_config.parallelism = 2, 2),
+        (new_release, |spec| set_image(spec, "v3"), 3),
+        (new_release, |spec| set_label(spec, ROUTE, "a.example,port=82"), 3),
+        (rotate_secret, rotate_secret, 3),
     ];
-    for (first, second, number) in table {
-        let changed = write(&paused(first), second);
-        assert_eq!(changed.fallback(), Some(&working().spec));
+    for (paused_edit, next_edit, deployment_number) in table {
+        let changed = write(&paused_after(paused_edit), next_edit);
+        assert_eq!(changed.fallback(), Some(&working_service().spec));
         assert_eq!(changed.phase(), Phase::Rolling);
-        assert_eq!(changed.present_deployment().number, number);
+        assert_eq!(changed.present_deployment().number, deployment_number);
     }
 }
 
 #[test]
 fn without_a_deployment_the_previous_spec_is_that_before_the_last_write() {
-    let labeled = write(&working(), |spec| label(spec, "a", "1"));
+    let labeled = write(&working_service(), |spec| set_label(spec, "a", "1"));
     let scaled = write(&labeled, |spec| {
         spec.mode = ServiceMode::Replicated { replicas: 3 };
     });
@@ -106,27 +113,27 @@ fn without_a_deployment_the_previous_spec_is_that_before_the_last_write() {
     let restarted = labeled.restarted();
     assert_eq!(restarted.deployment, labeled.deployment);
     let previous = restarted.previous_spec.unwrap();
-    assert_eq!(previous.labels, working().spec.labels);
+    assert_eq!(previous.labels, working_service().spec.labels);
     assert_eq!(previous.task, restarted.spec.task);
 }
 
 #[test]
 fn candidates_with_all_visitors_become_stable_before_the_next_trial() {
     for (share, expected) in [(50, "v1"), (100, "v2")] {
-        let mut tried = write(&working(), |spec| {
-            image(spec, "v2");
-            label(spec, UPDATE_STEPS, "50%,100%");
+        let mut tried = write(&working_service(), |spec| {
+            set_image(spec, "v2");
+            set_label(spec, UPDATE_STEPS, "50%,100%");
         });
         tried.trial.as_mut().unwrap().share = share;
-        let next = write(&tried, |spec| image(spec, "v3"));
+        let next = write(&tried, |spec| set_image(spec, "v3"));
         assert_eq!(next.stable_spec().task.container.image, expected);
     }
 }
 
 #[test]
 fn tasks_keep_the_ports_of_their_routes() {
-    let mut task = Task::new(crate::TaskId::MIN, &working(), 1);
-    let mut service = paused(release);
+    let mut task = Task::new(crate::TaskId::MIN, &working_service(), 1);
+    let mut service = paused_after(new_release);
     service.spec_version.index += 1;
     let ports = |task: &Task| -> Vec<u16> {
         let routes = service.other_routes(task);
@@ -141,27 +148,27 @@ fn tasks_keep_the_ports_of_their_routes() {
 
 #[test]
 fn secret_that_arrives_with_a_version_stays_on_its_side() {
-    let deployed = paused(|spec| {
-        release(spec);
-        rotate(spec);
+    let deployed = paused_after(|spec| {
+        new_release(spec);
+        rotate_secret(spec);
     });
-    let corrected = write(&deployed, rotate);
-    assert_eq!(corrected.fallback(), Some(&working().spec));
+    let corrected = write(&deployed, rotate_secret);
+    assert_eq!(corrected.fallback(), Some(&working_service().spec));
     assert_eq!(corrected.phase(), Phase::Rolling);
 }
 
 #[test]
 fn steps_that_are_added_to_a_paused_update_start_a_trial() {
-    let tried = write(&paused(release), |spec| label(spec, UPDATE_STEPS, "0%"));
+    let tried = write(&paused_after(new_release), |spec| set_label(spec, UPDATE_STEPS, "0%"));
     assert_eq!(tried.phase(), Phase::Trial);
-    assert_eq!(tried.stable_spec(), &working().spec);
+    assert_eq!(tried.stable_spec(), &working_service().spec);
 }
 
 #[test]
 fn only_route_can_be_removed_and_added_during_a_deployment() {
-    let before = paused(|spec| image(spec, "v2"));
-    let without = write(&before, |spec| spec.set_routes(&[]));
-    let with = write(&without, |spec| label(spec, ROUTE, "c.example"));
-    assert_eq!(with.fallback().unwrap().routes(), with.spec.routes());
-    assert_eq!(with.phase(), Phase::Paused);
+    let paused = paused_after(|spec| set_image(spec, "v2"));
+    let without_route = write(&paused, |spec| spec.set_routes(&[]));
+    let with_route = write(&without_route, |spec| set_label(spec, ROUTE, "c.example"));
+    assert_eq!(with_route.fallback().unwrap().routes(), with_route.spec.routes());
+    assert_eq!(with_route.phase(), Phase::Paused);
 }

@@ -1,12 +1,12 @@
-//! Fingerprints that tell whether both sides of a session have the same records.
+//! Fingerprints that show whether the dispatcher and an agent have the same endpoint table.
 
 use prost::Message as _;
 
 use crate::dispatcher::AssignmentChange;
 use crate::dispatcher::assignment_change::Change;
 
-/// Fingerprint of a record. Equal on all machines and releases that know the same fields. The
-/// fingerprint of a set is the wrapping sum.
+/// Fingerprint of one record: FNV-1a of its encoding, mixed. It is equal on all machines and
+/// releases that know the same fields. The fingerprint of a set is the wrapping sum.
 #[must_use]
 pub fn fingerprint(change: &Change) -> u64 {
     const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;

@@ -14,7 +14,7 @@ pub use convert::ConvertError;
 pub use fingerprint::fingerprint;
 pub use reason::Reason;
 
-/// Metadata key with the leader's address, in the response of other managers.
+/// Metadata key with the leader's address, in responses of managers that are not the leader.
 pub const LEADER_KEY: &str = "swarm-leader";
 
 /// Metadata key of requests that a manager answers from its own copy of the state, without asking a
@@ -28,8 +28,7 @@ pub const AGE_KEY: &str = "swarm-age";
 /// Metadata key that selects the container of a request (see `containers.proto`).
 pub const CONTAINER_KEY: &str = "swarm-container";
 
-/// Metadata key with the ID that the events of an executed program have, if its client has chosen
-/// one.
+/// Metadata key with an exec ID that the client has chosen, for the events of that exec session.
 pub const EXEC_KEY: &str = "swarm-exec";
 
 /// Metadata key of responses with the PID that an executed program has on its node.
@@ -42,8 +41,8 @@ pub const NODE_KEY: &str = "swarm-node";
 /// Metadata key that selects the shell of a failed build (see `builds.proto`).
 pub const SHELL_KEY: &str = "swarm-shell";
 
-/// Metadata key with the exit code of a command that starts a container, in errors: 126 or 127 if
-/// its program cannot be executed.
+/// Metadata key of errors from starting a container, with the exit code that the client should use:
+/// 126 or 127 if the program cannot be executed.
 pub const EXIT_CODE_KEY: &str = "swarm-exit-code";
 
 /// Metadata key with the permission for a request that a manager sends to the node of a container.
@@ -53,16 +52,16 @@ pub const PERMISSION_KEY: &str = "swarm-permission";
 /// waits at least this long before it replaces the tasks of a node that did not connect.
 pub const SESSION_RETRY_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// Maximum size of the input that a client sends to a program in a container before the program has
-/// received it.
+/// Maximum number of input bytes that a client may have in flight to a program in a container.
 pub const EXEC_INPUT_BYTES_MAX: usize = 1 << 20;
 
-/// Credit that a log line costs (see `logs.proto`).
+/// The flow control credit that a log line uses up: its size in bytes, plus a fixed overhead.
+/// `logs.proto` describes the protocol.
 #[must_use]
 pub fn log_line_cost(text: &[u8], details: &types::Labels) -> usize {
-    const BASE: usize = 64;
+    const OVERHEAD_BYTES: usize = 64;
     let details = details.iter().map(|(name, value)| name.len() + value.len());
-    BASE + text.len() + details.sum::<usize>()
+    OVERHEAD_BYTES + text.len() + details.sum::<usize>()
 }
 
 /// Whether bytes are a valid message of a certain type.

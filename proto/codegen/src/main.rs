@@ -13,8 +13,9 @@ use protox::prost_reflect::prost_types::FileDescriptorSet;
 
 use crate::services::snake_case;
 
-/// Large variants of messages that are sent by the thousand. Each variant would need the memory of the largest.
-const BOXED: [&str; 6] = [
+/// The large `oneof` variants of messages that are sent by the thousand. They are boxed, because
+/// every value of an enum takes the memory of its largest variant.
+const BOXED_VARIANTS: [&str; 6] = [
     ".swarm.dispatcher.v1.AssignmentChange.change.update_task",
     ".swarm.store.v1.Action.action.create",
     ".swarm.store.v1.Action.action.update",
@@ -30,13 +31,15 @@ fn main() -> Result<()> {
     generate(&directory)
 }
 
-/// Cargo sets the variable when it runs this program, which another checkout may have compiled.
+/// The directory `proto`. The value of `CARGO_MANIFEST_DIR` at run time is preferred if it is for
+/// this package, because the program may have been compiled in another checkout.
 fn proto_crate() -> PathBuf {
-    let is_own = std::env::var("CARGO_PKG_NAME").is_ok_and(|name| name == env!("CARGO_PKG_NAME"));
-    let own = std::env::var_os("CARGO_MANIFEST_DIR")
-        .filter(|_| is_own)
+    let is_run_by_cargo =
+        std::env::var("CARGO_PKG_NAME").is_ok_and(|name| name == env!("CARGO_PKG_NAME"));
+    let codegen_dir = std::env::var_os("CARGO_MANIFEST_DIR")
+        .filter(|_| is_run_by_cargo)
         .map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
-    own.join("..")
+    codegen_dir.join("..")
 }
 
 /// Writes the messages, the services and the tables of all RPCs into `directory`.
@@ -54,7 +57,7 @@ fn generate(directory: &Path) -> Result<()> {
     let descriptors = protox::compile(&files, [&source])?;
     write_tables(&descriptors, directory)?;
     let mut config = prost_build::Config::new();
-    for path in BOXED {
+    for path in BOXED_VARIANTS {
         config.boxed(path);
     }
     config

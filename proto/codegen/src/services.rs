@@ -12,7 +12,8 @@ pub(crate) struct Generator;
 
 impl ServiceGenerator for Generator {
     fn generate(&mut self, mut service: Service, code: &mut String) {
-        // Paths to other packages are relative to this one, but are used one module below it.
+        // prost's paths to other packages are relative to the module of this package. The generated
+        // code is in a child module, so they need one more `super::`.
         for method in &mut service.methods {
             for path in [&mut method.input_type, &mut method.output_type] {
                 if path.starts_with("super::") {
@@ -52,7 +53,7 @@ fn client(service: &Service) -> String {
     )
 }
 
-/// The comments of the RPC are only at the method of the trait.
+/// The client's method for an RPC. It has no comments: they are copied to the server's trait only.
 fn client_method(service: &Service, method: &Method) -> String {
     let Method { name, input_type, output_type, .. } = method;
     let (parameter, requests) = if method.client_streaming {
@@ -63,7 +64,7 @@ fn client_method(service: &Service, method: &Method) -> String {
     };
     let (future, function) =
         if method.server_streaming { ("Opening", "open") } else { ("Call", "call") };
-    let path = path(service, method);
+    let path = rpc_path(service, method);
     format!(
         "pub fn {name}(&self, {parameter}) -> {future}<{output_type}> {{
             self.0.{function}({path:?}, {requests})
@@ -108,7 +109,7 @@ fn trait_method(service: &Service, method: &Method) -> String {
         request = format!("Streaming<{request}>");
     }
     let mut response = method.output_type.clone();
-    if SELF_ENCODING.contains(&path(service, method).as_str()) {
+    if SELF_ENCODING.contains(&rpc_path(service, method).as_str()) {
         response = "Box<dyn Encode>".to_owned();
     }
     if method.server_streaming {
@@ -122,9 +123,10 @@ fn trait_method(service: &Service, method: &Method) -> String {
     )
 }
 
+/// The `match` arm of `Service::route` that calls the method of an RPC.
 fn route(service: &Service, method: &Method) -> String {
     let function = if method.client_streaming { "stream" } else { "single" };
-    let path = path(service, method);
+    let path = rpc_path(service, method);
     let convert = if SELF_ENCODING.contains(&path.as_str()) {
         "std::convert::identity"
     } else if method.server_streaming {
@@ -135,7 +137,7 @@ fn route(service: &Service, method: &Method) -> String {
     format!("{path:?} => call.{function}(self, Self::{}, {convert}),", method.name)
 }
 
-fn path(service: &Service, method: &Method) -> String {
+fn rpc_path(service: &Service, method: &Method) -> String {
     format!("/{}.{}/{}", service.package, service.proto_name, method.proto_name)
 }
 

@@ -10,6 +10,7 @@ enums! {
     TaskEffect = control::TaskEffect { Stop, Start, Wait }
 }
 
+// Absent messages decode as their `default` value.
 messages! {
     default ChangePlan = control::ChangePlan { objects, tasks, kept_tasks, warnings }
     default ObjectPlan = control::ObjectPlan { kind, name, effect, fields }

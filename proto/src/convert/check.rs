@@ -11,6 +11,8 @@ use super::field::Field;
 use super::message::{messages, plain_messages};
 use crate::{control, dispatcher, objects};
 
+// If absent, a `required` message is an error, and a `default` one decodes as the default. Renamed
+// fields are written `domain = wire`.
 messages! {
     default NetworkCheck = objects::NetworkCheck {
         networks, differences, unrepaired, passes, repairs, failed_changes;
@@ -44,7 +46,7 @@ plain_messages! {
     Filter = control::Filter { key, value }
 }
 
-/// The address of a manager. Other forms of addresses are not checked.
+/// The address of a manager to probe. Anything but `IP:PORT` decodes as `None`, and is not probed.
 impl Field<String> for Option<SocketAddr> {
     fn encode(&self) -> String {
         self.map(|addr| addr.to_string()).unwrap_or_default()
@@ -55,7 +57,7 @@ impl Field<String> for Option<SocketAddr> {
     }
 }
 
-/// A later version may know more firewalls.
+/// An unknown firewall decodes as `None`, because a later version may know more firewalls.
 impl Field<String> for Option<Firewall> {
     fn encode(&self) -> String {
         self.map(Firewall::name).unwrap_or_default().to_owned()

@@ -10,6 +10,7 @@ use types::{Cluster, ClusterSpec};
 use super::message::messages;
 use crate::objects;
 
+// If absent, a `required` message is an error, and a `default` one decodes as the default.
 messages! {
     required Cluster = objects::Cluster {
         id, meta, spec, root_ca, revoked, gossip_keys, gossip_keys_at, access, lock, content_key,

@@ -11,6 +11,9 @@ use super::message::messages;
 use crate::objects;
 use crate::objects::content_reference::Target;
 
+// If absent, a `required` message is an error, and a `default` one decodes as the default. Renamed
+// fields are written `domain = wire`. `+` adds a nested field, of which the message has only the
+// listed parts.
 messages! {
     required Secret = objects::Secret { id, meta, spec, versions }
     required SecretSpec = objects::SecretSpec { name, labels, driver, templated }

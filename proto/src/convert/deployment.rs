@@ -10,6 +10,7 @@ enums! {
     Working = objects::WorkingSide { Neither, Previous, Spec }
 }
 
+// If absent, a `required` message is an error.
 messages! {
     required Deployment = objects::Deployment {
         number, created_at, user, restores, is_automatic, replaced, changes, rejects,

@@ -8,6 +8,8 @@ use super::field::{Field, decode};
 use super::message::messages;
 use crate::dispatcher;
 
+// If absent, a `required` message is an error, and an `omitted` one decodes as the default
+// (`omitted`: the default is not sent). Renamed fields are written `domain = wire`.
 messages! {
     required TaskEndpoint = dispatcher::TaskEndpoint {
         slot, name, hostname, attachments, serving, weight, is_candidate, other_routes;
@@ -22,6 +24,7 @@ messages! {
     omitted Routing = dispatcher::Routing { routes, shadow_share, matches, counted_since }
 }
 
+/// An alias of a service: the network on which it applies, and its DNS name.
 impl Field<dispatcher::NetworkAlias> for (NetworkId, String) {
     fn encode(&self) -> dispatcher::NetworkAlias {
         let (network, name) = self;

@@ -8,6 +8,7 @@ use super::field::{Field as _, decode};
 use super::message::messages;
 use crate::{dispatcher, events};
 
+// If absent, a `required` message is an error. Renamed fields are written `domain = wire`.
 messages! {
     required ContainerRequest = dispatcher::ContainerRequest {
         method, user, origin, certificate, subject;
@@ -50,7 +51,7 @@ impl TryFrom<events::Event> for Event {
     }
 }
 
-/// An event as messages contain it in encoded form.
+/// Encodes an event for the `bytes` fields in which other messages carry events.
 #[must_use]
 pub fn encode_event(event: &Event) -> Vec<u8> {
     events::Event::from(event).encode_to_vec()

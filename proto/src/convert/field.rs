@@ -23,7 +23,7 @@ use types::{
 
 use super::ConvertError;
 
-/// A domain value that messages contain as a `W`.
+/// A domain value that converts to and from the wire type `W`, the type of its protobuf field.
 pub(super) trait Field<W>: Sized {
     fn encode(&self) -> W;
 
@@ -35,11 +35,12 @@ pub(super) fn decode<T: Field<W>, W>(name: &str, wire: W) -> Result<T, ConvertEr
     T::decode(wire).map_err(|error| error.within(name))
 }
 
+/// An error without a field name, which [`decode`] adds.
 fn invalid(problem: impl Display) -> ConvertError {
     ConvertError::new("", problem.to_string())
 }
 
-/// Types that messages also have.
+/// Types that are their own wire type.
 macro_rules! identical {
     ($($type:ty),+) => {$(
         impl Field<$type> for $type {
@@ -55,8 +56,8 @@ macro_rules! identical {
 }
 identical!(bool, u8, u32, u64, i32, i64, f32, String);
 
-/// Smaller numbers, for which messages have no type.
-macro_rules! smaller {
+/// Integers that are sent as `u32`, because protobuf has no smaller type.
+macro_rules! small_integers {
     ($($type:ty),+) => {$(
         impl Field<u32> for $type {
             fn encode(&self) -> u32 {
@@ -64,16 +65,16 @@ macro_rules! smaller {
             }
 
             fn decode(wire: u32) -> Result<Self, ConvertError> {
-                let above = |_| invalid(format!("{wire} is above {}", Self::MAX));
-                Self::try_from(wire).map_err(above)
+                let too_large = |_| invalid(format!("{wire} is above {}", Self::MAX));
+                Self::try_from(wire).map_err(too_large)
             }
         }
     )+};
 }
-smaller!(u8, u16);
+small_integers!(u8, u16);
 
-/// Types with a text form. An empty text stands for `None`.
-macro_rules! texts {
+/// Types that are sent as text, through `Display` and `FromStr`. An empty text stands for `None`.
+macro_rules! parsed_texts {
     ($($type:ty),+ $(,)?) => {$(
         impl Field<String> for $type {
             fn encode(&self) -> String {
@@ -99,7 +100,7 @@ macro_rules! texts {
         }
     )+};
 }
-texts!(
+parsed_texts!(
     ClientId,
     ClusterId,
     ConfigId,
@@ -117,8 +118,8 @@ texts!(
     ExternalCaProtocol,
 );
 
-/// Types that are created from a text, and keep it.
-macro_rules! kept_texts {
+/// Types that are sent as text, and decoded through `TryFrom<String>`.
+macro_rules! converted_texts {
     ($($type:ty),+) => {$(
         impl Field<String> for $type {
             fn encode(&self) -> String {
@@ -131,10 +132,10 @@ macro_rules! kept_texts {
         }
     )+};
 }
-kept_texts!(NetworkTarget, HostAlias);
+converted_texts!(NetworkTarget, HostAlias);
 
-/// Modes of namespaces, whose errors do not repeat the text.
-macro_rules! modes {
+/// Modes of namespaces. Their parse errors lack the invalid text, so decoding adds it.
+macro_rules! namespace_modes {
     ($($type:ty),+) => {$(
         impl Field<String> for $type {
             fn encode(&self) -> String {
@@ -147,7 +148,7 @@ macro_rules! modes {
         }
     )+};
 }
-modes!(NetworkMode, PidMode, IpcMode, HostMode);
+namespace_modes!(NetworkMode, PidMode, IpcMode, HostMode);
 
 impl<T: Value> Field<String> for Text<T> {
     fn encode(&self) -> String {
@@ -230,8 +231,9 @@ impl Field<Vec<u8>> for [u8; 32] {
     }
 
     fn decode(wire: Vec<u8>) -> Result<Self, ConvertError> {
-        let wrong = |wire: Vec<u8>| invalid(format!("has {} bytes instead of 32", wire.len()));
-        wire.try_into().map_err(wrong)
+        let wrong_length =
+            |wire: Vec<u8>| invalid(format!("has {} bytes instead of 32", wire.len()));
+        wire.try_into().map_err(wrong_length)
     }
 }
 

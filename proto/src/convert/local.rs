@@ -13,6 +13,8 @@ enums! {
     RestartCondition = local::RestartCondition { No, OnFailure, Always, UnlessStopped }
 }
 
+// If absent, a `required` message is an error, and a `default` one decodes as the default. `+` adds
+// a nested field, of which the message has only the listed parts.
 messages! {
     required LocalSpec = local::ContainerSpec {
         task, network_mode, networks, ports, publish_all, exposed_ports, restart, auto_remove,

@@ -10,11 +10,13 @@
 /// }
 /// ```
 ///
-/// The first word describes a field with this message: an absent one is an error if it is
-/// `required`, and otherwise the `default` value. If it is `omitted`, the default value is not sent
-/// either. Fields with another name in the message (`ours = theirs`) follow the others. A part that
-/// the message does not have as a separate message, or not at all, follows with its type, which has
-/// default values.
+/// - The first word applies if a field with this message is absent: decoding fails for `required`,
+///   and gives the default value for `default`. `omitted` is like `default`, and also encodes the
+///   default value as an absent field.
+/// - Fields before the `;` have the same name on both sides. After it, `node = node_id` maps the
+///   domain field `node` to the message field `node_id`.
+/// - `+ image: ImageOptions { .. }` is a nested domain struct that is flattened in the message.
+///   Fields that are not listed are not sent, and decode as their default.
 macro_rules! messages {
     ($($absent:ident $ours:ident = $wire:ty {
         $($same:ident),* $(,)? $(; $($name:ident = $theirs:ident),+ $(,)?)?

@@ -17,6 +17,8 @@ enums! {
     PublishMode = objects::PublishMode { Ingress, Host }
 }
 
+// If absent, a `required` message is an error, and a `default` one decodes as the default. Renamed
+// fields are written `domain = wire`.
 messages! {
     required Network = objects::Network { id, meta, spec, subnets }
     required NetworkSpec = objects::NetworkSpec {

@@ -16,6 +16,8 @@ enums! {
     NodeState = objects::NodeState { Unknown, Down, Ready, Disconnected }
 }
 
+// If absent, a `required` message is an error, and a `default` one decodes as the default. `+` adds
+// a nested field, of which the message has only the listed parts.
 messages! {
     required Node = objects::Node {
         id, meta, spec, role, description, status, manager_status, network_index, certificate,

@@ -8,6 +8,8 @@ use types::route::{
 use super::message::messages;
 use crate::{control, dispatcher, objects};
 
+// If absent, a `required` message is an error, and a `default` or `omitted` one decodes as the
+// default (`omitted`: the default is not sent). Renamed fields are written `domain = wire`.
 messages! {
     default RouteSettings = objects::RouteSettings {
         proxy, constraints, acme_directory, acme_root, acme_terms,

@@ -28,6 +28,8 @@ enums! {
     }
 }
 
+// If absent, a `required` message is an error, and a `default` or `omitted` one decodes as the
+// default (`omitted`: the default is not sent). Renamed fields are written `domain = wire`.
 messages! {
     required Service = objects::Service {
         id, meta, spec, spec_version, previous_spec, update_status, endpoint, registry_auth,

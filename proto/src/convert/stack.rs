@@ -8,6 +8,7 @@ use super::field::{Field, decode};
 use super::message::messages;
 use crate::objects::{self, StackConfig, StackSecret};
 
+// If absent, a `required` message is an error, and a `default` one decodes as the default.
 messages! {
     required StackSpec = objects::StackSpec { name, networks, secrets, configs, services }
     required Stack = objects::Stack { id, meta, name, previous, leaving, deployment }
@@ -17,6 +18,7 @@ messages! {
     required ServiceCredentials = objects::ServiceCredentials { service_name, service_id, sealed }
 }
 
+/// A secret of a stack, whose data is optional.
 impl Field<StackSecret> for StackContent {
     fn encode(&self) -> StackSecret {
         StackSecret { spec: Some((&self.spec).into()), sealed: self.data.encode() }
@@ -29,6 +31,7 @@ impl Field<StackSecret> for StackContent {
     }
 }
 
+/// A config of a stack. The message always has data, so `None` decodes as empty data.
 impl Field<StackConfig> for StackContent {
     fn encode(&self) -> StackConfig {
         StackConfig {

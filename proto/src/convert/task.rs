@@ -19,6 +19,9 @@ enums! {
     }
 }
 
+// If absent, a `required` message is an error, and a `default` or `omitted` one decodes as the
+// default (`omitted`: the default is not sent). `+` adds a nested field, of which the message has
+// only the listed parts.
 messages! {
     required Task = objects::Task {
         id, meta, service_id, service_name, slot, node_id, spec, spec_version, status,
@@ -49,7 +52,8 @@ messages! {
     default Placement = objects::Placement { constraints, preferences, max_replicas, platforms }
 }
 
-/// Conversions for readers that already have the spec, which is most of a task.
+/// Defines conversions of a task without its spec, for receivers that already have the spec, which
+/// is most of the size of a task. The arguments are all other fields.
 macro_rules! without_spec {
     ($($field:ident),+ $(,)?) => {
         #[must_use]
@@ -57,7 +61,7 @@ macro_rules! without_spec {
             objects::Task { spec: None, $($field: Field::encode(&task.$field)),+ }
         }
 
-        /// Ignores the spec in the message.
+        /// Decodes a task with `spec` in place of the spec in the message.
         pub fn decode_task_with_spec(
             message: objects::Task,
             spec: Arc<TaskSpec>,

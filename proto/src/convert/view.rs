@@ -6,7 +6,7 @@ use types::{ChangePlan, Config, Network, Node, Secret, Service, Task};
 use super::ConvertError;
 use crate::{control, local};
 
-/// A node, with its position among the managers.
+/// A node, with its status in the Raft group.
 #[derive(Clone, Debug)]
 pub struct NodeView {
     pub node: Node,
@@ -19,7 +19,11 @@ impl TryFrom<control::NodeView> for NodeView {
     type Error = ConvertError;
 
     fn try_from(view: control::NodeView) -> Result<Self, ConvertError> {
-        Ok(Self { node: single(view.node)?, is_leader: view.leader, is_reachable: view.reachable })
+        Ok(Self {
+            node: decode_single(view.node)?,
+            is_leader: view.leader,
+            is_reachable: view.reachable,
+        })
     }
 }
 
@@ -39,7 +43,7 @@ impl TryFrom<control::ServiceView> for ServiceView {
 
     fn try_from(view: control::ServiceView) -> Result<Self, ConvertError> {
         Ok(Self {
-            service: single(view.service)?,
+            service: decode_single(view.service)?,
             running_tasks: view.running_tasks,
             desired_tasks: view.desired_tasks,
             completed_tasks: view.completed_tasks,
@@ -65,10 +69,10 @@ impl TryFrom<control::GetVolumeMoveResponse> for MoveView {
 
     fn try_from(response: control::GetVolumeMoveResponse) -> Result<Self, ConvertError> {
         Ok(Self {
-            volume_move: single(response.volume_move)?,
+            volume_move: decode_single(response.volume_move)?,
             from: response.from,
             to: response.to,
-            report: single(response.report)?,
+            report: decode_single(response.report)?,
             has_ended: response.has_ended,
         })
     }
@@ -77,18 +81,18 @@ impl TryFrom<control::GetVolumeMoveResponse> for MoveView {
 impl control::NetworkView {
     /// Decodes the field `network`.
     pub fn to_network(&self) -> Result<Network, ConvertError> {
-        single(self.network.clone())
+        decode_single(self.network.clone())
     }
 }
 
 impl local::LocalNetwork {
     /// Decodes the field `network`.
     pub fn to_network(&self) -> Result<Network, ConvertError> {
-        single(self.network.clone())
+        decode_single(self.network.clone())
     }
 }
 
-/// Gives each response a method that decodes its main field with [`single`] or [`list`].
+/// Gives each response a method that decodes its main field.
 macro_rules! responses {
     ($($response:ident::$method:ident -> $type:ty = $decode:ident($field:ident);)+) => {$(
         impl control::$response {
@@ -101,34 +105,34 @@ macro_rules! responses {
 }
 
 responses! {
-    GetNodeResponse::into_view -> NodeView = single(node);
-    ListNodesResponse::into_views -> Vec<NodeView> = list(nodes);
-    GetServiceResponse::into_view -> ServiceView = single(service);
-    ListServicesResponse::into_views -> Vec<ServiceView> = list(services);
-    CreateServiceResponse::into_service -> Service = single(service);
-    UpdateServiceResponse::into_service -> Service = single(service);
-    RunJobResponse::into_service -> Service = single(service);
-    PromoteResponse::into_services -> Vec<Service> = list(services);
-    GetTaskResponse::into_task -> Task = single(task);
-    ListTasksResponse::into_tasks -> Vec<Task> = list(tasks);
-    GetSecretResponse::into_secret -> Secret = single(secret);
-    ListSecretsResponse::into_secrets -> Vec<Secret> = list(secrets);
-    UpdateSecretResponse::into_services -> Vec<Service> = list(services);
-    GetConfigResponse::into_config -> Config = single(config);
-    ListConfigsResponse::into_configs -> Vec<Config> = list(configs);
-    UpdateConfigResponse::into_services -> Vec<Service> = list(services);
-    PlanNodeResponse::into_plan -> ChangePlan = single(plan);
-    PlanServiceResponse::into_plan -> ChangePlan = single(plan);
-    DeployStackResponse::into_plan -> ChangePlan = single(plan);
-    RollbackStackResponse::into_plan -> ChangePlan = single(plan);
-    RemoveStackResponse::into_plan -> ChangePlan = single(plan);
+    GetNodeResponse::into_view -> NodeView = decode_single(node);
+    ListNodesResponse::into_views -> Vec<NodeView> = decode_list(nodes);
+    GetServiceResponse::into_view -> ServiceView = decode_single(service);
+    ListServicesResponse::into_views -> Vec<ServiceView> = decode_list(services);
+    CreateServiceResponse::into_service -> Service = decode_single(service);
+    UpdateServiceResponse::into_service -> Service = decode_single(service);
+    RunJobResponse::into_service -> Service = decode_single(service);
+    PromoteResponse::into_services -> Vec<Service> = decode_list(services);
+    GetTaskResponse::into_task -> Task = decode_single(task);
+    ListTasksResponse::into_tasks -> Vec<Task> = decode_list(tasks);
+    GetSecretResponse::into_secret -> Secret = decode_single(secret);
+    ListSecretsResponse::into_secrets -> Vec<Secret> = decode_list(secrets);
+    UpdateSecretResponse::into_services -> Vec<Service> = decode_list(services);
+    GetConfigResponse::into_config -> Config = decode_single(config);
+    ListConfigsResponse::into_configs -> Vec<Config> = decode_list(configs);
+    UpdateConfigResponse::into_services -> Vec<Service> = decode_list(services);
+    PlanNodeResponse::into_plan -> ChangePlan = decode_single(plan);
+    PlanServiceResponse::into_plan -> ChangePlan = decode_single(plan);
+    DeployStackResponse::into_plan -> ChangePlan = decode_single(plan);
+    RollbackStackResponse::into_plan -> ChangePlan = decode_single(plan);
+    RemoveStackResponse::into_plan -> ChangePlan = decode_single(plan);
 }
 
 /// Decodes a message. An absent message counts as an empty one, as everywhere in protobuf.
-fn single<T: TryFrom<W>, W: Default>(message: Option<W>) -> Result<T, T::Error> {
+fn decode_single<T: TryFrom<W>, W: Default>(message: Option<W>) -> Result<T, T::Error> {
     T::try_from(message.unwrap_or_default())
 }
 
-fn list<T: TryFrom<W>, W>(messages: Vec<W>) -> Result<Vec<T>, T::Error> {
+fn decode_list<T: TryFrom<W>, W>(messages: Vec<W>) -> Result<Vec<T>, T::Error> {
     messages.into_iter().map(T::try_from).collect()
 }

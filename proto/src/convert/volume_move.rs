@@ -10,6 +10,7 @@ enums! {
     MoveStep = objects::MoveStep { Copying, CaughtUp, Verified, Failed, Finished }
 }
 
+// If absent, a `required` message is an error, and a `default` one decodes as the default.
 messages! {
     required VolumeMove = objects::VolumeMove {
         id, volumes, from, to, phase, pending, tasks, error, changed_at,

@@ -63,7 +63,7 @@ impl Stream for Requests {
     }
 }
 
-/// The content of a generated client.
+/// The state that every generated client wraps.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     channel: Channel,
@@ -162,7 +162,7 @@ type Pending<Undecoded> = BoxFuture<Response<Undecoded>, Status>;
 #[must_use = "nothing is sent until the call is awaited"]
 pub struct Call<T, Undecoded = Bytes> {
     response: Pending<Undecoded>,
-    /// A pointer, so that only this crate compiles the decoding.
+    /// A function pointer, not a trait bound, so that callers do not compile the decoder again.
     decode: fn(Undecoded) -> Result<T, Status>,
 }
 

@@ -68,7 +68,7 @@ impl Decoder for AnyMessage {
 /// The messages that the other side of an RPC sends.
 pub struct Streaming<M> {
     undecoded: tonic::Streaming<Bytes>,
-    /// A pointer, so that only this crate compiles the decoding.
+    /// A function pointer, not a trait bound, so that callers do not compile the decoder again.
     decode: fn(Bytes) -> Result<M, Status>,
 }
 

@@ -17,7 +17,7 @@ use super::Limits;
 use super::codec::{AnyMessage, Encode, Streaming, decode};
 
 /// The responses of one call, whatever their type.
-type Messages = Responses<Box<dyn Encode>>;
+type BoxedResponses = Responses<Box<dyn Encode>>;
 
 /// The HTTP response to a call.
 pub type Answer = BoxFuture<http::Response<Body>, Infallible>;
@@ -31,7 +31,7 @@ type Method<S, Q, R> =
 
 /// Decodes a request and calls its method.
 type Handler<Undecoded> =
-    Box<dyn FnOnce(Request<Undecoded>) -> BoxFuture<Response<Messages>, Status> + Send>;
+    Box<dyn FnOnce(Request<Undecoded>) -> BoxFuture<Response<BoxedResponses>, Status> + Send>;
 
 /// The stream with which a method responds.
 pub type Responses<M> = Pin<Box<dyn Stream<Item = Result<M, Status>> + Send>>;
@@ -44,16 +44,17 @@ pub fn streamed<M>(
 }
 
 /// Converts the response of a method that returns one message.
-pub(crate) fn one<M: Encode>(message: M) -> Messages {
+pub(crate) fn one<M: Encode>(message: M) -> BoxedResponses {
     boxed_one(Box::new(message))
 }
 
-fn boxed_one(message: Box<dyn Encode>) -> Messages {
+/// The part of [`one`] that is not generic, so that it is compiled only once.
+fn boxed_one(message: Box<dyn Encode>) -> BoxedResponses {
     Box::pin(tokio_stream::once(Ok(message)))
 }
 
 /// Converts the response of a method that returns a stream.
-pub(crate) fn many<M: Encode>(messages: Responses<M>) -> Messages {
+pub(crate) fn many<M: Encode>(messages: Responses<M>) -> BoxedResponses {
     Box::pin(messages.map(|message| Ok(Box::new(message?) as Box<dyn Encode>)))
 }
 
@@ -132,7 +133,7 @@ impl Incoming {
         self,
         service: Arc<S>,
         method: Method<S, Q, R>,
-        convert: fn(R) -> Messages,
+        convert: fn(R) -> BoxedResponses,
     ) -> Answer
     where
         S: Service + ?Sized,
@@ -153,7 +154,7 @@ impl Incoming {
         self,
         service: Arc<S>,
         method: Method<S, Streaming<Q>, R>,
-        convert: fn(R) -> Messages,
+        convert: fn(R) -> BoxedResponses,
     ) -> Answer
     where
         S: Service + ?Sized,
@@ -172,14 +173,17 @@ impl Incoming {
         Box::pin(std::future::ready(Ok(Status::unimplemented("").into_http())))
     }
 
+    /// On the wire, a single response equals a stream of one, so tonic always sends a stream.
     fn answer_single(self, handler: Handler<Bytes>) -> Answer {
         let mut grpc = self.grpc();
-        Box::pin(async move { Ok(grpc.server_streaming(Once(Some(handler)), self.request).await) })
+        Box::pin(
+            async move { Ok(grpc.server_streaming(CallOnce(Some(handler)), self.request).await) },
+        )
     }
 
     fn answer_stream(self, handler: Handler<tonic::Streaming<Bytes>>) -> Answer {
         let mut grpc = self.grpc();
-        Box::pin(async move { Ok(grpc.streaming(Once(Some(handler)), self.request).await) })
+        Box::pin(async move { Ok(grpc.streaming(CallOnce(Some(handler)), self.request).await) })
     }
 
     fn grpc(&self) -> Grpc<AnyMessage> {
@@ -189,13 +193,13 @@ impl Incoming {
     }
 }
 
-/// A handler as the service that tonic expects, and calls once.
-struct Once<Undecoded>(Option<Handler<Undecoded>>);
+/// Adapts a handler to the `Service` that tonic expects. It is `None` after its only call.
+struct CallOnce<Undecoded>(Option<Handler<Undecoded>>);
 
-impl<Undecoded> tower::Service<Request<Undecoded>> for Once<Undecoded> {
-    type Response = Response<Messages>;
+impl<Undecoded> tower::Service<Request<Undecoded>> for CallOnce<Undecoded> {
+    type Response = Response<BoxedResponses>;
     type Error = Status;
-    type Future = BoxFuture<Response<Messages>, Status>;
+    type Future = BoxFuture<Response<BoxedResponses>, Status>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
         Poll::Ready(Ok(()))

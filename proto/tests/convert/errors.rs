@@ -21,19 +21,21 @@ fn errors_name_the_invalid_field() {
         scaling: None,
         rebalancing: Default::default(),
     };
-    let good = objects::Service::from(&service);
-    let field = |message: objects::Service| Service::try_from(message).unwrap_err().field;
+    let valid = objects::Service::from(&service);
+    let invalid_field = |message: objects::Service| Service::try_from(message).unwrap_err().field;
 
-    assert_eq!(field(objects::Service { id: "x".into(), ..good.clone() }), "id");
-    assert_eq!(field(objects::Service { spec: None, ..good.clone() }), "spec");
-    assert_eq!(field(objects::Service { trace: vec![1; 23], ..good.clone() }), "trace");
-    let mut bad = good.clone();
-    bad.spec.as_mut().unwrap().task.as_mut().unwrap().restart_policy.as_mut().unwrap().condition =
-        99;
-    assert_eq!(field(bad), "spec.task.restart_policy.condition");
-    let mut bad = good;
-    bad.spec.as_mut().unwrap().task = None;
-    assert_eq!(field(bad), "spec.task");
+    assert_eq!(invalid_field(objects::Service { id: "x".into(), ..valid.clone() }), "id");
+    assert_eq!(invalid_field(objects::Service { spec: None, ..valid.clone() }), "spec");
+    // A trace context has 24 bytes.
+    assert_eq!(invalid_field(objects::Service { trace: vec![1; 23], ..valid.clone() }), "trace");
+    let mut invalid = valid.clone();
+    let task = invalid.spec.as_mut().unwrap().task.as_mut().unwrap();
+    let unknown_condition = 99;
+    task.restart_policy.as_mut().unwrap().condition = unknown_condition;
+    assert_eq!(invalid_field(invalid), "spec.task.restart_policy.condition");
+    let mut invalid = valid;
+    invalid.spec.as_mut().unwrap().task = None;
+    assert_eq!(invalid_field(invalid), "spec.task");
     let unknown = objects::TaskStatus { state: 1, ..objects::TaskStatus::default() };
     let error = TaskStatus::try_from(unknown).unwrap_err().to_string();
     assert_eq!(error, "state: 1 is not a task state");
@@ -53,6 +55,7 @@ fn stored_specs_with_unknown_placement_and_networks_remain_readable() {
         }],
         ..(&task_spec()).into()
     };
+    // Values that this version cannot parse are kept as text, and encoded again unchanged.
     let spec = TaskSpec::try_from(stored.clone()).unwrap();
     assert!(spec.placement.constraints[0].value().is_err());
     assert!(spec.placement.preferences[0].value().is_err());

@@ -37,8 +37,7 @@ use types::{
 use swarm_proto::objects;
 
 fn meta() -> Meta {
-    let at = |n| Timestamp(n);
-    Meta { version: Version { index: 7 }, created_at: at(1), updated_at: at(2) }
+    Meta { version: Version { index: 7 }, created_at: Timestamp(1), updated_at: Timestamp(2) }
 }
 
 fn labels() -> types::Labels {

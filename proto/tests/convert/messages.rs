@@ -1,4 +1,4 @@
-//! Round trips of messages that are no objects.
+//! Round trips of messages other than the objects of the store.
 
 use swarm_proto::convert::{decode_event, encode_event};
 use swarm_proto::{control, dispatcher, logs, objects};
@@ -124,8 +124,8 @@ fn logs_roundtrip() {
         stderr: true,
     };
     assert_eq!(LogOptions::from(logs::LogOptions::from(options)), options);
-    let all = LogOptions::from(logs::LogOptions::default());
-    assert_eq!(all, LogOptions::default());
+    let default_options = LogOptions::from(logs::LogOptions::default());
+    assert_eq!(default_options, LogOptions::default());
     let line = |stream| TaskLogLine {
         service_id: ServiceId::from_number(1),
         task_id: TaskId::from_number(2),

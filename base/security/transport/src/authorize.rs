@@ -47,7 +47,7 @@ pub enum Caller {
 }
 
 impl Caller {
-    /// All kinds of callers, in the order used by tables.
+    /// All kinds of callers.
     pub const ALL: [Self; 6] =
         [Self::Worker, Self::Manager, Self::Local, Self::Operator, Self::Reader, Self::Anyone];
 }
@@ -133,17 +133,18 @@ pub struct DuplicateRule(pub &'static str);
 pub struct Refused<'a> {
     /// Name of the operation.
     pub operation: &'a str,
-    /// The caller according to the connection.
+    /// The other end of the connection, even if it forwards the request of another caller.
     pub origin: &'a Origin,
     pub denial: &'a Denial,
     pub headers: &'a http::HeaderMap,
 }
 
-/// Receives all requests that are refused, except those beyond a rate limit.
+/// A callback for each request that the [`Policy`] denies. It is not called for [`Denial::TooMany`]
+/// and [`Denial::UnknownTransport`].
 pub type DenialObserver = Arc<dyn Fn(Refused<'_>) + Send + Sync>;
 
-/// The rules and everything else that decides about a request. Every front end calls it with the
-/// name of the operation.
+/// Decides about requests by their rule, the status of the caller's certificate, and rate limits.
+/// Every front end calls it with the name of the operation.
 pub struct Policy {
     rules: HashMap<&'static str, &'static [Caller]>,
     tls: Tls,
@@ -186,7 +187,7 @@ impl Policy {
         operation: &str,
         request: &mut http::Request<B>,
     ) -> Result<(), Denial> {
-        let direct = origin_of(request.extensions())?;
+        let direct = connection_origin(request.extensions())?;
         if !self.rates.allow(&direct, Instant::now()) {
             return Err(Denial::TooMany);
         }
@@ -209,7 +210,7 @@ impl Policy {
 }
 
 /// The origin according to the connection, before any header is evaluated.
-fn origin_of(extensions: &http::Extensions) -> Result<Origin, Denial> {
+fn connection_origin(extensions: &http::Extensions) -> Result<Origin, Denial> {
     let direct = |peer, remote_addr| Origin { peer, remote_addr, forwarded_by: None };
     if let Some(conn) = extensions.get::<ConnInfo>() {
         conn.note_request();

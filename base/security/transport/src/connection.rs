@@ -14,7 +14,8 @@ use crate::tls::ConnectionGuard;
 pub struct Connection<S, I> {
     pub(crate) stream: S,
     pub(crate) info: I,
-    /// Keeps the connection in the server's list while it is open. The list can close it.
+    /// The entry in [`crate::tls::Connections`], which can close the connection. `None` for the
+    /// local socket, whose connections are not tracked.
     pub(crate) guard: Option<ConnectionGuard>,
 }
 
@@ -24,11 +25,11 @@ impl<S, I> Connection<S, I> {
         &self.info
     }
 
-    /// Fails after the list has closed the connection. Without this check, a server that only sends
-    /// would never notice.
+    /// Fails after [`crate::tls::Connections`] has closed the connection. Without this check on
+    /// writes, a server that only sends would never notice.
     fn check_open(&self) -> io::Result<()> {
         match &self.guard {
-            Some(guard) if guard.state().was_closed() => {
+            Some(guard) if guard.state().is_closed() => {
                 Err(io::ErrorKind::ConnectionAborted.into())
             }
             Some(_) | None => Ok(()),
@@ -51,7 +52,7 @@ impl<S: AsyncRead + Unpin, I: Unpin> AsyncRead for Connection<S, I> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let guard = self.guard.as_ref();
-        if guard.is_some_and(|guard| guard.state().is_closed(cx.waker())) {
+        if guard.is_some_and(|guard| guard.state().is_closed_or_register(cx.waker())) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         Pin::new(&mut self.stream).poll_read(cx, buf)

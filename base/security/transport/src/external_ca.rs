@@ -24,40 +24,30 @@ const CROSS_SIGN_PROFILE: &str = "CA";
 /// An error of an external CA.
 #[derive(Debug, thiserror::Error)]
 pub enum ExternalError {
-    /// The URL is invalid.
     #[error("invalid external CA URL {url:?}: {why}")]
     Url { url: String, why: String },
     /// The connection failed.
     #[error("external CA {url}")]
     Connect {
-        /// URL of the CA.
         url: String,
         #[source]
         source: crate::tls::Error,
     },
     /// The request failed.
     #[error("external CA {url}: {why}")]
-    Request {
-        /// URL of the CA.
-        url: String,
-        why: String,
-    },
+    Request { url: String, why: String },
     /// The CA responded without a certificate.
     #[error("external CA {url} rejected the request: {why}")]
     Refused {
-        /// URL of the CA.
         url: String,
         /// The CA's error message.
         why: String,
     },
-    /// The CA did not respond in time.
     #[error("external CA {url} did not respond within {} s", REQUEST_TIMEOUT.as_secs())]
-    Timeout {
-        /// URL of the CA.
-        url: String,
-    },
+    Timeout { url: String },
 }
 
+/// The endpoint of an external CA, and the settings for requests to it.
 #[derive(Clone, Debug)]
 pub struct ExternalCa<'a> {
     /// `https://host[:port]/path`.
@@ -111,7 +101,7 @@ struct ResponseError {
 }
 
 impl ExternalCa<'_> {
-    /// Requests a node certificate. The caller must verify it.
+    /// Requests a node certificate and returns it as PEM. The caller must verify it.
     pub async fn sign(
         &self,
         tls: &Tls,
@@ -151,7 +141,7 @@ impl ExternalCa<'_> {
     /// Checks that the CA is reachable and has a trusted certificate.
     pub async fn check_reachable(&self, tls: &Tls) -> Result<(), ExternalError> {
         let uri = address(self.url)?;
-        self.within(self.connect(tls, &uri)).await.map(drop)
+        self.with_timeout(self.connect(tls, &uri)).await.map(drop)
     }
 
     async fn post(
@@ -159,15 +149,15 @@ impl ExternalCa<'_> {
         tls: &Tls,
         sign_request: &SignRequest<'_>,
     ) -> Result<String, ExternalError> {
-        self.within(self.exchange(tls, sign_request)).await
+        self.with_timeout(self.exchange(tls, sign_request)).await
     }
 
-    async fn within<T>(
+    async fn with_timeout<T>(
         &self,
-        what: impl Future<Output = Result<T, ExternalError>>,
+        request: impl Future<Output = Result<T, ExternalError>>,
     ) -> Result<T, ExternalError> {
         let timed_out = |_| ExternalError::Timeout { url: self.url.to_owned() };
-        timeout(REQUEST_TIMEOUT, what).await.map_err(timed_out)?
+        timeout(REQUEST_TIMEOUT, request).await.map_err(timed_out)?
     }
 
     async fn connect(
@@ -213,7 +203,8 @@ impl ExternalCa<'_> {
                 .map_err(|error| failed(error.to_string()))?;
             Ok((status, body.to_bytes()))
         };
-        // The connection transfers the request's data, and is closed together with it.
+        // hyper transfers data only while `connection` is polled. If it ends first, the response
+        // can still be complete.
         let (status, body) = {
             tokio::pin!(response, connection);
             tokio::select! {
@@ -224,13 +215,13 @@ impl ExternalCa<'_> {
                 }
             }
         };
-        certificate(&body).map_err(|reason| refused(format!("{status}{reason}")))
+        parse_certificate(&body).map_err(|reason| refused(format!("{status}{reason}")))
     }
 }
 
-/// The certificate in a response. The error is the end of a message that starts with the HTTP
-/// status.
-fn certificate(body: &[u8]) -> Result<String, String> {
+/// The certificate in a response. The error starts with punctuation, because the caller appends it
+/// to the HTTP status.
+fn parse_certificate(body: &[u8]) -> Result<String, String> {
     let response: SignResponse =
         serde_json::from_slice(body).map_err(|error| format!(", invalid response: {error}"))?;
     match response.result {
@@ -245,17 +236,17 @@ fn certificate(body: &[u8]) -> Result<String, String> {
 
 /// Parses the URL of an external CA.
 pub fn address(url: &str) -> Result<Uri, ExternalError> {
-    let wrong = |why: String| ExternalError::Url { url: url.to_owned(), why };
-    let uri: Uri = url.parse().map_err(|error| wrong(format!("{error}")))?;
+    let invalid_url = |why: String| ExternalError::Url { url: url.to_owned(), why };
+    let uri: Uri = url.parse().map_err(|error| invalid_url(format!("{error}")))?;
     if uri.scheme_str() != Some("https") || uri.host().is_none_or(str::is_empty) {
-        return Err(wrong("expected https://HOST[:PORT]/PATH".to_owned()));
+        return Err(invalid_url("expected https://HOST[:PORT]/PATH".to_owned()));
     }
     Ok(uri)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::certificate;
+    use super::parse_certificate;
 
     #[test]
     fn responses_are_read() {
@@ -272,7 +263,7 @@ mod tests {
             ),
             ("<html>", Err(invalid)),
         ] {
-            let found = certificate(body.as_bytes());
+            let found = parse_certificate(body.as_bytes());
             assert_eq!(found.as_deref().map_err(String::as_str), expected);
         }
     }

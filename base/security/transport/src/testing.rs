@@ -17,8 +17,9 @@ use types::{ClusterId, NodeId, NodeRole, Timestamp};
 
 use crate::authorize::{CallerIdentity, Origin};
 
-/// Connects the worker with this number. `tasks` serves the connection.
-pub fn connect<S>(number: u8, service: S, tasks: &mut JoinSet<()>) -> Channel
+/// Connects to `service` in memory, as the worker `NodeId::from_number(node_number)` at the address
+/// `10.0.0.<node_number>`. The server runs in `tasks`, and the channel cannot reconnect.
+pub fn connect<S>(node_number: u8, service: S, tasks: &mut JoinSet<()>) -> Channel
 where
     S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>
         + NamedService
@@ -30,7 +31,7 @@ where
 {
     let (client, server) = tokio::io::duplex(64 << 10);
     let service = InterceptedService::new(service, move |mut request: Request<()>| {
-        request.extensions_mut().insert(origin(number));
+        request.extensions_mut().insert(worker_origin(node_number));
         Ok(request)
     });
     tasks.spawn(async move {
@@ -44,9 +45,9 @@ where
     ))
 }
 
-fn origin(number: u8) -> Origin {
+fn worker_origin(node_number: u8) -> Origin {
     let identity = NodeIdentity {
-        node_id: NodeId::from_number(number.into()),
+        node_id: NodeId::from_number(node_number.into()),
         role: NodeRole::Worker,
         cluster_id: ClusterId::from_number(1),
         cert_not_before: Timestamp::default(),
@@ -54,7 +55,7 @@ fn origin(number: u8) -> Origin {
     };
     Origin {
         peer: CallerIdentity::Node(identity),
-        remote_addr: Some(SocketAddr::from(([10, 0, 0, number], 40_000))),
+        remote_addr: Some(SocketAddr::from(([10, 0, 0, node_number], 40_000))),
         forwarded_by: None,
     }
 }

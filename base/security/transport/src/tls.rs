@@ -41,8 +41,8 @@ pub use registry::{CertificateStatus, Registry};
 pub use server::{NamedTls, ServerTls};
 pub use socket::{KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES, USER_TIMEOUT};
 
-/// TLS settings for an identity.
-struct Current {
+/// An identity, and the rustls configurations that present it.
+struct IdentitySettings {
     identity: Identity,
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
@@ -51,7 +51,7 @@ struct Current {
 /// A handle for the node's TLS settings. A replacement is visible to all clones immediately.
 #[derive(Clone)]
 pub struct Tls {
-    current: Arc<ArcSwapOption<Current>>,
+    current: Arc<ArcSwapOption<IdentitySettings>>,
     /// Number of identities set so far.
     generation: Arc<AtomicU64>,
 }
@@ -72,7 +72,7 @@ impl Tls {
         let server = config::server(&identity).map_err(Error::Config)?;
         let client = config::client(identity.key(), identity.chain(), identity.roots())
             .map_err(Error::Config)?;
-        self.current.store(Some(Arc::new(Current { identity, server, client })));
+        self.current.store(Some(Arc::new(IdentitySettings { identity, server, client })));
         self.generation.fetch_add(1, Ordering::Release);
         Ok(())
     }
@@ -92,13 +92,13 @@ impl Tls {
         self.current.load().as_ref().map(|current| current.identity.clone())
     }
 
-    /// Accepts a single server connection. Requests a client certificate, and verifies it if the
-    /// client sends one.
+    /// An acceptor with the current identity, or `None` without one. It requests a client
+    /// certificate, and verifies it if the client sends one.
     pub fn acceptor(&self) -> Option<TlsAcceptor> {
         self.current.load().as_ref().map(|current| TlsAcceptor::from(Arc::clone(&current.server)))
     }
 
-    /// Settings for a single client connection.
+    /// The current client configuration, and the identity that it presents.
     fn client(&self) -> Option<(Arc<ClientConfig>, Identity)> {
         let current = self.current.load();
         current.as_ref().map(|current| (Arc::clone(&current.client), current.identity.clone()))

@@ -59,7 +59,7 @@ pub struct UnixPeer {
 pub type UnixConn = Connection<UnixStream, UnixPeer>;
 
 impl UnixPeer {
-    /// Reads the credentials from the kernel.
+    /// Reads the credentials from the kernel, and checks them against `access`.
     fn of(stream: &UnixStream, access: Access) -> io::Result<Self> {
         let credentials = stream.peer_cred()?;
         let uid = credentials.uid();
@@ -77,19 +77,19 @@ impl UnixPeer {
 /// The socket is only renamed to `path` after its mode is set. The lock on the state directory
 /// ensures that no other daemon is running.
 pub fn bind(path: &Path, gid: Option<u32>) -> io::Result<UnixListener> {
-    let tmp = path.with_added_extension("tmp");
-    match std::fs::remove_file(&tmp) {
+    let temporary_path = path.with_added_extension("tmp");
+    match std::fs::remove_file(&temporary_path) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
         Ok(()) | Err(_) => {}
     }
-    let listener = UnixListener::bind(&tmp)?;
+    let listener = UnixListener::bind(&temporary_path)?;
     let mut mode = Mode::RUSR | Mode::WUSR;
     if let Some(gid) = gid {
-        chown(&tmp, None, Some(Gid::from_raw(gid)))?;
+        chown(&temporary_path, None, Some(Gid::from_raw(gid)))?;
         mode |= Mode::RGRP | Mode::WGRP;
     }
-    chmod(&tmp, mode)?;
-    std::fs::rename(&tmp, path)?;
+    chmod(&temporary_path, mode)?;
+    std::fs::rename(&temporary_path, path)?;
     Ok(listener)
 }
 
@@ -102,13 +102,13 @@ pub fn incoming(
     futures::stream::unfold((listener, shutdown), move |(listener, shutdown)| async move {
         let connection = tokio::select! {
             () = shutdown.cancelled() => return None,
-            connection = next(&listener, access) => connection,
+            connection = accept(&listener, access) => connection,
         };
         Some((Ok(connection), (listener, shutdown)))
     })
 }
 
-async fn next(listener: &UnixListener, access: Access) -> UnixConn {
+async fn accept(listener: &UnixListener, access: Access) -> UnixConn {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => match UnixPeer::of(&stream, access) {

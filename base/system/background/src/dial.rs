@@ -1,4 +1,5 @@
-//! Connects to hosts with several addresses, of which some may never answer (RFC 8305).
+//! Connects to hosts with several addresses, of which some may never answer. Attempts overlap, as
+//! in Happy Eyeballs (RFC 8305).
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -13,22 +14,22 @@ const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(300);
 
 /// Resolves a host, and connects to the first of its addresses that accepts.
 pub async fn dial_host(host: &str, port: u16) -> io::Result<TcpStream> {
-    dial_all(lookup_host((host, port)).await?.collect()).await
+    connect_to_any(lookup_host((host, port)).await?.collect()).await
 }
 
 /// Connects to the first address that accepts.
 pub async fn dial(ips: &[IpAddr], port: u16) -> io::Result<TcpStream> {
-    dial_all(ips.iter().map(|ip| (*ip, port).into()).collect()).await
+    connect_to_any(ips.iter().map(|ip| (*ip, port).into()).collect()).await
 }
 
-async fn dial_all(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let mut next = addresses.into_iter();
+async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let mut untried = addresses.into_iter();
     let mut attempts = FuturesUnordered::new();
-    let mut error = io::Error::other("the host has no address");
+    let mut last_error = io::Error::other("the host has no address");
     loop {
-        match next.next() {
+        match untried.next() {
             Some(address) => attempts.push(TcpStream::connect(address)),
-            None if attempts.is_empty() => return Err(error),
+            None if attempts.is_empty() => return Err(last_error),
             None => {}
         }
         tokio::select! {
@@ -37,9 +38,9 @@ async fn dial_all(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
                     stream.set_nodelay(true)?;
                     return Ok(stream);
                 }
-                Err(failed) => error = failed,
+                Err(error) => last_error = error,
             },
-            () = tokio::time::sleep(NEXT_ADDRESS_DELAY), if next.len() > 0 => {}
+            () = tokio::time::sleep(NEXT_ADDRESS_DELAY), if untried.len() > 0 => {}
         }
     }
 }

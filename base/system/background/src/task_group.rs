@@ -18,6 +18,7 @@ pub struct TaskGroup {
     stop: CancellationToken,
     /// Drops the tasks that did not end in time.
     kill: CancellationToken,
+    /// The reason of the first task that failed.
     failure: watch::Sender<Option<String>>,
 }
 
@@ -47,8 +48,8 @@ impl TaskGroup {
         self.spawn_boxed(name, Box::pin(task));
     }
 
-    /// The task is boxed because the compiler would generate two hundred functions of the runtime
-    /// for each task.
+    /// Takes a boxed task, because otherwise the compiler would instantiate two hundred generic
+    /// functions of tokio for each type of task.
     fn spawn_boxed(&self, name: &'static str, task: BoxFuture<'static, Result<(), String>>) {
         let kill = self.kill.clone();
         let failure = self.failure.clone();
@@ -62,15 +63,16 @@ impl TaskGroup {
                 Some(Err(_)) => format!("{name} panicked"),
             };
             tracing::error!(reason, "background task failed");
-            failure.send_if_modified(|first| {
-                let is_first = first.is_none();
-                first.get_or_insert(reason);
+            failure.send_if_modified(|first_reason| {
+                let is_first = first_reason.is_none();
+                first_reason.get_or_insert(reason);
                 is_first
             });
         });
     }
 
-    /// Like [`Self::spawn`], for a task that does not end before it is dropped.
+    /// Runs a task that should never end, and drops it when the group stops. If it ends earlier,
+    /// the group fails.
     pub fn spawn_endless(
         &self,
         name: &'static str,
@@ -126,8 +128,8 @@ mod tests {
         let group = TaskGroup::default();
         group.spawn("once", async { Ok(()) });
         group.spawn_endless("forever", std::future::pending());
-        let quiet = tokio::time::timeout(HOUR, group.failed()).await;
-        assert!(quiet.is_err(), "{quiet:?}");
+        let no_failure = tokio::time::timeout(HOUR, group.failed()).await;
+        assert!(no_failure.is_err(), "{no_failure:?}");
         group.spawn("broken", async { panic!("on purpose") });
         assert_eq!(group.failed().await, "broken panicked");
         group.spawn("later", async { Err("too late".to_owned()) });

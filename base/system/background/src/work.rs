@@ -1,4 +1,4 @@
-//! Results of tasks that their owner waits for.
+//! Runs blocking work on other threads, and passes the results and panics of tasks to their owner.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -15,12 +15,12 @@ type Work = Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>;
 pub fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> BoxFuture<'static, T> {
-    Box::pin(run(Box::new(move || Box::new(work()))))
+    Box::pin(run_boxed(Box::new(move || Box::new(work()))))
 }
 
-/// The work is boxed because the compiler would generate a hundred functions of the runtime for
-/// each closure.
-async fn run<T: 'static>(work: Work) -> T {
+/// Takes boxed work, because otherwise the compiler would instantiate a hundred generic functions
+/// of tokio for each closure.
+async fn run_boxed<T: 'static>(work: Work) -> T {
     match joined(tokio::task::spawn_blocking(work).await) {
         Some(value) => *value.downcast().expect("the work returns this type"),
         // The runtime only cancels blocking work when it shuts down, and then drops the caller
@@ -29,18 +29,18 @@ async fn run<T: 'static>(work: Work) -> T {
     }
 }
 
-/// Runs `work` on its own thread, and returns its result. For work that waits for other machines:
-/// the threads of [`blocking`] are limited. It starts immediately.
+/// Starts `work` on its own thread immediately, and returns its result. Use it for work that waits
+/// for other machines, which could otherwise exhaust the limited thread pool of [`blocking`].
 pub fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = T> {
-    let (done, result) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     std::thread::spawn(move || {
-        // The owner may have given up.
-        drop(done.send(catch_unwind(AssertUnwindSafe(work))));
+        // Sending fails if the caller has dropped the future, and then the result is not needed.
+        drop(sender.send(catch_unwind(AssertUnwindSafe(work))));
     });
     async {
-        match result.await {
+        match receiver.await {
             Ok(Ok(value)) => value,
             Ok(Err(panic)) => resume_unwind(panic),
             Err(_) => unreachable!("the thread always sends a result"),
@@ -58,8 +58,8 @@ pub fn joined<T>(ended: Result<T, JoinError>) -> Option<T> {
     }
 }
 
-/// Runs a future for an owner that continues after a panic. Returns `None` then; the panic hook has
-/// logged the location. The owner must not use state that the panic can leave inconsistent.
+/// Runs a future, and returns `None` if it panics; the panic hook has logged the location. The
+/// caller must not use state that the panic can leave inconsistent.
 pub async fn caught<T>(work: impl Future<Output = T>) -> Option<T> {
     AssertUnwindSafe(work).catch_unwind().await.ok()
 }

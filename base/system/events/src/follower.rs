@@ -15,11 +15,11 @@ use crate::journal::{Recorded, Shared};
 /// Maximum number of events in a batch.
 const BATCH_MAX: usize = 500;
 
-/// Delay between two batches for each reader, up to a maximum. A single reader receives events at
-/// once; a thousand of them receive larger batches, which cost the sender a fraction of single
-/// events.
-const PACE: Duration = Duration::from_millis(1);
-const PACE_MAX: Duration = Duration::from_secs(1);
+/// The delay between two batches of a reader is `DELAY_PER_READER` times the number of readers, at
+/// most `DELAY_MAX`. A single reader receives events almost at once. A thousand readers receive
+/// larger batches, which are much cheaper to send than single events.
+const DELAY_PER_READER: Duration = Duration::from_millis(1);
+const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Events in order.
 #[derive(Clone, Debug, Default)]
@@ -37,9 +37,9 @@ pub type EventStream = Pin<Box<dyn Stream<Item = Batch> + Send>>;
 #[derive(Debug)]
 pub struct Follower {
     shared: Arc<Shared>,
-    /// Number of events before the next one.
+    /// Number of events that this reader has read or skipped since the journal was created.
     position: u64,
-    count: watch::Receiver<u64>,
+    event_count: watch::Receiver<u64>,
     /// Time of the next batch.
     ready_at: Instant,
 }
@@ -47,7 +47,7 @@ pub struct Follower {
 impl Follower {
     pub(crate) fn new(shared: Arc<Shared>, position: u64) -> Self {
         shared.followers.fetch_add(1, Ordering::Relaxed);
-        Self { count: shared.count.subscribe(), position, ready_at: Instant::now(), shared }
+        Self { event_count: shared.count.subscribe(), position, ready_at: Instant::now(), shared }
     }
 
     /// Returns the next events if there are any.
@@ -62,9 +62,10 @@ impl Follower {
             return None;
         }
         self.position += missed + u64::try_from(events.len()).unwrap_or(u64::MAX);
+        // After a full batch the reader is behind, so its next batch is not delayed.
         if events.len() < BATCH_MAX {
-            let pace = (PACE * self.shared.followers()).min(PACE_MAX);
-            self.ready_at = Instant::now() + pace;
+            let delay = (DELAY_PER_READER * self.shared.followers()).min(DELAY_MAX);
+            self.ready_at = Instant::now() + delay;
         }
         Some(Batch { missed, events })
     }
@@ -84,17 +85,17 @@ impl Follower {
         tokio::time::sleep_until(self.ready_at).await;
         let position = self.position;
         // This cannot fail, because each reader keeps the sender alive.
-        let _ = self.count.wait_for(|count| *count > position).await;
+        let _ = self.event_count.wait_for(|count| *count > position).await;
     }
 
-    /// The events that match a query, until its end.
+    /// The events that match a query. The stream ends when the time `query.until` has passed.
     pub fn matching(
         self,
         query: EventQuery,
         now: Timestamp,
     ) -> impl Stream<Item = Batch> + Send + 'static {
         let end = query.until.map(|until| Instant::now() + until.since(now));
-        let matching = Matching { follower: self, query, end, is_over: false };
+        let matching = FilteredFollower { follower: self, query, end, is_past_end: false };
         futures::stream::unfold(matching, |mut matching| async {
             let batch = matching.next().await?;
             Some((batch, matching))
@@ -108,14 +109,14 @@ impl Drop for Follower {
     }
 }
 
-struct Matching {
+struct FilteredFollower {
     follower: Follower,
     query: EventQuery,
     end: Option<Instant>,
-    is_over: bool,
+    is_past_end: bool,
 }
 
-impl Matching {
+impl FilteredFollower {
     async fn next(&mut self) -> Option<Batch> {
         loop {
             if let Some(mut batch) = self.follower.take() {
@@ -123,11 +124,11 @@ impl Matching {
                 if batch.missed > 0 || !batch.events.is_empty() {
                     return Some(batch);
                 }
-            } else if self.is_over {
+            } else if self.is_past_end {
                 return None;
             } else {
                 let end = self.end;
-                let over = async {
+                let end_reached = async {
                     match end {
                         Some(end) => tokio::time::sleep_until(end).await,
                         None => std::future::pending().await,
@@ -136,8 +137,8 @@ impl Matching {
                 tokio::select! {
                     biased;
                     () = self.follower.changed() => {}
-                    // The last events may still wait for their batch.
-                    () = over => self.is_over = true,
+                    // Events may still wait for their delayed batch, so the loop reads them first.
+                    () = end_reached => self.is_past_end = true,
                 }
             }
         }
@@ -171,6 +172,7 @@ mod tests {
         report(&journal, 0..10);
         assert_eq!(quick.next().await.events.len(), 10);
         report(&journal, 10..20_010);
+        // The journal keeps the newest 5000 of the 20,010 events.
         let batch = slow.next().await;
         assert_eq!((batch.missed, batch.events.len()), (15_010, BATCH_MAX));
         assert_eq!(batch.events[0].id, "15010");
@@ -187,7 +189,7 @@ mod tests {
         assert_eq!(ids(&reader.next().await), ["0"], "the first event is not delayed");
         report(&journal, 1..2);
         assert!(reader.changed().now_or_never().is_none());
-        tokio::time::advance(PACE_MAX).await;
+        tokio::time::advance(DELAY_MAX).await;
         report(&journal, 2..4);
         assert_eq!(ids(&reader.next().await), ["1", "2", "3"]);
     }
@@ -205,16 +207,16 @@ mod tests {
         let batches: Vec<Batch> = past.collect().await;
         assert_eq!(batches.iter().flat_map(ids).collect::<Vec<_>>(), ["2", "3", "4"]);
 
-        // The end is in one second.
+        // `until` is one second away, so the stream also returns new events before it ends.
         let mut present = journal.watch(query, Timestamp::from_secs(3)).unwrap();
         assert_eq!(ids(&present.next().await.unwrap()), ["2", "3", "4"]);
         report(&journal, 4..5);
         assert_eq!(ids(&present.next().await.unwrap()), ["4"]);
         assert!(present.next().await.is_none());
 
-        let mut new = journal.watch(EventQuery::default(), Timestamp(0)).unwrap();
-        assert!(new.next().now_or_never().is_none());
+        let mut only_new = journal.watch(EventQuery::default(), Timestamp(0)).unwrap();
+        assert!(only_new.next().now_or_never().is_none());
         report(&journal, 7..8);
-        assert_eq!(ids(&new.next().await.unwrap()), ["7"]);
+        assert_eq!(ids(&only_new.next().await.unwrap()), ["7"]);
     }
 }

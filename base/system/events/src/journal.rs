@@ -30,8 +30,8 @@ impl Recorded {
         Self { event, encoded }
     }
 
-    /// The message of the gRPC front end. Encoding it once saves most of the cost of a thousand
-    /// readers.
+    /// The event as a gRPC message. Only the first call runs `encode`, so that a thousand readers
+    /// share the cost of encoding.
     pub fn encoded(&self, encode: impl FnOnce(&Event) -> Vec<u8>) -> &[u8] {
         self.encoded.get_or_init(|| encode(&self.event))
     }
@@ -45,7 +45,7 @@ impl Deref for Recorded {
     }
 }
 
-/// The events after this index were already deleted.
+/// Some of the requested events, those after the index `after`, are no longer in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("some events after {after} were already deleted: use a time instead, or a later index")]
 pub struct Deleted {
@@ -70,9 +70,9 @@ pub(crate) struct Shared {
 pub(crate) struct Recent {
     pub(crate) events: VecDeque<Arc<Recorded>>,
     bytes: usize,
-    /// Number of events that are no longer in memory, and the index of the last one.
+    /// Number of events that are no longer in memory.
     pub(crate) dropped: u64,
-    dropped_until: EventIndex,
+    last_dropped: EventIndex,
     last: EventIndex,
 }
 
@@ -84,17 +84,18 @@ impl Default for Journal {
 }
 
 impl Journal {
-    /// Creates the journal of a machine whose daemon starts now.
+    /// Creates the journal of a machine whose daemon starts now. Its indexes begin with the time in
+    /// seconds, so that they are greater than those before a restart.
     #[must_use]
     pub fn starting_at(now: Timestamp) -> Self {
         Self::after(EventIndex { entry: now.0 / 1_000_000_000, number: 0 })
     }
 
-    /// Creates a journal that continues after an event that it does not contain.
+    /// Creates an empty journal. Events up to the index `last` count as no longer in memory.
     #[must_use]
     pub fn after(last: EventIndex) -> Self {
         let recent =
-            Recent { events: VecDeque::new(), bytes: 0, dropped: 0, dropped_until: last, last };
+            Recent { events: VecDeque::new(), bytes: 0, dropped: 0, last_dropped: last, last };
         Self {
             shared: Arc::new(Shared {
                 recent: Mutex::new(recent),
@@ -112,7 +113,7 @@ impl Journal {
         self.shared.notify(recent);
     }
 
-    /// Appends events that have an index. Those that the journal already contains are ignored.
+    /// Appends events that already have an index. Those up to the last known index are ignored.
     pub fn record(&self, events: impl IntoIterator<Item = Event>) {
         let mut recent = self.shared.recent();
         for event in events {
@@ -140,13 +141,13 @@ impl Journal {
         Follower::new(Arc::clone(&self.shared), position)
     }
 
-    /// Follows all events after this one.
+    /// Follows all events with an index greater than `after`.
     ///
     /// # Errors
     /// If some of them are no longer in memory.
     pub fn follow_after(&self, after: EventIndex) -> Result<Follower, Deleted> {
         let recent = self.shared.recent();
-        if after < recent.dropped_until {
+        if after < recent.last_dropped {
             return Err(Deleted { after });
         }
         let earlier = recent.events.partition_point(|event| event.index <= after);
@@ -155,7 +156,7 @@ impl Journal {
         Ok(Follower::new(Arc::clone(&self.shared), position))
     }
 
-    /// The events in memory that match a query, and new ones.
+    /// The events that match a query. Past events are included only if it has `after` or `since`.
     pub fn watch(&self, query: EventQuery, now: Timestamp) -> Result<EventStream, Deleted> {
         let follower = match (query.after, query.since) {
             (Some(after), _) => self.follow_after(after)?,
@@ -174,10 +175,10 @@ impl Shared {
     fn notify(&self, recent: MutexGuard<'_, Recent>) {
         let count = recent.count();
         drop(recent);
-        // The count never falls, although two writers can arrive here in the opposite order.
-        self.count.send_if_modified(|known| {
-            let is_newer = count > *known;
-            *known = count.max(*known);
+        // Two writers can arrive here in reverse order, so only a higher count is published.
+        self.count.send_if_modified(|published| {
+            let is_newer = count > *published;
+            *published = count.max(*published);
             is_newer
         });
     }
@@ -203,7 +204,7 @@ impl Recent {
             };
             self.bytes -= event.bytes();
             self.dropped += 1;
-            self.dropped_until = event.index;
+            self.last_dropped = event.index;
         }
     }
 }

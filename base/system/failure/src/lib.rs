@@ -10,19 +10,19 @@ pub fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        let because = error.to_string();
+        let cause_text = error.to_string();
         // Some libraries repeat the cause in their own text.
-        if !text.ends_with(&because) {
+        if !text.ends_with(&cause_text) {
             text.push_str(": ");
-            text.push_str(&because);
+            text.push_str(&cause_text);
         }
         cause = error.source();
     }
     text
 }
 
-/// Delays between attempts: doubled after each failure up to a maximum, and varied by 50 percent,
-/// so that nodes that lost the same peer do not return at once.
+/// Exponential backoff: the delay doubles after each failure up to a maximum. A jitter of 50
+/// percent keeps nodes that lost the same peer from retrying at the same time.
 #[derive(Clone, Debug)]
 pub struct Backoff {
     min: Duration,
@@ -31,7 +31,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Creates the delays between `min` and `max`, which are means.
+    /// Creates a backoff from `min` to `max`. Both are the delays before jitter is applied.
     #[must_use]
     pub const fn new(min: Duration, max: Duration) -> Self {
         Self { min, max, failures: 0 }
@@ -50,13 +50,13 @@ impl Backoff {
     }
 }
 
-/// Varies a delay by 50 percent.
+/// Adds jitter: scales `mean` from 0.5 for a `random` of 0 to 1.5 for `u32::MAX`.
 #[must_use]
 pub fn jittered(mean: Duration, random: u32) -> Duration {
     mean.mul_f64(0.5 + f64::from(random) / f64::from(u32::MAX))
 }
 
-/// A random number from the operating system. If it has none, delays are not varied.
+/// A random number from the operating system. If that fails, the midpoint, which adds no jitter.
 #[must_use]
 pub fn random() -> u32 {
     getrandom::u32().unwrap_or(u32::MAX / 2)
@@ -67,24 +67,27 @@ mod tests {
     use super::*;
 
     #[derive(Debug)]
-    struct Failed(&'static str, Option<Box<Failed>>);
+    struct Failed {
+        text: &'static str,
+        cause: Option<Box<Failed>>,
+    }
 
     impl std::fmt::Display for Failed {
         fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            f.write_str(self.0)
+            f.write_str(self.text)
         }
     }
 
     impl Error for Failed {
         fn source(&self) -> Option<&(dyn Error + 'static)> {
-            self.1.as_deref().map(|error| error as _)
+            self.cause.as_deref().map(|error| error as _)
         }
     }
 
     #[test]
     fn causes_are_listed_once() {
-        let cause = |text, error| Some(Box::new(Failed(text, error)));
-        let error = Failed("a", cause("b: c", cause("c", cause("d", None))));
+        let cause = |text, cause| Some(Box::new(Failed { text, cause }));
+        let error = Failed { text: "a", cause: cause("b: c", cause("c", cause("d", None))) };
         assert_eq!(chain(&error), "a: b: c: d");
     }
 

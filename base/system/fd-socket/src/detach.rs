@@ -18,11 +18,11 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Marks the process that serves, as opposed to the one that starts it.
+/// The argument that marks the second process, which serves.
 pub const DETACHED: &str = "--detached";
 
-/// Starts this program again with the same arguments and standard input, as a child of a process
-/// that exits immediately.
+/// Starts this program again with the same arguments and standard input, and with [`DETACHED`]. The
+/// caller must then exit, so that the new process is orphaned.
 pub fn start_again(name: &str) -> io::Result<()> {
     Command::new("/proc/self/exe")
         .arg0(name)
@@ -34,28 +34,30 @@ pub fn start_again(name: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Leaves the daemon's session. Returns the socket to it.
+/// Leaves the daemon's session, and sets up this process as a server called `name`. Returns the
+/// connection to the daemon, which was its standard input.
 pub fn detach(name: &str, oom_score_adj: i16) -> io::Result<UnixStream> {
     setsid()?;
-    let first = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
-    // Keep standard input open, so that no later descriptor takes its number.
+    let connection = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
+    // Standard input becomes /dev/null. If it were closed, a later descriptor would take its
+    // number.
     rustix::stdio::dup2_stdin(rustix::stdio::stdout())?;
     rustix::thread::set_name(&CString::new(name)?)?;
-    // Requires a capability; without it the default score applies.
+    // Lowering the score requires `CAP_SYS_RESOURCE`; without it the inherited score stays.
     let _ = std::fs::write("/proc/self/oom_score_adj", oom_score_adj.to_string());
-    // The process holds keys. The daemon's resource limit already disables core dumps.
+    // Protects the keys in memory. A failure is tolerable: the inherited limit disables core dumps.
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
     // The usual soft limit of 1,024 is too low for a server.
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     let _ = setrlimit(Resource::Nofile, limit);
-    let first = UnixStream::from(first);
-    first.set_nonblocking(true)?;
-    Ok(first)
+    let connection = UnixStream::from(connection);
+    connection.set_nonblocking(true)?;
+    Ok(connection)
 }
 
-/// Ignores signals of terminals, which are meant for the daemon. SIGTERM ends this process: systemd
-/// sends it at shutdown, and waits 90 seconds for processes that ignore it.
+/// Ignores the signals that are meant for the daemon, such as those of a terminal. SIGTERM is not
+/// ignored: systemd sends it at shutdown, and would wait 90 seconds for this process.
 pub fn ignore_signals() -> io::Result<()> {
     for kind in [
         SignalKind::hangup(),

@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 /// Length of the digest that identifies a release, in bytes.
 const RELEASE_BYTES: usize = 8;
 
-/// A program that uses [`crate::detach`].
+/// A program whose processes detach themselves from the daemon with [`crate::detach`].
 #[derive(Debug)]
 pub struct DetachedProgram {
     name: &'static str,
@@ -22,7 +22,7 @@ pub struct DetachedProgram {
 }
 
 impl DetachedProgram {
-    /// Copies the program. Blocks for a few milliseconds.
+    /// Copies the program into sealed memory. Blocks for a few milliseconds.
     pub fn load(name: &'static str, path: &Path) -> io::Result<Self> {
         let copy = SealedProgram::copy(name, path)?;
         let mut release = String::new();
@@ -32,7 +32,8 @@ impl DetachedProgram {
         Ok(Self { name, copy, release })
     }
 
-    /// Digest of the program.
+    /// The start of the SHA-256 of the program, in hex. A running process that reports another
+    /// value was started from another release.
     pub fn release(&self) -> &str {
         &self.release
     }

@@ -25,20 +25,20 @@ use rustix::net::{
 /// more.
 pub const DESCRIPTORS_MAX: usize = 8;
 
-/// Sends bytes, and the descriptors with the first of them. Returns the number of bytes sent.
+/// Sends bytes, with the descriptors attached to the first byte. Returns the number of bytes sent.
 pub fn send(socket: impl AsFd, bytes: &[u8], descriptors: &[BorrowedFd<'_>]) -> io::Result<usize> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !descriptors.is_empty() && !control.push(SendAncillaryMessage::ScmRights(descriptors)) {
-        let what = format!("more than {DESCRIPTORS_MAX} descriptors");
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
+        let problem = format!("more than {DESCRIPTORS_MAX} descriptors");
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, problem));
     }
     let bytes = [IoSlice::new(bytes)];
     Ok(sendmsg(socket, &bytes, &mut control, SendFlags::NOSIGNAL)?)
 }
 
 /// Receives bytes, and adds the descriptors that were sent with them to `descriptors`. Returns the
-/// number of bytes; zero at the end.
+/// number of bytes, which is zero after the peer has closed the connection.
 pub fn receive(
     socket: impl AsFd,
     buffer: &mut [u8],
@@ -54,8 +54,8 @@ pub fn receive(
         }
     }
     if message.flags.contains(ReturnFlags::CTRUNC) {
-        let what = "descriptors were lost, perhaps for the limit on open files";
-        return Err(io::Error::other(what));
+        let problem = "descriptors were lost, perhaps for the limit on open files";
+        return Err(io::Error::other(problem));
     }
     Ok(message.bytes)
 }

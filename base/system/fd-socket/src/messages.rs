@@ -31,7 +31,7 @@ pub struct Channel {
     stream: UnixStream,
     received: BytesMut,
     descriptors: VecDeque<OwnedFd>,
-    is_at_end: bool,
+    is_eof: bool,
 }
 
 /// A message and its descriptors.
@@ -51,7 +51,7 @@ impl Channel {
     /// A channel over a connected socket.
     #[must_use]
     pub fn new(stream: UnixStream) -> Self {
-        Self { stream, received: BytesMut::new(), descriptors: VecDeque::new(), is_at_end: false }
+        Self { stream, received: BytesMut::new(), descriptors: VecDeque::new(), is_eof: false }
     }
 
     /// Receives the next message; `None` after the other side has closed the connection. Cancel
@@ -61,7 +61,7 @@ impl Channel {
             if let Some(frame) = self.take_frame()? {
                 return Ok(Some(frame));
             }
-            if self.is_at_end {
+            if self.is_eof {
                 return if self.received.is_empty() {
                     Ok(None)
                 } else {
@@ -87,13 +87,14 @@ impl Channel {
         let frame = encode(message, descriptors.len())?;
         let mut sent = 0;
         while sent < frame.len() {
-            let wanted = if self.received.len() < PENDING_BYTES_MAX && !self.is_at_end {
+            let can_buffer_more = self.received.len() < PENDING_BYTES_MAX && !self.is_eof;
+            let interest = if can_buffer_more {
                 Interest::READABLE | Interest::WRITABLE
             } else {
                 Interest::WRITABLE
             };
-            let ready = self.stream.ready(wanted).await?;
-            if ready.is_readable() && wanted.is_readable() {
+            let ready = self.stream.ready(interest).await?;
+            if ready.is_readable() && interest.is_readable() {
                 self.read_available()?;
             }
             if ready.is_writable() {
@@ -121,15 +122,15 @@ impl Channel {
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
         let count = usize::from(count);
         if length > MESSAGE_BYTES_MAX || count > DESCRIPTORS_MAX {
-            let what = format!("a frame of {length} bytes with {count} descriptors");
-            return Err(io::Error::new(ErrorKind::InvalidData, what));
+            let problem = format!("a frame of {length} bytes with {count} descriptors");
+            return Err(io::Error::new(ErrorKind::InvalidData, problem));
         }
         if self.received.len() < HEADER_BYTES + length {
             return Ok(None);
         }
         if self.descriptors.len() < count {
-            let what = "a frame came without its descriptors";
-            return Err(io::Error::new(ErrorKind::InvalidData, what));
+            let problem = "a frame came without its descriptors";
+            return Err(io::Error::new(ErrorKind::InvalidData, problem));
         }
         self.received.advance(HEADER_BYTES);
         Ok(Some(Frame {
@@ -139,7 +140,7 @@ impl Channel {
         }))
     }
 
-    /// Reads the available data.
+    /// Buffers the data that can be read without blocking, up to `PENDING_BYTES_MAX`.
     fn read_available(&mut self) -> io::Result<()> {
         if self.received.is_empty() {
             // Large messages are rare: free their memory.
@@ -153,7 +154,7 @@ impl Channel {
                 .try_io(Interest::READABLE, || crate::receive(stream, &mut buffer, descriptors));
             match read {
                 Ok(0) => {
-                    self.is_at_end = true;
+                    self.is_eof = true;
                     return Ok(());
                 }
                 Ok(count) => self.received.extend_from_slice(&buffer[..count]),
@@ -165,12 +166,12 @@ impl Channel {
     }
 }
 
-fn encode(message: &impl Message, descriptors: usize) -> io::Result<Vec<u8>> {
+fn encode(message: &impl Message, descriptor_count: usize) -> io::Result<Vec<u8>> {
     let length = message.encoded_len();
-    let fits = length <= MESSAGE_BYTES_MAX && descriptors <= DESCRIPTORS_MAX;
-    let Some(count) = u8::try_from(descriptors).ok().filter(|_| fits) else {
-        let what = format!("a message of {length} bytes with {descriptors} descriptors");
-        return Err(io::Error::new(ErrorKind::InvalidInput, what));
+    let fits = length <= MESSAGE_BYTES_MAX && descriptor_count <= DESCRIPTORS_MAX;
+    let Some(count) = u8::try_from(descriptor_count).ok().filter(|_| fits) else {
+        let problem = format!("a message of {length} bytes with {descriptor_count} descriptors");
+        return Err(io::Error::new(ErrorKind::InvalidInput, problem));
     };
     let mut frame = Vec::with_capacity(HEADER_BYTES + length);
     let length = u32::try_from(length).expect("just found below the limit");
@@ -229,9 +230,9 @@ mod tests {
         let mut copy = std::io::PipeWriter::from(frames[1].descriptors.remove(0));
         copy.write_all(b"!").unwrap();
         drop((copy, writer));
-        let mut requests = String::new();
-        reader.read_to_string(&mut requests).unwrap();
-        assert_eq!(requests, "!");
+        let mut received_text = String::new();
+        reader.read_to_string(&mut received_text).unwrap();
+        assert_eq!(received_text, "!");
         drop(ours);
         assert!(theirs.receive().await.unwrap().is_none());
     }
@@ -240,8 +241,9 @@ mod tests {
     async fn sending_in_both_directions_does_not_deadlock() {
         let (mut ours, mut theirs) = pair();
         let message = text(2 << 20);
-        let (a, b) = tokio::join!(ours.send(&message, &[]), theirs.send(&message, &[]));
-        a.and(b).unwrap();
+        let (our_result, their_result) =
+            tokio::join!(ours.send(&message, &[]), theirs.send(&message, &[]));
+        our_result.and(their_result).unwrap();
         for channel in [&mut ours, &mut theirs] {
             let frame = channel.receive().await.unwrap().unwrap();
             assert_eq!(frame.decode::<Text>().unwrap(), message);
@@ -250,6 +252,8 @@ mod tests {
 
     #[tokio::test]
     async fn invalid_frame_closes_the_connection() {
+        // A length above the limit, a descriptor that is announced but not sent, a truncated
+        // header.
         for bytes in [&[0xff; 5][..], &[0, 0, 0, 0, 1], &[0, 0, 0, 1]] {
             let (mut ours, theirs) = std::os::unix::net::UnixStream::pair().unwrap();
             theirs.set_nonblocking(true).unwrap();

@@ -40,7 +40,7 @@ impl SealedProgram {
     /// Copies the program at `path`. Its processes have `name` as the name of their executable.
     pub fn copy(name: &str, path: &Path) -> io::Result<Self> {
         let mut program = File::open(path)?;
-        let mut copy = File::from(new_memory(name)?);
+        let mut copy = File::from(create_memfd(name)?);
         io::copy(&mut program, &mut copy)?;
         let seals = SealFlags::SEAL | SealFlags::SHRINK | SealFlags::GROW | SealFlags::WRITE;
         fcntl_add_seals(&copy, seals)?;
@@ -55,9 +55,9 @@ impl SealedProgram {
     }
 }
 
-/// Creates an empty executable memfd. Kernels before 6.3 do not know the flag for the execute
-/// permission, which they always grant.
-fn new_memory(name: &str) -> rustix::io::Result<OwnedFd> {
+/// Creates an empty executable memfd. Kernels before 6.3 reject `MFD_EXEC`, but make every memfd
+/// executable, so the call is repeated without it.
+fn create_memfd(name: &str) -> rustix::io::Result<OwnedFd> {
     let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
     match memfd_create(name, flags | MemfdFlags::EXEC) {
         Err(rustix::io::Errno::INVAL) => memfd_create(name, flags),

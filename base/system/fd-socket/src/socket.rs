@@ -23,20 +23,20 @@ pub fn is_not_listening(error: &io::Error) -> bool {
 pub fn bind(socket: &Path) -> io::Result<UnixListener> {
     let (_dir, short) = short_path(socket)?;
     // Created under another name and renamed, so that clients always find a listener.
-    let aside = short.with_extension("new");
-    match std::fs::remove_file(&aside) {
+    let temporary_path = short.with_extension("new");
+    match std::fs::remove_file(&temporary_path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         Ok(()) | Err(_) => {}
     }
-    let listener = UnixListener::bind(&aside)?;
-    std::fs::set_permissions(&aside, std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
-    std::fs::rename(&aside, &short)?;
+    let listener = UnixListener::bind(&temporary_path)?;
+    std::fs::set_permissions(&temporary_path, std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
+    std::fs::rename(&temporary_path, &short)?;
     listener.set_nonblocking(true)?;
     Ok(listener)
 }
 
-/// A path to the same file that is short enough for a socket address (107 bytes). Valid while the
-/// descriptor is open.
+/// A path to the same file through `/proc/self/fd`, which is short enough for a socket address (107
+/// bytes). It is valid while the returned descriptor of the directory is open.
 fn short_path(socket: &Path) -> io::Result<(OwnedFd, PathBuf)> {
     let (Some(dir), Some(name)) = (socket.parent(), socket.file_name()) else {
         return Err(io::Error::from(io::ErrorKind::InvalidInput));

@@ -5,18 +5,18 @@ use std::path::PathBuf;
 
 /// A failed operation on a file or directory.
 #[derive(Debug, thiserror::Error)]
-#[error("failed to {doing} {}", path.display())]
+#[error("failed to {action} {}", path.display())]
 pub struct FileError {
-    doing: &'static str,
+    action: &'static str,
     path: PathBuf,
     source: io::Error,
 }
 
-/// Adds the operation and its path to an error, for `map_err`. `doing` is a verb, such as `create`.
+/// Adds the action and its path to an error, for `map_err`. `action` is a verb, such as `create`.
 pub fn failed_to(
-    doing: &'static str,
+    action: &'static str,
     path: impl Into<PathBuf>,
 ) -> impl FnOnce(io::Error) -> FileError {
     let path = path.into();
-    move |source| FileError { doing, path, source }
+    move |source| FileError { action, path, source }
 }

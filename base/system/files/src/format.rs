@@ -1,4 +1,5 @@
-//! The version of files that contain none, in the file `format` of their directory.
+//! Format versions of directories. Files that have no version field of their own share the version
+//! in the file `format` of their directory.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -7,12 +8,12 @@ use crate::{FileError, failed_to};
 
 const FILE: &str = "format";
 
-/// Records that the files in an existing directory have this version. Without the file, they have
-/// version 1. Call it before reading them, and migrate earlier versions before that.
+/// Checks that the files in the existing directory `dir` are not newer than `version`, and records
+/// that version. A directory without the file `format` has version 1. Migrate older files first,
+/// then call this before reading them.
 ///
-/// # Errors
-/// A newer version has written the files, or their version is damaged. They must then stay as they
-/// are.
+/// A newer daemon has written the files, or `format` is damaged. The caller must then leave the
+/// files unchanged.
 pub fn require_format(dir: &Path, version: u32) -> Result<(), FileError> {
     let path = dir.join(FILE);
     let found = match std::fs::read(&path) {
@@ -30,6 +31,7 @@ pub fn require_format(dir: &Path, version: u32) -> Result<(), FileError> {
         Ok(0) | Err(_) if !found.trim().is_empty() => {
             format!("the file {FILE} is damaged: it must contain a number from 1 to {version}")
         }
+        // The file is missing or empty, or has an older version.
         Ok(_) | Err(_) => {
             let written = crate::replace(&path, format!("{version}\n").as_bytes());
             // Version 1 needs no file, so a daemon also starts on a full disk.
@@ -49,7 +51,7 @@ mod tests {
 
     #[test]
     fn files_of_a_newer_format_are_not_opened() {
-        for (before, expected) in [
+        for (old_content, expected) in [
             (None, Ok("2\n")),
             (Some(""), Ok("2\n")),
             (Some("1\n"), Ok("2\n")),
@@ -60,17 +62,17 @@ mod tests {
         ] {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join(FILE);
-            if let Some(text) = before {
+            if let Some(text) = old_content {
                 std::fs::write(&path, text).unwrap();
             }
             let result = require_format(dir.path(), 2);
-            let after = std::fs::read_to_string(&path).unwrap();
+            let new_content = std::fs::read_to_string(&path).unwrap();
             match expected {
-                Ok(text) => assert_eq!((result.is_ok(), &*after), (true, text)),
-                Err(words) => {
+                Ok(text) => assert_eq!((result.is_ok(), &*new_content), (true, text)),
+                Err(expected_reason) => {
                     let reason = result.unwrap_err().source().unwrap().to_string();
-                    assert!(reason.contains(words), "{reason}");
-                    assert_eq!(Some(&*after), before);
+                    assert!(reason.contains(expected_reason), "{reason}");
+                    assert_eq!(Some(&*new_content), old_content);
                 }
             }
         }

@@ -40,23 +40,23 @@ pub fn create_private_dir(dir: &Path) -> io::Result<()> {
 /// remains.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let temporary = write_temporary(path, content, Durability::Synced)?;
-    or_removed(&temporary, std::fs::rename(&temporary, path))?;
+    remove_on_error(&temporary, std::fs::rename(&temporary, path))?;
     sync_dir(parent(path))
 }
 
-/// Like [`replace`], but does not wait for the disk: for content that a crash of the machine makes
-/// useless.
+/// Like [`replace`], but without `fsync`: for content that is obsolete after a reboot anyway.
 ///
 /// # Errors
 /// The file cannot be written. The old content remains.
 pub fn replace_volatile(path: &Path, content: &[u8]) -> io::Result<()> {
     let temporary = write_temporary(path, content, Durability::Volatile)?;
-    or_removed(&temporary, std::fs::rename(&temporary, path))
+    remove_on_error(&temporary, std::fs::rename(&temporary, path))
 }
 
-/// Like [`replace`], but keeps an existing file.
+/// Like [`replace`], but fails with `AlreadyExists` instead of replacing a file.
 pub fn create(path: &Path, content: &[u8]) -> io::Result<()> {
     let temporary = write_temporary(path, content, Durability::Synced)?;
+    // Unlike a rename, a hard link fails if the target exists.
     let linked = std::fs::hard_link(&temporary, path);
     std::fs::remove_file(&temporary)?;
     linked?;
@@ -95,7 +95,8 @@ fn parent(path: &Path) -> &Path {
     }
 }
 
-/// Like [`replace`], for content that arrives in parts. The old content remains if it is dropped.
+/// Like [`replace`], for content that arrives in parts. If this value is dropped before
+/// [`Self::finish`], the old content remains.
 pub struct Replacement {
     path: PathBuf,
     temporary: PathBuf,
@@ -159,14 +160,14 @@ fn write_temporary(path: &Path, content: &[u8], durability: Durability) -> io::R
         Durability::Synced => file.sync_all(),
         Durability::Volatile => Ok(()),
     });
-    or_removed(&temporary, written)?;
+    remove_on_error(&temporary, written)?;
     Ok(temporary)
 }
 
 /// Removes the temporary file after an error.
-fn or_removed(temporary: &Path, result: io::Result<()>) -> io::Result<()> {
+fn remove_on_error(temporary: &Path, result: io::Result<()>) -> io::Result<()> {
     if result.is_err() {
-        // The first error has the reason.
+        // A failure of the cleanup is ignored, so that the caller receives the original error.
         drop(std::fs::remove_file(temporary));
     }
     result
@@ -183,15 +184,15 @@ mod tests {
     #[test]
     fn directories_are_private_even_if_they_exist() {
         let dir = tempfile::tempdir().unwrap();
-        let open = dir.path().join("open");
-        std::fs::create_dir(&open).unwrap();
-        std::fs::set_permissions(&open, Permissions::from_mode(0o755)).unwrap();
-        let new = open.join("a/b");
+        let public = dir.path().join("open");
+        std::fs::create_dir(&public).unwrap();
+        std::fs::set_permissions(&public, Permissions::from_mode(0o755)).unwrap();
+        let new = public.join("a/b");
         create_private_dir(&new).unwrap();
-        assert_eq!((mode(&new), mode(&open.join("a"))), (0o700, 0o700));
-        assert_eq!(mode(&open), 0o755);
-        create_private_dir(&open).unwrap();
-        assert_eq!(mode(&open), 0o700);
+        assert_eq!((mode(&new), mode(&public.join("a"))), (0o700, 0o700));
+        assert_eq!(mode(&public), 0o755);
+        create_private_dir(&public).unwrap();
+        assert_eq!(mode(&public), 0o700);
     }
 
     #[test]

@@ -17,10 +17,10 @@ use rustix::fs::{
 use rustix::io::Errno;
 use rustix::path::Arg;
 
-/// Directories that are open at the same time.
+/// Maximum number of directories that are open at the same time.
 const DEPTH_MAX: usize = 32;
 
-const DIRECTORY: OFlags =
+const OPEN_DIRECTORY: OFlags =
     OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// Removes a file or a directory with everything in it. Succeeds if there is nothing at `path`.
@@ -36,7 +36,7 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
 /// # Errors
 /// See [`remove_tree`].
 pub fn remove_tree_at(dir: BorrowedFd<'_>, path: impl Arg + Copy) -> io::Result<()> {
-    let top = match openat(dir, path, DIRECTORY, Mode::empty()) {
+    let top = match openat(dir, path, OPEN_DIRECTORY, Mode::empty()) {
         Ok(top) => top,
         Err(Errno::NOENT) => return Ok(()),
         Err(Errno::NOTDIR | Errno::LOOP) => return Ok(unlinkat(dir, path, AtFlags::empty())?),
@@ -78,6 +78,7 @@ impl RemoveOnDrop {
 
 impl Drop for RemoveOnDrop {
     fn drop(&mut self) {
+        // `close` leaves an empty path.
         if !self.0.as_os_str().is_empty() {
             // Callers that need the outcome use `close`.
             let _ = remove_tree(&self.0);
@@ -111,20 +112,22 @@ impl Pass<'_> {
                         continue;
                     }
                     let is_deepest = levels.len() == DEPTH_MAX;
-                    if let Some(child) = self.remove(&levels, name, entry.file_type(), is_deepest) {
+                    if let Some(child) =
+                        self.remove_entry(&levels, name, entry.file_type(), is_deepest)
+                    {
                         levels.push(Level { dir: Dir::new(child)?, name: name.to_owned() });
                     }
                 }
                 Some(Err(errno)) => {
                     let name = level.name.clone();
                     levels.pop();
-                    self.note(&name, Err(errno));
+                    self.record_result(&name, Err(errno));
                 }
                 None => {
                     let Level { name, .. } = levels.pop().expect("the loop has a last level");
                     if let Some(parent) = levels.last() {
                         let removed = unlink(parent.dir.fd()?, &name, AtFlags::REMOVEDIR);
-                        self.note(&name, removed);
+                        self.record_result(&name, removed);
                     }
                 }
             }
@@ -132,8 +135,9 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Removes one entry of the last level. Returns a directory that must be emptied first.
-    fn remove(
+    /// Removes one entry of the last level. If it is a directory above the depth limit, returns it
+    /// opened instead, so that the caller empties it first.
+    fn remove_entry(
         &mut self,
         levels: &[Level],
         name: &CStr,
@@ -146,7 +150,7 @@ impl Pass<'_> {
                 // The file system did not report the type.
                 Err(Errno::ISDIR) => {}
                 removed => {
-                    self.note(name, removed);
+                    self.record_result(name, removed);
                     return None;
                 }
             }
@@ -156,14 +160,14 @@ impl Pass<'_> {
                 Err(Errno::NOTEMPTY | Errno::EXIST) => self.move_to_top(dir, name),
                 removed => removed,
             };
-            self.note(name, removed);
+            self.record_result(name, removed);
             return None;
         }
         let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
-        match openat2(dir, name, DIRECTORY, Mode::empty(), resolve) {
+        match openat2(dir, name, OPEN_DIRECTORY, Mode::empty(), resolve) {
             Ok(child) => Some(child),
             Err(errno) => {
-                self.note(name, Err(errno));
+                self.record_result(name, Err(errno));
                 None
             }
         }
@@ -172,9 +176,10 @@ impl Pass<'_> {
     fn move_to_top(&mut self, dir: BorrowedFd<'_>, name: &CStr) -> Result<(), Errno> {
         loop {
             self.moved += 1;
-            // Another process may be removing the same tree.
-            let to = format!(".moved-{}-{}", std::process::id(), self.moved);
-            match with_flags_cleared(dir, name, || renameat(dir, name, self.top, to.as_str())) {
+            // The PID keeps the name unique if another process is removing the same tree.
+            let target = format!(".moved-{}-{}", std::process::id(), self.moved);
+            match with_flags_cleared(dir, name, || renameat(dir, name, self.top, target.as_str())) {
+                // The name is in use, so the loop tries the next number.
                 Err(Errno::EXIST | Errno::NOTEMPTY | Errno::NOTDIR) => {}
                 moved => return moved,
             }
@@ -182,11 +187,11 @@ impl Pass<'_> {
     }
 
     /// Records the result of a removal: progress, or the first failure.
-    fn note(&mut self, name: &CStr, removed: Result<(), Errno>) {
+    fn record_result(&mut self, name: &CStr, removed: Result<(), Errno>) {
         match removed {
             Ok(()) => self.has_progress = true,
             Err(Errno::NOENT) => {}
-            // Either an entry below failed and is noted, or the next pass removes it.
+            // Either the failure of an entry inside is recorded, or the next pass removes the rest.
             Err(Errno::NOTEMPTY | Errno::EXIST) => {}
             Err(errno) => {
                 let reason = match errno {
@@ -218,24 +223,24 @@ fn with_flags_cleared(
     }
     clear_flags(dir);
     // Other kinds of files have no flags, and opening a device may have effects.
-    let is_plain = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|stat| {
+    let can_have_flags = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|stat| {
         let kind = FileType::from_raw_mode(stat.st_mode);
         matches!(kind, FileType::RegularFile | FileType::Directory)
     });
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    if is_plain && let Ok(file) = openat(dir, name, flags, Mode::empty()) {
+    if can_have_flags && let Ok(file) = openat(dir, name, flags, Mode::empty()) {
         clear_flags(file.as_fd());
     }
     change()
 }
 
-/// Best effort: the repeated change reports what is still in the way.
+/// Clears "immutable" and "append-only". Errors are ignored: the retried change then fails itself.
 fn clear_flags(file: BorrowedFd<'_>) {
-    let locks = IFlags::IMMUTABLE | IFlags::APPEND;
+    let protections = IFlags::IMMUTABLE | IFlags::APPEND;
     if let Ok(flags) = ioctl_getflags(file)
-        && flags.intersects(locks)
+        && flags.intersects(protections)
     {
-        let _ = ioctl_setflags(file, flags - locks);
+        let _ = ioctl_setflags(file, flags - protections);
     }
 }
 

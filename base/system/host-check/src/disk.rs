@@ -6,13 +6,13 @@ use rustix::fs::StatVfs;
 use types::host_check::Finding;
 
 /// A file system is nearly full if less than a twentieth of it, and less than 1 GiB, is free.
-const FREE_SHARE: u64 = 20;
-const FREE_BYTES_MAX: u64 = 1 << 30;
+const THRESHOLD_DIVISOR: u64 = 20;
+const THRESHOLD_BYTES_MAX: u64 = 1 << 30;
 /// Upper limit of the threshold for free inodes.
-const FREE_FILES_MAX: u64 = 10_000;
+const THRESHOLD_INODES_MAX: u64 = 10_000;
 
-/// The resource of which a nearly full file system has too little for new tasks. `None` also if its
-/// state is unknown.
+/// Describes the space or inodes that are left, if the file system of `dir` has too few for new
+/// tasks. `None` if it has enough, or cannot be queried.
 #[must_use]
 pub fn shortage(dir: &Path) -> Option<String> {
     shortage_of(&rustix::fs::statvfs(dir).ok()?)
@@ -20,12 +20,12 @@ pub fn shortage(dir: &Path) -> Option<String> {
 
 fn shortage_of(stat: &StatVfs) -> Option<String> {
     let free = stat.f_bavail * stat.f_frsize;
-    let all = stat.f_blocks * stat.f_frsize;
-    if free < (all / FREE_SHARE).min(FREE_BYTES_MAX) {
-        return Some(format!("{} MiB of {} MiB left", free >> 20, all >> 20));
+    let total = stat.f_blocks * stat.f_frsize;
+    if free < (total / THRESHOLD_DIVISOR).min(THRESHOLD_BYTES_MAX) {
+        return Some(format!("{} MiB of {} MiB left", free >> 20, total >> 20));
     }
-    // Some file systems have no fixed number of inodes and report none.
-    if stat.f_ffree < (stat.f_files / FREE_SHARE).min(FREE_FILES_MAX) {
+    // A file system without a fixed number of inodes reports 0, so its threshold is 0 too.
+    if stat.f_ffree < (stat.f_files / THRESHOLD_DIVISOR).min(THRESHOLD_INODES_MAX) {
         return Some(format!("{} of {} inodes left", stat.f_ffree, stat.f_files));
     }
     None
@@ -51,13 +51,13 @@ mod tests {
     #[test]
     fn threshold_is_relative_with_upper_limit() {
         const BLOCK: u64 = 4096;
-        let stat = |all_mib: u64, free_mib: u64, files: u64, free_files: u64| {
+        let stat = |total_mib: u64, free_mib: u64, inodes: u64, free_inodes: u64| {
             let mut stat = rustix::fs::statvfs("/").unwrap();
             stat.f_frsize = BLOCK;
-            stat.f_blocks = (all_mib << 20) / BLOCK;
+            stat.f_blocks = (total_mib << 20) / BLOCK;
             stat.f_bavail = (free_mib << 20) / BLOCK;
-            stat.f_files = files;
-            stat.f_ffree = free_files;
+            stat.f_files = inodes;
+            stat.f_ffree = free_inodes;
             stat
         };
         for (stat, expected) in [

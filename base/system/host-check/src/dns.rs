@@ -12,7 +12,7 @@ const SERVERS_MAX: usize = 3;
 
 /// Query for the name servers of the root zone. Every server answers it.
 const QUERY: [u8; 17] = [
-    0x5a, 0x5a, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, // header: recursive, one question
+    0x5a, 0x5a, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, // header: ID, recursion desired, one question
     0, 0, 2, 0, 1, // the root, NS, IN
 ];
 
@@ -41,12 +41,12 @@ fn servers(resolv_conf: &str) -> Vec<IpAddr> {
 }
 
 fn responds(server: SocketAddr) -> bool {
-    let any: IpAddr = match server {
+    let unspecified: IpAddr = match server {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
     let query = || -> std::io::Result<bool> {
-        let socket = UdpSocket::bind((any, 0))?;
+        let socket = UdpSocket::bind((unspecified, 0))?;
         socket.connect(server)?;
         socket.set_read_timeout(Some(TIMEOUT))?;
         socket.send(&QUERY)?;
@@ -58,6 +58,7 @@ fn responds(server: SocketAddr) -> bool {
                 received => break received?,
             }
         };
+        // Any response counts if it starts with the ID of the query.
         Ok(length > 2 && answer[..2] == QUERY[..2])
     };
     query().unwrap_or(false)

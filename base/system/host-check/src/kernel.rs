@@ -5,9 +5,10 @@ use std::path::Path;
 use types::host_check::Finding;
 
 /// Name of the profile that installation loads for containers.
-const PROFILE: &str = "swarmd-container";
+const APPARMOR_PROFILE: &str = "swarmd-container";
 
-/// A module, a function that only exists with it, and the consequence if it is missing.
+/// The required modules: the name, a kernel symbol that proves that the module is built in or
+/// loaded, and the consequence if it is missing.
 const MODULES: [(&str, &str, &str); 5] = [
     ("overlay", "ovl_fill_super", "containers cannot start"),
     ("nf_tables", "nf_tables_newtable", "services have no load balancing and no published ports"),
@@ -22,13 +23,14 @@ const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 pub(crate) fn check() -> Vec<Finding> {
     let release = rustix::system::uname();
     let release = release.release().to_string_lossy();
-    let mut findings: Vec<Finding> = version(&release).into_iter().collect();
+    let mut findings: Vec<Finding> = check_version(&release).into_iter().collect();
     let modules = Modules::read(&release);
     for (module, function, consequence) in MODULES {
         if modules.has(module, function) {
             continue;
         }
-        // A container does not see the modules that the host would load on demand.
+        // A node in a container cannot see the modules that its host would load on demand, so the
+        // module may still be available, and this is only a warning.
         findings.push(if this_process::is_in_user_namespace() {
             Finding::warning(
                 "kernel",
@@ -43,7 +45,7 @@ pub(crate) fn check() -> Vec<Finding> {
             )
         });
     }
-    findings.extend(cgroups(&read("/proc/cgroups"), &controllers_v2()));
+    findings.extend(check_cgroups(&read("/proc/cgroups"), &controllers_v2()));
     if !read("/proc/self/status").contains("\nSeccomp:") {
         findings.push(Finding::warning(
             "kernel",
@@ -51,7 +53,7 @@ pub(crate) fn check() -> Vec<Finding> {
             "install a kernel with CONFIG_SECCOMP_FILTER",
         ));
     }
-    findings.extend(apparmor(
+    findings.extend(check_apparmor(
         &read("/sys/module/apparmor/parameters/enabled"),
         &read("/sys/kernel/security/apparmor/profiles"),
     ));
@@ -62,14 +64,14 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// Whether a kernel release is known to be older than a version.
+/// Whether a kernel release is older than `(major, minor)`. False if it cannot be parsed.
 pub(crate) fn is_older(release: &str, version: (u32, u32)) -> bool {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit());
     let mut next = || numbers.next()?.parse::<u32>().ok();
     next().zip(next()).is_some_and(|found| found < version)
 }
 
-fn version(release: &str) -> Option<Finding> {
+fn check_version(release: &str) -> Option<Finding> {
     let remedy = "install a newer kernel; Debian 12 and Ubuntu 24.04 have one";
     is_older(release, (5, 10)).then(|| {
         let problem = format!("Linux {release} is too old: containers need Linux 5.10");
@@ -113,10 +115,11 @@ fn controllers_v2() -> String {
 }
 
 /// `v1` is the content of `/proc/cgroups`, and `v2` the controllers of the unified hierarchy.
-fn cgroups(v1: &str, v2: &str) -> Vec<Finding> {
+fn check_cgroups(v1: &str, v2: &str) -> Vec<Finding> {
     let is_enabled = |name: &str| {
         let in_v1 = v1.lines().any(|line| {
             let words: Vec<&str> = line.split_whitespace().collect();
+            // The columns are name, hierarchy, number of cgroups, and enabled.
             matches!(words[..], [known, _, _, "1"] if known == name)
         });
         in_v1 || v2.split_whitespace().any(|known| known == name)
@@ -135,15 +138,15 @@ fn cgroups(v1: &str, v2: &str) -> Vec<Finding> {
     missing.map(finding).collect()
 }
 
-fn apparmor(enabled: &str, profiles: &str) -> Option<Finding> {
+fn check_apparmor(enabled: &str, profiles: &str) -> Option<Finding> {
     let mut names = profiles.lines().filter_map(|line| line.split(' ').next());
-    // Without permission the list is empty.
-    let is_missing = !profiles.is_empty() && !names.any(|name| name == PROFILE);
+    // Without permission to read the profiles, the list is empty and proves nothing.
+    let is_missing = !profiles.is_empty() && !names.any(|name| name == APPARMOR_PROFILE);
     (enabled.trim() == "Y" && is_missing).then(|| {
         Finding::warning(
             "apparmor",
             "the AppArmor profile of containers is not loaded: they run without one",
-            format!("run `apparmor_parser -r /etc/apparmor.d/{PROFILE}`"),
+            format!("run `apparmor_parser -r /etc/apparmor.d/{APPARMOR_PROFILE}`"),
         )
     })
 }
@@ -161,7 +164,7 @@ mod tests {
             ("6.1.0-50-cloud-amd64", None),
             ("unknown", None),
         ] {
-            let found = version(release).map(|finding| finding.is_error);
+            let found = check_version(release).map(|finding| finding.is_error);
             assert_eq!(found, expected, "{release}");
         }
     }
@@ -169,10 +172,10 @@ mod tests {
     #[test]
     fn disabled_controllers_are_reported() {
         let v1 = "#subsys_name\thierarchy\tnum_cgroups\tenabled\ncpu\t1\t9\t1\nmemory\t0\t9\t0\n";
-        let found: Vec<_> = cgroups(v1, "pids io").into_iter().collect();
+        let found: Vec<_> = check_cgroups(v1, "pids io").into_iter().collect();
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].remedy.contains("cgroup_enable=memory"));
-        assert!(cgroups("", "cpuset cpu io memory pids").is_empty());
+        assert!(check_cgroups("", "cpuset cpu io memory pids").is_empty());
     }
 
     #[test]
@@ -184,7 +187,7 @@ mod tests {
             ("N\n", "/usr/bin/man (enforce)\n", false),
             ("Y\n", "", false),
         ] {
-            assert_eq!(apparmor(enabled, profiles).is_some(), expected, "{profiles}");
+            assert_eq!(check_apparmor(enabled, profiles).is_some(), expected, "{profiles}");
         }
     }
 

@@ -15,7 +15,7 @@ use types::host_check::Finding;
 const CLOCK_MIN_SECS: u64 = 1_767_225_600;
 
 /// Exists while `deploy/install.sh` replaces files.
-const INCOMPLETE: &str = "/usr/local/lib/swarmd/incomplete";
+const INCOMPLETE_MARKER: &str = "/usr/local/lib/swarmd/incomplete";
 
 /// Checks the machine. `state_dir` is the state directory of the daemon. Blocks for up to some
 /// seconds if no DNS server responds.
@@ -24,20 +24,20 @@ pub fn check(state_dir: &Path, now: Timestamp) -> Vec<Finding> {
     let mut findings = kernel::check();
     findings.extend(user_namespace::check());
     findings.extend(disk::check(state_dir));
-    findings.extend(clock(now));
-    findings.extend(hostname(&rustix::system::uname().nodename().to_string_lossy()));
+    findings.extend(check_clock(now));
+    findings.extend(check_hostname(&rustix::system::uname().nodename().to_string_lossy()));
     findings.extend(dns::check());
-    findings.extend(installation(Path::new(INCOMPLETE)));
+    findings.extend(check_installation(Path::new(INCOMPLETE_MARKER)));
     findings
 }
 
-/// Checks that the ports of a node are free. Only useful while no daemon has used them.
+/// Checks that the ports of a node are free. A running daemon would count as another program.
 #[must_use]
 pub fn check_ports() -> Vec<Finding> {
     ports::check()
 }
 
-fn clock(now: Timestamp) -> Option<Finding> {
+fn check_clock(now: Timestamp) -> Option<Finding> {
     let is_wrong = now < Timestamp::from_secs(CLOCK_MIN_SECS);
     is_wrong.then(|| {
         Finding::error(
@@ -48,8 +48,8 @@ fn clock(now: Timestamp) -> Option<Finding> {
     })
 }
 
-fn installation(incomplete: &Path) -> Option<Finding> {
-    incomplete.exists().then(|| {
+fn check_installation(marker: &Path) -> Option<Finding> {
+    marker.exists().then(|| {
         Finding::error(
             "installation",
             "an installation or upgrade was interrupted: programs can have different versions",
@@ -58,7 +58,7 @@ fn installation(incomplete: &Path) -> Option<Finding> {
     })
 }
 
-fn hostname(name: &str) -> Option<Finding> {
+fn check_hostname(name: &str) -> Option<Finding> {
     let is_default = matches!(name, "" | "(none)" | "localhost" | "localhost.localdomain");
     is_default.then(|| {
         Finding::warning(
@@ -75,18 +75,18 @@ mod tests {
 
     #[test]
     fn unset_clocks_and_hostnames_are_reported() {
-        assert!(clock(Timestamp::from_secs(1_700_000_000)).is_some());
-        assert!(clock(Timestamp::from_secs(1_800_000_000)).is_none());
-        assert!(hostname("localhost").is_some());
-        assert!(hostname("node-1").is_none());
+        assert!(check_clock(Timestamp::from_secs(1_700_000_000)).is_some());
+        assert!(check_clock(Timestamp::from_secs(1_800_000_000)).is_none());
+        assert!(check_hostname("localhost").is_some());
+        assert!(check_hostname("node-1").is_none());
     }
 
     #[test]
     fn interrupted_installation_is_reported() {
         let dir = tempfile::tempdir().unwrap();
-        let incomplete = dir.path().join("incomplete");
-        assert!(installation(&incomplete).is_none());
-        std::fs::write(&incomplete, "").unwrap();
-        assert!(installation(&incomplete).is_some());
+        let marker = dir.path().join("incomplete");
+        assert!(check_installation(&marker).is_none());
+        std::fs::write(&marker, "").unwrap();
+        assert!(check_installation(&marker).is_some());
     }
 }

@@ -1,4 +1,4 @@
-//! Ports of a node that other programs use.
+//! Checks whether other programs occupy the ports that a node needs.
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
@@ -11,8 +11,7 @@ use types::network::{
 pub(crate) fn check() -> Vec<Finding> {
     let tcp = [MANAGER_PORT_DEFAULT, IMAGE_PORT].map(|port| (port, "tcp"));
     let udp = [GOSSIP_PORT, DATA_PATH_PORT_DEFAULT, ENCRYPTED_PORT].map(|port| (port, "udp"));
-    let in_use = |(port, protocol): &(u16, &str)| is_in_use(*port, protocol);
-    let in_use = tcp.into_iter().chain(udp).filter(in_use);
+    let in_use = tcp.into_iter().chain(udp).filter(|(port, protocol)| is_in_use(*port, protocol));
     in_use.map(|(port, protocol)| finding(port, protocol)).collect()
 }
 
@@ -25,11 +24,11 @@ fn is_in_use(port: u16, protocol: &str) -> bool {
 }
 
 fn finding(port: u16, protocol: &str) -> Finding {
-    let options = if protocol == "tcp" { "-ltnp" } else { "-lunp" };
+    let ss_options = if protocol == "tcp" { "-ltnp" } else { "-lunp" };
     Finding::error(
         "ports",
         format!("{port}/{protocol} is already in use by another program, but a node needs it"),
-        format!("find the program with `ss {options} 'sport = :{port}'` and stop it"),
+        format!("find the program with `ss {ss_options} 'sport = :{port}'` and stop it"),
     )
 }
 

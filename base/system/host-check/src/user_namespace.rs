@@ -3,16 +3,16 @@
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
 use types::host_check::Finding;
 
-const CHECK: &str = "user-namespace";
+const CHECK_NAME: &str = "user-namespace";
 
 pub(crate) fn check() -> Vec<Finding> {
-    let Some(last) = this_process::last_id() else {
+    let Some(last_id) = this_process::last_id() else {
         return Vec::new();
     };
     let mut findings = vec![Finding::warning(
-        CHECK,
+        CHECK_NAME,
         format!(
-            "this node runs in a user namespace: containers cannot use IDs above {last}, devices that \
+            "this node runs in a user namespace: containers cannot use IDs above {last_id}, devices that \
              the node lacks, NFS or disks as volumes, storage quotas, or higher limits than the node"
         ),
         "use a virtual machine for containers that need these",
@@ -20,7 +20,7 @@ pub(crate) fn check() -> Vec<Finding> {
     let kernel = rustix::system::uname();
     if crate::kernel::is_older(&kernel.release().to_string_lossy(), (5, 12)) {
         findings.push(Finding::error(
-            CHECK,
+            CHECK_NAME,
             "containers cannot start: in a user namespace, they need Linux 5.12",
             "install a newer kernel on the host",
         ));
@@ -28,7 +28,7 @@ pub(crate) fn check() -> Vec<Finding> {
     let is_root = rustix::process::geteuid().is_root();
     if is_root && mount_proc().is_err() {
         findings.push(Finding::error(
-            CHECK,
+            CHECK_NAME,
             "containers cannot start: this node may not mount a procfs",
             "enable nesting: `pct set ID --features nesting=1` in Proxmox, or `lxc.include = \
              /usr/share/lxc/config/nesting.conf` in LXC",
@@ -36,7 +36,7 @@ pub(crate) fn check() -> Vec<Finding> {
     }
     if is_root && std::fs::File::open("/dev/net/tun").is_err() {
         findings.push(Finding::warning(
-            CHECK,
+            CHECK_NAME,
             "/dev/net/tun is not available: tasks on encrypted networks cannot start on this node",
             "pass the device to this container, with `pct set ID --dev0 /dev/net/tun` in Proxmox",
         ));

@@ -10,8 +10,8 @@ pub use user_namespace::{is_in_user_namespace, last_id};
 
 static VERSION: OnceLock<&str> = OnceLock::new();
 
-/// Sets the result of [`version`]. Only `main` knows the commit: a library that contained it would
-/// be compiled again after each one.
+/// Sets the result of [`version`]. `main` passes it in, because a library that contained the commit
+/// hash would be recompiled after every commit, with all its dependents.
 pub fn set_version(version: &'static str) {
     VERSION.get_or_init(|| version);
 }

@@ -11,14 +11,15 @@ pub fn is_in_user_namespace() -> bool {
     last_id().is_some()
 }
 
-/// The highest ID of the user namespace; `None` in that of the host. The first call reads `/proc`,
-/// so it must precede a change of the root directory.
+/// The highest group ID that the user namespace maps; `None` in the namespace of the host. The
+/// first call reads `/proc`, so it must precede a change of the root directory.
 pub fn last_id() -> Option<u32> {
     static LAST: OnceLock<Option<u32>> = OnceLock::new();
     *LAST.get_or_init(|| last_id_of(&std::fs::read_to_string("/proc/self/gid_map").ok()?))
 }
 
-/// Each line of a map has the first ID inside, the first one outside, and their number.
+/// Each line of an ID map has the first ID inside the namespace, the first ID outside, and the
+/// length of the range. The namespace of the host maps all `u32::MAX` IDs, which gives `None`.
 fn last_id_of(map: &str) -> Option<u32> {
     let last_of_range = |line: &str| {
         let mut numbers = line.split_ascii_whitespace().map(str::parse::<u32>);

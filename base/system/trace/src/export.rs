@@ -28,13 +28,13 @@ static DESTINATION: OnceLock<(SdkTracerProvider, Tracer)> = OnceLock::new();
 /// An environment variable of OpenTelemetry is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The address of the collector.
+    /// The address of the collector is not that of OTLP over plaintext gRPC.
     #[error(
         "{name} is {value:?}: it must be http://HOST:PORT, the address at which a collector accepts \
          OTLP over gRPC (port 4317 by default; port 4318 is for OTLP over HTTP)"
     )]
     Endpoint { name: &'static str, value: String },
-    /// The protocol of the collector.
+    /// The protocol is not gRPC.
     #[error("{name} is {value:?}: only grpc is supported, which collectors accept at port 4317")]
     Protocol { name: &'static str, value: String },
     #[error("failed to configure OpenTelemetry: {0}")]
@@ -80,14 +80,15 @@ pub fn start(service: &'static str) -> Result<(), Error> {
 /// A variable with its value.
 type Variable = (&'static str, String);
 
-/// Checks that a collector at this address accepts spans over gRPC.
+/// Checks that the settings describe OTLP over plaintext gRPC, without contacting the collector.
+/// Port 4318 is the default for HTTP, so it is accepted only if the protocol is explicitly `grpc`.
 pub(crate) fn check(endpoint: Variable, protocol: Option<Variable>) -> Result<(), Error> {
     let (name, value) = endpoint;
     let address = value.strip_prefix("http://").map(|rest| rest.split('/').next());
-    let is_for_http = address.flatten().is_some_and(|address| address.ends_with(":4318"));
+    let has_http_port = address.flatten().is_some_and(|address| address.ends_with(":4318"));
     match protocol {
         Some((name, value)) if value != "grpc" => Err(Error::Protocol { name, value }),
-        None if is_for_http => Err(Error::Endpoint { name, value }),
+        None if has_http_port => Err(Error::Endpoint { name, value }),
         _ if address.is_none() => Err(Error::Endpoint { name, value }),
         _ => Ok(()),
     }
@@ -117,7 +118,7 @@ fn first_set(names: [&'static str; 2]) -> Option<Variable> {
     names.into_iter().find_map(|name| variable(name).map(|value| (name, value)))
 }
 
-/// The description of this process.
+/// The OpenTelemetry resource, with defaults for the service and host names that are not set.
 fn resource(service: &'static str) -> Resource {
     let detected = Resource::builder().build();
     let has_name = variable("OTEL_SERVICE_NAME").is_some()

@@ -1,12 +1,12 @@
 //! OpenTelemetry traces: spans from the request of a user to the start of its containers.
 //!
-//! Like the log, the spans of a process have one destination, so that components need no handle.
-//! While [`start`] has not set one, nothing is recorded. Spans never contain names, arguments,
+//! Like log messages, all spans of a process go to one global destination, so that components need
+//! no handle. Nothing is recorded until [`start`] has set it. Spans never contain names, arguments,
 //! environment variables or errors, because these can contain secrets: their attributes are IDs and
 //! numbers.
 //!
-//! The libraries of OpenTelemetry implement its variables, and a queue that neither blocks nor
-//! grows. Only gRPC is supported, which shares `tonic` and `prost` with our services; HTTP would
+//! OpenTelemetry's libraries read the `OTEL_*` variables, and provide a bounded queue that never
+//! blocks. Only gRPC is supported, which shares `tonic` and `prost` with our services; HTTP would
 //! need another client. `tracing-opentelemetry` is not used because it exports log messages, which
 //! can contain names, and cannot follow a request into the leader loops.
 
@@ -52,7 +52,7 @@ impl Span {
         Self::begin(SpanKind::Server, &parent, |tracer| tracer.span_builder(name()))
     }
 
-    /// A part of the work within which this is called. Empty outside of a trace.
+    /// A child of the current span. Empty outside of a trace.
     pub fn child(name: &'static str) -> Self {
         match current() {
             None => Self::default(),
@@ -62,7 +62,8 @@ impl Span {
         }
     }
 
-    /// Work since `started_at` that a span of another process has caused. Empty without one.
+    /// A span that began at `started_at`, as a child of a span in another process. Empty if
+    /// `parent` is `None`.
     pub fn caused_by(
         parent: Option<TraceContext>,
         name: &'static str,
@@ -106,12 +107,12 @@ impl Span {
         self
     }
 
-    /// The position of this span, for work that it causes in other processes.
+    /// The trace ID and span ID, which other processes pass to [`Self::caused_by`].
     pub fn position(&self) -> Option<TraceContext> {
         position(self.0.as_ref()?)
     }
 
-    /// Carries out work as a part of this span.
+    /// Runs `work` with this span as the current one, and leaves the span open.
     pub async fn within<T>(&self, work: impl Future<Output = T>) -> T {
         // Pinning stores the future once, although two branches use it.
         let work = pin!(work);
@@ -121,7 +122,7 @@ impl Span {
         }
     }
 
-    /// Carries out all work of this span.
+    /// Runs `work` with this span as the current one, and then ends it with the result as status.
     pub async fn run<T, E>(self, work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         // Large futures would otherwise be stored several times.
         let result = self.within(Box::pin(work)).await;
@@ -140,20 +141,20 @@ impl Span {
     }
 }
 
-/// The position of the span within which this is called. `None` outside of a recorded trace.
+/// The trace ID and span ID of the current span. `None` outside of a recorded trace.
 #[must_use]
 pub fn current() -> Option<TraceContext> {
     is_enabled().then(|| Context::map_current(position)).flatten()
 }
 
-/// Makes work that is spawned a part of the span within which this is called.
+/// Wraps a future that will be spawned, so that it runs within the span that is current now.
 pub fn inherit<T>(work: impl Future<Output = T>) -> impl Future<Output = T> {
     let span = Span(is_enabled().then(Context::current));
     async move { span.within(work).await }
 }
 
-/// The [`HEADER`] for requests of the span within which this is called. It also says if the trace
-/// is not recorded.
+/// The value of [`HEADER`] for requests that the current span sends. A trace that is not sampled
+/// has one too, whose flags keep the server from recording it.
 #[must_use]
 pub fn header() -> Option<String> {
     if !is_enabled() {
@@ -173,7 +174,7 @@ fn position(context: &Context) -> Option<TraceContext> {
     })
 }
 
-/// Gives the library the only header that it may use.
+/// The value of [`HEADER`], as the only header that the propagator can extract.
 struct Header<'a>(&'a str);
 
 impl Extractor for Header<'_> {

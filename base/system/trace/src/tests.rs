@@ -1,4 +1,4 @@
-//! Traces through several processes, which are one process here.
+//! Traces that cross processes. One process plays all parts here.
 
 use std::sync::Arc;
 
@@ -56,7 +56,8 @@ async fn traces_continue_in_other_processes() {
         current().ok_or(())
     };
     let position = response.run(work).await.unwrap();
-    Span::caused_by(Some(position), "consequence", Timestamp::from_secs(1)).end(true);
+    let is_successful = true;
+    Span::caused_by(Some(position), "consequence", Timestamp::from_secs(1)).end(is_successful);
 
     let spans = std::mem::take(&mut *recorded.0.lock());
     let find = |name: &str| spans.iter().find(|span| span.name == name).unwrap();
@@ -68,10 +69,11 @@ async fn traces_continue_in_other_processes() {
         assert_eq!(span.parent_span_id, parent.span_context.span_id(), "{name}");
         let traces = [span, parent].map(|span| span.span_context.trace_id());
         assert_eq!(traces[0], traces[1], "{name}");
+        // Only the work of "part" has failed, so only that span has a status.
         assert_eq!(span.status != Status::Unset, name == "part", "{name}");
     }
 
-    // A trace that the client does not record.
+    // The flags at the end of the header change from 01 (sampled) to 00, so nothing is recorded.
     let unrecorded = format!("{}00", sent.strip_suffix("01").unwrap());
     let response = Span::response(|| "unrecorded".to_owned(), Some(&unrecorded));
     let passed_on = response.run(async { Ok::<_, ()>((header().unwrap(), current())) });
@@ -80,7 +82,7 @@ async fn traces_continue_in_other_processes() {
     assert_eq!(current, None);
     assert!(recorded.0.lock().is_empty());
 
-    // Invalid headers begin a trace.
+    // An invalid header is ignored, so the response begins a new trace.
     for invalid in ["", "00", &sent[..20], &sent.to_uppercase(), &sent.repeat(2)] {
         let position = Span::response(String::new, Some(invalid)).position();
         assert_ne!(position.unwrap().trace_id, trace_id(&sent), "{invalid}");

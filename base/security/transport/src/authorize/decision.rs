@@ -14,12 +14,7 @@ use crate::tls::CertificateStatus;
 pub enum Denial {
     /// No rule allows this caller.
     #[error("{caller} may not call {operation}")]
-    NotAllowed {
-        /// Name of the operation.
-        operation: String,
-        /// Kind of the caller.
-        caller: Caller,
-    },
+    NotAllowed { operation: String, caller: Caller },
     /// The user may not use the local socket.
     #[error(
         "user {uid} (process {pid}) may not use the local socket: only root, the daemon's own user and its group may"
@@ -27,46 +22,25 @@ pub enum Denial {
     LocalUser { uid: u32, pid: u32 },
     /// The certificate belongs to another cluster.
     #[error("node {node_id} belongs to another cluster")]
-    OtherCluster {
-        /// ID of the caller.
-        node_id: NodeId,
-    },
+    OtherCluster { node_id: NodeId },
     /// The node was removed.
     #[error("node {node_id} has been removed from the cluster")]
-    Removed {
-        /// ID of the caller.
-        node_id: NodeId,
-    },
+    Removed { node_id: NodeId },
     /// The certificate expired after the connection was established.
     #[error("the certificate of node {node_id} has expired")]
-    Expired {
-        /// ID of the caller.
-        node_id: NodeId,
-    },
+    Expired { node_id: NodeId },
     /// The client certificate belongs to another cluster.
     #[error("client {client_id} belongs to another cluster")]
-    ClientOfOtherCluster {
-        /// ID of the caller.
-        client_id: ClientId,
-    },
+    ClientOfOtherCluster { client_id: ClientId },
     /// The client was revoked or never existed.
     #[error("client {client_id} is not registered with this cluster")]
-    ClientRemoved {
-        /// ID of the caller.
-        client_id: ClientId,
-    },
+    ClientRemoved { client_id: ClientId },
     /// The client certificate expired after the connection was established.
     #[error("the certificate of client {client_id} has expired")]
-    ClientExpired {
-        /// ID of the caller.
-        client_id: ClientId,
-    },
+    ClientExpired { client_id: ClientId },
     /// A caller other than a manager tried to forward a request.
     #[error("{caller} may not forward requests")]
-    ForwardedBy {
-        /// Kind of the caller.
-        caller: Caller,
-    },
+    ForwardedBy { caller: Caller },
     /// A manager forwarded a request with an invalid identity.
     #[error("the forwarded identity is malformed")]
     ForwardedMalformed,
@@ -82,6 +56,7 @@ pub enum Denial {
 pub(super) struct AccessRequest<'a> {
     pub(super) operation: &'a str,
     pub(super) rules: &'a HashMap<&'static str, &'static [Caller]>,
+    /// `None` while this node is in no cluster, which denies all callers with a certificate.
     pub(super) own_cluster: Option<ClusterId>,
     pub(super) now: Timestamp,
     pub(super) registry: &'a (dyn Fn(&PeerCertificate) -> CertificateStatus + Send + Sync),
@@ -95,9 +70,9 @@ impl AccessRequest<'_> {
         direct: Origin,
         forwarded: Option<&HeaderValue>,
     ) -> Result<Origin, Denial> {
-        let direct = self.check(direct)?;
+        let direct = self.check_caller(direct)?;
         let origin = match forwarded {
-            Some(header) => self.check(forward::restore(&direct, header)?)?,
+            Some(header) => self.check_caller(forward::restore(&direct, header)?)?,
             None => direct,
         };
         let caller = origin.peer.caller();
@@ -109,9 +84,9 @@ impl AccessRequest<'_> {
         }
     }
 
-    /// Rejects invalid certificates even for operations that require none, because a caller that
-    /// presents a certificate relies on it.
-    fn check(&self, origin: Origin) -> Result<Origin, Denial> {
+    /// Validates the caller, and returns it with its effective role. An invalid certificate is
+    /// rejected even for operations that require none, instead of counting as anonymous.
+    fn check_caller(&self, origin: Origin) -> Result<Origin, Denial> {
         let peer = match origin.peer {
             CallerIdentity::Anonymous => CallerIdentity::Anonymous,
             CallerIdentity::Node(node) => CallerIdentity::Node(self.check_node(node)?),
@@ -147,6 +122,7 @@ impl AccessRequest<'_> {
         }
         match (self.registry)(&PeerCertificate::Client(client)) {
             CertificateStatus::Good => {}
+            // A client has no lower role to fall back to, so a demotion counts as a removal.
             CertificateStatus::Removed | CertificateStatus::Demoted => {
                 return Err(Denial::ClientRemoved { client_id });
             }

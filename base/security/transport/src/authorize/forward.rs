@@ -1,11 +1,13 @@
-//! Request forwarding: a manager that is not the leader tells the leader who the original caller
-//! is.
+//! Request forwarding: a manager that is not the leader passes the identity of the original caller
+//! to the leader.
 //!
-//! The metadata has the caller, and its address if it has one:
+//! The metadata contains the caller, followed by its address if it has one:
 //!
 //! ```text
 //! swarm-forwarded-for: node/CLUSTER/ROLE/NODE/NOT_BEFORE/NOT_AFTER 10.0.0.7:40112
+//! swarm-forwarded-for: client/CLUSTER/ROLE/CLIENT/NOT_AFTER 10.0.0.8:51000
 //! swarm-forwarded-for: local/UID/GID/PID/IS_ALLOWED
+//! swarm-forwarded-for: anonymous 10.0.0.9:33000
 //! ```
 
 use std::net::SocketAddr;
@@ -32,16 +34,16 @@ pub fn forward(origin: &Origin, metadata: &mut MetadataMap) {
     metadata.insert(FORWARD_KEY, value);
 }
 
-/// Decodes a forwarded identity. Accepts it only from a manager, whose certificate must already be
-/// checked.
-pub(super) fn restore(via: &Origin, header: &HeaderValue) -> Result<Origin, Denial> {
-    let forwarder = match &via.peer {
+/// Decodes a forwarded identity. Fails unless `sender`, the other end of the connection, is a
+/// manager. Its certificate must already be checked.
+pub(super) fn restore(sender: &Origin, header: &HeaderValue) -> Result<Origin, Denial> {
+    let forwarder = match &sender.peer {
         CallerIdentity::Node(node) if node.role == NodeRole::Manager => node,
         CallerIdentity::Node(_)
         | CallerIdentity::Client(_)
         | CallerIdentity::Anonymous
         | CallerIdentity::Local(_) => {
-            return Err(Denial::ForwardedBy { caller: via.peer.caller() });
+            return Err(Denial::ForwardedBy { caller: sender.peer.caller() });
         }
     };
     let text = header.to_str().map_err(|_| Denial::ForwardedMalformed)?;

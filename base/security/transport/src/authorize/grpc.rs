@@ -13,7 +13,7 @@ use super::{Caller, Denial, DuplicateRule, Origin, Policy, Rule};
 use crate::Tls;
 use crate::tls::{ConnInfo, Registry};
 
-/// Start of the metadata keys of this project.
+/// Prefix of the gRPC metadata keys that this project defines.
 const METADATA_PREFIX: &str = "swarm-";
 
 /// The origin of a request.
@@ -96,12 +96,13 @@ where
         let uri = request.uri().clone();
         match self.policy.authorize(uri.path(), &mut request) {
             Ok(()) => Either::Left(self.inner.call(request)),
+            // Logged only at debug level, so that a flood of requests cannot fill the log.
             Err(Denial::TooMany) => {
                 tracing::debug!(path = uri.path(), "rejected RPC: rate limit exceeded");
                 Either::Right(ready(Ok(Status::from(Denial::TooMany).into_http())))
             }
             Err(denial) => {
-                log(&request, uri.path(), &denial);
+                log_denial(&request, uri.path(), &denial);
                 Either::Right(ready(Ok(Status::from(denial).into_http())))
             }
         }
@@ -109,8 +110,9 @@ where
 }
 
 /// Logs a denied request. For a remote client this is a warning, because a user has tried to exceed
-/// their rights. The metadata of this project names the affected objects.
-fn log<B>(request: &http::Request<B>, path: &str, denial: &Denial) {
+/// their rights. It includes the `swarm-*` metadata, which names the objects that they tried to
+/// use.
+fn log_denial<B>(request: &http::Request<B>, path: &str, denial: &Denial) {
     let connection = request.extensions().get::<ConnInfo>();
     let Some((PeerCertificate::Client(client), connection)) =
         connection.and_then(|connection| Some((connection.peer?, connection)))

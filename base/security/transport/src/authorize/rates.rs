@@ -15,9 +15,9 @@ const ANONYMOUS_BURST: u32 = 200;
 /// Requests per second without a certificate per address.
 const ANONYMOUS_PER_SECOND: u32 = 50;
 /// Maximum burst of requests per worker or client. An agent sends a few per minute.
-const KNOWN_BURST: u32 = 1000;
+const AUTHENTICATED_BURST: u32 = 1000;
 /// Requests per second per worker or client.
-const KNOWN_PER_SECOND: u32 = 200;
+const AUTHENTICATED_PER_SECOND: u32 = 200;
 /// Maximum number of tracked peers, about 100 bytes each.
 const PEERS_MAX: usize = 16_384;
 
@@ -41,10 +41,10 @@ impl Rates {
             CallerIdentity::Local(_) => return true,
             CallerIdentity::Node(node) if node.role == NodeRole::Manager => return true,
             CallerIdentity::Node(node) => {
-                (PeerKey::Node(node.node_id), KNOWN_BURST, KNOWN_PER_SECOND)
+                (PeerKey::Node(node.node_id), AUTHENTICATED_BURST, AUTHENTICATED_PER_SECOND)
             }
             CallerIdentity::Client(client) => {
-                (PeerKey::Client(client.client_id), KNOWN_BURST, KNOWN_PER_SECOND)
+                (PeerKey::Client(client.client_id), AUTHENTICATED_BURST, AUTHENTICATED_PER_SECOND)
             }
             CallerIdentity::Anonymous => match origin.remote_addr {
                 Some(addr) => {
@@ -56,9 +56,10 @@ impl Rates {
         };
         let mut buckets = self.buckets.lock();
         if buckets.len() >= PEERS_MAX && !buckets.contains_key(&key) {
+            // A full bucket equals a new one, so removing it loses nothing.
             buckets.retain(|_, bucket| !bucket.is_full(now));
             if buckets.len() >= PEERS_MAX {
-                // The number of active peers is only this large during a distributed flood.
+                // Only a distributed flood has this many active peers, so new ones are denied.
                 return false;
             }
         }
@@ -76,7 +77,7 @@ mod tests {
     use super::*;
     use identity::NodeIdentity;
 
-    fn from(addr: [u8; 4]) -> Origin {
+    fn anonymous(addr: [u8; 4]) -> Origin {
         Origin {
             peer: CallerIdentity::Anonymous,
             remote_addr: Some((Ipv4Addr::from(addr), 1).into()),
@@ -93,7 +94,7 @@ mod tests {
                 cert_not_before: Timestamp::default(),
                 cert_not_after: Timestamp::default(),
             }),
-            ..from([10, 0, 0, 9])
+            ..anonymous([10, 0, 0, 9])
         }
     }
 
@@ -102,12 +103,12 @@ mod tests {
         let rates = Rates::default();
         let now = Instant::now();
         let allowed = |origin: &Origin| (0..5000).filter(|_| rates.allow(origin, now)).count();
-        assert_eq!(allowed(&from([10, 0, 0, 1])), ANONYMOUS_BURST as usize);
-        assert_eq!(allowed(&from([10, 0, 0, 2])), ANONYMOUS_BURST as usize);
-        assert_eq!(allowed(&node(NodeRole::Worker)), KNOWN_BURST as usize);
+        assert_eq!(allowed(&anonymous([10, 0, 0, 1])), ANONYMOUS_BURST as usize);
+        assert_eq!(allowed(&anonymous([10, 0, 0, 2])), ANONYMOUS_BURST as usize);
+        assert_eq!(allowed(&node(NodeRole::Worker)), AUTHENTICATED_BURST as usize);
         assert_eq!(allowed(&node(NodeRole::Manager)), 5000);
         let later = now + std::time::Duration::from_secs(1);
-        assert!(rates.allow(&from([10, 0, 0, 1]), later));
+        assert!(rates.allow(&anonymous([10, 0, 0, 1]), later));
     }
 
     #[tokio::test(start_paused = true)]
@@ -116,7 +117,7 @@ mod tests {
         let now = Instant::now();
         let peer = |number: usize| {
             let [_, a, b, c] = u32::try_from(number).unwrap().to_be_bytes();
-            from([10, a, b, c])
+            anonymous([10, a, b, c])
         };
         for number in 0..PEERS_MAX {
             assert!(rates.allow(&peer(number), now));

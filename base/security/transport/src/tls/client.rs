@@ -28,7 +28,7 @@ pub const BULK_BYTES: u32 = 128 << 10;
 
 type Stream = TlsStream<BufReader<TcpStream>>;
 
-/// The peer that must respond.
+/// The node that a client expects at an address. The connection fails if another one responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpectRole {
     /// Any manager of this node's cluster.
@@ -72,12 +72,13 @@ pub struct DialOptions {
     pub keepalive_while_idle: bool,
     /// Timeout for DNS, TCP and TLS of a connection together.
     pub connect_timeout: Duration,
-    /// Timeout for DNS and TCP alone. A machine that is on responds within a round trip, however
-    /// busy it is.
+    /// Timeout for DNS and TCP alone. It can be shorter than `connect_timeout`, because the kernel
+    /// of a running machine accepts a connection within a round trip, however busy the daemon is.
     pub tcp_timeout: Duration,
     /// Maximum size of the unread responses of a connection, in bytes; `None` for the default.
     pub window_bytes: Option<u32>,
-    /// Whether the responses are large, so that memory is spent on fewer system calls.
+    /// Whether to use larger buffers and frames ([`BULK_BYTES`]), which save system calls for large
+    /// responses.
     pub is_bulk: bool,
 }
 
@@ -121,7 +122,10 @@ impl Tls {
     /// Like [`Tls::connect`], but connects on the first RPC, which returns any connection error.
     ///
     /// # Errors
-    /// `addr` is invalid. Must be called inside a tokio runtime.
+    /// `addr` is invalid.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
     pub fn channel(
         &self,
         addr: &str,
@@ -136,9 +140,9 @@ impl Tls {
     fn connector(&self, addr: &str, expect: ExpectRole, options: &DialOptions) -> Connector {
         Connector {
             addr: addr.into(),
-            trust: Trust::Ours(self.clone(), expect),
-            limit: options.connect_timeout,
-            tcp_limit: options.tcp_timeout,
+            trust: Trust::NodeIdentity(self.clone(), expect),
+            connect_timeout: options.connect_timeout,
+            tcp_timeout: options.tcp_timeout,
             is_bulk: options.is_bulk,
         }
     }
@@ -182,12 +186,11 @@ async fn channel_with_config(
     cluster_id: Option<ClusterId>,
 ) -> Result<Channel, Error> {
     let options = DialOptions::default();
-    let limit = options.connect_timeout;
     let connector = Connector {
         addr: addr.into(),
-        trust: Trust::Given(config, cluster_id),
-        limit,
-        tcp_limit: limit,
+        trust: Trust::Fixed(config, cluster_id),
+        connect_timeout: options.connect_timeout,
+        tcp_timeout: options.connect_timeout,
         is_bulk: false,
     };
     connect(addr, &options, connector).await
@@ -227,23 +230,24 @@ fn endpoint(addr: &str, options: &DialOptions) -> Result<Endpoint, Error> {
 struct Connector {
     addr: Arc<str>,
     trust: Trust,
-    limit: Duration,
-    tcp_limit: Duration,
+    connect_timeout: Duration,
+    tcp_timeout: Duration,
     is_bulk: bool,
 }
 
+/// The source of the certificate to present, and of the root CAs that verify the server.
 #[derive(Clone)]
 enum Trust {
     /// The node's current identity and root CAs.
-    Ours(Tls, ExpectRole),
+    NodeIdentity(Tls, ExpectRole),
     /// Fixed settings, and the expected cluster if it is known.
-    Given(Arc<ClientConfig>, Option<ClusterId>),
+    Fixed(Arc<ClientConfig>, Option<ClusterId>),
 }
 
 impl Connector {
     async fn dial(self) -> Result<TokioIo<Stream>, Error> {
-        let done = self.within(self.limit, self.handshake()).await?;
-        done.map(TokioIo::new)
+        let stream = self.within(self.connect_timeout, self.handshake()).await?;
+        stream.map(TokioIo::new)
     }
 
     async fn within<T>(&self, after: Duration, work: impl Future<Output = T>) -> Result<T, Error> {
@@ -255,19 +259,19 @@ impl Connector {
     async fn handshake(&self) -> Result<Stream, Error> {
         let addr = || self.addr.to_string();
         let (config, expected_peer) = match &self.trust {
-            Trust::Ours(tls, expect) => {
+            Trust::NodeIdentity(tls, expect) => {
                 let (config, identity) = tls.client().ok_or(Error::NoIdentity)?;
                 (config, Some((*expect, identity.cluster_id())))
             }
-            Trust::Given(config, cluster_id) => {
+            Trust::Fixed(config, cluster_id) => {
                 let expected = cluster_id.map(|cluster_id| (ExpectRole::Manager, cluster_id));
                 (Arc::clone(config), expected)
             }
         };
-        let connect = |source| Error::Connect { addr: addr(), source };
+        let connect_error = |source| Error::Connect { addr: addr(), source };
         let connecting = TcpStream::connect(&*self.addr);
-        let stream = self.within(self.tcp_limit, connecting).await?.map_err(connect)?;
-        socket::tune(&stream).map_err(connect)?;
+        let stream = self.within(self.tcp_timeout, connecting).await?.map_err(connect_error)?;
+        socket::tune(&stream).map_err(connect_error)?;
         // A capacity of 1 turns the buffer off, because larger reads bypass it. A capacity of 0
         // panics.
         let capacity = if self.is_bulk { BULK_BYTES } else { 1 };
@@ -283,14 +287,15 @@ impl Connector {
             .await
             .map_err(|source| Error::Handshake { addr: addr(), source })?;
         if let Some((expect, cluster_id)) = expected_peer {
-            let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-            self.check(leaf, expect, cluster_id)?;
+            let (_, session) = stream.get_ref();
+            let leaf = session.peer_certificates().and_then(<[_]>::first);
+            self.check_peer(leaf, expect, cluster_id)?;
         }
         Ok(stream)
     }
 
     /// Checks the cluster and the node, which are not part of the name verification.
-    fn check(
+    fn check_peer(
         &self,
         leaf: Option<&CertificateDer<'_>>,
         expected: ExpectRole,

@@ -13,7 +13,7 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
 };
 
-const ALPN: &[u8] = b"h2";
+const ALPN_HTTP2: &[u8] = b"h2";
 
 /// For servers: presents the identity, and verifies a client certificate if there is one.
 pub(super) fn server(identity: &Identity) -> Result<Arc<ServerConfig>, Error> {
@@ -28,11 +28,12 @@ pub(super) fn server(identity: &Identity) -> Result<Arc<ServerConfig>, Error> {
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(identity.chain().to_vec(), identity.key().to_rustls())?;
-    config.alpn_protocols = vec![ALPN.to_vec()];
+    config.alpn_protocols = vec![ALPN_HTTP2.to_vec()];
     Ok(finish_server(config))
 }
 
-/// For servers of HTTP/1.1: presents the credential, and requires a client certificate.
+/// For [`super::NamedTls`], which serves HTTP/1.1: presents the credential, and requires a client
+/// certificate.
 pub(super) fn named_server(
     credential: &ServerCredential,
     roots: &RootBundle,
@@ -78,8 +79,8 @@ pub(super) fn pinned_client(roots: &RootBundle) -> Result<Arc<ClientConfig>, Err
     Ok(finish_client(config))
 }
 
-/// For fetching the root CA bundle: presents no certificate, and accepts any certificate whose key
-/// the server has.
+/// For fetching the root CA bundle: presents no certificate, and accepts any certificate if the
+/// server proves that it has the private key.
 pub(super) fn bootstrap_client() -> Result<Arc<ClientConfig>, Error> {
     let config = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])?
@@ -90,7 +91,7 @@ pub(super) fn bootstrap_client() -> Result<Arc<ClientConfig>, Error> {
 }
 
 fn finish_client(mut config: ClientConfig) -> Arc<ClientConfig> {
-    config.alpn_protocols = vec![ALPN.to_vec()];
+    config.alpn_protocols = vec![ALPN_HTTP2.to_vec()];
     config.resumption = Resumption::disabled();
     Arc::new(config)
 }
@@ -120,6 +121,7 @@ impl ServerCertVerifier for AnyChain {
         _cert: &CertificateDer<'_>,
         _dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        // Only TLS 1.3 is enabled, so a signature of TLS 1.2 is never valid.
         Err(CertificateError::BadSignature.into())
     }
 

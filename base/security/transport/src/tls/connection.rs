@@ -26,7 +26,8 @@ pub struct ConnInfo {
 }
 
 impl ConnInfo {
-    /// Records that a request has started. Connections without requests are closed.
+    /// Records that a request has started, so that the connection is not closed as unused after
+    /// [`super::FIRST_REQUEST_MAX`].
     pub(crate) fn note_request(&self) {
         self.state.note_request();
     }
@@ -36,16 +37,18 @@ impl ConnInfo {
 pub type TlsConn = Connection<TlsStream<BufReader<TcpStream>>, ConnInfo>;
 
 impl TlsConn {
-    /// Parses the certificate, which rustls has verified, once per connection.
+    /// Parses the peer's certificate, which rustls has verified, and registers the connection in
+    /// `connections`.
     pub(super) fn new(
         stream: TlsStream<BufReader<TcpStream>>,
         remote_addr: SocketAddr,
         connections: &Connections,
     ) -> Result<Self, Error> {
-        let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let (_, session) = stream.get_ref();
+        let leaf = session.peer_certificates().and_then(<[_]>::first);
         let peer = leaf.map(|der| PeerCertificate::from_certificate(der)).transpose()?;
         let key = leaf.map(|der| key_digest(der)).transpose()?;
-        let guard = connections.enter(peer, remote_addr.ip(), Instant::now());
+        let guard = connections.register(peer, remote_addr.ip(), Instant::now());
         let state = Arc::clone(guard.state());
         Ok(Self { stream, info: ConnInfo { remote_addr, peer, key, state }, guard: Some(guard) })
     }

@@ -1,5 +1,5 @@
-//! Open connections of a server. Limits their number per peer, closes idle connections without a
-//! certificate, and closes connections whose certificate was revoked.
+//! Open connections of a server. Limits their number per peer, and closes those that send no
+//! request, stay anonymous for too long, or have a certificate that is no longer accepted.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ use types::{ClientId, NodeId, NodeRole, Timestamp};
 use super::{CertificateStatus, Registry};
 use crate::limits::subscriber;
 
-/// Maximum number of connections without a certificate. Joining needs one for a second.
+/// Maximum number of connections without a certificate. A node needs one only while it joins.
 pub const ANONYMOUS_MAX: usize = 256;
 /// Maximum number of connections without a certificate per address.
 pub const ANONYMOUS_PER_ADDRESS_MAX: usize = 64;
@@ -41,7 +41,7 @@ pub struct Connections {
 #[derive(Default)]
 struct OpenConnections {
     /// Number of the newest connection.
-    last: u64,
+    last_number: u64,
     /// Ordered by age: smaller numbers are older.
     by_age: BTreeMap<u64, Entry>,
 }
@@ -50,8 +50,8 @@ struct Entry {
     owner: ConnectionOwner,
     certificate: Option<PeerCertificate>,
     /// Status of the certificate when the connection was established.
-    verdict: CertificateStatus,
-    since: Instant,
+    initial_status: CertificateStatus,
+    opened_at: Instant,
     state: Arc<ConnectionState>,
 }
 
@@ -79,13 +79,13 @@ impl ConnectionState {
     }
 
     /// True if the connection must be closed. Otherwise `waker` is notified when that happens.
-    pub(crate) fn is_closed(&self, waker: &Waker) -> bool {
+    pub(crate) fn is_closed_or_register(&self, waker: &Waker) -> bool {
         self.reader.register(waker);
-        self.was_closed()
+        self.is_closed()
     }
 
-    /// Like [`Self::is_closed`], without a notification.
-    pub(crate) fn was_closed(&self) -> bool {
+    /// True if the connection must be closed.
+    pub(crate) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
     }
 
@@ -139,24 +139,25 @@ impl Connections {
     }
 
     /// Registers a connection. Closes the oldest one of the same peer if it has too many.
-    pub(super) fn enter(
+    pub(super) fn register(
         &self,
         certificate: Option<PeerCertificate>,
-        from: IpAddr,
+        remote_ip: IpAddr,
         now: Instant,
     ) -> ConnectionGuard {
-        let owner = owner(certificate.as_ref(), from);
+        let owner = owner(certificate.as_ref(), remote_ip);
         // Connections with a rejected certificate are accepted, so that each request returns the
         // reason.
-        let verdict = certificate
+        let initial_status = certificate
             .as_ref()
             .map_or(CertificateStatus::Good, |identity| (self.registry)(identity));
         let state = Arc::<ConnectionState>::default();
         let mut open = self.open.lock();
         open.make_room(owner, self.manager_max);
-        open.last += 1;
-        let number = open.last;
-        let entry = Entry { owner, certificate, verdict, since: now, state: Arc::clone(&state) };
+        open.last_number += 1;
+        let number = open.last_number;
+        let entry =
+            Entry { owner, certificate, initial_status, opened_at: now, state: Arc::clone(&state) };
         open.by_age.insert(number, entry);
         ConnectionGuard { number, open: Arc::clone(&self.open), state }
     }
@@ -170,38 +171,41 @@ impl Connections {
                 continue;
             };
             let verdict = (self.registry)(certificate);
-            if verdict != CertificateStatus::Good && verdict != entry.verdict {
+            if verdict != CertificateStatus::Good && verdict != entry.initial_status {
                 tracing::info!(peer = ?entry.owner, ?verdict, "closing connection: certificate is no longer accepted");
                 entry.state.close();
             }
         }
     }
 
-    /// Closes all connections, when their certificates can no longer be checked.
+    /// Closes all connections. For a server that stops: without [`Self::recheck`], open streams
+    /// would outlive the removal of their peer.
     pub fn close_all(&self) {
         for entry in self.open.lock().by_age.values() {
             entry.state.close();
         }
     }
 
-    /// Closes connections that were open too long: without a certificate, without a request, or
-    /// with an expired client certificate.
-    pub(super) fn expire(&self, now: Instant, clock: Timestamp) {
+    /// Closes anonymous connections after [`ANONYMOUS_LIFE_MAX`], connections without a request
+    /// after [`FIRST_REQUEST_MAX`], and those of clients whose certificate has expired. Managers
+    /// are exempt.
+    pub(super) fn expire(&self, now: Instant, wall_clock: Timestamp) {
         let open = self.open.lock();
         for entry in open.by_age.values() {
-            let age = now.saturating_duration_since(entry.since);
-            let is_over = match entry.owner {
+            let age = now.saturating_duration_since(entry.opened_at);
+            let is_expired = match entry.owner {
                 ConnectionOwner::Anonymous(_) => {
-                    age >= ANONYMOUS_LIFE_MAX || entry.has_no_request(age)
+                    age >= ANONYMOUS_LIFE_MAX || entry.first_request_is_overdue(age)
                 }
-                ConnectionOwner::Worker(_) => entry.has_no_request(age),
+                ConnectionOwner::Worker(_) => entry.first_request_is_overdue(age),
                 ConnectionOwner::Client(_) => {
-                    let end = entry.certificate.as_ref().map(PeerCertificate::not_after);
-                    entry.has_no_request(age) || end.is_some_and(|end| clock >= end)
+                    let not_after = entry.certificate.as_ref().map(PeerCertificate::not_after);
+                    entry.first_request_is_overdue(age)
+                        || not_after.is_some_and(|not_after| wall_clock >= not_after)
                 }
                 ConnectionOwner::Manager(_) => false,
             };
-            if is_over {
+            if is_expired {
                 tracing::debug!(peer = ?entry.owner, "closing connection: idle or expired");
                 entry.state.close();
             }
@@ -210,7 +214,7 @@ impl Connections {
 }
 
 impl Entry {
-    fn has_no_request(&self, age: Duration) -> bool {
+    fn first_request_is_overdue(&self, age: Duration) -> bool {
         age >= FIRST_REQUEST_MAX && !self.state.has_request.load(Ordering::Relaxed)
     }
 }
@@ -245,9 +249,9 @@ impl OpenConnections {
     }
 }
 
-fn owner(certificate: Option<&PeerCertificate>, from: IpAddr) -> ConnectionOwner {
+fn owner(certificate: Option<&PeerCertificate>, remote_ip: IpAddr) -> ConnectionOwner {
     match certificate {
-        None => ConnectionOwner::Anonymous(subscriber(from)),
+        None => ConnectionOwner::Anonymous(subscriber(remote_ip)),
         Some(PeerCertificate::Node(node)) => match node.role {
             NodeRole::Worker => ConnectionOwner::Worker(node.node_id),
             NodeRole::Manager => ConnectionOwner::Manager(node.node_id),

@@ -12,13 +12,11 @@ use super::ExpectRole;
 /// A connection error, or an identity that rustls rejects.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// This node has no certificate.
     #[error("this node has no certificate: it is not part of a cluster")]
     NoIdentity,
     /// rustls rejects the key, the chain or the root CAs.
     #[error("invalid node certificate for TLS")]
     Config(#[source] rustls::Error),
-    /// The address is invalid.
     #[error("invalid address {addr:?}: expected host:port")]
     Address {
         addr: String,
@@ -50,6 +48,7 @@ pub enum Error {
         #[source]
         source: identity::Error,
     },
+    /// The peer has a valid certificate, but is another node or belongs to another cluster.
     #[error("{addr} is {} {} of cluster {}, not the expected {expected}", found.role, found.node_id, found.cluster_id)]
     WrongPeer {
         addr: String,
@@ -78,13 +77,13 @@ pub enum CertificateRejection {
 /// Searches an error and its sources for a rejected certificate.
 ///
 /// With TLS 1.3, a client learns only after the handshake that the server rejected its certificate.
-/// Therefore also pass the status of the first RPC.
+/// Callers must therefore check the error of the first RPC too, not only that of connecting.
 #[must_use]
 pub fn refusal(error: &(dyn StdError + 'static)) -> Option<CertificateRejection> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(found) = find_rustls(error) {
-            return of_rustls(found);
+            return rejection_of(found);
         }
         if is_rejection_text(error) {
             return Some(CertificateRejection::OurCertificate);
@@ -121,7 +120,8 @@ const CERTIFICATE_ALERTS: [AlertDescription; 9] = [
     AlertDescription::CertificateRequired,
 ];
 
-/// `io::Error::source` skips the wrapped error, so it is checked separately.
+/// The rustls error that `error` is or wraps. `io::Error::source` skips the wrapped error, so
+/// walking the sources alone would miss it.
 fn find_rustls<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Error> {
     if let Some(found) = error.downcast_ref::<rustls::Error>() {
         return Some(found);
@@ -131,7 +131,7 @@ fn find_rustls<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Er
     find_rustls(wrapped)
 }
 
-fn of_rustls(error: &rustls::Error) -> Option<CertificateRejection> {
+fn rejection_of(error: &rustls::Error) -> Option<CertificateRejection> {
     match error {
         rustls::Error::InvalidCertificate(reason) => {
             Some(CertificateRejection::TheirCertificate(reason.clone()))
@@ -144,7 +144,8 @@ fn of_rustls(error: &rustls::Error) -> Option<CertificateRejection> {
     }
 }
 
-/// The HTTP/2 library preserves only the text of an error on an established connection.
+/// Whether `error` has the text of a certificate alert. The text is compared because the HTTP/2
+/// library drops the type of an error on an established connection.
 fn is_rejection_text(error: &(dyn StdError + 'static)) -> bool {
     let text = error.to_string();
     CERTIFICATE_ALERTS

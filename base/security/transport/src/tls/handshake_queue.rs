@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
-/// Maximum number of waiting connections. Each uses a file descriptor, but little memory.
+/// Maximum number of waiting connections per priority. Each uses a file descriptor, but little
+/// memory.
 pub(super) const WAITING_MAX: usize = 1024;
 /// Maximum number per address. Beyond it the address's oldest connection is closed.
 pub(super) const WAITING_PER_ADDRESS_MAX: usize = 64;
@@ -23,10 +24,11 @@ pub(super) enum Priority {
 /// The queue. `T` is an accepted connection.
 #[derive(Debug)]
 pub(super) struct HandshakeQueue<T> {
+    /// Connections from the addresses of managers.
     preferred: FairQueue<T>,
     others: FairQueue<T>,
-    /// Number of preferred connections that were served in a row.
-    turns: u32,
+    /// Number of consecutive turns that managers have had.
+    streak: u32,
 }
 
 #[derive(Debug)]
@@ -45,7 +47,7 @@ impl<T> Default for FairQueue<T> {
 
 impl<T> Default for HandshakeQueue<T> {
     fn default() -> Self {
-        Self { preferred: FairQueue::default(), others: FairQueue::default(), turns: 0 }
+        Self { preferred: FairQueue::default(), others: FairQueue::default(), streak: 0 }
     }
 }
 
@@ -65,12 +67,12 @@ impl<T> HandshakeQueue<T> {
 
     /// Removes the next connection to serve.
     pub(super) fn pop(&mut self) -> Option<T> {
-        let prefer = self.turns < PREFERRED_TURNS || self.others.len == 0;
-        if prefer && let Some(next) = self.preferred.pop() {
-            self.turns += 1;
+        let is_managers_turn = self.streak < PREFERRED_TURNS || self.others.len == 0;
+        if is_managers_turn && let Some(next) = self.preferred.pop() {
+            self.streak += 1;
             return Some(next);
         }
-        self.turns = 0;
+        self.streak = 0;
         self.others.pop().or_else(|| self.preferred.pop())
     }
 }
@@ -87,7 +89,7 @@ impl<T> FairQueue<T> {
             fifo.pop_front();
             self.len -= 1;
         } else if self.len > WAITING_MAX {
-            self.shorten_longest();
+            self.drop_oldest_of_longest_fifo();
         }
     }
 
@@ -104,7 +106,7 @@ impl<T> FairQueue<T> {
         Some(next)
     }
 
-    fn shorten_longest(&mut self) {
+    fn drop_oldest_of_longest_fifo(&mut self) {
         let longest = self.fifos.iter().max_by_key(|(_, fifo)| fifo.len());
         let Some(addr) = longest.map(|(addr, _)| *addr) else {
             return;
@@ -135,10 +137,10 @@ mod tests {
             waiting.push(addr(1), Priority::Normal, number);
         }
         waiting.push(addr(2), Priority::Normal, 7777);
-        let first: Vec<_> = std::iter::from_fn(|| waiting.pop()).collect();
-        assert_eq!(first.len(), WAITING_PER_ADDRESS_MAX + 1);
-        assert_eq!(first[1], 7777, "the other address is served second at the latest");
-        assert_eq!(first[0], 5000 - WAITING_PER_ADDRESS_MAX);
+        let served: Vec<_> = std::iter::from_fn(|| waiting.pop()).collect();
+        assert_eq!(served.len(), WAITING_PER_ADDRESS_MAX + 1);
+        assert_eq!(served[1], 7777, "the other address is served second at the latest");
+        assert_eq!(served[0], 5000 - WAITING_PER_ADDRESS_MAX, "the oldest were dropped");
         assert!(waiting.is_empty());
     }
 

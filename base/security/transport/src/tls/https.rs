@@ -1,9 +1,10 @@
 //! HTTPS connections to external servers, with this node's certificate.
 
+use std::sync::Arc;
+
 use identity::{RootBundle, crypto_provider};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -20,6 +21,7 @@ impl Tls {
         roots: &RootBundle,
     ) -> Result<TlsStream<TcpStream>, Error> {
         let identity = self.identity().ok_or(Error::NoIdentity)?;
+        // A URL encloses an IPv6 address in brackets.
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let addr = || format!("{host}:{port}");
         let config = ClientConfig::builder_with_provider(crypto_provider())
@@ -34,9 +36,9 @@ impl Tls {
             addr: addr(),
             source: std::io::ErrorKind::InvalidInput.into(),
         })?;
-        let connect = |source| Error::Connect { addr: addr(), source };
-        let stream = background::dial_host(host, port).await.map_err(connect)?;
-        socket::tune(&stream).map_err(connect)?;
+        let connect_error = |source| Error::Connect { addr: addr(), source };
+        let stream = background::dial_host(host, port).await.map_err(connect_error)?;
+        socket::tune(&stream).map_err(connect_error)?;
         let connected = TlsConnector::from(Arc::new(config)).connect(name, stream);
         connected.await.map_err(|source| Error::Handshake { addr: addr(), source })
     }

@@ -49,10 +49,10 @@ const CLOSE_LEN_MAX: u64 = 256 * 1024;
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Maximum burst of new handshakes, and their rate per second. A handshake costs half a millisecond
-/// of CPU time, and 1100 per second saturate a processor. The limit prevents that handshakes delay
+/// of CPU time, and 1100 per second saturate a processor. The limit keeps handshakes from delaying
 /// heartbeats.
-const BURST: u32 = 64;
-const PER_SECOND: u32 = 400;
+const HANDSHAKE_BURST: u32 = 64;
+const HANDSHAKES_PER_SECOND: u32 = 400;
 /// Maximum number of concurrent handshakes per address. Beyond it the address's oldest is canceled.
 const HANDSHAKES_PER_ADDRESS_MAX: usize = 64;
 /// Interval between checks for expired connections.
@@ -61,7 +61,7 @@ const EXPIRE_PERIOD: Duration = Duration::from_secs(1);
 /// Cluster state that a listener needs to accept connections.
 #[derive(Clone)]
 pub struct AcceptPolicy {
-    /// Whether requests are large, so that memory is spent on fewer system calls.
+    /// Whether to use a larger read buffer, which saves system calls for large requests.
     pub is_bulk: bool,
     /// List of open connections.
     pub connections: Connections,
@@ -79,36 +79,37 @@ pub struct AcceptPolicy {
 pub fn incoming(
     listener: TcpListener,
     tls: impl ServerTls,
-    admission: AcceptPolicy,
+    policy: AcceptPolicy,
     shutdown: CancellationToken,
 ) -> impl Stream<Item = io::Result<TlsConn>> + Send {
-    let accepting = AcceptLoop {
+    let accept_loop = AcceptLoop {
         listener,
         tls,
-        admission,
+        policy,
         shutdown,
         waiting: HandshakeQueue::default(),
-        bucket: Bucket::new(BURST, PER_SECOND, Instant::now()),
+        bucket: Bucket::new(HANDSHAKE_BURST, HANDSHAKES_PER_SECOND, Instant::now()),
         handshakes: JoinSet::new(),
         rejections: RejectionLog::default(),
         by_age: VecDeque::new(),
         expiry: interval(EXPIRE_PERIOD),
     };
-    futures::stream::unfold(accepting, |mut accepting| async {
-        accepting.next().await.map(|connection| (Ok(connection), accepting))
+    futures::stream::unfold(accept_loop, |mut accept_loop| async {
+        accept_loop.next().await.map(|connection| (Ok(connection), accept_loop))
     })
 }
 
 struct AcceptLoop<T> {
     listener: TcpListener,
     tls: T,
-    admission: AcceptPolicy,
+    policy: AcceptPolicy,
     shutdown: CancellationToken,
     waiting: HandshakeQueue<(TcpStream, SocketAddr)>,
     bucket: Bucket,
     handshakes: JoinSet<Result<TlsConn, (SocketAddr, Error)>>,
     rejections: RejectionLog,
-    /// Cancellation handles of the handshakes, oldest first. Finished ones are removed later.
+    /// Address and cancellation handle of each handshake, oldest first. Finished handshakes are
+    /// removed when the next one starts.
     by_age: VecDeque<(IpAddr, AbortHandle)>,
     expiry: Interval,
 }
@@ -117,10 +118,10 @@ impl<T: ServerTls> AcceptLoop<T> {
     async fn next(&mut self) -> Option<TlsConn> {
         loop {
             self.start_handshakes();
-            let until_token = self.bucket.wait(Instant::now());
+            let until_token = self.bucket.time_until_token(Instant::now());
             tokio::select! {
                 () = self.shutdown.cancelled() => return None,
-                Some(done) = self.handshakes.join_next() => match done {
+                Some(result) = self.handshakes.join_next() => match result {
                     Ok(Ok(connection)) => return Some(connection),
                     Ok(Err((remote_addr, error))) => self.log_failure(remote_addr, &error),
                     // The handshake was canceled to make room for a newer one.
@@ -135,7 +136,7 @@ impl<T: ServerTls> AcceptLoop<T> {
                 },
                 () = sleep(until_token), if !self.waiting.is_empty() => {}
                 _ = self.expiry.tick() => {
-                    let connections = &self.admission.connections;
+                    let connections = &self.policy.connections;
                     connections.expire(Instant::now(), Timestamp::now());
                 }
             }
@@ -144,7 +145,7 @@ impl<T: ServerTls> AcceptLoop<T> {
 
     fn enqueue(&mut self, stream: TcpStream, remote_addr: SocketAddr) {
         let addr = subscriber(remote_addr.ip());
-        let is_manager = (self.admission.is_manager)(remote_addr.ip().to_canonical());
+        let is_manager = (self.policy.is_manager)(remote_addr.ip().to_canonical());
         let priority = if is_manager { Priority::Manager } else { Priority::Normal };
         self.waiting.push(addr, priority, (stream, remote_addr));
     }
@@ -152,33 +153,34 @@ impl<T: ServerTls> AcceptLoop<T> {
     fn start_handshakes(&mut self) {
         while !self.waiting.is_empty() && self.bucket.take(Instant::now()) {
             if let Some((stream, remote_addr)) = self.waiting.pop() {
-                self.begin(stream, remote_addr);
+                self.start_handshake(stream, remote_addr);
             }
         }
     }
 
-    fn begin(&mut self, stream: TcpStream, remote_addr: SocketAddr) {
+    fn start_handshake(&mut self, stream: TcpStream, remote_addr: SocketAddr) {
         let addr = subscriber(remote_addr.ip());
         self.by_age.retain(|(_, handle)| !handle.is_finished());
-        let own = self.by_age.iter().filter(|(other, _)| *other == addr);
-        if own.count() >= HANDSHAKES_PER_ADDRESS_MAX {
+        let of_same_address = self.by_age.iter().filter(|(other, _)| *other == addr);
+        if of_same_address.count() >= HANDSHAKES_PER_ADDRESS_MAX {
             self.abort_oldest(|other| other == addr);
         } else if self.by_age.len() >= HANDSHAKES_MAX {
             self.abort_oldest(|_| true);
         }
         let tls = self.tls.clone();
-        let connections = self.admission.connections.clone();
+        let connections = self.policy.connections.clone();
         // A capacity of 1 turns the buffer off, because larger reads bypass it.
-        let capacity = if self.admission.is_bulk { super::BULK_BYTES } else { 1 };
+        let capacity = if self.policy.is_bulk { super::BULK_BYTES } else { 1 };
         let stream = BufReader::with_capacity(capacity as usize, stream);
         let handle = self.handshakes.spawn(async move {
-            let done = handshake(stream, remote_addr, &tls, &connections).await;
-            done.map_err(|error| (remote_addr, error))
+            let result = handshake(stream, remote_addr, &tls, &connections).await;
+            result.map_err(|error| (remote_addr, error))
         });
         self.by_age.push_back((addr, handle));
     }
 
-    /// Rejected certificates are logged as warnings, closed connections are not.
+    /// Logs a rejected certificate as a warning, at a limited rate. Other failures, such as a
+    /// client that disconnects, are logged at debug level.
     fn log_failure(&mut self, remote_addr: SocketAddr, error: &Error) {
         let source = std::error::Error::source(error).map(ToString::to_string);
         let is_rejection = matches!(error, Error::Certificate { .. })

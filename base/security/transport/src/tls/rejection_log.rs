@@ -15,8 +15,8 @@ pub(super) struct RejectionLog {
 }
 
 impl RejectionLog {
-    /// Records a rejected connection. Returns the number of unlogged ones before it if it must be
-    /// logged.
+    /// Records a rejected connection. If the caller must log it, returns the number of rejections
+    /// that were suppressed since the last message. Returns `None` to suppress this one.
     pub(super) fn record(&mut self, now: Instant) -> Option<u64> {
         let is_due =
             self.logged_at.is_none_or(|logged_at| now.duration_since(logged_at) >= INTERVAL);

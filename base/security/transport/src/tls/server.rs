@@ -10,7 +10,7 @@ use super::{Error, Tls, config};
 
 /// A source of settings for [`super::incoming`].
 pub trait ServerTls: Clone + Send + Sync + 'static {
-    /// Accepts one connection to this address of the machine.
+    /// The acceptor for a connection that arrived at the address `local` of this machine.
     fn acceptor_at(&self, local: IpAddr) -> Result<TlsAcceptor, Error>;
 }
 
@@ -20,13 +20,13 @@ impl ServerTls for Tls {
     }
 }
 
-/// TLS for clients that verify the host name or address, which node certificates do not contain.
-/// All clients need a certificate.
+/// TLS for clients that verify the host name or address, such as Docker's. Node certificates
+/// contain neither, so this presents a separate certificate. All clients need a certificate.
 #[derive(Clone)]
 pub struct NamedTls {
     /// Provides the trusted root CAs.
     pub node: Tls,
-    /// Issues a certificate for the address of a connection.
+    /// Issues a server certificate for the local address at which a connection arrived.
     pub issue: Arc<dyn Fn(IpAddr) -> Option<ServerCredential> + Send + Sync>,
 }
 

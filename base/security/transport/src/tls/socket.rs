@@ -14,8 +14,8 @@ pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 pub const KEEPALIVE_PROBES: u32 = 3;
 /// Maximum time that sent data may remain unacknowledged before the connection is closed.
 ///
-/// It is equal to the keepalive timeout, so that idle and busy connections detect a dead peer
-/// equally fast. The default in Linux is 15 minutes.
+/// It equals the time until keepalive gives up (3 s idle, then 3 probes), so that idle and busy
+/// connections detect a dead peer equally fast. The default in Linux is 15 minutes.
 pub const USER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Sends small messages immediately and detects dead peers.

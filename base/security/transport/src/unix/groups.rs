@@ -7,11 +7,11 @@ use std::mem::size_of;
 use std::os::fd::{AsFd, AsRawFd};
 
 /// Initial buffer size in groups. The kernel allows 65536 and reports the required size.
-const GROUPS_LIKELY: usize = 64;
+const INITIAL_GROUP_COUNT: usize = 64;
 
 /// Supplementary groups of the peer at the time of the connection.
 pub(super) fn of_peer(socket: impl AsFd) -> io::Result<Vec<u32>> {
-    let mut gids: Vec<libc::gid_t> = vec![0; GROUPS_LIKELY];
+    let mut gids: Vec<libc::gid_t> = vec![0; INITIAL_GROUP_COUNT];
     loop {
         let mut len = libc::socklen_t::try_from(gids.len() * size_of::<libc::gid_t>())
             .map_err(io::Error::other)?;
@@ -32,7 +32,8 @@ pub(super) fn of_peer(socket: impl AsFd) -> io::Result<Vec<u32>> {
             return Ok(gids);
         }
         let error = io::Error::last_os_error();
-        if error.raw_os_error() != Some(libc::ERANGE) || needed <= gids.len() {
+        let is_buffer_too_small = error.raw_os_error() == Some(libc::ERANGE) && needed > gids.len();
+        if !is_buffer_too_small {
             return Err(error);
         }
         gids.resize(needed, 0);

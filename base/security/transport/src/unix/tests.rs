@@ -6,11 +6,12 @@ use super::*;
 
 #[test]
 fn root_own_user_and_group_have_access() {
-    let own = 500;
+    let own_uid = 500;
     let group = 600;
+    // The socket's group, the caller's user ID, the caller's groups, and whether it has access.
     let cases: &[(Option<u32>, u32, &[u32], bool)] = &[
         (None, 0, &[0], true),
-        (None, own, &[own], true),
+        (None, own_uid, &[own_uid], true),
         (None, 501, &[501], false),
         (None, 501, &[501, group], false),
         (Some(group), 501, &[501, group], true),
@@ -18,7 +19,8 @@ fn root_own_user_and_group_have_access() {
         (Some(group), 501, &[], false),
     ];
     for (gid, uid, gids, expected) in cases {
-        assert_eq!(Access::new(own, *gid).allows(*uid, gids), *expected, "{uid} {gids:?} {gid:?}");
+        let is_allowed = Access::new(own_uid, *gid).allows(*uid, gids);
+        assert_eq!(is_allowed, *expected, "{uid} {gids:?} {gid:?}");
     }
 }
 
@@ -27,7 +29,7 @@ async fn socket_has_restricted_mode_and_replaces_old_one() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("swarmd.sock");
     drop(bind(&path, None).unwrap());
-    // A daemon that crashed between creating and renaming the socket.
+    // The leftover of a daemon that crashed between creating and renaming the socket.
     std::fs::write(dir.path().join("swarmd.sock.tmp"), "").unwrap();
     let listener = bind(&path, None).unwrap();
     let metadata = std::fs::metadata(&path).unwrap();
@@ -36,7 +38,8 @@ async fn socket_has_restricted_mode_and_replaces_old_one() {
     let (client, accepted) = tokio::join!(UnixStream::connect(&path), listener.accept());
     client.unwrap();
     let access = Access::of_this_process(None);
-    let peer = UnixPeer::of(&accepted.unwrap().0, access).unwrap();
+    let (stream, _) = accepted.unwrap();
+    let peer = UnixPeer::of(&stream, access).unwrap();
     assert_eq!(peer.uid, rustix::process::geteuid().as_raw());
     assert_eq!(peer.gid, rustix::process::getegid().as_raw());
     assert_eq!(peer.pid, std::process::id());
@@ -47,10 +50,10 @@ async fn socket_has_restricted_mode_and_replaces_old_one() {
 
 #[tokio::test]
 async fn peer_groups_come_from_the_kernel() {
-    let (one, _other) = UnixStream::pair().unwrap();
+    let (socket, _other) = UnixStream::pair().unwrap();
     let mut expected: Vec<u32> =
         rustix::process::getgroups().unwrap().iter().map(|gid| gid.as_raw()).collect();
-    let mut found = groups::of_peer(&one).unwrap();
+    let mut found = groups::of_peer(&socket).unwrap();
     expected.sort_unstable();
     found.sort_unstable();
     assert_eq!(found, expected);

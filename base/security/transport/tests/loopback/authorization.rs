@@ -10,12 +10,12 @@ use transport::tls::{CertificateStatus, pinned_channel};
 use types::NodeId;
 
 use crate::echo::{ANYONE, LOCAL, MANAGERS, NO_RULE, NODES, RELAY, RULES, call, send};
-use crate::fixture::{Cluster, Running, TIMEOUT, dial, tls};
+use crate::fixture::{Cluster, TIMEOUT, TestServer, dial, tls};
 
 #[tokio::test]
 async fn roles_reach_only_allowed_rpcs() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
+    let server = TestServer::start(cluster.manager(1)).await;
     let worker = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
     let manager = dial(&tls(cluster.manager(3)), server.addr).await.unwrap();
     for (channel, path, is_allowed) in [
@@ -42,7 +42,7 @@ async fn roles_reach_only_allowed_rpcs() {
 #[tokio::test]
 async fn removed_node_is_denied_on_open_connection() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
+    let server = TestServer::start(cluster.manager(1)).await;
     let removed = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
     let other = dial(&tls(cluster.worker(3)), server.addr).await.unwrap();
     call(&removed, NODES, "").await.unwrap();
@@ -58,7 +58,7 @@ async fn removed_node_is_denied_on_open_connection() {
 #[tokio::test]
 async fn recheck_closes_connections_of_removed_nodes() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
+    let server = TestServer::start(cluster.manager(1)).await;
     let removed = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
     let other = dial(&tls(cluster.worker(3)), server.addr).await.unwrap();
     call(&removed, NODES, "").await.unwrap();
@@ -89,10 +89,11 @@ async fn recheck_closes_connections_of_removed_nodes() {
 #[tokio::test]
 async fn follower_forwards_original_caller() {
     let cluster = Cluster::new(1);
-    let leader = Running::start(cluster.manager(1)).await;
+    let leader = TestServer::start(cluster.manager(1)).await;
     let to_leader = dial(&tls(cluster.manager(2)), leader.addr).await.unwrap();
+    let echo_only = Arc::new(|_: &str| None);
     let follower =
-        Running::with(cluster.manager(2), "127.0.0.1:0", Arc::new(|_| None), Some(to_leader)).await;
+        TestServer::start_with(cluster.manager(2), "127.0.0.1:0", echo_only, Some(to_leader)).await;
     let worker = dial(&tls(cluster.worker(3)), follower.addr).await.unwrap();
     let node = NodeId::from_number;
     assert_eq!(
@@ -113,20 +114,20 @@ async fn follower_forwards_original_caller() {
 #[tokio::test]
 async fn worker_cannot_forge_forwarded_identity() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
-    let forged = |path| {
+    let server = TestServer::start(cluster.manager(1)).await;
+    let forged_request = || {
         let mut request = Request::new(String::new());
-        let words =
+        // Claims that the original caller is manager 1, whose certificate never expires.
+        let header =
             format!("node/{}/manager/{}/0/{}", cluster.id, NodeId::from_number(1), u64::MAX);
-        request.metadata_mut().insert(FORWARD_KEY, MetadataValue::try_from(words).unwrap());
-        (path, request)
+        request.metadata_mut().insert(FORWARD_KEY, MetadataValue::try_from(header).unwrap());
+        request
     };
     let worker = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
     let anonymous = pinned_channel(&server.addr.to_string(), &cluster.roots()).await.unwrap();
     for channel in [worker, anonymous] {
         for path in [MANAGERS, ANYONE] {
-            let (path, request) = forged(path);
-            let status = send(channel.clone(), path, request).await.unwrap_err();
+            let status = send(channel.clone(), path, forged_request()).await.unwrap_err();
             assert_eq!(status.code(), Code::PermissionDenied);
             assert!(status.message().contains("may not forward"), "{status}");
         }
@@ -136,7 +137,7 @@ async fn worker_cannot_forge_forwarded_identity() {
 #[test]
 fn duplicate_rules_are_rejected() {
     let tls = Tls::new(None).unwrap();
-    let twice = RULES.iter().chain(&RULES[..1]).copied();
-    let error = Authorize::new(twice, tls, Arc::new(|_| CertificateStatus::Good)).err();
+    let with_duplicate = RULES.iter().chain(&RULES[..1]).copied();
+    let error = Authorize::new(with_duplicate, tls, Arc::new(|_| CertificateStatus::Good)).err();
     assert_eq!(error, Some(DuplicateRule(ANYONE)));
 }

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use tower::Service;
 use transport::authorize::{self, Caller, CallerIdentity, Rule};
 
-/// Accepts all callers. Returns the root CA bundle on request.
+/// Allows all callers. The next three RPCs allow the callers that they are named after.
 pub(crate) const ANYONE: &str = "/test.Echo/Anyone";
 pub(crate) const NODES: &str = "/test.Echo/Nodes";
 pub(crate) const MANAGERS: &str = "/test.Echo/Managers";
@@ -33,12 +33,14 @@ pub(crate) const RULES: &[Rule] = &[
     (RELAY, &[Caller::Anyone]),
 ];
 
-/// Responds to certain texts instead of returning the caller's identity.
+/// Maps the text of a request to its response. If it returns `None`, the response is the caller's
+/// identity, such as `worker ID` or `worker ID via FORWARDER`.
 pub(crate) type EchoResponse = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 #[derive(Clone)]
 pub(crate) struct Echo {
     pub(crate) response: EchoResponse,
+    /// The server to which [`RELAY`] forwards requests.
     pub(crate) leader: Option<Channel>,
 }
 
@@ -51,9 +53,9 @@ impl Echo {
         let origin = *authorize::origin(&request)?;
         if path == RELAY {
             let leader = self.leader.ok_or_else(|| Status::failed_precondition("no leader"))?;
-            let mut onward = Request::new(request.into_inner());
-            authorize::forward(&origin, onward.metadata_mut());
-            return send(leader, NODES, onward).await;
+            let mut forwarded = Request::new(request.into_inner());
+            authorize::forward(&origin, forwarded.metadata_mut());
+            return send(leader, NODES, forwarded).await;
         }
         if let Some(response) = (self.response)(request.get_ref()) {
             return Ok(Response::new(response));
@@ -85,7 +87,7 @@ impl Service<http::Request<Body>> for Echo {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let handler = Handler { echo: self.clone(), path: request.uri().path().to_owned() };
-        async move { Ok(tonic::server::Grpc::new(Text).unary(handler, request).await) }.boxed()
+        async move { Ok(tonic::server::Grpc::new(TextCodec).unary(handler, request).await) }.boxed()
     }
 }
 
@@ -121,13 +123,13 @@ pub(crate) async fn send(
     let mut client = tonic::client::Grpc::new(channel);
     // Like generated clients, preserves the cause for `transport::tls::refusal`.
     client.ready().await.map_err(|e| Status::from_error(Box::new(e)))?;
-    client.unary(request, PathAndQuery::from_static(path), Text).await
+    client.unary(request, PathAndQuery::from_static(path), TextCodec).await
 }
 
 #[derive(Clone, Copy)]
-struct Text;
+struct TextCodec;
 
-impl Codec for Text {
+impl Codec for TextCodec {
     type Encode = String;
     type Decode = String;
     type Encoder = Self;
@@ -142,7 +144,7 @@ impl Codec for Text {
     }
 }
 
-impl Encoder for Text {
+impl Encoder for TextCodec {
     type Item = String;
     type Error = Status;
 
@@ -152,7 +154,7 @@ impl Encoder for Text {
     }
 }
 
-impl Decoder for Text {
+impl Decoder for TextCodec {
     type Item = String;
     type Error = Status;
 

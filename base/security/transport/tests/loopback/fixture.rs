@@ -29,6 +29,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
+    /// A cluster with the ID `number` and a new root CA, even if another cluster has that ID.
     pub(crate) fn new(number: u128) -> Self {
         let root = RootCa::generate(Timestamp::now()).unwrap();
         Self { root, id: ClusterId::from_number(number) }
@@ -46,9 +47,10 @@ impl Cluster {
         self.issue(NodeRole::Worker, number, Timestamp::now())
     }
 
-    /// A certificate that expired two hours ago.
+    /// A certificate that was issued three hours ago, with a validity of one hour.
     pub(crate) fn expired(&self, role: NodeRole, number: u128) -> Identity {
-        self.issue(role, number, Timestamp(Timestamp::now().0 - 3 * 3_600_000_000_000))
+        let three_hours_in_nanos = 3 * 3_600_000_000_000;
+        self.issue(role, number, Timestamp(Timestamp::now().0 - three_hours_in_nanos))
     }
 
     fn issue(&self, role: NodeRole, number: u128, now: Timestamp) -> Identity {
@@ -61,7 +63,7 @@ impl Cluster {
 }
 
 /// A bundle with the root CAs of both clusters.
-pub(crate) fn both(one: &Cluster, other: &Cluster) -> RootBundle {
+pub(crate) fn combined_roots(one: &Cluster, other: &Cluster) -> RootBundle {
     RootBundle::from_pem([one.roots().pem(), other.roots().pem()].concat()).unwrap()
 }
 
@@ -70,7 +72,7 @@ pub(crate) fn tls(identity: Identity) -> Tls {
 }
 
 /// A server on its own port, stopped on drop.
-pub(crate) struct Running {
+pub(crate) struct TestServer {
     pub(crate) addr: SocketAddr,
     pub(crate) tls: Tls,
     pub(crate) connections: Connections,
@@ -79,12 +81,13 @@ pub(crate) struct Running {
     serving: JoinSet<()>,
 }
 
-impl Running {
+impl TestServer {
     pub(crate) async fn start(identity: Identity) -> Self {
-        Self::with(identity, "127.0.0.1:0", Arc::new(|_| None), None).await
+        Self::start_with(identity, "127.0.0.1:0", Arc::new(|_| None), None).await
     }
 
-    pub(crate) async fn with(
+    /// Serves [`Echo`] at `addr`. `leader` is the server to which it forwards `RELAY` requests.
+    pub(crate) async fn start_with(
         identity: Identity,
         addr: &str,
         response: EchoResponse,
@@ -104,8 +107,8 @@ impl Running {
         let connections = Connections::new(registry.clone());
         let layer = Authorize::new(RULES.iter().copied(), tls.clone(), registry).unwrap();
         let stop = CancellationToken::new();
-        let admission = admission(connections.clone());
-        let incoming = transport::tls::incoming(listener, tls.clone(), admission, stop.clone());
+        let accept_policy = accept_policy(connections.clone());
+        let incoming = transport::tls::incoming(listener, tls.clone(), accept_policy, stop.clone());
         let served = Server::builder().layer(layer).add_service(Echo { response, leader });
         let stopped = stop.clone().cancelled_owned();
         let mut serving = JoinSet::new();
@@ -128,7 +131,7 @@ impl Running {
 }
 
 /// Accepts all connections, without priority for managers.
-pub(crate) fn admission(connections: Connections) -> AcceptPolicy {
+pub(crate) fn accept_policy(connections: Connections) -> AcceptPolicy {
     AcceptPolicy { is_bulk: false, connections, is_manager: Arc::new(|_| false) }
 }
 

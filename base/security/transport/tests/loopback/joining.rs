@@ -7,11 +7,11 @@ use transport::tls::{CertificateRejection, bootstrap_channel, pinned_channel, re
 use types::{NodeId, NodeRole, Timestamp};
 
 use crate::echo::{ANYONE, EchoResponse, NODES, call};
-use crate::fixture::{Cluster, Running, dial, tls};
+use crate::fixture::{Cluster, TestServer, dial, tls};
 use failure::chain;
 
-/// Simulates a manager for joining nodes: returns the root CA bundle, and signs requests with a
-/// valid token.
+/// Simulates a manager for joining nodes. The request `bundle` returns the root CA bundle. A
+/// request with a token in its first line and a CSR after it returns a certificate for worker 77.
 fn signer(cluster: &Arc<Cluster>, worker_token: JoinToken) -> EchoResponse {
     let cluster = Arc::clone(cluster);
     Arc::new(move |text| {
@@ -34,12 +34,13 @@ async fn node_joins_with_token() {
     let cluster = Arc::new(Cluster::new(1));
     let token = JoinToken::generate(&cluster.roots()).unwrap();
     let response = signer(&cluster, token.clone());
-    let server = Running::with(cluster.manager(1), "127.0.0.1:0", response, None).await;
+    let server = TestServer::start_with(cluster.manager(1), "127.0.0.1:0", response, None).await;
     let addr = server.addr.to_string();
 
+    // The node fetches the root CA, verifies it with the token, and only then sends the secret.
     let token: JoinToken = token.reveal().parse().unwrap();
-    let stranger = bootstrap_channel(&addr).await.unwrap();
-    let bundle = call(&stranger, ANYONE, "bundle").await.unwrap();
+    let unverified = bootstrap_channel(&addr).await.unwrap();
+    let bundle = call(&unverified, ANYONE, "bundle").await.unwrap();
     assert!(token.matches_bundle(bundle.as_bytes()));
     let roots = RootBundle::from_pem(bundle).unwrap();
     let pinned = pinned_channel(&addr, &roots).await.unwrap();
@@ -54,8 +55,9 @@ async fn node_joins_with_token() {
     assert_eq!(call(&channel, NODES, "").await.unwrap(), expected);
 
     // Valid root CA, invalid secret.
-    let wrong = JoinToken::generate(&roots).unwrap();
-    let response = call(&pinned, ANYONE, &format!("{}\n{csr}", *wrong.reveal())).await.unwrap();
+    let wrong_token = JoinToken::generate(&roots).unwrap();
+    let response =
+        call(&pinned, ANYONE, &format!("{}\n{csr}", *wrong_token.reveal())).await.unwrap();
     assert!(response.contains("valid join token"), "{response}");
 }
 
@@ -65,13 +67,12 @@ async fn impostor_is_detected_before_secret_is_sent() {
     let theirs = Arc::new(Cluster::new(1));
     let token = JoinToken::generate(&ours.roots()).unwrap();
     let response = signer(&theirs, JoinToken::generate(&theirs.roots()).unwrap());
-    let impostor = Running::with(theirs.manager(1), "127.0.0.1:0", response, None).await;
+    let impostor = TestServer::start_with(theirs.manager(1), "127.0.0.1:0", response, None).await;
     let addr = impostor.addr.to_string();
     let bundle = call(&bootstrap_channel(&addr).await.unwrap(), ANYONE, "bundle").await.unwrap();
     assert!(!token.matches_bundle(bundle.as_bytes()));
 
-    // The attacker cannot use the real bundle, because it has no certificate issued by that root
-    // CA.
+    // Sending the real bundle would not help the impostor: it has no certificate of that root CA.
     let error = pinned_channel(&addr, &ours.roots()).await.unwrap_err();
     assert!(
         matches!(refusal(&error), Some(CertificateRejection::TheirCertificate(_))),
@@ -91,8 +92,8 @@ async fn bootstrap_channel_verifies_key_ownership() {
         .collect();
     let own_key = PrivateKey::generate().unwrap().to_pem();
     let own_key = rustls::pki_types::PrivateKeyDer::from_pem_slice(own_key.as_bytes()).unwrap();
-    let signing = rustls::crypto::ring::sign::any_ecdsa_type(&own_key).unwrap();
-    let stolen = rustls::sign::CertifiedKey::new(chain, signing);
+    let signing_key = rustls::crypto::ring::sign::any_ecdsa_type(&own_key).unwrap();
+    let stolen = rustls::sign::CertifiedKey::new(chain, signing_key);
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])

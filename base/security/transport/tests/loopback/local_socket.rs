@@ -31,7 +31,7 @@ fn start(access: Access) -> Daemon {
     let path = dir.path().join("swarmd.sock");
     let listener = unix::bind(&path, None).unwrap();
     let incoming = unix::incoming(listener, access, CancellationToken::new());
-    // Local users must be served before `init`, when there is no identity.
+    // Local users must be served before the node is in a cluster, when it has no identity.
     let tls = Tls::new(None).unwrap();
     let layer =
         Authorize::new(RULES.iter().copied(), tls, Arc::new(|_| CertificateStatus::Good)).unwrap();
@@ -43,10 +43,10 @@ fn start(access: Access) -> Daemon {
 }
 
 async fn dial(path: &Path) -> Channel {
-    over(UnixStream::connect(path).await.unwrap()).await
+    channel_over(UnixStream::connect(path).await.unwrap()).await
 }
 
-async fn over(stream: UnixStream) -> Channel {
+async fn channel_over(stream: UnixStream) -> Channel {
     let mut stream = Some(TokioIo::new(stream));
     Endpoint::from_static("http://local")
         .connect_with_connector(tower::service_fn(move |_| {
@@ -76,12 +76,12 @@ async fn other_users_are_denied_with_reason() {
     }
     // Simulates an operator who changed the mode of the socket.
     let daemon = start(Access::of_this_process(None));
-    let open = std::fs::Permissions::from_mode(0o777);
-    std::fs::set_permissions(daemon.path.parent().unwrap(), open.clone()).unwrap();
-    std::fs::set_permissions(&daemon.path, open).unwrap();
+    let world_writable = std::fs::Permissions::from_mode(0o777);
+    std::fs::set_permissions(daemon.path.parent().unwrap(), world_writable.clone()).unwrap();
+    std::fs::set_permissions(&daemon.path, world_writable).unwrap();
     let path = daemon.path.clone();
     let stream = tokio::task::spawn_blocking(move || connect_as(OTHER_UID, &path)).await.unwrap();
-    let channel = over(UnixStream::from_std(stream).unwrap()).await;
+    let channel = channel_over(UnixStream::from_std(stream).unwrap()).await;
     for rpc in [LOCAL, ANYONE] {
         let status = call(&channel, rpc, "").await.unwrap_err();
         assert_eq!(status.code(), Code::PermissionDenied);

@@ -17,17 +17,17 @@ use transport::tls::{
 use types::{NodeId, NodeRole};
 
 use crate::echo::{ANYONE, MANAGERS, NODES, call};
-use crate::fixture::{Cluster, Running, TIMEOUT, admission, both, dial, tls};
+use crate::fixture::{Cluster, TIMEOUT, TestServer, accept_policy, combined_roots, dial, tls};
 use failure::chain;
 
-fn is_their_certificate(error: &(dyn std::error::Error + 'static)) -> bool {
+fn rejects_server_certificate(error: &(dyn std::error::Error + 'static)) -> bool {
     matches!(refusal(error), Some(CertificateRejection::TheirCertificate(_)))
 }
 
 #[tokio::test]
 async fn handler_receives_caller_identity() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
+    let server = TestServer::start(cluster.manager(1)).await;
     for (identity, expected) in [(cluster.worker(2), "worker"), (cluster.manager(3), "manager")] {
         let node_id = identity.node_id();
         let channel = dial(&tls(identity), server.addr).await.unwrap();
@@ -38,7 +38,7 @@ async fn handler_receives_caller_identity() {
 #[tokio::test]
 async fn anonymous_callers_reach_only_public_rpcs() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
+    let server = TestServer::start(cluster.manager(1)).await;
     let channel = pinned_channel(&server.addr.to_string(), &cluster.roots()).await.unwrap();
     assert_eq!(call(&channel, ANYONE, "").await.unwrap(), "anonymous");
     for path in [NODES, MANAGERS] {
@@ -51,26 +51,27 @@ async fn anonymous_callers_reach_only_public_rpcs() {
 async fn server_with_untrusted_root_is_rejected() {
     let ours = Cluster::new(1);
     let theirs = Cluster::new(1);
-    let server = Running::start(theirs.manager(1)).await;
+    let server = TestServer::start(theirs.manager(1)).await;
     let error = dial(&tls(ours.worker(2)), server.addr).await.unwrap_err();
-    assert!(is_their_certificate(&error), "{}", chain(&error));
+    assert!(rejects_server_certificate(&error), "{}", chain(&error));
     let error = pinned_channel(&server.addr.to_string(), &ours.roots()).await.unwrap_err();
-    assert!(is_their_certificate(&error), "{}", chain(&error));
+    assert!(rejects_server_certificate(&error), "{}", chain(&error));
 }
 
 #[tokio::test]
 async fn client_with_untrusted_root_is_rejected() {
     let ours = Cluster::new(1);
     let theirs = Cluster::new(1);
-    let server = Running::start(ours.manager(1)).await;
+    let server = TestServer::start(ours.manager(1)).await;
     // The client trusts the server, so that only the server has a reason to reject the connection.
-    let trusting = theirs.manager(2).with_roots(both(&ours, &theirs)).unwrap();
+    let trusting = theirs.manager(2).with_roots(combined_roots(&ours, &theirs)).unwrap();
     let error = first_rpc_error(&tls(trusting), &server).await;
     assert_eq!(refusal(&*error), Some(CertificateRejection::OurCertificate), "{}", chain(&*error));
 }
 
-/// With TLS 1.3, a rejected client learns about it while connecting or with the first RPC.
-async fn first_rpc_error(tls: &Tls, server: &Running) -> Box<dyn std::error::Error> {
+/// The error of connecting, or else of the first RPC: with TLS 1.3, a rejected client can receive
+/// the alert at either point.
+async fn first_rpc_error(tls: &Tls, server: &TestServer) -> Box<dyn std::error::Error> {
     match dial(tls, server.addr).await {
         Err(error) => error.into(),
         Ok(channel) => call(&channel, ANYONE, "").await.unwrap_err().into(),
@@ -80,7 +81,7 @@ async fn first_rpc_error(tls: &Tls, server: &Running) -> Box<dyn std::error::Err
 #[tokio::test]
 async fn expired_certificates_are_rejected() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
+    let server = TestServer::start(cluster.manager(1)).await;
     for role in [NodeRole::Worker, NodeRole::Manager] {
         let error = first_rpc_error(&tls(cluster.expired(role, 2)), &server).await;
         assert_eq!(
@@ -90,28 +91,28 @@ async fn expired_certificates_are_rejected() {
             chain(&*error)
         );
     }
-    let server = Running::start(cluster.expired(NodeRole::Manager, 1)).await;
+    let server = TestServer::start(cluster.expired(NodeRole::Manager, 1)).await;
     let error = dial(&tls(cluster.worker(2)), server.addr).await.unwrap_err();
-    assert!(is_their_certificate(&error), "{}", chain(&error));
+    assert!(rejects_server_certificate(&error), "{}", chain(&error));
     assert!(chain(&error).contains("xpired"), "{}", chain(&error));
 }
 
 #[tokio::test]
 async fn worker_cannot_impersonate_manager() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.worker(1)).await;
+    let server = TestServer::start(cluster.worker(1)).await;
     let error = dial(&tls(cluster.worker(2)), server.addr).await.unwrap_err();
-    assert!(is_their_certificate(&error), "{}", chain(&error));
+    assert!(rejects_server_certificate(&error), "{}", chain(&error));
     assert!(chain(&error).contains("swarm-manager"), "{}", chain(&error));
     let pinned = pinned_channel(&server.addr.to_string(), &cluster.roots()).await;
-    assert!(is_their_certificate(&pinned.unwrap_err()));
+    assert!(rejects_server_certificate(&pinned.unwrap_err()));
 }
 
 #[tokio::test]
 async fn certificate_for_another_cluster_is_rejected() {
     let ours = Cluster::new(1);
-    let same_root = Cluster { id: types::ClusterId::from_number(2), root: reread(&ours) };
-    let server = Running::start(ours.manager(1)).await;
+    let same_root = Cluster { id: types::ClusterId::from_number(2), root: copy_root_ca(&ours) };
+    let server = TestServer::start(ours.manager(1)).await;
     let error = dial(&tls(same_root.manager(2)), server.addr).await.unwrap_err();
     assert!(chain(&error).contains("not the expected manager"), "{}", chain(&error));
     // A client that does not check the cluster is denied by the server.
@@ -121,14 +122,14 @@ async fn certificate_for_another_cluster_is_rejected() {
     assert!(status.message().contains("another cluster"), "{status}");
 }
 
-fn reread(cluster: &Cluster) -> identity::RootCa {
+fn copy_root_ca(cluster: &Cluster) -> identity::RootCa {
     let roots = cluster.roots();
     let pem = std::str::from_utf8(roots.pem()).unwrap();
     identity::RootCa::from_pem(pem, &cluster.root.key_pem()).unwrap()
 }
 
 /// Presents a certificate, but does not check the cluster ID of the peer.
-async fn lenient_channel(cluster: &Cluster, server: &Running) -> tonic::transport::Channel {
+async fn lenient_channel(cluster: &Cluster, server: &TestServer) -> tonic::transport::Channel {
     use rustls::pki_types::pem::PemObject as _;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
     let identity = cluster.manager(2);
@@ -163,12 +164,12 @@ async fn lenient_channel(cluster: &Cluster, server: &Running) -> tonic::transpor
 #[tokio::test]
 async fn manager_cannot_impersonate_another_manager() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
+    let server = TestServer::start(cluster.manager(1)).await;
     let client = tls(cluster.manager(2));
     let addr = server.addr.to_string();
     let options = DialOptions::default();
-    let meant = ExpectRole::ManagerNode(NodeId::from_number(1));
-    client.connect(&addr, meant, &options).await.unwrap();
+    let actual_node = ExpectRole::ManagerNode(NodeId::from_number(1));
+    client.connect(&addr, actual_node, &options).await.unwrap();
     let other = ExpectRole::ManagerNode(NodeId::from_number(7));
     let error = client.connect(&addr, other, &options).await.unwrap_err();
     assert!(chain(&error).contains("not the expected manager"), "{}", chain(&error));
@@ -177,7 +178,7 @@ async fn manager_cannot_impersonate_another_manager() {
 #[tokio::test]
 async fn connections_require_an_identity() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
+    let server = TestServer::start(cluster.manager(1)).await;
     let without_identity = Tls::new(None).unwrap();
     assert!(matches!(dial(&without_identity, server.addr).await, Err(Error::NoIdentity)));
     server.tls.clear();
@@ -198,9 +199,9 @@ async fn invalid_addresses_are_rejected() {
     }
 }
 
-/// A manually encoded `ClientHello` for TLS 1.2, which rustls does not support in this build.
+/// A manually encoded `ClientHello` that offers only TLS 1.2.
 fn client_hello_tls12() -> Vec<u8> {
-    let mut body = vec![3, 3];
+    let mut body = vec![3, 3]; // TLS 1.2
     body.extend([7; 32]); // random
     body.push(0); // no session
     body.extend([0, 4, 0xc0, 0x2b, 0xc0, 0x2f]); // ECDHE with AES-128-GCM
@@ -213,9 +214,9 @@ fn client_hello_tls12() -> Vec<u8> {
     body.extend(u16::try_from(extensions.len()).unwrap().to_be_bytes());
     body.extend(extensions);
     let len = u16::try_from(body.len()).unwrap();
-    let mut record = vec![22, 3, 1];
-    record.extend((len + 4).to_be_bytes());
-    record.extend([1, 0]);
+    let mut record = vec![22, 3, 1]; // handshake record, and its legacy version
+    record.extend((len + 4).to_be_bytes()); // includes the handshake header
+    record.extend([1, 0]); // ClientHello, and the high byte of its length
     record.extend(len.to_be_bytes());
     record.extend(body);
     record
@@ -224,7 +225,7 @@ fn client_hello_tls12() -> Vec<u8> {
 #[tokio::test]
 async fn tls_1_2_is_rejected_with_alert() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
+    let server = TestServer::start(cluster.manager(1)).await;
     let mut stream = TcpStream::connect(server.addr).await.unwrap();
     stream.write_all(&client_hello_tls12()).await.unwrap();
     let mut reply = Vec::new();
@@ -236,16 +237,17 @@ async fn tls_1_2_is_rejected_with_alert() {
 #[tokio::test]
 async fn rejected_client_receives_alert_while_sending() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
+    let server = TestServer::start(cluster.manager(1)).await;
     let mut stream = TcpStream::connect(server.addr).await.unwrap();
     // More than the server reads before it rejects the client. Closing immediately would reset the
     // connection.
-    let more = [client_hello_tls12(), vec![0; 100_000]].concat();
-    stream.write_all(&more).await.unwrap();
+    let oversized = [client_hello_tls12(), vec![0; 100_000]].concat();
+    stream.write_all(&oversized).await.unwrap();
     stream.shutdown().await.unwrap();
     let mut reply = Vec::new();
     let read = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut reply)).await;
     read.unwrap().expect("the connection is closed without a reset");
+    // After the record header: the alert fatal (2), protocol_version (70).
     assert_eq!(reply[5..], [2, 70], "{reply:?}");
 }
 
@@ -256,7 +258,7 @@ async fn openssl_connects_only_with_tls_1_3() {
         return;
     }
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
+    let server = TestServer::start(cluster.manager(1)).await;
     let dir = tempfile::tempdir().unwrap();
     let roots = dir.path().join("roots.pem");
     std::fs::write(&roots, cluster.roots().pem()).unwrap();
@@ -271,29 +273,29 @@ async fn openssl_connects_only_with_tls_1_3() {
                 .stdin(Stdio::null())
                 .output()
                 .unwrap();
-            let words = [output.stdout, output.stderr].concat();
-            (output.status.success(), String::from_utf8_lossy(&words).into_owned())
+            let text = [output.stdout, output.stderr].concat();
+            (output.status.success(), String::from_utf8_lossy(&text).into_owned())
         })
     };
-    let (is_good, words) = connect("-tls1_3").await.unwrap();
-    assert!(is_good && words.contains("Verify return code: 0 (ok)"), "{words}");
-    let (is_good, words) = connect("-tls1_2").await.unwrap();
-    assert!(!is_good && words.contains("protocol version"), "{words}");
+    let (succeeded, text) = connect("-tls1_3").await.unwrap();
+    assert!(succeeded && text.contains("Verify return code: 0 (ok)"), "{text}");
+    let (succeeded, text) = connect("-tls1_2").await.unwrap();
+    assert!(!succeeded && text.contains("protocol version"), "{text}");
 }
 
 #[tokio::test]
 async fn silent_connections_do_not_block_others() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
+    let server = TestServer::start(cluster.manager(1)).await;
     let mut silent = Vec::new();
     for _ in 0..HANDSHAKES_MAX + 50 {
         silent.push(TcpStream::connect(server.addr).await.unwrap());
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     let channel = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
     call(&channel, NODES, "").await.unwrap();
-    let taken = begun.elapsed();
-    assert!(taken < transport::tls::HANDSHAKE_TIMEOUT / 2, "{taken:?}");
+    let elapsed = started.elapsed();
+    assert!(elapsed < transport::tls::HANDSHAKE_TIMEOUT / 2, "{elapsed:?}");
     // More connections than allowed were opened, so the oldest must already be closed.
     let mut byte = [0];
     let closed =
@@ -310,18 +312,18 @@ async fn handshake_times_out() {
     let incoming = transport::tls::incoming(
         listener,
         tls(Cluster::new(1).manager(1)),
-        admission(Connections::new(Arc::new(|_| CertificateStatus::Good))),
+        accept_policy(Connections::new(Arc::new(|_| CertificateStatus::Good))),
         stop.clone(),
     );
     let mut incoming = std::pin::pin!(incoming);
     let mut silent = TcpStream::connect(addr).await.unwrap();
-    let begun = tokio::time::Instant::now();
+    let started = tokio::time::Instant::now();
     let mut byte = [0];
     tokio::select! {
         _ = incoming.next() => panic!("a silent connection was accepted"),
         read = silent.read(&mut byte) => assert_eq!(read.unwrap(), 0),
     }
-    assert_eq!(begun.elapsed().as_secs(), transport::tls::HANDSHAKE_TIMEOUT.as_secs());
+    assert_eq!(started.elapsed().as_secs(), transport::tls::HANDSHAKE_TIMEOUT.as_secs());
     stop.cancel();
     assert!(incoming.next().await.is_none());
 }
@@ -329,10 +331,11 @@ async fn handshake_times_out() {
 #[tokio::test]
 async fn garbage_does_not_affect_server() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
-    for rubbish in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0; 1000], &[22, 3, 1, 0xff, 0xff], b"\x16"] {
+    let server = TestServer::start(cluster.manager(1)).await;
+    // HTTP, zeros, the header of an oversized TLS record, and a truncated header.
+    for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0; 1000], &[22, 3, 1, 0xff, 0xff], b"\x16"] {
         let mut stream = TcpStream::connect(server.addr).await.unwrap();
-        stream.write_all(rubbish).await.unwrap();
+        stream.write_all(garbage).await.unwrap();
         stream.shutdown().await.unwrap();
         let mut reply = Vec::new();
         // A reset is as acceptable as an alert.
@@ -352,7 +355,7 @@ async fn connection_provides_peer_identity() {
     let server = transport::tls::incoming(
         listener,
         tls(cluster.manager(1)),
-        admission(connections),
+        accept_policy(connections),
         CancellationToken::new(),
     );
     let mut server = std::pin::pin!(server);

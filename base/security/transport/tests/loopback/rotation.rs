@@ -4,32 +4,32 @@ use transport::tls::{CertificateRejection, DialOptions, ExpectRole, refusal};
 use types::NodeId;
 
 use crate::echo::{MANAGERS, NODES, call};
-use crate::fixture::{Cluster, Running, both, dial, tls};
+use crate::fixture::{Cluster, TestServer, combined_roots, dial, tls};
 use failure::chain;
 
 #[tokio::test]
 async fn new_connections_use_new_certificate() {
     let cluster = Cluster::new(1);
-    let server = Running::start(cluster.manager(1)).await;
+    let server = TestServer::start(cluster.manager(1)).await;
     let client = tls(cluster.worker(5));
     let addr = server.addr.to_string();
     let options = DialOptions::default();
-    let expect = |number| ExpectRole::ManagerNode(NodeId::from_number(number));
+    let manager = |number| ExpectRole::ManagerNode(NodeId::from_number(number));
 
-    let old = client.connect(&addr, expect(1), &options).await.unwrap();
+    let old_channel = client.connect(&addr, manager(1), &options).await.unwrap();
     server.tls.swap(cluster.manager(2)).unwrap();
-    client.connect(&addr, expect(2), &options).await.unwrap();
-    let error = client.connect(&addr, expect(1), &options).await.unwrap_err();
+    client.connect(&addr, manager(2), &options).await.unwrap();
+    let error = client.connect(&addr, manager(1), &options).await.unwrap_err();
     assert!(chain(&error).contains("not the expected manager"), "{}", chain(&error));
     // The existing connection continues.
-    assert!(call(&old, NODES, "").await.unwrap().starts_with("worker"));
+    assert!(call(&old_channel, NODES, "").await.unwrap().starts_with("worker"));
 
     // The same applies to the client: a promoted worker becomes a manager with its next connection,
     // not earlier.
     client.swap(cluster.manager(5)).unwrap();
-    call(&old, MANAGERS, "").await.unwrap_err();
-    let new = client.connect(&addr, expect(2), &options).await.unwrap();
-    call(&new, MANAGERS, "").await.unwrap();
+    call(&old_channel, MANAGERS, "").await.unwrap_err();
+    let new_channel = client.connect(&addr, manager(2), &options).await.unwrap();
+    call(&new_channel, MANAGERS, "").await.unwrap();
 }
 
 #[tokio::test]
@@ -37,24 +37,24 @@ async fn root_rotation_needs_no_restart() {
     // The same cluster with its old and its new root CA.
     let old = Cluster::new(1);
     let new = Cluster::new(1);
-    let server = Running::start(old.manager(1)).await;
+    let server = TestServer::start(old.manager(1)).await;
     let client = tls(old.worker(2));
     let laggard = tls(old.worker(3));
     dial(&client, server.addr).await.unwrap();
 
-    // All nodes trust both root CAs, and none has a new certificate.
-    server.tls.swap(old.manager(1).with_roots(both(&old, &new)).unwrap()).unwrap();
-    client.swap(old.worker(2).with_roots(both(&old, &new)).unwrap()).unwrap();
+    // Server and client trust both root CAs, and still have their old certificates.
+    server.tls.swap(old.manager(1).with_roots(combined_roots(&old, &new)).unwrap()).unwrap();
+    client.swap(old.worker(2).with_roots(combined_roots(&old, &new)).unwrap()).unwrap();
     let channel = dial(&client, server.addr).await.unwrap();
     call(&channel, NODES, "").await.unwrap();
 
     // The server has a new certificate.
-    server.tls.swap(new.manager(1).with_roots(both(&old, &new)).unwrap()).unwrap();
+    server.tls.swap(new.manager(1).with_roots(combined_roots(&old, &new)).unwrap()).unwrap();
     let channel = dial(&client, server.addr).await.unwrap();
     call(&channel, NODES, "").await.unwrap();
 
-    // The client has one, too.
-    client.swap(new.worker(2).with_roots(both(&old, &new)).unwrap()).unwrap();
+    // The client has a new certificate too.
+    client.swap(new.worker(2).with_roots(combined_roots(&old, &new)).unwrap()).unwrap();
     let channel = dial(&client, server.addr).await.unwrap();
     call(&channel, NODES, "").await.unwrap();
 
@@ -70,7 +70,7 @@ async fn root_rotation_needs_no_restart() {
         "{}",
         chain(&error)
     );
-    laggard.swap(old.worker(3).with_roots(both(&old, &new)).unwrap()).unwrap();
+    laggard.swap(old.worker(3).with_roots(combined_roots(&old, &new)).unwrap()).unwrap();
     let refused: Box<dyn std::error::Error> = match dial(&laggard, server.addr).await {
         Err(error) => error.into(),
         Ok(channel) => call(&channel, NODES, "").await.unwrap_err().into(),
@@ -87,7 +87,7 @@ async fn root_rotation_needs_no_restart() {
 async fn channel_reconnects_with_current_identity() {
     let old = Cluster::new(1);
     let new = Cluster::new(1);
-    let server = Running::start(old.manager(1)).await;
+    let server = TestServer::start(old.manager(1)).await;
     let addr = server.addr;
     let client = tls(old.worker(2));
     let options = DialOptions::default();
@@ -96,8 +96,9 @@ async fn channel_reconnects_with_current_identity() {
     server.stop().await;
     call(&channel, NODES, "").await.unwrap_err();
 
+    // The server returns at the same address with a new root CA, and the client is now a manager.
     client.swap(new.manager(2)).unwrap();
     let response = std::sync::Arc::new(|_: &str| None);
-    let _server = Running::with(new.manager(1), &addr.to_string(), response, None).await;
+    let _server = TestServer::start_with(new.manager(1), &addr.to_string(), response, None).await;
     call(&channel, MANAGERS, "").await.unwrap();
 }

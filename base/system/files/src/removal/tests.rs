@@ -7,28 +7,28 @@ use rustix::fs::{mkdirat, open, openat};
 
 use super::*;
 
-/// A directory in memory: a deep tree takes a block for each level on a disk.
-fn memory() -> tempfile::TempDir {
+/// A directory on tmpfs if possible, because on a disk a deep tree takes a block for each level.
+fn tmpfs_dir() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
 
 /// Creates `levels` directories, each in the one before, with a file in every hundredth.
 fn make_deep(top: &Path, levels: usize) {
-    let mut dir = open(top, DIRECTORY, Mode::empty()).unwrap();
+    let mut dir = open(top, OPEN_DIRECTORY, Mode::empty()).unwrap();
     for level in 0..levels {
         if level % 100 == 0 {
             let flags = OFlags::CREATE | OFlags::WRONLY | OFlags::CLOEXEC;
             openat(&dir, "file", flags, Mode::RUSR).unwrap();
         }
         mkdirat(&dir, "d", Mode::RWXU).unwrap();
-        dir = openat(&dir, "d", DIRECTORY, Mode::empty()).unwrap();
+        dir = openat(&dir, "d", OPEN_DIRECTORY, Mode::empty()).unwrap();
     }
 }
 
-/// Fails with `std::fs::remove_dir_all`, which overflows the stack or runs out of descriptors.
+/// On such a tree, `std::fs::remove_dir_all` overflows the stack or runs out of descriptors.
 #[test]
 fn deep_tree_is_removed_with_a_small_stack() {
-    let dir = memory();
+    let dir = tmpfs_dir();
     let tree = dir.path().join("tree");
     create_dir(&tree).unwrap();
     make_deep(&tree, 50_000);
@@ -42,7 +42,7 @@ fn deep_tree_is_removed_with_a_small_stack() {
 
 #[test]
 fn links_are_removed_and_not_followed() {
-    let dir = memory();
+    let dir = tmpfs_dir();
     let outside = dir.path().join("outside");
     let tree = dir.path().join("tree");
     create_dir_all(outside.join("kept")).unwrap();
@@ -60,7 +60,7 @@ fn links_are_removed_and_not_followed() {
 
 #[test]
 fn dropped_directory_is_removed() {
-    let dir = memory();
+    let dir = tmpfs_dir();
     let path = dir.path().join("work");
     create_dir_all(path.join("a")).unwrap();
     drop(RemoveOnDrop::new(path.clone()));
@@ -79,9 +79,9 @@ fn immutable_files_are_removed() {
     write(tree.join("a/file"), "x").unwrap();
     for path in [tree.join("a/file"), tree.join("a")] {
         let file = std::fs::File::open(&path).unwrap();
-        let set =
-            ioctl_getflags(&file).and_then(|now| ioctl_setflags(&file, now | IFlags::IMMUTABLE));
-        if let Err(errno) = set {
+        let result = ioctl_getflags(&file)
+            .and_then(|flags| ioctl_setflags(&file, flags | IFlags::IMMUTABLE));
+        if let Err(errno) = result {
             println!("skipped: files cannot be made immutable here: {errno}");
             return;
         }

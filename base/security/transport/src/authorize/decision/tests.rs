@@ -19,8 +19,13 @@ const RULES: &[super::super::Rule] = &[
     ("/t/None", &[]),
 ];
 
+// Numbers of clusters.
 const OURS: u128 = 1;
 const THEIRS: u128 = 2;
+
+// Numbers of nodes and clients for which `registry` reports this status.
+const REMOVED: u128 = 66;
+const DEMOTED: u128 = 77;
 
 fn node(role: NodeRole, cluster: u128, number: u128) -> NodeIdentity {
     NodeIdentity {
@@ -40,8 +45,8 @@ fn manager() -> CallerIdentity {
     CallerIdentity::Node(node(NodeRole::Manager, OURS, 20))
 }
 
-fn local(is_allowed: bool) -> CallerIdentity {
-    CallerIdentity::Local(UnixPeer { uid: 1000, gid: 100, pid: 7, is_allowed })
+fn allowed_local_user() -> CallerIdentity {
+    CallerIdentity::Local(UnixPeer { uid: 1000, gid: 100, pid: 7, is_allowed: true })
 }
 
 fn client(role: ClientRole, cluster: u128, number: u128) -> CallerIdentity {
@@ -61,16 +66,15 @@ fn operator() -> CallerIdentity {
     client(ClientRole::Operator, OURS, 31)
 }
 
-/// Node and client 66 were removed, node 77 was demoted.
 fn registry(peer: &PeerCertificate) -> CertificateStatus {
     match peer {
-        PeerCertificate::Node(node) if node.node_id == NodeId::from_number(66) => {
+        PeerCertificate::Node(node) if node.node_id == NodeId::from_number(REMOVED) => {
             CertificateStatus::Removed
         }
-        PeerCertificate::Node(node) if node.node_id == NodeId::from_number(77) => {
+        PeerCertificate::Node(node) if node.node_id == NodeId::from_number(DEMOTED) => {
             CertificateStatus::Demoted
         }
-        PeerCertificate::Client(client) if client.client_id == ClientId::from_number(66) => {
+        PeerCertificate::Client(client) if client.client_id == ClientId::from_number(REMOVED) => {
             CertificateStatus::Removed
         }
         PeerCertificate::Node(_) | PeerCertificate::Client(_) => CertificateStatus::Good,
@@ -79,7 +83,7 @@ fn registry(peer: &PeerCertificate) -> CertificateStatus {
 
 fn evaluate(path: &str, peer: CallerIdentity, forwarded: Option<&str>) -> Result<Origin, Denial> {
     let rules = RULES.iter().copied().collect();
-    let question = AccessRequest {
+    let request = AccessRequest {
         operation: path,
         rules: &rules,
         own_cluster: Some(ClusterId::from_number(OURS)),
@@ -87,12 +91,12 @@ fn evaluate(path: &str, peer: CallerIdentity, forwarded: Option<&str>) -> Result
         registry: &registry,
     };
     let header = forwarded.map(|text| HeaderValue::from_str(text).unwrap());
-    question.decide(Origin { peer, remote_addr: None, forwarded_by: None }, header.as_ref())
+    request.decide(Origin { peer, remote_addr: None, forwarded_by: None }, header.as_ref())
 }
 
 #[test]
 fn callers_reach_only_allowed_rpcs() {
-    // Letters: no certificate, worker, manager, local, reader, operator.
+    // The allowed callers by initial: no certificate, worker, manager, local, reader, operator.
     let table = [
         ("/t/Anyone", "nwmlro"),
         ("/t/Worker", "w"),
@@ -112,7 +116,7 @@ fn callers_reach_only_allowed_rpcs() {
             ('n', CallerIdentity::Anonymous),
             ('w', worker()),
             ('m', manager()),
-            ('l', local(true)),
+            ('l', allowed_local_user()),
             ('r', reader()),
             ('o', operator()),
         ] {
@@ -134,7 +138,7 @@ fn invalid_certificates_are_denied_even_for_public_rpcs() {
     expired.cert_not_after = NOW;
     let cases = [
         (node(NodeRole::Manager, THEIRS, 20), Denial::OtherCluster { node_id: node_id(20) }),
-        (node(NodeRole::Worker, OURS, 66), Denial::Removed { node_id: node_id(66) }),
+        (node(NodeRole::Worker, OURS, REMOVED), Denial::Removed { node_id: node_id(REMOVED) }),
         (expired, Denial::Expired { node_id: node_id(20) }),
     ];
     for path in ["/t/Anyone", "/t/Manager"] {
@@ -146,15 +150,16 @@ fn invalid_certificates_are_denied_even_for_public_rpcs() {
             );
         }
     }
+    let denied_user = UnixPeer { uid: 1000, gid: 100, pid: 7, is_allowed: false };
     assert_eq!(
-        evaluate("/t/Anyone", local(false), None),
+        evaluate("/t/Anyone", CallerIdentity::Local(denied_user), None),
         Err(Denial::LocalUser { uid: 1000, pid: 7 })
     );
 }
 
 #[test]
 fn demoted_manager_counts_as_worker() {
-    let demoted = CallerIdentity::Node(node(NodeRole::Manager, OURS, 77));
+    let demoted = CallerIdentity::Node(node(NodeRole::Manager, OURS, DEMOTED));
     let origin = evaluate("/t/Nodes", demoted, None).unwrap();
     assert_eq!(origin.peer.caller(), Caller::Worker);
     let denial = evaluate("/t/Manager", demoted, None).unwrap_err();
@@ -169,12 +174,11 @@ fn demoted_manager_counts_as_worker() {
 fn revoked_and_foreign_clients_are_denied() {
     let client_id = ClientId::from_number;
     for path in ["/t/Anyone", "/t/Look"] {
-        let revoked = client(ClientRole::Operator, OURS, 66);
+        let revoked = client(ClientRole::Operator, OURS, REMOVED);
         let foreign = client(ClientRole::Operator, THEIRS, 31);
-        let client_66 = client_id(66);
         assert_eq!(
             evaluate(path, revoked, None),
-            Err(Denial::ClientRemoved { client_id: client_66 })
+            Err(Denial::ClientRemoved { client_id: client_id(REMOVED) })
         );
         let client_id = client_id(31);
         assert_eq!(evaluate(path, foreign, None), Err(Denial::ClientOfOtherCluster { client_id }));
@@ -190,7 +194,7 @@ fn revoked_and_foreign_clients_are_denied() {
 #[test]
 fn node_without_cluster_denies_certificates() {
     let rules = RULES.iter().copied().collect();
-    let question = AccessRequest {
+    let request = AccessRequest {
         operation: "/t/Local",
         rules: &rules,
         own_cluster: None,
@@ -198,23 +202,24 @@ fn node_without_cluster_denies_certificates() {
         registry: &registry,
     };
     let direct = |peer| Origin { peer, remote_addr: None, forwarded_by: None };
-    assert!(question.decide(direct(local(true)), None).is_ok());
-    assert!(matches!(question.decide(direct(manager()), None), Err(Denial::OtherCluster { .. })));
+    assert!(request.decide(direct(allowed_local_user()), None).is_ok());
+    assert!(matches!(request.decide(direct(manager()), None), Err(Denial::OtherCluster { .. })));
 }
 
 #[test]
 fn forwarded_request_is_authorized_by_original_caller() {
     let cluster = ClusterId::from_number(OURS);
-    let words = |role: &str, cluster: ClusterId, number: u128, not_after: u64| {
+    let node_header = |role: &str, cluster: ClusterId, number: u128, not_after: u64| {
         format!("node/{cluster}/{role}/{}/0/{not_after}", NodeId::from_number(number))
     };
     let later = NOW.0 + 1;
-    let worker_words = words("worker", cluster, 10, later);
-    let origin = evaluate("/t/Worker", manager(), Some(&worker_words)).unwrap();
+    let worker_header = node_header("worker", cluster, 10, later);
+    let origin = evaluate("/t/Worker", manager(), Some(&worker_header)).unwrap();
     assert_eq!(origin.peer, worker());
     assert_eq!(origin.forwarded_by, Some(NodeId::from_number(20)));
-    // The forwarding manager's own permissions do not apply.
-    for text in [worker_words.as_str(), "anonymous", "local/0/0/1/1"] {
+    // The forwarding manager's own permissions do not apply. The header of a local user is
+    // `local/UID/GID/PID/IS_ALLOWED`.
+    for text in [worker_header.as_str(), "anonymous", "local/0/0/1/1"] {
         assert!(
             matches!(evaluate("/t/Manager", manager(), Some(text)), Err(Denial::NotAllowed { .. })),
             "{text}"
@@ -223,9 +228,12 @@ fn forwarded_request_is_authorized_by_original_caller() {
     assert!(evaluate("/t/Anyone", manager(), Some("anonymous")).is_ok());
     assert!(evaluate("/t/Local", manager(), Some("local/0/0/1/1")).is_ok());
     let refused = [
-        (words("worker", ClusterId::from_number(THEIRS), 10, later), "belongs to another cluster"),
-        (words("worker", cluster, 66, later), "has been removed"),
-        (words("worker", cluster, 10, NOW.0), "has expired"),
+        (
+            node_header("worker", ClusterId::from_number(THEIRS), 10, later),
+            "belongs to another cluster",
+        ),
+        (node_header("worker", cluster, REMOVED, later), "has been removed"),
+        (node_header("worker", cluster, 10, NOW.0), "has expired"),
         ("local/1000/100/7/0".to_owned(), "may not use the local socket"),
         ("nonsense".to_owned(), "is malformed"),
     ];
@@ -237,13 +245,13 @@ fn forwarded_request_is_authorized_by_original_caller() {
 
 #[test]
 fn only_valid_managers_may_forward() {
-    let removed = CallerIdentity::Node(node(NodeRole::Manager, OURS, 66));
+    let removed = CallerIdentity::Node(node(NodeRole::Manager, OURS, REMOVED));
     let foreign = CallerIdentity::Node(node(NodeRole::Manager, THEIRS, 20));
     for (peer, expected) in [
         (removed, "has been removed"),
         (foreign, "belongs to another cluster"),
         (worker(), "may not forward"),
-        (local(true), "may not forward"),
+        (allowed_local_user(), "may not forward"),
         (CallerIdentity::Anonymous, "may not forward"),
     ] {
         let denial = evaluate("/t/Anyone", peer, Some("anonymous")).unwrap_err();

@@ -15,9 +15,7 @@ fn node(role: NodeRole, number: u128) -> NodeIdentity {
     }
 }
 
-fn local(is_allowed: bool) -> CallerIdentity {
-    CallerIdentity::Local(UnixPeer { uid: 1000, gid: 100, pid: 4242, is_allowed })
-}
+const LOCAL_USER: UnixPeer = UnixPeer { uid: 1000, gid: 100, pid: 4242, is_allowed: true };
 
 fn origin(peer: CallerIdentity) -> Origin {
     Origin { peer, remote_addr: None, forwarded_by: None }
@@ -25,13 +23,13 @@ fn origin(peer: CallerIdentity) -> Origin {
 
 #[test]
 fn forwarded_callers_roundtrip() {
-    let via = origin(CallerIdentity::Node(node(NodeRole::Manager, 7)));
+    let forwarder = origin(CallerIdentity::Node(node(NodeRole::Manager, 7)));
     let callers = [
         CallerIdentity::Anonymous,
         CallerIdentity::Node(node(NodeRole::Worker, 8)),
         CallerIdentity::Node(node(NodeRole::Manager, 9)),
-        local(true),
-        local(false),
+        CallerIdentity::Local(LOCAL_USER),
+        CallerIdentity::Local(UnixPeer { is_allowed: false, ..LOCAL_USER }),
         CallerIdentity::Client(ClientIdentity {
             client_id: types::ClientId::from_number(5),
             role: ClientRole::Operator,
@@ -45,7 +43,7 @@ fn forwarded_callers_roundtrip() {
             let mut metadata = MetadataMap::new();
             forward(&Origin { peer, remote_addr, forwarded_by: None }, &mut metadata);
             let headers = metadata.into_headers();
-            let found = restore(&via, &headers[FORWARD_KEY]).unwrap();
+            let found = restore(&forwarder, &headers[FORWARD_KEY]).unwrap();
             let forwarded_by = Some(NodeId::from_number(7));
             assert_eq!(found, Origin { peer, remote_addr, forwarded_by });
         }
@@ -67,7 +65,7 @@ fn only_managers_may_forward() {
     for (peer, caller) in [
         (CallerIdentity::Anonymous, Caller::Anyone),
         (CallerIdentity::Node(node(NodeRole::Worker, 8)), Caller::Worker),
-        (local(true), Caller::Local),
+        (CallerIdentity::Local(LOCAL_USER), Caller::Local),
     ] {
         assert_eq!(restore(&origin(peer), &header), Err(Denial::ForwardedBy { caller }));
     }
@@ -75,7 +73,7 @@ fn only_managers_may_forward() {
 
 #[test]
 fn malformed_identities_are_rejected() {
-    let via = origin(CallerIdentity::Node(node(NodeRole::Manager, 7)));
+    let forwarder = origin(CallerIdentity::Node(node(NodeRole::Manager, 7)));
     let id = NodeId::from_number(1);
     for text in [
         "",
@@ -95,8 +93,8 @@ fn malformed_identities_are_rejected() {
         "local/0/0/0/yes",
     ] {
         let header = HeaderValue::from_str(text).unwrap();
-        assert_eq!(restore(&via, &header), Err(Denial::ForwardedMalformed), "{text:?}");
+        assert_eq!(restore(&forwarder, &header), Err(Denial::ForwardedMalformed), "{text:?}");
     }
     let header = HeaderValue::from_bytes(b"anonymous\xff").unwrap();
-    assert_eq!(restore(&via, &header), Err(Denial::ForwardedMalformed));
+    assert_eq!(restore(&forwarder, &header), Err(Denial::ForwardedMalformed));
 }

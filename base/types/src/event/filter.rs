@@ -71,7 +71,7 @@ impl EventFilter {
         types.any(|filter| filter.value == kind.name())
     }
 
-    /// The filters, for the conversion to protobuf.
+    /// The individual filters, in their original order.
     pub fn filters(&self) -> &[Filter] {
         &self.0
     }

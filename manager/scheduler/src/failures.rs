@@ -38,7 +38,7 @@ impl Failures {
         }
     }
 
-    pub(crate) fn forget_before(&mut self, now: Timestamp) {
+    pub(crate) fn forget_expired(&mut self, now: Timestamp) {
         self.times.retain(|_, times| {
             while times.front().is_some_and(|time| now.since(*time) >= FAILURE_WINDOW) {
                 times.pop_front();

@@ -13,7 +13,7 @@ pub(crate) fn labeled(number: u128, labels: &[(&str, &str)]) -> Node {
     node
 }
 
-/// A pending task without a node.
+/// A pending task without a node, whose ID and slot are both `number`.
 pub(crate) fn task(number: u128, service: u128, spec: &Arc<TaskSpec>) -> Task {
     Task {
         service_id: ServiceId::from_number(service),
@@ -31,11 +31,11 @@ pub(crate) fn placed(
     number: u128,
     service: u128,
     spec: &Arc<TaskSpec>,
-    on: u128,
+    node_number: u128,
     state: TaskState,
 ) -> Task {
     Task {
-        node_id: Some(NodeId::from_number(on)),
+        node_id: Some(NodeId::from_number(node_number)),
         status: TaskStatus {
             state,
             applied_at: Timestamp::from_secs(1000),

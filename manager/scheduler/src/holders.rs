@@ -6,12 +6,14 @@ use store::State;
 use types::volume_move::{MovePhase, VolumeMove};
 use types::{Node, NodeId, Task};
 
-/// The node that now has the volume of a task.
+/// The node that now has the volume of a task: the node of the task, or the target of the last
+/// switched move that has taken the volume further from there.
 pub(crate) fn follow(state: &State, task: &Task, volume: &str) -> Option<NodeId> {
     let mut node = task.node_id?;
     let mut has_moved = false;
     for moving in state.volume_moves() {
-        // A later task on the source has another volume with the same name.
+        // The first move must list the task. A task that started on the source after the move has
+        // created another volume with the same name.
         if moving.phase == MovePhase::Switched
             && moving.from == node
             && moving.volumes.contains(volume)
@@ -29,15 +31,15 @@ pub(crate) fn follow(state: &State, task: &Task, volume: &str) -> Option<NodeId>
 /// of an earlier release knows no locks, so it also describes a partial copy.
 pub(crate) fn undescribed(moving: &VolumeMove) -> (Option<NodeId>, Option<NodeId>) {
     let is_pending = |node: &NodeId| moving.pending.contains(node);
-    let other = if moving.phase == MovePhase::Switched { moving.from } else { moving.to };
-    (Some(moving.holder()).filter(is_pending), Some(other).filter(is_pending))
+    let non_holder = if moving.phase == MovePhase::Switched { moving.from } else { moving.to };
+    (Some(moving.holder()).filter(is_pending), Some(non_holder).filter(is_pending))
 }
 
 /// The volumes of which a node has the valid copy, and which no other node reaches.
 pub(crate) fn volumes_of(state: &State, node: &Node) -> BTreeSet<String> {
     let described = node.description.iter().flat_map(|description| &description.volumes);
-    let own = described.filter(|volume| !volume.is_shared);
-    let mut names: BTreeSet<_> = own.map(|volume| volume.name.clone()).collect();
+    let unshared = described.filter(|volume| !volume.is_shared);
+    let mut names: BTreeSet<_> = unshared.map(|volume| volume.name.clone()).collect();
     for moving in state.volume_moves() {
         let (arrived, left) = undescribed(moving);
         if arrived == Some(node.id) {

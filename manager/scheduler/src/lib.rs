@@ -1,12 +1,12 @@
 //! Scheduler: assigns tasks to nodes. Filters reject unsuitable nodes, and spreading selects one of
-//! the others.
+//! the remaining nodes.
 //!
 //! [`Scheduler`] keeps the nodes ordered by their load. The cost of a plan depends on the number of
 //! waiting tasks, not on the number of nodes or of all tasks. The scheduler only sets the
 //! state ASSIGNED, and SHUTDOWN for tasks that were canceled before they were assigned.
 //!
 //! [`VolumeMover`] decides which copy of a moving volume is the valid one. [`Rebalancer`] selects
-//! running tasks that other nodes should have.
+//! running tasks to move to nodes with fewer tasks.
 
 mod failures;
 mod filter;

@@ -22,9 +22,10 @@ use crate::volumes::{is_of_one_task, name_on, named_volumes};
 /// The occasion on which a node describes itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Occasion {
-    /// Its daemon may have started on another disk.
+    /// The node has connected, and its daemon may have started on another disk.
     Registration,
-    /// Its daemon has changed something, so that volumes have only gone on purpose.
+    /// The connected node reports a change, so a volume that has disappeared was removed on
+    /// purpose.
     Change,
 }
 
@@ -37,14 +38,15 @@ pub fn note_missing_volumes(
 ) {
     let removed = std::mem::take(&mut new.removed_volumes);
     let mut missing: BTreeSet<String> = stored.missing_volumes().iter().cloned().collect();
-    // A full list can lack volumes that exist.
+    // A description lists at most `NODE_VOLUMES_MAX` volumes. If it is full, a volume that is not
+    // listed may still exist.
     if occasion == Occasion::Registration && new.volumes.len() < NODE_VOLUMES_MAX {
-        let mut had = volumes_of(state, stored);
+        let mut vanished = volumes_of(state, stored);
         for volume in &new.volumes {
-            had.remove(&volume.name);
+            vanished.remove(&volume.name);
         }
-        had.retain(|name| !removed.contains(name));
-        missing.extend(had);
+        vanished.retain(|name| !removed.contains(name));
+        missing.extend(vanished);
     }
     let has_moved = |name: &String| {
         state.volume_moves().iter().any(|moving| {
@@ -56,6 +58,8 @@ pub fn note_missing_volumes(
     };
     let old: BTreeSet<_> =
         stored.description.iter().flat_map(|old| &old.volumes).map(|volume| &volume.name).collect();
+    // A listed volume is no longer missing if it was imported, if the node has returned with it, or
+    // if no service mounts it.
     let is_back = |volume: &NodeVolume| {
         volume.imported_at.is_set()
             || occasion == Occasion::Registration && !old.contains(&volume.name)
@@ -68,23 +72,24 @@ pub fn note_missing_volumes(
     }
     new.missing_volumes = missing.into_iter().filter(|name| !has_moved(name)).collect();
     if new.missing_volumes.len() > NODE_VOLUMES_MAX {
+        // Volumes that services need come first, and so survive the truncation.
         new.missing_volumes.sort_by_cached_key(|name| !is_needed(state, name));
         new.missing_volumes.truncate(NODE_VOLUMES_MAX);
     }
 }
 
-/// The volumes that keep their files in the directory of the daemon. Plugins and devices still have
-/// the data.
-fn directories(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
+/// The volumes that keep their files in the directory of the daemon. Only these are lost with its
+/// disk: volumes of plugins and on devices still have their data.
+fn directory_mounts(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
     named_volumes(spec).filter(|mount| mount.volume.driver_config.is_directory())
 }
 
 fn is_needed(state: &State, name: &str) -> bool {
-    let mut mounts = state.services().flat_map(|service| directories(&service.spec.task));
+    let mut mounts = state.services().flat_map(|service| directory_mounts(&service.spec.task));
     mounts.any(|mount| !is_of_one_task(mount) && can_name(&mount.source, name))
 }
 
-/// Ends the tasks that were assigned to a node before it has returned without their volumes.
+/// Rejects the starting tasks of a node that has returned without their volumes.
 #[must_use]
 pub fn reject_without_volumes(state: &State, node: &Node, now: Timestamp) -> Vec<Action> {
     let starting = state.tasks_on_node(node.id).filter(|task| {
@@ -105,7 +110,7 @@ pub fn reject_without_volumes(state: &State, node: &Node, now: Timestamp) -> Vec
 /// The reason why a task must not start on this node.
 pub(crate) fn obstacle(node: &Node, task: &Task) -> Option<String> {
     let missing = Some(node.missing_volumes()).filter(|names| !names.is_empty())?;
-    let mut names = directories(&task.spec).filter_map(|mount| name_on(node, mount, task));
+    let mut names = directory_mounts(&task.spec).filter_map(|mount| name_on(node, mount, task));
     let name = names.find(|name| missing.contains(name))?;
     Some(format!(
         "waiting for volume {name}, which node {} no longer has: {}",

@@ -10,9 +10,9 @@
 //! Canceled   an error or a user has ended the move before the switch; the source stays valid
 //! ```
 //!
-//! A decided move stays stored until both nodes have finished it and clients have had time to read
-//! the result. After a switch, it also stays while one of its tasks is stored, whose successor must
-//! find the volume.
+//! A switched or canceled move stays stored until both nodes have finished it and clients have had
+//! time to read the result. A switched move also stays while a task that it has stopped is stored,
+//! because the successor of that task finds the volume through the move.
 
 mod imports;
 mod phases;

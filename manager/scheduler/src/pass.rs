@@ -57,38 +57,41 @@ impl<'a> Pass<'a> {
     /// do, so that the group can wait for a change. Otherwise the group stays due until its changes
     /// are stored, because the store ignores an assignment if the node has changed.
     pub(crate) fn decide(&mut self, key: GroupKey, group: &'a Group) -> bool {
-        let Some(first) = group.tasks().next() else {
+        let Some(oldest) = group.tasks().next() else {
             return true;
         };
         let keys = self.state.cluster().map_or(&[][..], |cluster| &cluster.spec.trusted_keys);
-        let mut requirements = Requirements::new(first.service_id, &first.spec, &first.host_ports)
-            .trusting(keys, &first.spec);
-        let before = self.claims.len();
-        let reason = if let Some(reason) = self.volumes.awaited_user(first) {
+        let mut requirements =
+            Requirements::new(oldest.service_id, &oldest.spec, &oldest.host_ports)
+                .trusting(keys, &oldest.spec);
+        let claims_before = self.claims.len();
+        let reason = if let Some(reason) = self.volumes.awaited_user(oldest) {
             Some(reason)
         } else if let Some(node) = key.node {
-            self.confirm(first, node, &requirements)
+            self.confirm_preassigned(oldest, node, &requirements)
         } else {
-            let with_volumes = self.volumes.nodes_for(first);
+            let with_volumes = self.volumes.nodes_for(oldest);
             requirements.volumes = with_volumes.as_ref();
-            let is_full = self.spread(group, first, &requirements);
+            let is_full = self.spread(group, oldest, &requirements);
             is_full.then(|| self.explain(&requirements))
         };
-        let placed = self.claims.len() - before;
+        let placed = self.claims.len() - claims_before;
         let Some(reason) = reason else { return false };
-        if !group.shows(&reason) {
+        if !group.all_wait_for(&reason) {
             let rest = group.tasks().skip(placed);
-            // Finding the reason may have used up the budget.
+            // Finding the reason may have used up the budget. Some tasks get the reason anyway, or
+            // the next pass would repeat the same work without progress.
             let limit = self.budget.max(TASKS_PER_PLAN / 2);
             for task in rest.filter(|task| task.status.err != reason).take(limit) {
-                self.push(explanation(task, reason.clone(), self.now));
+                self.push(waiting_status(task, reason.clone(), self.now));
             }
             return false;
         }
         placed == 0
     }
 
-    /// Removes the assignments from the loads, which only follow the store.
+    /// Returns the actions, and removes the assignments from the loads. They count there again once
+    /// the store has applied them.
     pub(crate) fn finish(self) -> Vec<Action> {
         for (node, task) in self.claims {
             self.loads.release(node, task);
@@ -99,7 +102,7 @@ impl<'a> Pass<'a> {
 
     /// Checks the only node on which a preassigned task can run, and returns the reason if it
     /// cannot.
-    fn confirm(
+    fn confirm_preassigned(
         &mut self,
         task: &'a Task,
         node: NodeId,
@@ -121,10 +124,10 @@ impl<'a> Pass<'a> {
 
     /// Assigns as many tasks of a group as fit and as the budget allows. Returns true if a task did
     /// not fit, in which case the rest of its group does not fit either.
-    fn spread(&mut self, group: &'a Group, first: &Task, requirements: &Requirements<'_>) -> bool {
+    fn spread(&mut self, group: &'a Group, oldest: &Task, requirements: &Requirements<'_>) -> bool {
         let all_failures = self.failures;
-        let failures = |node| all_failures.weight(node, first.service_id, first.spec_version);
-        let order = self.orders.of(&first.spec.placement, self.state, self.loads);
+        let failures = |node| all_failures.weight(node, oldest.service_id, oldest.spec_version);
+        let order = self.orders.of(&oldest.spec.placement, self.state, self.loads);
         let nodes =
             Nodes { state: self.state, loads: self.loads, requirements, failures: &failures };
         let mut spread = Spread::new(order, nodes);
@@ -168,7 +171,7 @@ impl<'a> Pass<'a> {
     }
 }
 
-fn explanation(task: &Task, err: String, now: Timestamp) -> Action {
+fn waiting_status(task: &Task, err: String, now: Timestamp) -> Action {
     Action::TaskStatus {
         task: task.id,
         status: TaskStatus { timestamp: now, err, ..task.status.clone() },

@@ -16,7 +16,7 @@ pub(crate) struct GroupKey {
     pub(crate) node: Option<NodeId>,
     /// Set if the task forms a group of its own, because it belongs to a node or to the data of its
     /// volumes.
-    own: Option<TaskId>,
+    single_task: Option<TaskId>,
 }
 
 impl GroupKey {
@@ -25,15 +25,16 @@ impl GroupKey {
             service: task.service_id,
             version: task.spec_version,
             node: task.node_id,
-            own: (task.node_id.is_some() || has_volumes(&task.spec)).then_some(task.id),
+            single_task: (task.node_id.is_some() || has_volumes(&task.spec)).then_some(task.id),
         }
     }
 }
 
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Group {
+    /// The tasks by creation time, slot and ID.
     tasks: BTreeMap<(Timestamp, u64, TaskId), Arc<Task>>,
-    /// Number of tasks that show each reason.
+    /// Number of tasks with each reason for waiting, which is the error in their status.
     reasons: HashMap<String, usize>,
 }
 
@@ -43,8 +44,8 @@ impl Group {
         self.tasks.values()
     }
 
-    /// True if all tasks show this reason.
-    pub(crate) fn shows(&self, reason: &str) -> bool {
+    /// True if all tasks have this reason for waiting in their status.
+    pub(crate) fn all_wait_for(&self, reason: &str) -> bool {
         self.reasons.get(reason) == Some(&self.tasks.len())
     }
 }
@@ -57,7 +58,8 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    /// Follows a change of a task. Each side is only given if it needs a node.
+    /// Replaces the old version of a task by the new one. A version is `None` if it does not exist
+    /// or does not need a node.
     pub(crate) fn replace(&mut self, old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) {
         let rank = |task: &Task| (task.meta.created_at, task.slot, task.id);
         let [old_key, new_key] = [old, new].map(|task| task.map(|task| GroupKey::of(task)));

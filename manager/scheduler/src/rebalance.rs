@@ -30,14 +30,14 @@ use crate::filter::is_ready;
 /// Time for which a node must be ready before tasks move to it without a request.
 const READY_MIN: Duration = Duration::from_mins(5);
 /// Time without automatic moves after one has failed.
-const REST: Duration = Duration::from_mins(30);
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_mins(30);
 /// Maximum number of tasks that move to a node at the same time.
 const ARRIVALS_MAX: usize = 2;
 /// Delays after a change, for services whose tasks are moving and for the others. Each plan of a
 /// service looks at all nodes.
 const ACTIVE_DELAY: Duration = Duration::from_millis(200);
 const IDLE_DELAY: Duration = Duration::from_secs(10);
-/// Each plan counts all tasks, so a large swarm has fewer plans.
+/// Lengthens `ACTIVE_DELAY` in a large swarm, because each plan counts all tasks.
 const DELAY_PER_TASK: Duration = Duration::from_micros(10);
 
 /// Moves tasks to nodes with fewer tasks.
@@ -47,10 +47,10 @@ pub struct Rebalancer {
     services: BTreeSet<ServiceId>,
     /// The nodes that accept tasks, with the time since when this leader has seen that.
     ready_since: HashMap<NodeId, Timestamp>,
-    /// Nodes that have no such time yet.
-    arrived: BTreeSet<NodeId>,
-    /// The node to which too many tasks were moving when a service was planned last.
-    awaited: HashMap<ServiceId, NodeId>,
+    /// Nodes that were seen ready since the last plan, which adds them to `ready_since`.
+    newly_ready: BTreeSet<NodeId>,
+    /// For each service that waits, its best target, to which `ARRIVALS_MAX` tasks were moving.
+    awaited_targets: HashMap<ServiceId, NodeId>,
     is_changed: bool,
     /// The next plan of the services whose tasks are moving.
     active_at: Option<Timestamp>,
@@ -67,11 +67,13 @@ impl Planner for Rebalancer {
             }
             Object::Service(service) => {
                 self.services.remove(&service.id);
-                self.awaited.remove(&service.id);
+                self.awaited_targets.remove(&service.id);
             }
-            Object::Node(node) if exists && is_ready(node) => drop(self.arrived.insert(node.id)),
+            Object::Node(node) if exists && is_ready(node) => {
+                drop(self.newly_ready.insert(node.id))
+            }
             Object::Node(node) => {
-                self.arrived.remove(&node.id);
+                self.newly_ready.remove(&node.id);
                 self.ready_since.remove(&node.id);
             }
             Object::Task(_) => {}
@@ -86,19 +88,21 @@ impl Planner for Rebalancer {
             .filter(|service| takes_part(service))
             .map(|service| service.id)
             .collect();
-        self.arrived = state.nodes().filter(|node| is_ready(node)).map(|node| node.id).collect();
-        self.ready_since.retain(|id, _| self.arrived.contains(id));
+        self.newly_ready =
+            state.nodes().filter(|node| is_ready(node)).map(|node| node.id).collect();
+        self.ready_since.retain(|id, _| self.newly_ready.contains(id));
         self.is_changed = true;
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let state = context.state;
         let now = context.now;
-        for node in std::mem::take(&mut self.arrived) {
+        for node in std::mem::take(&mut self.newly_ready) {
             self.ready_since.entry(node).or_insert(now);
         }
         let mut plan = Plan::default();
-        // A manager of an earlier version stores the label without raising the level.
+        // A manager of an earlier version stores the label for automatic rebalancing without
+        // raising the feature level. No moves are stored until the cluster has reached that level.
         if self.services.is_empty()
             || state.cluster().is_some_and(|cluster| cluster.feature_level < RELEASE_LEVEL)
         {
@@ -143,9 +147,9 @@ impl Rebalancer {
                 transactions.push(vec![Action::Update(changed.into())]);
             }
         }
-        let proven = self.ready_since.values().map(|since| since.plus(READY_MIN));
-        let rested = services.iter().map(|service| service.rebalancing.rests_until);
-        if let Some(at) = proven.chain(rested).filter(|at| *at > now).min() {
+        let ready_long_enough = self.ready_since.values().map(|since| since.plus(READY_MIN));
+        let pause_ends = services.iter().map(|service| service.rebalancing.rests_until);
+        if let Some(at) = ready_long_enough.chain(pause_ends).filter(|at| *at > now).min() {
             at_latest(&mut self.idle_at, at);
         }
         transactions
@@ -170,10 +174,11 @@ impl Rebalancer {
             None => {}
         }
         let mut moves = vec![];
+        // The number of moves that count toward the parallelism of updates.
         let mut busy = 0;
         for moving in &stored.moves {
             match outcome(state, service, moving, now) {
-                Outcome::Failed(error) => return given_up(error, now.plus(REST)),
+                Outcome::Failed(error) => return given_up(error, now.plus(PAUSE_AFTER_FAILURE)),
                 Outcome::Done => {}
                 Outcome::Open { is_busy, until } => {
                     at_latest(&mut self.active_at, until);
@@ -184,9 +189,9 @@ impl Rebalancer {
         }
         let mut has_more = self.start_moves(state, service, &mut moves, busy, projection, now);
         // After an election, the nodes that need tasks may not have registered yet.
-        let is_expected =
+        let may_register =
             |node: &Node| node.status.state == NodeState::Unknown && !node.status.is_unreachable;
-        has_more |= stored.is_requested && state.nodes().any(|node| is_expected(node));
+        has_more |= stored.is_requested && state.nodes().any(|node| may_register(node));
         if !stored.is_active() && moves.is_empty() {
             return stored.clone();
         }
@@ -207,11 +212,11 @@ impl Rebalancer {
         projection: &mut Projection<'_>,
         now: Timestamp,
     ) -> bool {
-        let awaited = self.awaited.get(&service.id);
+        let awaited = self.awaited_targets.get(&service.id);
         if awaited.is_some_and(|node| projection.arrivals(*node) >= ARRIVALS_MAX) {
             return true;
         }
-        self.awaited.remove(&service.id);
+        self.awaited_targets.remove(&service.id);
         let is_target = |node: &Node| {
             let since = self.ready_since.get(&node.id);
             service.rebalancing.is_requested
@@ -226,7 +231,7 @@ impl Rebalancer {
             // The move waits for the best node: a move to the second best would cause another one
             // later.
             if projection.arrivals(to) >= ARRIVALS_MAX {
-                self.awaited.insert(service.id, to);
+                self.awaited_targets.insert(service.id, to);
                 break;
             }
             projection.start(task, to);

@@ -26,7 +26,7 @@ pub fn rollback_obstacle(
     let fits = |node: &Node| {
         all_match(&placement.constraints, node) && has_platform(&placement.platforms, node)
     };
-    let stays = |task: &Task| {
+    let survives_rollback = |task: &Task| {
         let node = task.node_id.and_then(|id| state.node(id));
         (task.spec.is_same_work(&earlier.task) || task.spec.is_only_behind(&earlier.task))
             && node.is_some_and(|node| fits(node))
@@ -40,18 +40,21 @@ pub fn rollback_obstacle(
     }
     let mut volumes = Volumes::new(state);
     for tasks in slots.values() {
-        if tasks.iter().any(|task| stays(task)) {
+        if tasks.iter().any(|task| survives_rollback(task)) {
             continue;
         }
+        // The task that the rollback would create. Tasks of global services (slot 0) belong to
+        // their node, so they do not follow volumes.
         let next = Task { id: TaskId::MIN, spec: earlier.task.clone(), ..Task::clone(tasks[0]) };
         let holders = (next.slot != 0).then(|| volumes.nodes_for(&next)).flatten();
-        let runs =
-            tasks.iter().any(|task| task.status.state == TaskState::Running && is_up(state, task));
+        let is_serving = tasks
+            .iter()
+            .any(|task| task.status.state == TaskState::Running && is_node_up(state, task));
         let is_suitable = |node: &Node| {
             let is_available = node.status.state != NodeState::Down
                 && node.spec.availability == Availability::Active;
             fits(node)
-                && (is_available || !runs)
+                && (is_available || !is_serving)
                 && holders.as_ref().is_none_or(|holders| holders.contain(node.id))
         };
         if state.nodes().any(|node| is_suitable(node)) {
@@ -68,7 +71,7 @@ pub fn rollback_obstacle(
     None
 }
 
-fn is_up(state: &State, task: &Task) -> bool {
+fn is_node_up(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     node.is_some_and(|node| node.status.state != NodeState::Down)
 }

@@ -11,12 +11,12 @@ use crate::filter::Requirements;
 use crate::load::{Loads, PlannedNode};
 use crate::order::{Order, SortedNodes};
 
-/// A node. Smaller values have priority, as in Swarm.
+/// The rank of a node. Fields compare in this order, and smaller values have priority, as in Swarm.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     failures: usize,
     service_tasks: u64,
-    live: u64,
+    active_tasks: u64,
     /// Distinguishes equal candidates, so that the same state always results in the same plan.
     id: NodeId,
 }
@@ -33,15 +33,16 @@ struct Branch<'a> {
     leaf: Option<Leaf>,
 }
 
-/// The nodes with the same values for all preferences. Nodes with neither failures nor tasks of the
-/// service come first, and are already sorted. The other nodes are only looked at when those are
-/// used up.
+/// The nodes with the same values for all preferences. Unused nodes, which have neither failures
+/// nor tasks of the service, come first and are already sorted. The used nodes are only ranked when
+/// no unused node is suitable.
 #[derive(Debug)]
 struct Leaf {
     index: usize,
-    /// Position in the sorted nodes.
-    after: Bound<(u64, NodeId)>,
-    others: Option<BinaryHeap<Reverse<Candidate>>>,
+    /// The position in the sorted nodes at which the search for an unused node continues.
+    resume_at: Bound<(u64, NodeId)>,
+    /// The used nodes, the best first. `None` until the unused ones have run out.
+    used_nodes: Option<BinaryHeap<Reverse<Candidate>>>,
 }
 
 /// The inputs of a selection.
@@ -80,7 +81,7 @@ impl<'a> Spread<'a> {
                 branch = branch.values.entry(value).or_default();
                 branch.tasks += tasks[index];
             }
-            branch.leaf = Some(Leaf { index, after: Bound::Unbounded, others: None });
+            branch.leaf = Some(Leaf { index, resume_at: Bound::Unbounded, used_nodes: None });
         }
         Self { root, sorted, nodes }
     }
@@ -95,11 +96,11 @@ impl<'a> Spread<'a> {
 }
 
 impl Nodes<'_> {
-    fn candidate(&self, (live, id): (u64, NodeId)) -> Candidate {
+    fn candidate(&self, (active_tasks, id): (u64, NodeId)) -> Candidate {
         Candidate {
             failures: (self.failures)(id),
             service_tasks: self.loads.tasks_of(self.requirements.service, id),
-            live,
+            active_tasks,
             id,
         }
     }
@@ -138,23 +139,23 @@ impl Leaf {
         let all = sorted.of_leaf(self.index);
         let is_unused =
             |candidate: &Candidate| candidate.failures == 0 && candidate.service_tasks == 0;
-        if self.others.is_none() {
-            let rest = all.range((self.after, Bound::Unbounded));
+        if self.used_nodes.is_none() {
+            let rest = all.range((self.resume_at, Bound::Unbounded));
             let mut unused = rest.map(|entry| nodes.candidate(*entry)).filter(is_unused);
             if let Some(best) = unused.find(|candidate| nodes.is_suitable(candidate.id)) {
-                self.after = Bound::Excluded((best.live, best.id));
+                self.resume_at = Bound::Excluded((best.active_tasks, best.id));
                 return Some(best.id);
             }
         }
-        let others = self.others.get_or_insert_with(|| {
+        let used_nodes = self.used_nodes.get_or_insert_with(|| {
             let candidates = all.iter().map(|entry| nodes.candidate(*entry));
             candidates.filter(|candidate| !is_unused(candidate)).map(Reverse).collect()
         });
-        while let Some(Reverse(best)) = others.pop() {
+        while let Some(Reverse(best)) = used_nodes.pop() {
             if nodes.is_suitable(best.id) {
-                others.push(Reverse(Candidate {
+                used_nodes.push(Reverse(Candidate {
                     service_tasks: best.service_tasks + 1,
-                    live: best.live + 1,
+                    active_tasks: best.active_tasks + 1,
                     ..best
                 }));
                 return Some(best.id);

@@ -1,4 +1,5 @@
-//! Each filter, their order, and the messages.
+//! Each filter, their order, and the messages. A node of the fixture runs Linux on x86_64, and has
+//! 4 CPUs and 4 GiB of memory.
 
 use std::sync::Arc;
 
@@ -12,10 +13,10 @@ use crate::load::Loads;
 const SERVICE: u128 = 1;
 
 fn check(spec: &TaskSpec, node: &Node, tasks: &[Task]) -> Result<(), Filter> {
-    check_with(spec, &[], node, tasks)
+    check_with_ports(spec, &[], node, tasks)
 }
 
-fn check_with(
+fn check_with_ports(
     spec: &TaskSpec,
     ports: &[PublishedPort],
     node: &Node,
@@ -100,7 +101,7 @@ fn reservations_are_held_until_task_ends() {
 #[test]
 fn new_options_need_a_node_that_supports_them() {
     let with_init = spec(|spec| spec.container.init = true);
-    for (level, plain, new) in [
+    for (level, expected_plain, expected_with_init) in [
         (Some(0), Ok(()), Err(Filter::Version)),
         (Some(1), Ok(()), Err(Filter::Version)),
         (Some(2), Ok(()), Ok(())),
@@ -111,8 +112,8 @@ fn new_options_need_a_node_that_supports_them() {
             Some(level) => node.description.as_mut().unwrap().feature_level = level,
             None => node.description = None,
         }
-        assert_eq!(check(&TaskSpec::default(), &node, &[]), plain, "{level:?}");
-        assert_eq!(check(&with_init, &node, &[]), new, "{level:?}");
+        assert_eq!(check(&TaskSpec::default(), &node, &[]), expected_plain, "{level:?}");
+        assert_eq!(check(&with_init, &node, &[]), expected_with_init, "{level:?}");
     }
 }
 
@@ -162,18 +163,18 @@ fn any_platform_must_match() {
 #[test]
 fn active_tasks_count_towards_max_replicas() {
     use TaskState::{Complete, Failed, Running, Shutdown};
-    let two = Arc::new(spec(|spec| spec.placement.max_replicas = 2));
-    let running = |number, service| placed(number, service, &two, 1, Running);
-    let given_up = Task { desired_state: Shutdown, ..running(2, SERVICE) };
+    let max_two = Arc::new(spec(|spec| spec.placement.max_replicas = 2));
+    let running = |number, service| placed(number, service, &max_two, 1, Running);
+    let stopping = Task { desired_state: Shutdown, ..running(2, SERVICE) };
     for (tasks, expected) in [
         (vec![running(1, SERVICE)], Ok(())),
         (vec![running(1, SERVICE), running(2, SERVICE)], Err(Filter::MaxReplicas)),
         (vec![running(1, SERVICE), running(2, 9)], Ok(())),
-        (vec![running(1, SERVICE), given_up], Ok(())),
-        (vec![running(1, SERVICE), placed(2, SERVICE, &two, 1, Failed)], Ok(())),
-        (vec![running(1, SERVICE), placed(2, SERVICE, &two, 1, Complete)], Ok(())),
+        (vec![running(1, SERVICE), stopping], Ok(())),
+        (vec![running(1, SERVICE), placed(2, SERVICE, &max_two, 1, Failed)], Ok(())),
+        (vec![running(1, SERVICE), placed(2, SERVICE, &max_two, 1, Complete)], Ok(())),
     ] {
-        assert_eq!(check(&two, &node(1), &tasks), expected, "{tasks:?}");
+        assert_eq!(check(&max_two, &node(1), &tasks), expected, "{tasks:?}");
     }
 }
 
@@ -197,17 +198,18 @@ fn first_rejecting_filter_is_returned() {
     let spec_of_placed = Arc::new(TaskSpec::default());
     let mut tasks = [placed(1, SERVICE, &spec_of_placed, 1, TaskState::Running)];
     tasks[0].host_ports.clone_from(&ports);
-    let mut fixed = node(1);
-    fixed.spec.availability = Availability::Pause;
-    fixed.description.as_mut().unwrap().feature_level = 1;
-    fixed.description.as_mut().unwrap().volume_drivers = vec!["local".into()];
-    let mut named = vec![];
+    let mut unsuitable = node(1);
+    unsuitable.spec.availability = Availability::Pause;
+    unsuitable.description.as_mut().unwrap().feature_level = 1;
+    unsuitable.description.as_mut().unwrap().volume_drivers = vec!["local".into()];
+    let mut rejected_by = vec![];
     let mut spec = strict;
+    // At first, every filter rejects the node. Each round removes the cause of one rejection.
     for _ in Filter::ALL {
-        let filter = check_with(&spec, &ports, &fixed, &tasks).unwrap_err();
-        named.push(filter);
+        let filter = check_with_ports(&spec, &ports, &unsuitable, &tasks).unwrap_err();
+        rejected_by.push(filter);
         match filter {
-            Filter::Ready => fixed.spec.availability = Availability::Active,
+            Filter::Ready => unsuitable.spec.availability = Availability::Active,
             Filter::Resource => spec.resources.reservations.nano_cpus = 0,
             Filter::Plugin => spec.container.mounts.clear(),
             Filter::Constraint => spec.placement.constraints.clear(),
@@ -217,12 +219,13 @@ fn first_rejecting_filter_is_returned() {
             Filter::Version => spec.container.init = false,
         }
     }
-    assert_eq!(named, Filter::ALL);
-    assert_eq!(check(&spec, &fixed, &tasks), Ok(()));
+    assert_eq!(rejected_by, Filter::ALL);
+    assert_eq!(check(&spec, &unsuitable, &tasks), Ok(()));
 }
 
 #[test]
 fn explanation_is_ordered_by_frequency() {
+    // Each array has the numbers of rejected nodes in the order of `Filter::ALL`.
     let rejections = |counts| RejectionCounts { counts }.explain();
     assert_eq!(rejections([0; 8]), "no suitable node");
     assert_eq!(

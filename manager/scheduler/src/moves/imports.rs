@@ -1,6 +1,6 @@
-//! Records that a task has left the volume of a lost node for an imported one. The record is a move
-//! that has already switched, so that the old copy gets no task, and another name when its node
-//! returns.
+//! Records that a task now uses an imported volume instead of the copy on a lost node. The record
+//! is a move that has already switched, so the old copy gets no task, and its node renames that
+//! copy when it returns.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,9 @@ use super::phases::tasks_with_volumes;
 use crate::holders::{follow, volumes_of};
 use crate::volumes::{is_of_one_node, name_on, named_volumes, predecessor};
 
-/// The move that is missing for the imported volumes of a task.
+/// The move to record for a task whose node has an import of a volume that its predecessor used on
+/// another node. `None` if there is no such volume, or if that node or a manager is too old for
+/// moves.
 pub(super) fn replacement(
     state: &State,
     task: &Task,
@@ -33,17 +35,17 @@ pub(super) fn replacement(
             volumes_of(state, source).contains(&name) || source.missing_volumes().contains(&name);
         (had_copy && source.id != target.id).then_some((source, name))
     });
-    let (source, first) = replaced.next()?;
+    let (source, first_volume) = replaced.next()?;
     let nodes = state.nodes().map(AsRef::as_ref);
     if !supports(source, VOLUME_MOVE_LEVEL)
         || unsupporting_manager(nodes, VOLUME_MOVE_LEVEL).is_some()
     {
         return None;
     }
-    let others = replaced.filter(|(node, _)| node.id == source.id);
+    let same_source = replaced.filter(|(node, _)| node.id == source.id);
     let mut moving = VolumeMove {
         id: new_id(),
-        volumes: others.map(|(_, name)| name).chain([first]).collect(),
+        volumes: same_source.map(|(_, name)| name).chain([first_volume]).collect(),
         from: source.id,
         to: target.id,
         phase: MovePhase::Switched,

@@ -18,7 +18,8 @@ use crate::volumes::{has_volumes, name_on, named_volumes};
 
 /// Time for which clients can read the result of a move.
 const RESULT_KEPT: Duration = Duration::from_secs(600);
-/// Time from the start of a move after which its finished copy no longer waits for an image.
+/// Time from the start of a move after which it is canceled if the target has caught up with the
+/// volumes, but still lacks an image of the tasks.
 const IMAGE_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 /// Maximum length of the error of a node, in bytes.
 const ERROR_BYTES_MAX: usize = 500;
@@ -31,7 +32,7 @@ pub struct VolumeMover {
 }
 
 impl Planner for VolumeMover {
-    // There are few moves, so each plan reads all of them.
+    // Only tasks are tracked here: there are few moves, so each plan reads all of them.
     fn observe(&mut self, change: &Change) {
         let was_assigned = matches!(&change.old, Some(Object::Task(old)) if old.node_id.is_some());
         if let Some(Object::Task(task)) = &change.new
@@ -51,7 +52,8 @@ impl Planner for VolumeMover {
         let mut plan = Plan::default();
         let mut kept = vec![];
         let mut has_changed = false;
-        // Tasks of earlier moves follow these volumes through the later ones.
+        // Volumes of the moves that are kept for a stored task. Later moves of these volumes are
+        // kept too, because the successor of that task finds its volume through the whole chain.
         let mut followed = BTreeSet::<&String>::new();
         for moving in state.volume_moves() {
             let expires_at = moving.changed_at.plus(RESULT_KEPT);
@@ -75,7 +77,7 @@ impl Planner for VolumeMover {
             has_changed |= next.is_some();
             kept.push((moving, next));
         }
-        let imported = self.next_replacement(context);
+        let imported = self.next_import_move(context);
         has_changed |= imported.is_some();
         if let Some(cluster) = state.cluster().filter(|_| has_changed) {
             let moves =
@@ -100,7 +102,7 @@ impl VolumeMover {
 
     /// The next move that records the use of an imported volume. Each plan adds only one, because
     /// tasks can share volumes. A task stays marked until it needs no further move.
-    fn next_replacement(&mut self, context: &mut PlanContext<'_>) -> Option<VolumeMove> {
+    fn next_import_move(&mut self, context: &mut PlanContext<'_>) -> Option<VolumeMove> {
         let state = context.state;
         let now = context.now;
         while let Some(&id) = self.assigned.first() {
@@ -115,7 +117,7 @@ impl VolumeMover {
     }
 }
 
-/// The next state of a move, if it has another one.
+/// The next state of a move, or `None` if nothing changes.
 fn advance(state: &State, moving: &VolumeMove, now: Timestamp) -> Option<VolumeMove> {
     if moving.phase.is_decided() && moving.pending.is_empty() {
         return None;
@@ -126,7 +128,7 @@ fn advance(state: &State, moving: &VolumeMove, now: Timestamp) -> Option<VolumeM
         MovePhase::Stopping => switch(state, &mut next),
         MovePhase::Switched | MovePhase::Canceled => {
             next.pending.retain(|id| {
-                state.node(*id).is_some_and(|node| step(node, moving.id) != MoveStep::Finished)
+                state.node(*id).is_some_and(|node| step_of(node, moving.id) != MoveStep::Finished)
             });
             Ok(())
         }
@@ -176,11 +178,11 @@ pub fn cancel_move(
 
 /// Stops the tasks when the target has caught up and has their images. An error cancels the move.
 fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<(), String> {
-    let source = connected(state, moving.from)?;
+    let source = connected_node(state, moving.from)?;
     let target = working_target(state, moving)?;
     // After an election, nodes are unknown until they connect.
     let are_ready = [source, target].iter().all(|node| node.status.state == NodeState::Ready);
-    if !are_ready || step(target, moving.id) != MoveStep::CaughtUp {
+    if !are_ready || step_of(target, moving.id) != MoveStep::CaughtUp {
         return Ok(());
     }
     // Services and nodes can have changed during the copy.
@@ -212,17 +214,17 @@ fn switch(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
     let have_ended = !tasks.any(|task| task.holds_resources());
     if have_ended
         && target.status.state == NodeState::Ready
-        && step(target, moving.id) == MoveStep::Verified
+        && step_of(target, moving.id) == MoveStep::Verified
     {
         // The source has locked its copy durably, so it does not have to be connected.
         moving.phase = MovePhase::Switched;
         return Ok(());
     }
-    connected(state, moving.from).map(drop)
+    connected_node(state, moving.from).map(drop)
 }
 
 /// A node that may still take part in a move.
-fn connected(state: &State, id: NodeId) -> Result<&Node, String> {
+fn connected_node(state: &State, id: NodeId) -> Result<&Node, String> {
     let name = hostname(state, id);
     let node = state.node(id).ok_or_else(|| format!("node {name} was removed"))?;
     if !supports(node, VOLUME_MOVE_LEVEL) {
@@ -241,7 +243,7 @@ fn connected(state: &State, id: NodeId) -> Result<&Node, String> {
 
 /// The target of a move. Fails if it is not connected, not active, or has reported a failure.
 fn working_target<'s>(state: &'s State, moving: &VolumeMove) -> Result<&'s Node, String> {
-    let target = connected(state, moving.to)?;
+    let target = connected_node(state, moving.to)?;
     let name = target.hostname();
     let availability = target.spec.availability;
     if availability != Availability::Active {
@@ -284,6 +286,6 @@ fn report(node: &Node, id: u64) -> Option<&MoveReport> {
     reports.find(|report| report.id == id)
 }
 
-fn step(node: &Node, id: u64) -> MoveStep {
+fn step_of(node: &Node, id: u64) -> MoveStep {
     report(node, id).map_or(MoveStep::Copying, |report| report.step)
 }

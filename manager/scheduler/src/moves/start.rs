@@ -1,4 +1,4 @@
-//! Decides whether a volume may move, with which others, and where to.
+//! Decides whether a volume may move, which other volumes must move with it, and where to.
 
 use std::collections::BTreeSet;
 
@@ -43,8 +43,8 @@ pub fn plan_move(
     now: Timestamp,
 ) -> Result<VolumeMove, String> {
     let volume = request.volume;
-    let source = source(state, request)?;
-    if let Some(moving) = unfinished(state, source.id, volume) {
+    let source = find_source(state, request)?;
+    if let Some(moving) = unfinished_move(state, source.id, volume) {
         let target = hostname(state, moving.to);
         if !moving.phase.is_decided() && request.to.is_none_or(|to| to == moving.to) {
             return Ok(moving.clone());
@@ -59,13 +59,13 @@ pub fn plan_move(
     check_node(source).map_err(|problem| format!("cannot move volume {volume}: {problem}"))?;
     let group = Group::of(state, source, [volume.to_owned()].into())?;
     if let Some(other) =
-        group.volumes.iter().find(|name| unfinished(state, source.id, name).is_some())
+        group.volumes.iter().find(|name| unfinished_move(state, source.id, name).is_some())
     {
         return Err(format!(
             "a task needs volume {volume} together with {other}, whose move has not ended: try again later"
         ));
     }
-    let to = target(state, &group, request.to)
+    let to = best_target(state, &group, request.to)
         .map_err(|problem| format!("cannot move volume {volume}: {problem}"))?;
     if state.volume_moves().len() >= MOVES_MAX {
         return Err(format!(
@@ -99,12 +99,12 @@ pub fn movable_volumes(state: &State, node: &Node) -> BTreeSet<String> {
 }
 
 /// A move of a volume that a node has not finished.
-fn unfinished<'s>(state: &'s State, node: NodeId, volume: &str) -> Option<&'s VolumeMove> {
+fn unfinished_move<'s>(state: &'s State, node: NodeId, volume: &str) -> Option<&'s VolumeMove> {
     let mut moves = state.volume_moves().iter();
     moves.find(|moving| moving.pending.contains(&node) && moving.volumes.contains(volume))
 }
 
-fn source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Node, String> {
+fn find_source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Node, String> {
     let volume = request.volume;
     let nodes = state.nodes().filter(|node| request.from.is_none_or(|from| from == node.id));
     let holders: Vec<_> = nodes.filter(|node| volumes_of(state, node).contains(volume)).collect();
@@ -129,13 +129,17 @@ fn source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Node, St
     }
 }
 
-fn target(state: &State, group: &Group<'_>, requested: Option<NodeId>) -> Result<NodeId, String> {
+fn best_target(
+    state: &State,
+    group: &Group<'_>,
+    requested: Option<NodeId>,
+) -> Result<NodeId, String> {
     let nodes = state.nodes().filter(|node| requested.is_none_or(|to| to == node.id));
     let mut suitable = vec![];
     let mut reasons = vec![];
     for node in nodes.filter(|node| node.id != group.source) {
         let mut names = group.volumes.iter();
-        let checked = match names.find(|name| unfinished(state, node.id, name).is_some()) {
+        let checked = match names.find(|name| unfinished_move(state, node.id, name).is_some()) {
             Some(name) => {
                 Err(format!("node {} has not finished a move of volume {name}", node.hostname()))
             }
@@ -168,11 +172,11 @@ fn check_node(node: &Node) -> Result<(), String> {
 pub(super) struct Group<'s> {
     pub(super) volumes: BTreeSet<String>,
     source: NodeId,
-    users: Vec<User<'s>>,
+    users: Vec<VolumeUser<'s>>,
 }
 
 /// A task on the source, or the next task of a service.
-struct User<'s> {
+struct VolumeUser<'s> {
     service: &'s Service,
     spec: &'s TaskSpec,
     host_ports: &'s [PublishedPort],
@@ -192,10 +196,12 @@ impl<'s> Group<'s> {
         source: &Node,
         mut volumes: BTreeSet<String>,
     ) -> Result<Self, String> {
-        let mut others = all_users(state, source);
+        let mut remaining = all_users(state, source);
         let mut users = vec![];
-        while let Some(index) = others.iter().position(|user| !user.volumes.is_disjoint(&volumes)) {
-            let user = others.swap_remove(index);
+        while let Some(index) =
+            remaining.iter().position(|user| !user.volumes.is_disjoint(&volumes))
+        {
+            let user = remaining.swap_remove(index);
             if user.service.spec.mode.is_global() || named_volumes(user.spec).any(is_of_one_node) {
                 let service = &user.service.spec.name;
                 let node = source.hostname();
@@ -218,8 +224,8 @@ impl<'s> Group<'s> {
         Ok(Self { volumes, source: source.id, users })
     }
 
-    /// Checks that a node can take the volumes and their tasks. Returns the number of its own
-    /// tasks.
+    /// Checks that a node can take the volumes and their tasks. Returns the number of active tasks
+    /// that it already has.
     pub(super) fn check_target(&self, state: &State, node: &Node) -> Result<u64, String> {
         check_node(node)?;
         let name = node.hostname();
@@ -251,24 +257,25 @@ impl<'s> Group<'s> {
 
 /// The tasks on a node that have or will have a successor, and the services that could start one
 /// there.
-fn all_users<'s>(state: &'s State, node: &Node) -> Vec<User<'s>> {
-    let present = volumes_of(state, node);
+fn all_users<'s>(state: &'s State, node: &Node) -> Vec<VolumeUser<'s>> {
+    let node_volumes = volumes_of(state, node);
     let mut users = vec![];
     for task in state.tasks_on_node(node.id) {
         let Some(service) = state.service(task.service_id) else {
             continue;
         };
-        let is_current = service.spec.task.container.mounts == task.spec.container.mounts;
-        if task.is_runnable() || is_current && !service.spec.mode.is_global() {
+        let has_current_mounts = service.spec.task.container.mounts == task.spec.container.mounts;
+        let successor_may_mount = has_current_mounts && !service.spec.mode.is_global();
+        if task.is_runnable() || successor_may_mount {
             let mounts = named_volumes(&task.spec).filter(|mount| !is_of_one_task(mount));
             let names = mounts.filter_map(|mount| name_on(node, mount, task));
-            // Only the successor of a task that still waits for its update has the earlier
-            // requirements.
+            // The target must suit the successor. That has the present spec of the service, unless
+            // the task still waits for its update and is therefore replaced with its own spec.
             let present_spec = &service.spec.task;
             let is_up_to_date = task.spec.is_same_work(present_spec)
                 && all_match(&present_spec.placement.constraints, node);
             let spec = if task.is_runnable() && !is_up_to_date { &task.spec } else { present_spec };
-            users.push(User {
+            users.push(VolumeUser {
                 service,
                 spec,
                 host_ports: &task.host_ports,
@@ -276,18 +283,18 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<User<'s>> {
                     && task.is_runnable()
                     && task.holds_resources()
                     && task.spec.restart_policy.condition == RestartCondition::None,
-                volumes: names.filter(|name| present.contains(name)).collect(),
+                volumes: names.filter(|name| node_volumes.contains(name)).collect(),
             });
         }
     }
     for service in state.services().filter(|service| !service.spec.mode.is_global()) {
         let names = named_volumes(&service.spec.task).map(|mount| mount.source.clone());
-        users.push(User {
+        users.push(VolumeUser {
             service,
             spec: &service.spec.task,
             host_ports: &[],
             is_single_attempt: false,
-            volumes: names.filter(|name| present.contains(name)).collect(),
+            volumes: names.filter(|name| node_volumes.contains(name)).collect(),
         });
     }
     users.retain(|user| !user.volumes.is_empty());

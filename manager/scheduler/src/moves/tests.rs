@@ -19,11 +19,13 @@ use crate::holders::follow;
 use crate::{Scheduler, needed_volumes};
 
 /// Three nodes. Task 1 runs on the first one with the volumes `db` and `wal`.
-struct Bench(State);
+struct Bench {
+    state: State,
+}
 
 impl Bench {
     fn new() -> Self {
-        let mut bench = Self(State::default());
+        let mut bench = Self { state: State::default() };
         let mut service = types::testing::service(1);
         let mount = |name: &str| Mount {
             kind: MountKind::Volume,
@@ -38,41 +40,41 @@ impl Bench {
         actions.extend((1..=3).map(|number| Action::Create(node(number).into())));
         actions.extend([Action::Create(service.into()), Action::Create(running.into())]);
         bench.apply(actions);
-        bench.has_volumes(1, &["db", "other", "wal"]);
+        bench.set_volumes(1, &["db", "other", "wal"]);
         bench
     }
 
     fn apply(&mut self, actions: Vec<Action>) {
-        let index = self.0.version().index + 1;
+        let index = self.state.version().index + 1;
         let now = Timestamp::from_secs(1000);
-        self.0.apply(Version { index }, &Transaction { now, actions }).unwrap();
+        self.state.apply(Version { index }, &Transaction { now, actions }).unwrap();
     }
 
-    fn node_is(&mut self, number: u128, edit: impl FnOnce(&mut Node)) {
-        let mut node = Node::clone(self.0.node(NodeId::from_number(number)).unwrap());
+    fn edit_node(&mut self, number: u128, edit: impl FnOnce(&mut Node)) {
+        let mut node = Node::clone(self.state.node(NodeId::from_number(number)).unwrap());
         edit(&mut node);
         self.apply(vec![Action::Update(node.into())]);
     }
 
-    fn service_is(&mut self, edit: impl FnOnce(&mut Service)) {
-        let mut service = Service::clone(self.0.service(ServiceId::from_number(1)).unwrap());
+    fn edit_service(&mut self, edit: impl FnOnce(&mut Service)) {
+        let mut service = Service::clone(self.state.service(ServiceId::from_number(1)).unwrap());
         edit(&mut service);
         self.apply(vec![Action::Update(service.into())]);
     }
 
-    fn has_volumes(&mut self, number: u128, names: &[&str]) {
+    fn set_volumes(&mut self, number: u128, names: &[&str]) {
         let volume = |name: &&str| NodeVolume { name: (*name).to_owned(), ..NodeVolume::default() };
-        self.node_is(number, |node| {
+        self.edit_node(number, |node| {
             node.description.as_mut().unwrap().volumes = names.iter().map(volume).collect();
         });
     }
 
     /// Gives the image `db:1` to the service and to a node.
-    fn has_image(&mut self, number: u128) {
-        self.service_is(|service| {
+    fn add_image(&mut self, number: u128) {
+        self.edit_service(|service| {
             Arc::make_mut(&mut service.spec.task).container.image = "db:1".into();
         });
-        self.node_is(number, |node| {
+        self.edit_node(number, |node| {
             node.description.as_mut().unwrap().images = vec![NodeImage {
                 names: vec!["docker.io/library/db:1".to_owned()],
                 digests: vec![format!("sha256:{}", "a".repeat(64))],
@@ -85,8 +87,8 @@ impl Bench {
     fn start(&mut self, to: u8) -> Result<(), String> {
         let request =
             MoveRequest { volume: "db", from: None, to: Some(NodeId::from_number(to.into())) };
-        let planned = plan_move(&self.0, request, to.into(), Timestamp::from_secs(1000))?;
-        let mut cluster = Cluster::clone(self.0.cluster().unwrap());
+        let planned = plan_move(&self.state, request, to.into(), Timestamp::from_secs(1000))?;
+        let mut cluster = Cluster::clone(self.state.cluster().unwrap());
         if !cluster.volume_moves.contains(&planned) {
             cluster.volume_moves.push(planned);
         }
@@ -96,25 +98,25 @@ impl Bench {
 
     fn cancel(&mut self) -> Result<(), String> {
         let request = MoveRequest { volume: "wal", from: None, to: None };
-        let mut cluster = Cluster::clone(self.0.cluster().unwrap());
+        let mut cluster = Cluster::clone(self.state.cluster().unwrap());
         cancel_move(&mut cluster.volume_moves, request, Timestamp::from_secs(1000))?;
         self.apply(vec![Action::Update(cluster.into())]);
         Ok(())
     }
 
     /// Lets a node report a step of the latest move.
-    fn reports(&mut self, number: u128, step: MoveStep) {
-        let id = self.latest().id;
-        self.node_is(number, |node| {
+    fn report(&mut self, number: u128, step: MoveStep) {
+        let id = self.latest_move().id;
+        self.edit_node(number, |node| {
             let report = MoveReport { id, step, ..MoveReport::default() };
             node.description.as_mut().unwrap().volume_moves = vec![report];
         });
-        self.settle(1000);
+        self.plan_at(1000);
     }
 
     /// Ends task 1, and creates its successor.
     fn replace_task(&mut self) {
-        let old = Task::clone(self.0.task(TaskId::from_number(1)).unwrap());
+        let old = Task::clone(self.state.task(TaskId::from_number(1)).unwrap());
         let successor = Task { slot: 1, ..task(2, 1, &old.spec) };
         let mut status = old.status.clone();
         status.state = TaskState::Shutdown;
@@ -125,36 +127,40 @@ impl Bench {
             Action::TaskStatus { task, status },
             Action::Create(successor.into()),
         ]);
-        self.settle(1000);
+        self.plan_at(1000);
     }
 
-    /// Runs both loops as a new leader does.
-    fn settle(&mut self, secs: u64) {
+    /// Runs the mover and the scheduler once at second `secs`, without memory, as a new leader
+    /// does. Second 1000 is the present, and 100 000 is long after every timeout.
+    fn plan_at(&mut self, secs: u64) {
         let planners: [Box<dyn Planner>; 2] =
             [Box::new(VolumeMover::default()), Box::new(Scheduler::default())];
         for mut planner in planners {
-            planner.resync(&self.0);
-            let mut context =
-                PlanContext { state: &self.0, now: Timestamp::from_secs(secs), ids: &mut OsRandom };
+            planner.resync(&self.state);
+            let mut context = PlanContext {
+                state: &self.state,
+                now: Timestamp::from_secs(secs),
+                ids: &mut OsRandom,
+            };
             let actions = planner.plan(&mut context).transactions.concat();
             self.apply(actions);
         }
     }
 
-    fn latest(&self) -> &VolumeMove {
-        self.0.volume_moves().last().unwrap()
+    fn latest_move(&self) -> &VolumeMove {
+        self.state.volume_moves().last().unwrap()
     }
 
-    fn successor(&self) -> Option<NodeId> {
-        self.0.task(TaskId::from_number(2)).unwrap().node_id
+    fn successor_node(&self) -> Option<NodeId> {
+        self.state.task(TaskId::from_number(2)).unwrap().node_id
     }
 
     /// Starts a move to node 2, and stops the task.
     fn stopped() -> Self {
         let mut bench = Self::new();
         bench.start(2).unwrap();
-        bench.reports(2, MoveStep::CaughtUp);
-        bench.has_volumes(1, &["other"]);
+        bench.report(2, MoveStep::CaughtUp);
+        bench.set_volumes(1, &["other"]);
         bench.replace_task();
         bench
     }
@@ -162,22 +168,29 @@ impl Bench {
 
 #[test]
 fn move_is_refused_if_a_task_could_not_follow() {
+    const TOO_OLD: u32 = 4;
     type Edit = fn(&mut Bench);
     let table: [(Edit, &str); 7] = [
-        (|bench| bench.node_is(1, |node| node.status.state = NodeState::Down), "node n1 is down"),
-        (|bench| bench.node_is(2, |node| node.spec.availability = Availability::Drain), "is drain"),
+        (|bench| bench.edit_node(1, |node| node.status.state = NodeState::Down), "node n1 is down"),
         (
-            |bench| bench.node_is(2, |node| node.description.as_mut().unwrap().feature_level = 4),
+            |bench| bench.edit_node(2, |node| node.spec.availability = Availability::Drain),
+            "is drain",
+        ),
+        (
+            |bench| {
+                bench
+                    .edit_node(2, |node| node.description.as_mut().unwrap().feature_level = TOO_OLD)
+            },
             "newer version",
         ),
-        (|bench| bench.has_volumes(2, &["wal"]), "already has a volume wal"),
+        (|bench| bench.set_volumes(2, &["wal"]), "already has a volume wal"),
         (
-            |bench| bench.service_is(|service| service.spec.mode = ServiceMode::Global {}),
+            |bench| bench.edit_service(|service| service.spec.mode = ServiceMode::Global {}),
             "is global",
         ),
         (
             |bench| {
-                bench.service_is(|service| {
+                bench.edit_service(|service| {
                     Arc::make_mut(&mut service.spec.task).placement.constraints =
                         vec!["node.hostname==n1".into()];
                 });
@@ -197,7 +210,7 @@ fn move_is_refused_if_a_task_could_not_follow() {
 #[test]
 fn removed_constraint_does_not_prevent_a_move() {
     let mut bench = Bench::new();
-    let mut pinned = Task::clone(bench.0.task(TaskId::from_number(1)).unwrap());
+    let mut pinned = Task::clone(bench.state.task(TaskId::from_number(1)).unwrap());
     let id = store::ObjectId::Task(pinned.id);
     bench.apply(vec![Action::Remove { id, version: None }]);
     Arc::make_mut(&mut pinned.spec).placement.constraints = vec!["node.hostname==n1".into()];
@@ -211,109 +224,112 @@ fn volumes_of_one_task_move_together() {
     let mut bench = Bench::new();
     bench.start(2).unwrap();
     bench.start(2).unwrap();
-    assert_eq!(bench.0.volume_moves().len(), 1);
-    assert_eq!(Vec::from_iter(&bench.latest().volumes), ["db", "wal"]);
+    assert_eq!(bench.state.volume_moves().len(), 1);
+    assert_eq!(Vec::from_iter(&bench.latest_move().volumes), ["db", "wal"]);
 }
 
 #[test]
 fn copy_is_valid_only_when_it_is_verified_and_the_task_has_ended() {
     let mut bench = Bench::new();
     bench.start(2).unwrap();
-    bench.reports(2, MoveStep::Copying);
-    assert_eq!(bench.latest().phase, MovePhase::Copying);
-    bench.reports(2, MoveStep::CaughtUp);
-    assert!(bench.latest().evicts(TaskId::from_number(1)));
-    bench.reports(2, MoveStep::Verified);
-    assert_eq!(bench.latest().phase, MovePhase::Stopping);
+    bench.report(2, MoveStep::Copying);
+    assert_eq!(bench.latest_move().phase, MovePhase::Copying);
+    bench.report(2, MoveStep::CaughtUp);
+    assert!(bench.latest_move().evicts(TaskId::from_number(1)));
+    bench.report(2, MoveStep::Verified);
+    assert_eq!(bench.latest_move().phase, MovePhase::Stopping);
 
     let mut bench = Bench::stopped();
-    assert_eq!((bench.latest().phase, bench.successor()), (MovePhase::Stopping, None));
-    bench.reports(2, MoveStep::Verified);
-    assert_eq!(bench.successor(), Some(NodeId::from_number(2)));
+    assert_eq!((bench.latest_move().phase, bench.successor_node()), (MovePhase::Stopping, None));
+    bench.report(2, MoveStep::Verified);
+    assert_eq!(bench.successor_node(), Some(NodeId::from_number(2)));
 }
 
 #[test]
 fn task_returns_to_the_source_of_a_canceled_move() {
     let failures: [fn(&mut Bench); 4] = [
         |bench| bench.cancel().unwrap(),
-        |bench| bench.reports(2, MoveStep::Failed),
-        |bench| bench.node_is(2, |node| node.status.state = NodeState::Down),
-        |bench| bench.node_is(2, |node| node.spec.availability = Availability::Drain),
+        |bench| bench.report(2, MoveStep::Failed),
+        |bench| bench.edit_node(2, |node| node.status.state = NodeState::Down),
+        |bench| bench.edit_node(2, |node| node.spec.availability = Availability::Drain),
     ];
     for fail in failures {
         let mut bench = Bench::stopped();
         fail(&mut bench);
-        bench.settle(1000);
+        bench.plan_at(1000);
         // A late report changes nothing.
-        bench.reports(2, MoveStep::Verified);
-        assert_eq!(bench.latest().phase, MovePhase::Canceled);
-        assert_eq!(bench.successor(), Some(NodeId::from_number(1)));
+        bench.report(2, MoveStep::Verified);
+        assert_eq!(bench.latest_move().phase, MovePhase::Canceled);
+        assert_eq!(bench.successor_node(), Some(NodeId::from_number(1)));
     }
 }
 
 #[test]
 fn source_with_an_old_copy_never_gets_the_task() {
     let mut bench = Bench::stopped();
-    bench.has_volumes(1, &["db", "wal"]);
-    bench.node_is(1, |node| node.status.state = NodeState::Down);
-    bench.reports(2, MoveStep::Verified);
-    bench.node_is(1, |node| node.status.state = NodeState::Ready);
-    bench.node_is(2, |node| node.status.state = NodeState::Down);
-    bench.settle(100_000);
-    let next = Task { slot: 1, ..task(3, 1, &bench.0.task(TaskId::from_number(1)).unwrap().spec) };
+    bench.set_volumes(1, &["db", "wal"]);
+    bench.edit_node(1, |node| node.status.state = NodeState::Down);
+    bench.report(2, MoveStep::Verified);
+    bench.edit_node(1, |node| node.status.state = NodeState::Ready);
+    bench.edit_node(2, |node| node.status.state = NodeState::Down);
+    bench.plan_at(100_000);
+    let next =
+        Task { slot: 1, ..task(3, 1, &bench.state.task(TaskId::from_number(1)).unwrap().spec) };
     bench.apply(vec![Action::Create(next.into())]);
-    bench.settle(100_000);
-    let waiting = &bench.0.task(TaskId::from_number(3)).unwrap().status.err;
+    bench.plan_at(100_000);
+    let waiting = &bench.state.task(TaskId::from_number(3)).unwrap().status.err;
     assert_eq!(waiting, "waiting for volumes db, wal on node n2, which is down");
-    let source = bench.0.node(NodeId::from_number(1)).unwrap();
-    assert!(needed_volumes(&bench.0, source).is_empty());
+    let source = bench.state.node(NodeId::from_number(1)).unwrap();
+    assert!(needed_volumes(&bench.state, source).is_empty());
 }
 
 #[test]
 fn move_is_stored_as_long_as_tasks_follow_it() {
     let mut bench = Bench::stopped();
+    // The volumes move from node 1 to node 2, and then to node 3. Only task 1 stays stored.
     for to in [2, 3] {
         if to == 3 {
             bench.start(3).unwrap();
-            bench.reports(3, MoveStep::CaughtUp);
+            bench.report(3, MoveStep::CaughtUp);
             let successor = store::ObjectId::Task(TaskId::from_number(2));
             bench.apply(vec![Action::Remove { id: successor, version: None }]);
         }
-        bench.reports(to, MoveStep::Verified);
-        bench.has_volumes(to - 1, &[]);
-        bench.has_volumes(to, &["db", "wal"]);
-        bench.reports(to - 1, MoveStep::Finished);
-        bench.reports(to, MoveStep::Finished);
+        bench.report(to, MoveStep::Verified);
+        bench.set_volumes(to - 1, &[]);
+        bench.set_volumes(to, &["db", "wal"]);
+        bench.report(to - 1, MoveStep::Finished);
+        bench.report(to, MoveStep::Finished);
     }
-    bench.settle(100_000);
-    let first = bench.0.task(TaskId::from_number(1)).unwrap();
-    assert_eq!(follow(&bench.0, first, "db"), Some(NodeId::from_number(3)));
-    let id = store::ObjectId::Task(first.id);
+    bench.plan_at(100_000);
+    let oldest_task = bench.state.task(TaskId::from_number(1)).unwrap();
+    assert_eq!(follow(&bench.state, oldest_task, "db"), Some(NodeId::from_number(3)));
+    let id = store::ObjectId::Task(oldest_task.id);
     bench.apply(vec![Action::Remove { id, version: None }]);
-    bench.settle(100_000);
-    assert!(bench.0.volume_moves().is_empty());
+    bench.plan_at(100_000);
+    assert!(bench.state.volume_moves().is_empty());
 }
 
 #[test]
 fn task_runs_until_the_target_has_its_image() {
     for (has_arrived, expected) in [(true, MovePhase::Stopping), (false, MovePhase::Canceled)] {
         let mut bench = Bench::new();
-        bench.has_image(1);
+        bench.add_image(1);
         bench.start(2).unwrap();
-        bench.reports(2, MoveStep::CaughtUp);
-        assert_eq!(bench.latest().phase, MovePhase::Copying);
+        bench.report(2, MoveStep::CaughtUp);
+        assert_eq!(bench.latest_move().phase, MovePhase::Copying);
         if has_arrived {
-            bench.has_image(2);
+            bench.add_image(2);
         }
-        bench.settle(2000);
-        assert_eq!(bench.latest().phase, expected);
+        // By now, the move has waited longer for the image than it may.
+        bench.plan_at(2000);
+        assert_eq!(bench.latest_move().phase, expected);
     }
 }
 
 #[test]
 fn switched_move_cannot_be_canceled() {
     let mut bench = Bench::stopped();
-    bench.reports(2, MoveStep::Verified);
+    bench.report(2, MoveStep::Verified);
     let error = bench.cancel().unwrap_err();
     assert!(error.contains("has already switched"), "{error}");
 }
@@ -322,41 +338,41 @@ fn switched_move_cannot_be_canceled() {
 fn partial_copy_on_a_downgraded_target_is_no_volume() {
     let mut bench = Bench::new();
     bench.start(2).unwrap();
-    bench.reports(2, MoveStep::Failed);
-    bench.has_volumes(2, &["db"]);
-    let target = bench.0.node(NodeId::from_number(2)).unwrap();
-    assert!(needed_volumes(&bench.0, target).is_empty());
+    bench.report(2, MoveStep::Failed);
+    bench.set_volumes(2, &["db"]);
+    let target = bench.state.node(NodeId::from_number(2)).unwrap();
+    assert!(needed_volumes(&bench.state, target).is_empty());
 }
 
 #[test]
 fn old_copy_gets_no_task_after_an_import_has_replaced_it() {
     let mut bench = Bench::new();
-    bench.node_is(1, |node| node.status.state = NodeState::Down);
+    bench.edit_node(1, |node| node.status.state = NodeState::Down);
     bench.replace_task();
-    bench.has_volumes(3, &["db", "wal"]);
-    bench.node_is(3, |node| {
+    bench.set_volumes(3, &["db", "wal"]);
+    bench.edit_node(3, |node| {
         for volume in &mut node.description.as_mut().unwrap().volumes {
             volume.imported_at = Timestamp::from_secs(1001);
         }
     });
-    (0..3).for_each(|_| bench.settle(1002));
-    assert_eq!(bench.successor(), Some(NodeId::from_number(3)));
-    assert_eq!(bench.0.volume_moves().len(), 1);
-    assert_eq!(Vec::from_iter(&bench.latest().volumes), ["db", "wal"]);
+    (0..3).for_each(|_| bench.plan_at(1002));
+    assert_eq!(bench.successor_node(), Some(NodeId::from_number(3)));
+    assert_eq!(bench.state.volume_moves().len(), 1);
+    assert_eq!(Vec::from_iter(&bench.latest_move().volumes), ["db", "wal"]);
 
     // The service is created again, and the old node returns with its description.
-    bench.node_is(1, |node| node.status.state = NodeState::Ready);
-    let spec = Arc::clone(&bench.0.task(TaskId::from_number(2)).unwrap().spec);
+    bench.edit_node(1, |node| node.status.state = NodeState::Ready);
+    let spec = Arc::clone(&bench.state.task(TaskId::from_number(2)).unwrap().spec);
     bench.apply(vec![Action::Create(task(3, 2, &spec).into())]);
-    bench.settle(5000);
-    let recreated = bench.0.task(TaskId::from_number(3)).unwrap();
+    bench.plan_at(5000);
+    let recreated = bench.state.task(TaskId::from_number(3)).unwrap();
     assert_eq!(recreated.node_id, Some(NodeId::from_number(3)));
 }
 
 #[test]
 fn move_is_refused_while_a_job_runs_that_must_not_restart() {
     let mut bench = Bench::new();
-    let mut run = Task::clone(bench.0.task(TaskId::from_number(1)).unwrap());
+    let mut run = Task::clone(bench.state.task(TaskId::from_number(1)).unwrap());
     run.job_iteration = Some(types::service::JobIteration::default());
     Arc::make_mut(&mut run.spec).restart_policy.condition = types::task::RestartCondition::None;
     bench.apply(vec![Action::Update(run.into())]);
@@ -368,26 +384,26 @@ fn move_is_refused_while_a_job_runs_that_must_not_restart() {
 fn rollback_needs_a_node_with_the_volume() {
     let mut bench = Bench::new();
     let obstacle = |bench: &Bench, constraint: &str| {
-        let service = bench.0.service(ServiceId::from_number(1)).unwrap();
+        let service = bench.state.service(ServiceId::from_number(1)).unwrap();
         let mut earlier = service.spec.clone();
         let task = Arc::make_mut(&mut earlier.task);
         task.container.image = "db:0".into();
         task.placement.constraints = vec![constraint.into()];
-        crate::rollback_obstacle(&bench.0, service, &earlier)
+        crate::rollback_obstacle(&bench.state, service, &earlier)
     };
     assert_eq!(obstacle(&bench, "node.hostname==n1"), None);
     let reason = obstacle(&bench, "node.hostname==n2").unwrap();
     assert!(reason.contains("db"), "{reason}");
 
     // A task that is down has nothing to lose, so it may wait for its node.
-    bench.node_is(1, |node| node.status.state = NodeState::Down);
+    bench.edit_node(1, |node| node.status.state = NodeState::Down);
     assert_eq!(obstacle(&bench, "node.hostname==n1"), None);
 }
 
 #[test]
 fn task_waits_until_that_of_a_removed_service_has_left_its_volume() {
     let mut bench = Bench::new();
-    let old = Task::clone(bench.0.task(TaskId::from_number(1)).unwrap());
+    let old = Task::clone(bench.state.task(TaskId::from_number(1)).unwrap());
     let mut renamed = types::testing::service(2);
     renamed.spec.name = "renamed".into();
     renamed.spec.task = old.spec.clone();
@@ -398,12 +414,12 @@ fn task_waits_until_that_of_a_removed_service_has_left_its_volume() {
         Action::Create(renamed.into()),
         Action::Create(task(2, 2, &old.spec).into()),
     ]);
-    bench.settle(1000);
-    assert_eq!(bench.successor(), None);
+    bench.plan_at(1000);
+    assert_eq!(bench.successor_node(), None);
 
     let mut status = old.status;
     status.state = TaskState::Shutdown;
     bench.apply(vec![Action::TaskStatus { task: id, status }]);
-    bench.settle(1000);
-    assert_eq!(bench.successor(), old.node_id);
+    bench.plan_at(1000);
+    assert_eq!(bench.successor_node(), old.node_id);
 }

@@ -5,17 +5,18 @@ use std::time::Duration;
 use store::State;
 use types::node::{Availability, NodeState};
 use types::rebalance::TaskMove;
-use types::{Node, Service, TaskState, Timestamp};
+use types::{Node, Service, Task, TaskState, Timestamp};
 
 use crate::failures::has_failed;
 
-/// Time in which a replacement must run.
+/// Time within which the replacement of a task must be running, or the move fails.
 const START_MAX: Duration = Duration::from_mins(10);
 
 pub(super) enum Outcome {
     Open {
-        /// Whether it counts toward the parallelism. Otherwise its task is only monitored.
+        /// Whether the move counts toward the parallelism, or its new task is only monitored.
         is_busy: bool,
+        /// The time at which the outcome changes even if no task does.
         until: Timestamp,
     },
     Done,
@@ -29,7 +30,7 @@ pub(super) fn outcome(
     now: Timestamp,
 ) -> Outcome {
     let tasks = || state.tasks_in_slot(service.id, moving.slot);
-    let others = || tasks().filter(|task| task.id != moving.task);
+    let other_tasks = || tasks().filter(|task| task.id != moving.task);
     let node = state.node(moving.to);
     let failed = |reason: &str| {
         let to = node.map_or_else(|| moving.to.to_string(), |node| node.hostname());
@@ -39,16 +40,16 @@ pub(super) fn outcome(
         ))
     };
     let has_left = !state.task(moving.task).is_some_and(|old| old.is_runnable());
-    let replacement = others().find(|task| task.is_runnable());
+    let replacement = other_tasks().find(|task| task.is_runnable());
     if has_left && replacement.is_none() {
         // The service was scaled down.
         return Outcome::Done;
     }
-    let mut attempts =
-        others().filter(|task| task.is_runnable() || task.meta.created_at >= moving.started_at);
-    if let Some(task) = attempts.find(|task| {
-        has_failed(task) || task.status.state < TaskState::Assigned && !task.status.err.is_empty()
-    }) {
+    let mut attempts = other_tasks()
+        .filter(|task| task.is_runnable() || task.meta.created_at >= moving.started_at);
+    let finds_no_node =
+        |task: &Task| task.status.state < TaskState::Assigned && !task.status.err.is_empty();
+    if let Some(task) = attempts.find(|task| has_failed(task) || finds_no_node(task)) {
         return failed(&task.status.err);
     }
     if !node.is_some_and(|node| keeps_tasks(node)) {

@@ -1,8 +1,9 @@
 //! Selects tasks that have a better node than their own.
 //!
-//! Nodes compare as in the scheduler: by the service's tasks in each of their branches, then by
-//! those on the node, then by all tasks. Every move lowers the first of these differences that it
-//! changes, so moves come to an end.
+//! Nodes compare as in the scheduler: by the service's tasks in each of their branches, then by its
+//! tasks on the node, then by all tasks on the node. A branch is a set of nodes with equal values
+//! for the first spread preferences, such as a zone. A task only moves to a node that ranks
+//! strictly better than its own would without it, so tasks never move back and forth.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -37,7 +38,7 @@ pub fn rebalancing_obstacle(service: &Service) -> Option<String> {
 #[must_use]
 pub fn expected_moves<'s>(state: &'s State, services: &[&'s Service]) -> Vec<(&'s Task, NodeId)> {
     let mut projection = Projection::new(state);
-    let mut open: Vec<_> = services
+    let mut unfinished: Vec<_> = services
         .iter()
         .map(|service| Movable::new(state, service, &service.rebalancing.moves))
         .collect();
@@ -45,7 +46,7 @@ pub fn expected_moves<'s>(state: &'s State, services: &[&'s Service]) -> Vec<(&'
     let mut moves: Vec<_> =
         started.filter_map(|moving| Some((&**state.task(moving.task)?, moving.to))).collect();
     for _ in 0..ROUNDS_MAX {
-        open.retain_mut(|movable| {
+        unfinished.retain_mut(|movable| {
             let next = movable.next(&projection, &|_| true);
             moves.extend(next.inspect(|(task, to)| projection.start(task, *to)));
             next.is_some()
@@ -70,6 +71,8 @@ impl<'s> Projection<'s> {
                 let live =
                     state.tasks_in_slot(service.id, moving.slot).filter(|task| task.is_runnable());
                 let (old, new): (Vec<_>, Vec<_>) = live.partition(|task| task.id == moving.task);
+                // While the old task runs, the move counts as one task on the target, whether its
+                // replacement exists or not. Afterwards it is an arrival until the new task runs.
                 if let Some(old) = old.first() {
                     new.iter().for_each(|task| this.loads.remove(task));
                     this.start(old, moving.to);
@@ -81,6 +84,7 @@ impl<'s> Projection<'s> {
         this
     }
 
+    /// Counts a task on the target of its move.
     pub(super) fn start(&mut self, task: &Task, to: NodeId) {
         self.loads.remove(task);
         // The old task keeps its resources and ports until it has stopped.
@@ -137,7 +141,7 @@ impl<'s> Movable<'s> {
             .iter()
             .filter_map(|(id, tasks)| Some((state.node(*id)?, *tasks.last()?)))
             .collect();
-        sources.sort_by_cached_key(|(node, _)| std::cmp::Reverse(ranking.without(node, node)));
+        sources.sort_by_cached_key(|(node, _)| std::cmp::Reverse(ranking.rank(node, node)));
         let spec = &self.service.spec.task;
         let keys = state.cluster().map_or(&[][..], |cluster| &cluster.spec.trusted_keys);
         let mut tried = std::collections::HashSet::new();
@@ -146,10 +150,10 @@ impl<'s> Movable<'s> {
         {
             let needs =
                 Requirements::new(task.service_id, spec, &task.host_ports).trusting(keys, spec);
-            let mut best_rank = ranking.without(from, from);
+            let mut best_rank = ranking.rank(from, from);
             let mut best = from.id;
             for node in state.nodes() {
-                let rank = ranking.without(node, from);
+                let rank = ranking.rank(node, from);
                 if rank < best_rank
                     && is_target(node)
                     && needs.check(PlannedNode::new(node, loads)).is_ok()
@@ -192,18 +196,18 @@ impl<'a> Ranking<'a> {
     }
 
     /// The rank of a node if `from` had one task less. Lower is better.
-    fn without(&self, node: &'a Node, from: &'a Node) -> (Vec<u64>, u64, u64) {
+    fn rank(&self, node: &'a Node, from: &'a Node) -> (Vec<u64>, u64, u64) {
         let path = self.path(node);
-        let left = self.path(from);
+        let source_path = self.path(from);
         let branches = (1..=path.len()).map(|depth| {
             let count = self.branches.get(&path[..depth]).copied().unwrap_or_default();
-            count.saturating_sub(u64::from(path[..depth] == left[..depth]))
+            count.saturating_sub(u64::from(path[..depth] == source_path[..depth]))
         });
-        let own = u64::from(node.id == from.id);
+        let leaving = u64::from(node.id == from.id);
         (
             branches.collect(),
-            self.loads.tasks_of(self.service.id, node.id).saturating_sub(own),
-            self.loads.live(node.id).saturating_sub(own),
+            self.loads.tasks_of(self.service.id, node.id).saturating_sub(leaving),
+            self.loads.live(node.id).saturating_sub(leaving),
         )
     }
 }

@@ -1,4 +1,7 @@
 //! Retries after relevant changes, and consistency of the incremental load.
+//!
+//! The arguments of `task` are the numbers of the task and its service, and the spec. `placed` also
+//! takes the number of the node and the state. Each node has 4 CPUs.
 
 use store::Transaction;
 use types::id::OsRandom;
@@ -50,15 +53,23 @@ impl Bench {
         actions
     }
 
-    fn node_is(&mut self, number: u128, edit: impl FnOnce(&mut Node)) {
+    fn edit_node(&mut self, number: u128, edit: impl FnOnce(&mut Node)) {
         let mut node = Node::clone(self.state.node(NodeId::from_number(number)).unwrap());
         edit(&mut node);
         self.apply(vec![Action::Update(node.into())]);
     }
 
+    fn state_of(&self, number: u128) -> TaskState {
+        self.state.task(TaskId::from_number(number)).unwrap().status.state
+    }
+
+    /// The reason why a task waits.
+    fn reason_of(&self, number: u128) -> String {
+        self.state.task(TaskId::from_number(number)).unwrap().status.err.clone()
+    }
+
     fn status(&self, number: u128) -> (TaskState, String) {
-        let task = self.state.task(TaskId::from_number(number)).unwrap();
-        (task.status.state, task.status.err.clone())
+        (self.state_of(number), self.reason_of(number))
     }
 }
 
@@ -90,9 +101,9 @@ fn ignored_assignment_is_planned_again() {
         description: None,
     }]);
     bench.apply(decided);
-    assert_eq!(bench.status(1).0, TaskState::Pending);
+    assert_eq!(bench.state_of(1), TaskState::Pending);
     bench.step();
-    assert_eq!(bench.status(1).0, TaskState::Assigned);
+    assert_eq!(bench.state_of(1), TaskState::Assigned);
     assert_ne!(bench.state.task(TaskId::from_number(1)).unwrap().node_id, Some(gone));
 }
 
@@ -106,9 +117,9 @@ fn unschedulable_task_reports_reason_once() {
     assert_eq!(bench.status(1), (TaskState::Pending, why));
     assert_eq!(bench.plan(), []);
     // A change that does not affect the result does not repeat the message.
-    bench.node_is(1, |node| drop(node.spec.labels.insert("a".into(), "b".into())));
+    bench.edit_node(1, |node| drop(node.spec.labels.insert("a".into(), "b".into())));
     assert_eq!(bench.plan(), []);
-    bench.node_is(1, |node| {
+    bench.edit_node(1, |node| {
         node.description.as_mut().unwrap().resources.nano_cpus = 8_000_000_000;
     });
     bench.step();
@@ -122,18 +133,18 @@ fn released_resources_are_reused() {
     let tasks = [1, 2].map(|number| Action::Create(task(number, 1, &big).into()));
     bench.apply(tasks.to_vec());
     bench.step();
-    assert_eq!(bench.status(2).0, TaskState::Pending);
+    assert_eq!(bench.state_of(2), TaskState::Pending);
     let ended = TaskStatus { state: TaskState::Failed, ..TaskStatus::default() };
     bench.apply(vec![Action::TaskStatus { task: TaskId::from_number(1), status: ended }]);
     bench.step();
-    assert_eq!(bench.status(2).0, TaskState::Assigned);
+    assert_eq!(bench.state_of(2), TaskState::Assigned);
 }
 
 #[test]
 fn preassigned_tasks_run_only_on_their_node() {
     let mut bench = Bench::new(2);
-    let preassigned = |number, on, spec: &Arc<TaskSpec>| {
-        Action::Create(placed(number, 1, spec, on, TaskState::Pending).into())
+    let preassigned = |number, node_number, spec: &Arc<TaskSpec>| {
+        Action::Create(placed(number, 1, spec, node_number, TaskState::Pending).into())
     };
     let big = spec(|spec| spec.resources.reservations.nano_cpus = 8_000_000_000);
     let small = spec(|_| {});
@@ -155,13 +166,13 @@ fn preassigned_tasks_run_only_on_their_node() {
 fn canceled_unassigned_tasks_are_shut_down() {
     let mut bench = Bench::new(0);
     let spec = spec(|_| {});
-    let wanted = |number, desired| {
+    let create_desired = |number, desired| {
         Action::Create(Task { desired_state: desired, ..task(number, 1, &spec) }.into())
     };
-    bench.apply(vec![wanted(1, TaskState::Shutdown), wanted(2, TaskState::Remove)]);
+    bench.apply(vec![create_desired(1, TaskState::Shutdown), create_desired(2, TaskState::Remove)]);
     bench.step();
-    assert_eq!(bench.status(1).0, TaskState::Shutdown);
-    assert_eq!(bench.status(2).0, TaskState::Pending, "the reaper deletes the task");
+    assert_eq!(bench.state_of(1), TaskState::Shutdown);
+    assert_eq!(bench.state_of(2), TaskState::Pending, "the reaper deletes the task");
     assert_eq!(bench.plan(), []);
 }
 
@@ -195,6 +206,7 @@ fn incremental_load_equals_restored_load() {
         TaskState::Failed,
         TaskState::Orphaned,
     ];
+    // A linear congruential generator, so that every run has the same random changes.
     let mut dice = 7_u64;
     let mut roll = |sides: u64| {
         dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -214,14 +226,15 @@ fn incremental_load_equals_restored_load() {
                 Action::TaskStatus { task: id, status }
             }
         };
-        // The actions refer to tasks with low numbers.
+        // `id` is at most `number`, so each round also creates task `number` for actions to refer
+        // to.
         let create = Action::Create(task(number, u128::from(roll(4)), &spec).into());
         bench.apply(vec![create, action]);
         if roll(3) == 0 {
             bench.step();
         }
         if roll(20) == 0 {
-            bench.node_is(1, |node| node.spec.availability = Availability::Drain);
+            bench.edit_node(1, |node| node.spec.availability = Availability::Drain);
         }
         let mut restored = Scheduler::default();
         restored.resync(&bench.state);
@@ -252,9 +265,9 @@ fn five_failures_within_five_minutes_count() {
     assert_eq!(weight(&failures), 0);
     failures.note(&failed(50));
     assert_eq!(weight(&failures), 5);
-    failures.forget_before(Timestamp::from_secs(309));
+    failures.forget_expired(Timestamp::from_secs(309));
     assert_eq!(weight(&failures), 5);
-    failures.forget_before(Timestamp::from_secs(310));
+    failures.forget_expired(Timestamp::from_secs(310));
     assert_eq!(weight(&failures), 0, "the first failure has expired");
     failures.note(&placed(2, 1, &spec, 1, TaskState::Complete));
     failures.note(&failed(311));
@@ -279,8 +292,8 @@ fn host_port_is_used_by_one_task_per_node() {
     let tasks = [published(1, 1, 8080), published(2, 1, 8080), published(3, 2, 8080)];
     bench.apply(tasks.map(|task| Action::Create(task.into())).to_vec());
     bench.step();
-    assert_eq!(bench.status(1).0, TaskState::Assigned);
-    assert_eq!(bench.status(2).0, TaskState::Assigned);
+    assert_eq!(bench.state_of(1), TaskState::Assigned);
+    assert_eq!(bench.state_of(2), TaskState::Assigned);
     let nodes = [1, 2].map(|id| bench.state.task(TaskId::from_number(id)).unwrap().node_id);
     assert_ne!(nodes[0], nodes[1]);
     bench.step();
@@ -292,12 +305,12 @@ fn host_port_is_used_by_one_task_per_node() {
     bench.apply(others.map(|task| Action::Create(task.into())).to_vec());
     bench.step();
     for id in 4..=6 {
-        assert_eq!(bench.status(id).0, TaskState::Assigned, "{id}");
+        assert_eq!(bench.state_of(id), TaskState::Assigned, "{id}");
     }
     bench.apply(vec![Action::TaskStatus {
         task: TaskId::from_number(1),
         status: TaskStatus { state: TaskState::Failed, ..TaskStatus::default() },
     }]);
     bench.step();
-    assert_eq!(bench.status(3).0, TaskState::Assigned, "the port is free again");
+    assert_eq!(bench.state_of(3), TaskState::Assigned, "the port is free again");
 }

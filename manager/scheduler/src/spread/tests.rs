@@ -1,4 +1,5 @@
-//! Distribution of tasks over nodes and branches.
+//! Distribution of tasks over nodes and branches. Nodes are numbered from 1, and the expected
+//! arrays have the number of new tasks on each node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use crate::fixture::{labeled, node, placed, task};
 use crate::order::Orders;
 
 const SERVICE: u128 = 1;
-const OTHER: u128 = 2;
+const OTHER_SERVICE: u128 = 2;
 
 struct Case {
     nodes: Vec<Node>,
@@ -33,7 +34,7 @@ impl Case {
     }
 
     /// Adds running tasks of a service to a node.
-    fn carrying(mut self, node: u128, service: u128, count: u128) -> Self {
+    fn with_tasks(mut self, node: u128, service: u128, count: u128) -> Self {
         for _ in 0..count {
             self.tasks += 1;
             let spec = Arc::new(TaskSpec::default());
@@ -42,7 +43,7 @@ impl Case {
         self
     }
 
-    fn failing(mut self, node: u128, failures: usize) -> Self {
+    fn with_failures(mut self, node: u128, failures: usize) -> Self {
         self.failures.insert(NodeId::from_number(node), failures);
         self
     }
@@ -57,7 +58,7 @@ impl Case {
         self.spec(|spec| spec.placement.preferences = preferences)
     }
 
-    /// Number of new tasks per node, out of `count`.
+    /// Places up to `count` tasks, and returns the number that each node has received.
     fn distribute(&self, count: usize) -> Vec<usize> {
         let requirements = Requirements::new(ServiceId::from_number(SERVICE), &self.spec, &[]);
         let mut state = State::default();
@@ -83,45 +84,49 @@ impl Case {
     }
 }
 
-fn plain(count: u128) -> Case {
+fn equal_nodes(count: u128) -> Case {
     Case::new((1..=count).map(node))
 }
 
 #[test]
 fn equal_nodes_get_equal_numbers_of_tasks() {
-    assert_eq!(plain(3).distribute(0), [0, 0, 0]);
-    assert_eq!(plain(3).distribute(7), [3, 2, 2]);
-    assert_eq!(plain(4).distribute(8), [2, 2, 2, 2]);
-    assert!(plain(0).distribute(3).is_empty());
+    assert_eq!(equal_nodes(3).distribute(0), [0, 0, 0]);
+    assert_eq!(equal_nodes(3).distribute(7), [3, 2, 2]);
+    assert_eq!(equal_nodes(4).distribute(8), [2, 2, 2, 2]);
+    assert!(equal_nodes(0).distribute(3).is_empty());
 }
 
 #[test]
 fn existing_differences_are_balanced() {
-    assert_eq!(plain(3).carrying(1, SERVICE, 3).distribute(3), [0, 2, 1]);
-    assert_eq!(plain(3).carrying(1, SERVICE, 2).carrying(2, SERVICE, 1).distribute(6), [1, 2, 3]);
+    assert_eq!(equal_nodes(3).with_tasks(1, SERVICE, 3).distribute(3), [0, 2, 1]);
+    assert_eq!(
+        equal_nodes(3).with_tasks(1, SERVICE, 2).with_tasks(2, SERVICE, 1).distribute(6),
+        [1, 2, 3]
+    );
 }
 
 #[test]
 fn tasks_of_service_have_priority_over_total() {
-    let case = || plain(2).carrying(1, OTHER, 5).carrying(2, SERVICE, 1);
+    let case = || equal_nodes(2).with_tasks(1, OTHER_SERVICE, 5).with_tasks(2, SERVICE, 1);
     assert_eq!(case().distribute(1), [1, 0], "fewer tasks of the service, but more in total");
     assert_eq!(case().distribute(2), [1, 1], "fewer tasks in total");
 }
 
 #[test]
 fn nodes_with_failures_are_used_last() {
-    assert_eq!(plain(2).failing(1, 5).distribute(3), [0, 3]);
-    assert_eq!(plain(2).failing(1, 7).failing(2, 6).distribute(3), [0, 3]);
-    assert_eq!(plain(1).failing(1, 9).distribute(3), [3], "it is the only node");
-    let full = plain(2).failing(1, 5).spec(|spec| spec.placement.max_replicas = 2);
+    assert_eq!(equal_nodes(2).with_failures(1, 5).distribute(3), [0, 3]);
+    assert_eq!(equal_nodes(2).with_failures(1, 7).with_failures(2, 6).distribute(3), [0, 3]);
+    assert_eq!(equal_nodes(1).with_failures(1, 9).distribute(3), [3], "it is the only node");
+    let full = equal_nodes(2).with_failures(1, 5).spec(|spec| spec.placement.max_replicas = 2);
     assert_eq!(full.distribute(3), [1, 2]);
 }
 
 #[test]
 fn filters_apply_after_each_assignment() {
-    let limited = plain(2).spec(|spec| spec.placement.max_replicas = 2);
+    let limited = equal_nodes(2).spec(|spec| spec.placement.max_replicas = 2);
     assert_eq!(limited.distribute(9), [2, 2]);
-    let reserving = plain(2).spec(|spec| spec.resources.reservations.nano_cpus = 1_500_000_000);
+    let reserving =
+        equal_nodes(2).spec(|spec| spec.resources.reservations.nano_cpus = 1_500_000_000);
     assert_eq!(reserving.distribute(9), [2, 2], "two times 1.5 of 4 processors");
 }
 
@@ -140,7 +145,7 @@ fn zones_get_equal_numbers_of_tasks() {
     assert_eq!(case().distribute(6), [1, 1, 1, 3]);
     assert_eq!(case().distribute(7), [2, 1, 1, 3], "the remainder goes to the first branch");
     assert_eq!(
-        case().carrying(4, SERVICE, 4).distribute(4),
+        case().with_tasks(4, SERVICE, 4).distribute(4),
         [2, 1, 1, 0],
         "existing tasks are counted"
     );

@@ -11,7 +11,8 @@ use types::node::{Availability, NODE_VOLUMES_MAX, NodeState, NodeVolume};
 use types::volume_move::MovePhase;
 use types::{Node, NodeId, Task, Timestamp};
 
-/// Tasks that begin to wait within this time after a recovery of the cluster do so because of it.
+/// A task that begins to wait within this time after a recovery of the cluster is assumed to wait
+/// because of that recovery.
 const RECOVERY_EFFECT_MAX: Duration = Duration::from_secs(600);
 /// Maximum number of nodes that a reason names.
 const NAMES_MAX: usize = 5;
@@ -27,11 +28,12 @@ impl Copies<'_> {
     /// The node with the latest import of the volume, if that import happened while the task was
     /// already waiting. An earlier import, such as a test of a backup, has old data.
     pub(super) fn latest_import(&self, waits_since: Timestamp) -> Option<NodeId> {
-        // After a recovery, the user may be faster than the detection of the lost nodes.
+        // After a recovery, the user may import a volume before its lost node is detected and the
+        // task begins to wait. Imports then count from the recovery on.
         let recovered_at = Some(self.recovered_at())
             .filter(|at| at.is_set() && waits_since.since(*at) < RECOVERY_EFFECT_MAX);
         let since = recovered_at.map_or(waits_since, |at| at.min(waits_since));
-        let imports = self.described().map(|(node, copy)| (copy.imported_at, node.id));
+        let imports = self.reported_copies().map(|(node, copy)| (copy.imported_at, node.id));
         let latest = imports.filter(|(at, _)| *at > since).max();
         latest.map(|(_, node)| node)
     }
@@ -60,15 +62,19 @@ impl Copies<'_> {
     ///
     /// # Errors
     /// The reason to wait, unless there is a new import, or a single copy that is no import.
-    pub(super) fn find_moved(&self, left: &Node, waits_since: Timestamp) -> Result<NodeId, String> {
+    pub(super) fn find_moved(
+        &self,
+        source: &Node,
+        waits_since: Timestamp,
+    ) -> Result<NodeId, String> {
         if let Some(node) = self.latest_import(waits_since) {
             return Ok(node);
         }
         // The description of a node is that of the backup until it connects.
         let mut nodes = self.state.nodes();
         let are_known = nodes.all(|node| node.status.state != NodeState::Unknown)
-            && self.pending_phases(left.id).next().is_none();
-        let copies: Vec<_> = self.described().collect();
+            && self.pending_phases(source.id).next().is_none();
+        let copies: Vec<_> = self.reported_copies().collect();
         if let [(node, copy)] = copies.as_slice()
             && are_known
             && !copy.imported_at.is_set()
@@ -76,15 +82,15 @@ impl Copies<'_> {
             return Ok(node.id);
         }
         let name = self.name;
-        let left = left.hostname();
+        let source = source.hostname();
         let found = match hostnames(&copies).as_str() {
             "" => "no other node reports it".to_owned(),
             names => format!("it is on {names}"),
         };
         Err(format!(
-            "waiting for volume {name}, which node {left} had in the restored backup but no longer has ({found}): \
+            "waiting for volume {name}, which node {source} had in the restored backup but no longer has ({found}): \
              import the valid data with `swarmctl volume import --node NODE --replace {name} FILE`, or start \
-             without it after `swarmctl volume create --node {left} {name}`"
+             without it after `swarmctl volume create --node {source} {name}`"
         ))
     }
 
@@ -94,19 +100,20 @@ impl Copies<'_> {
     /// The reason to wait, if an import has left more copies than there are tasks for them.
     pub(super) fn for_first_task(&self, task: &Task) -> Result<BTreeSet<NodeId>, String> {
         let constraints = &task.spec.placement.constraints;
-        let mut copies: Vec<_> = self.described().collect();
+        let mut copies: Vec<_> = self.reported_copies().collect();
         copies.retain(|(node, _)| all_match(constraints, node));
         let latest = copies.iter().map(|(_, copy)| copy.imported_at).max();
         let Some(imported_at) = latest.filter(|at| at.is_set()) else {
             return Ok(self.nodes.clone());
         };
-        // An import replaces the copy on a node that the user could no longer use.
+        // A node that was already down or drained before the import has an outdated copy, which the
+        // import replaces.
         copies.retain(|(node, _)| {
-            let is_out = node.status.state == NodeState::Down
+            let is_unusable = node.status.state == NodeState::Down
                 || node.spec.availability == Availability::Drain;
-            !is_out || node.meta.updated_at >= imported_at
+            !is_unusable || node.meta.updated_at >= imported_at
         });
-        if copies.len() <= self.takers(task).max(1) {
+        if copies.len() <= self.waiting_tasks(task).max(1) {
             return Ok(self.nodes.clone());
         }
         if let Some(node) = self.latest_import(task.meta.created_at) {
@@ -121,7 +128,7 @@ impl Copies<'_> {
     }
 
     /// The number of tasks of a service that still need a node with this volume.
-    fn takers(&self, task: &Task) -> usize {
+    fn waiting_tasks(&self, task: &Task) -> usize {
         let mut mounts = task.spec.container.mounts.iter();
         // A name with placeholders belongs to one slot.
         if !mounts.any(|mount| mount.source == self.name) {
@@ -131,7 +138,7 @@ impl Copies<'_> {
         tasks.filter(|other| other.is_runnable() && other.node_id.is_none()).count()
     }
 
-    fn described(&self) -> impl Iterator<Item = (&Node, &NodeVolume)> {
+    fn reported_copies(&self) -> impl Iterator<Item = (&Node, &NodeVolume)> {
         self.nodes.iter().filter_map(|id| {
             let node: &Node = self.state.node(*id)?;
             let mut volumes = node.description.as_ref()?.volumes.iter();

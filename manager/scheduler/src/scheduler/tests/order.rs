@@ -5,18 +5,19 @@ use crate::filter::Requirements;
 use crate::fixture::labeled;
 use crate::load::PlannedNode;
 
-/// The rules of the documentation, for one task and at most one preference.
+/// The node that the documented spread rules select for a task with at most one preference, found
+/// by ranking all nodes.
 fn best_node(state: &State, task: &Task) -> Option<NodeId> {
     let mut loads = Loads::default();
     state.tasks().for_each(|task| loads.add(task));
     let requirements = Requirements::new(task.service_id, &task.spec, &[]);
     let preference = task.spec.placement.preferences.first();
     let zone = |node: &Node| preference.map(|preference| preference.value_on(node).to_owned());
-    let own = |node: &Node| loads.tasks_of(task.service_id, node.id);
+    let service_tasks = |node: &Node| loads.tasks_of(task.service_id, node.id);
     let rank = |node: &&Arc<Node>| {
         let neighbors = state.nodes().filter(|other| zone(other) == zone(node));
-        let in_zone: u64 = neighbors.map(|neighbor| own(neighbor)).sum();
-        (in_zone, zone(node), own(node), loads.live(node.id), node.id)
+        let in_zone: u64 = neighbors.map(|neighbor| service_tasks(neighbor)).sum();
+        (in_zone, zone(node), service_tasks(node), loads.live(node.id), node.id)
     };
     let is_suitable =
         |node: &&Arc<Node>| requirements.check(PlannedNode::new(node, &loads)).is_ok();
@@ -37,6 +38,7 @@ fn kept_orders_select_the_best_of_all_nodes() {
         }),
     ];
     let mut bench = Bench::new(0);
+    // A linear congruential generator, so that every run has the same random changes.
     let mut dice = 11_usize;
     let mut assigned = 0;
     let mut roll = |sides: usize| {
@@ -50,9 +52,9 @@ fn kept_orders_select_the_best_of_all_nodes() {
             (None, _) => {
                 bench.apply(vec![Action::Create(labeled(number, &[("zone", zone)]).into())])
             }
-            (_, 0) => bench.node_is(number, |node| node.spec.availability = Availability::Pause),
+            (_, 0) => bench.edit_node(number, |node| node.spec.availability = Availability::Pause),
             (_, _) => {
-                bench.node_is(number, |node| node.spec = labeled(number, &[("zone", zone)]).spec)
+                bench.edit_node(number, |node| node.spec = labeled(number, &[("zone", zone)]).spec)
             }
         }
         let service = roll(specs.len());
@@ -87,7 +89,9 @@ fn many_tasks_are_planned_in_parts() {
     let tasks = (1..=12_000).map(|number| Action::Create(task(number, 1, &limited).into()));
     bench.apply(tasks.collect());
     let sizes: Vec<usize> = (0..4).map(|_| bench.step().len()).collect();
+    // 6000 tasks fit, and the other 6000 get a reason. A plan has a budget of 5000 tasks, and
+    // finding the reason costs the second plan one of them.
     assert_eq!(sizes, [5_000, 4_999, 2_001, 0]);
     assert_eq!(bench.status(6_000), (TaskState::Assigned, String::new()));
-    assert!(bench.status(12_000).1.contains("max replicas"));
+    assert!(bench.reason_of(12_000).contains("max replicas"));
 }

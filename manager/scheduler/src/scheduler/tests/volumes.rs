@@ -1,4 +1,7 @@
 //! Tasks run where their volumes are.
+//!
+//! Times are in seconds. Tasks are created at 1000 unless a test says otherwise, so an import at
+//! 999 precedes their wait, and an import at 1001 happens during it.
 
 use types::container_spec::{Mount, MountKind};
 use types::node::NodeVolume;
@@ -6,49 +9,47 @@ use types::task::ContainerStatus;
 
 use super::*;
 
-/// A spec with a volume. The driver options define a file system.
-fn with_volume(name: &str, fs_type: &str) -> Arc<TaskSpec> {
+const OWN: bool = false;
+const SHARED: bool = true;
+
+fn with_volume(name: &str) -> Arc<TaskSpec> {
     spec(|spec| {
-        let mut mount = Mount {
+        let mount = Mount {
             kind: MountKind::Volume,
             source: name.to_owned(),
             target: "/data".into(),
             ..Mount::default()
         };
-        if !fs_type.is_empty() {
-            let options = &mut mount.volume.driver_config.options;
-            options.insert("type".to_owned(), fs_type.to_owned());
-        }
         spec.container.mounts = vec![mount];
     })
 }
 
 /// A task in a slot that has run on a node.
-fn ended(number: u128, slot: u64, spec: &Arc<TaskSpec>, on: u128) -> Task {
-    let mut task = placed(number, 1, spec, on, TaskState::Failed);
+fn ended(number: u128, slot: u64, spec: &Arc<TaskSpec>, node_number: u128) -> Task {
+    let mut task = placed(number, 1, spec, node_number, TaskState::Failed);
     task.status.container_status = Some(ContainerStatus::default());
     task.desired_state = TaskState::Shutdown;
     Task { slot, ..task }
 }
 
 impl Bench {
-    /// Makes a node report volumes.
-    fn has_volumes(&mut self, node: u128, volumes: &[(&str, bool)]) {
+    /// Makes a node report volumes, each with its name and either `OWN` or `SHARED`.
+    fn report_volumes(&mut self, node: u128, volumes: &[(&str, bool)]) {
         let volume = |(name, is_shared): &(&str, bool)| NodeVolume {
             name: (*name).to_owned(),
             is_shared: *is_shared,
             ..NodeVolume::default()
         };
         let volumes = volumes.iter().map(volume).collect();
-        self.node_is(node, |node| {
+        self.edit_node(node, |node| {
             node.description.as_mut().unwrap().volumes = volumes;
         });
     }
 
     /// Makes a node report an import of the volume `db`.
-    fn has_import(&mut self, node: u128, secs: u64) {
-        self.has_volumes(node, &[("db", false)]);
-        self.node_is(node, |node| {
+    fn report_import(&mut self, node: u128, secs: u64) {
+        self.report_volumes(node, &[("db", OWN)]);
+        self.edit_node(node, |node| {
             let volumes = &mut node.description.as_mut().unwrap().volumes;
             volumes[0].imported_at = Timestamp::from_secs(secs);
         });
@@ -58,7 +59,7 @@ impl Bench {
     /// successor.
     fn restored(volume: &str) -> Self {
         let mut bench = Self::new(4);
-        let spec = with_volume(volume, "");
+        let spec = with_volume(volume);
         bench.create(vec![ended(2, 1, &spec, 2)]);
         bench.now = Timestamp::from_secs(2000);
         let mut cluster = types::testing::cluster();
@@ -83,36 +84,36 @@ impl Bench {
 #[test]
 fn new_service_finds_existing_volume() {
     let mut bench = Bench::new(3);
-    bench.has_volumes(2, &[("db", false)]);
-    bench.create(vec![task(1, 1, &with_volume("db", ""))]);
+    bench.report_volumes(2, &[("db", OWN)]);
+    bench.create(vec![task(1, 1, &with_volume("db"))]);
     assert_eq!(bench.node_of(1), Some(2));
 }
 
 #[test]
 fn task_waits_for_the_node_with_its_volume() {
     let mut bench = Bench::new(3);
-    bench.has_volumes(2, &[("db", false)]);
-    bench.node_is(2, |node| node.status.state = NodeState::Down);
-    bench.create(vec![task(1, 1, &with_volume("db", ""))]);
+    bench.report_volumes(2, &[("db", OWN)]);
+    bench.edit_node(2, |node| node.status.state = NodeState::Down);
+    bench.create(vec![task(1, 1, &with_volume("db"))]);
     assert_eq!(bench.node_of(1), None);
     let waiting = "waiting for volume db on node n2, which is down";
-    assert_eq!(bench.status(1).1, waiting);
-    bench.node_is(2, |node| {
+    assert_eq!(bench.reason_of(1), waiting);
+    bench.edit_node(2, |node| {
         node.status.state = NodeState::Ready;
         node.spec.availability = Availability::Drain;
     });
     assert_eq!(bench.node_of(1), None);
     let waiting = "waiting for volume db on node n2, whose availability is drain";
-    assert_eq!(bench.status(1).1, waiting);
-    bench.node_is(2, |node| node.spec.availability = Availability::Active);
+    assert_eq!(bench.reason_of(1), waiting);
+    bench.edit_node(2, |node| node.spec.availability = Availability::Active);
     assert_eq!(bench.node_of(1), Some(2));
 }
 
 #[test]
 fn replacement_returns_before_the_volume_is_reported() {
-    let spec = with_volume("db", "");
+    let spec = with_volume("db");
     let mut bench = Bench::new(3);
-    bench.node_is(3, |node| node.status.state = NodeState::Down);
+    bench.edit_node(3, |node| node.status.state = NodeState::Down);
     let next = Task { slot: 1, ..task(2, 1, &spec) };
     bench.create(vec![ended(1, 1, &spec, 3), next]);
     assert_eq!(bench.node_of(2), None);
@@ -125,7 +126,7 @@ fn replacement_returns_before_the_volume_is_reported() {
 
 #[test]
 fn replicas_have_their_own_volumes() {
-    let spec = with_volume("cache", "");
+    let spec = with_volume("cache");
     let mut bench = Bench::new(3);
     bench.create((1..=3).map(|number| task(number, 1, &spec)).collect());
     let nodes: BTreeSet<_> = (1..=3).map(|number| bench.node_of(number)).collect();
@@ -133,7 +134,7 @@ fn replicas_have_their_own_volumes() {
 
     // Each slot returns to its own data, even if other nodes have a volume with the same name.
     let mut bench = Bench::new(4);
-    (1..=3).for_each(|node| bench.has_volumes(node, &[("cache", false)]));
+    (1..=3).for_each(|node| bench.report_volumes(node, &[("cache", OWN)]));
     let next = |number, slot| Task { slot, ..task(number, 1, &spec) };
     bench.create(vec![
         ended(1, 1, &spec, 3),
@@ -149,28 +150,31 @@ fn replicas_have_their_own_volumes() {
 
 #[test]
 fn slots_can_have_volumes_of_their_own() {
-    let spec = with_volume("db-{{.Task.Slot}}", "");
+    let spec = with_volume("db-{{.Task.Slot}}");
     let mut bench = Bench::new(2);
-    bench.has_volumes(1, &[("db-2", false)]);
-    bench.has_volumes(2, &[("db-1", false)]);
+    bench.report_volumes(1, &[("db-2", OWN)]);
+    bench.report_volumes(2, &[("db-1", OWN)]);
     bench.create(vec![task(1, 1, &spec), task(2, 1, &spec)]);
     assert_eq!([bench.node_of(1), bench.node_of(2)], [Some(2), Some(1)]);
 }
 
 #[test]
 fn shared_volumes_do_not_restrict_placement() {
-    // Described by the mount, so that each node can create it.
+    // The mount has the options of an NFS share, so each node can create the volume.
     let mut bench = Bench::new(2);
-    bench.has_volumes(1, &[("media", true)]);
-    bench.node_is(1, |node| node.status.state = NodeState::Down);
-    bench.create(vec![task(1, 1, &with_volume("media", "nfs"))]);
+    bench.report_volumes(1, &[("media", SHARED)]);
+    bench.edit_node(1, |node| node.status.state = NodeState::Down);
+    let mut on_nfs = with_volume("media");
+    let driver = &mut Arc::make_mut(&mut on_nfs).container.mounts[0].volume.driver_config;
+    driver.options.insert("type".to_owned(), "nfs".to_owned());
+    bench.create(vec![task(1, 1, &on_nfs)]);
     assert_eq!(bench.node_of(1), Some(2));
-    // Created on some nodes. The others would create an empty volume.
+    // The mount has no options, so only nodes that already have the shared volume reach its data.
     let mut bench = Bench::new(3);
-    bench.has_volumes(2, &[("media", true)]);
-    bench.has_volumes(3, &[("media", true)]);
-    bench.node_is(2, |node| node.status.state = NodeState::Down);
-    bench.create(vec![task(1, 1, &with_volume("media", ""))]);
+    bench.report_volumes(2, &[("media", SHARED)]);
+    bench.report_volumes(3, &[("media", SHARED)]);
+    bench.edit_node(2, |node| node.status.state = NodeState::Down);
+    bench.create(vec![task(1, 1, &with_volume("media"))]);
     assert_eq!(bench.node_of(1), Some(3));
 }
 
@@ -183,10 +187,10 @@ fn waiting_task_starts_where_its_volume_is_imported() {
         ("its node is there", NodeState::Ready, 1001, Some(2)),
     ] {
         let mut bench = Bench::new(3);
-        let spec = with_volume("db", "");
-        bench.has_volumes(2, &[("db", false)]);
-        bench.has_import(3, imported_at);
-        bench.node_is(2, |node| node.status.state = holder);
+        let spec = with_volume("db");
+        bench.report_volumes(2, &[("db", OWN)]);
+        bench.report_import(3, imported_at);
+        bench.edit_node(2, |node| node.status.state = holder);
         bench.create(vec![ended(2, 1, &spec, 2), task(1, 1, &spec)]);
         assert_eq!(bench.node_of(1), expected, "{what}");
     }
@@ -195,10 +199,10 @@ fn waiting_task_starts_where_its_volume_is_imported() {
 #[test]
 fn task_follows_a_move_that_the_restored_backup_lacks() {
     let mut bench = Bench::restored("db");
-    bench.has_volumes(3, &[("db", false)]);
-    bench.node_is(4, |node| node.status.state = NodeState::Unknown);
+    bench.report_volumes(3, &[("db", OWN)]);
+    bench.edit_node(4, |node| node.status.state = NodeState::Unknown);
     assert_eq!(bench.node_of(1), None, "node 4 may have a copy, too");
-    bench.node_is(4, |node| node.status.state = NodeState::Down);
+    bench.edit_node(4, |node| node.status.state = NodeState::Down);
     assert_eq!(bench.node_of(1), Some(3));
 }
 
@@ -207,9 +211,9 @@ fn restored_task_waits_for_an_import_unless_one_copy_is_left() {
     type Edit = fn(&mut Bench);
     let table: [(Edit, &str); 3] = [
         (|_| {}, "(no other node reports it)"),
-        (|bench| bench.has_import(3, 1500), "(it is on n3)"),
+        (|bench| bench.report_import(3, 1500), "(it is on n3)"),
         (
-            |bench| (3..=4).for_each(|node| bench.has_volumes(node, &[("db", false)])),
+            |bench| (3..=4).for_each(|node| bench.report_volumes(node, &[("db", OWN)])),
             "(it is on n3, n4)",
         ),
     ];
@@ -217,9 +221,9 @@ fn restored_task_waits_for_an_import_unless_one_copy_is_left() {
         let mut bench = Bench::restored("db");
         edit(&mut bench);
         assert_eq!(bench.node_of(1), None, "{expected}");
-        let reason = bench.status(1).1;
+        let reason = bench.reason_of(1);
         assert!(reason.contains(expected) && reason.contains("--replace db FILE"), "{reason}");
-        bench.has_import(4, 2001);
+        bench.report_import(4, 2001);
         assert_eq!(bench.node_of(1), Some(4), "{expected}");
     }
 }
@@ -227,7 +231,7 @@ fn restored_task_waits_for_an_import_unless_one_copy_is_left() {
 #[test]
 fn restored_task_returns_unless_its_volume_has_left() {
     let mut bench = Bench::restored("db");
-    (2..=3).for_each(|node| bench.has_volumes(node, &[("db", false)]));
+    (2..=3).for_each(|node| bench.report_volumes(node, &[("db", OWN)]));
     assert_eq!(bench.node_of(1), Some(2));
     assert_eq!(Bench::restored("tmp-{{.Task.ID}}").node_of(1), Some(2));
 }
@@ -236,14 +240,14 @@ fn restored_task_returns_unless_its_volume_has_left() {
 fn new_service_does_not_guess_between_a_volume_and_its_import() {
     type Edit = fn(&mut Bench);
     let ways_out: [(Edit, u128); 2] =
-        [(|bench| bench.has_volumes(1, &[]), 3), (|bench| bench.has_import(1, 1001), 1)];
+        [(|bench| bench.report_volumes(1, &[]), 3), (|bench| bench.report_import(1, 1001), 1)];
     for (decide, expected) in ways_out {
         let mut bench = Bench::new(3);
-        bench.has_import(1, 999);
-        bench.has_volumes(3, &[("db", false)]);
-        bench.create(vec![task(1, 1, &with_volume("db", ""))]);
+        bench.report_import(1, 999);
+        bench.report_volumes(3, &[("db", OWN)]);
+        bench.create(vec![task(1, 1, &with_volume("db"))]);
         assert_eq!(bench.node_of(1), None);
-        let reason = bench.status(1).1;
+        let reason = bench.reason_of(1);
         assert!(reason.contains("different copies on n1, n3"), "{reason}");
         decide(&mut bench);
         assert_eq!(bench.node_of(1), Some(expected));
@@ -254,11 +258,11 @@ fn new_service_does_not_guess_between_a_volume_and_its_import() {
 fn new_service_takes_an_import_that_followed_the_loss_of_a_node() {
     for (imported_at, expected) in [(999, None), (1001, Some(1))] {
         let mut bench = Bench::new(3);
-        bench.has_volumes(3, &[("db", false)]);
-        bench.node_is(3, |node| node.status.state = NodeState::Down);
-        bench.has_import(1, imported_at);
+        bench.report_volumes(3, &[("db", OWN)]);
+        bench.edit_node(3, |node| node.status.state = NodeState::Down);
+        bench.report_import(1, imported_at);
         bench.now = Timestamp::from_secs(2000);
-        bench.create(vec![task(1, 1, &with_volume("db", ""))]);
+        bench.create(vec![task(1, 1, &with_volume("db"))]);
         assert_eq!(bench.node_of(1), expected, "{imported_at}");
     }
 }
@@ -266,25 +270,25 @@ fn new_service_takes_an_import_that_followed_the_loss_of_a_node() {
 #[test]
 fn new_replicas_take_one_import_each() {
     let mut bench = Bench::new(3);
-    let spec = with_volume("db", "");
-    (2..=3).for_each(|node| bench.has_import(node, 999));
+    let spec = with_volume("db");
+    (2..=3).for_each(|node| bench.report_import(node, 999));
     bench.create(vec![task(1, 1, &spec), task(2, 1, &spec)]);
     let nodes = BTreeSet::from([bench.node_of(1), bench.node_of(2)]);
     assert_eq!(nodes, BTreeSet::from([Some(2), Some(3)]));
 }
 
 impl Bench {
-    /// A service whose slot 1 ran on node 2, which registers again without `db`, and names these as
-    /// removed.
+    /// A service whose slot 1 ran on node 2. That node registers again without any volume, and
+    /// reports the volumes in `removed` as removed on purpose.
     fn without_disk(removed: &[&str]) -> Self {
         let mut bench = Self::new(3);
         let mut service = types::testing::service(1);
-        service.spec.task = with_volume("db", "");
+        service.spec.task = with_volume("db");
         bench.create(vec![ended(2, 1, &service.spec.task, 2)]);
         bench.apply(vec![Action::Create(service.into())]);
-        bench.has_volumes(2, &[("db", false), ("unused", false)]);
+        bench.report_volumes(2, &[("db", OWN), ("unused", OWN)]);
         let state = bench.state.clone();
-        bench.node_is(2, |node| {
+        bench.edit_node(2, |node| {
             let mut new = node.description.clone().unwrap();
             new.volumes.clear();
             new.removed_volumes = removed.iter().map(|name| (*name).to_owned()).collect();
@@ -297,7 +301,7 @@ impl Bench {
 
 #[test]
 fn task_never_starts_on_a_node_that_has_lost_its_volume() {
-    let spec = with_volume("db", "");
+    let spec = with_volume("db");
     let successor = task(1, 1, &spec);
     let of_other_service = task(1, 2, &spec);
     let of_global_service =
@@ -314,12 +318,12 @@ fn task_never_starts_on_a_node_that_has_lost_its_volume() {
 #[test]
 fn lost_volume_is_replaced_by_an_import_or_given_up_by_its_removal() {
     let mut bench = Bench::without_disk(&[]);
-    bench.create(vec![task(1, 1, &with_volume("db", ""))]);
-    bench.has_import(3, 5000);
+    bench.create(vec![task(1, 1, &with_volume("db"))]);
+    bench.report_import(3, 5000);
     assert_eq!(bench.node_of(1), Some(3));
 
     let mut bench = Bench::without_disk(&["db"]);
-    bench.create(vec![task(1, 1, &with_volume("db", ""))]);
+    bench.create(vec![task(1, 1, &with_volume("db"))]);
     assert_eq!(bench.node_of(1), Some(2));
 }
 
@@ -327,7 +331,8 @@ fn lost_volume_is_replaced_by_an_import_or_given_up_by_its_removal() {
 fn only_the_old_volume_or_an_import_ends_the_wait() {
     use crate::Occasion::{Change, Registration};
 
-    // The occasions on which the node describes `db`, and the time of its import.
+    // The occasions on which the node describes `db`, the time of its import (0 for none), and
+    // whether it is still missing afterwards.
     for (occasions, imported_at, is_missing) in [
         (&[Registration][..], 0, false),
         (&[Change], 5000, false),
@@ -346,7 +351,7 @@ fn only_the_old_volume_or_an_import_ends_the_wait() {
             crate::note_missing_volumes(&bench.state, &node, &mut new, *occasion);
             node.description = Some(new);
         }
-        // A service that is deployed later must not start empty either.
+        // `unused` stays missing, because a service that mounts it later must not start empty.
         let expected = if is_missing { &["db", "unused"][..] } else { &["unused"] };
         assert_eq!(node.missing_volumes(), expected, "{occasions:?}");
     }

@@ -25,7 +25,7 @@ enum SigningBackend {
     External(Vec<ExternalCa>),
 }
 
-/// Subject, lifetime and start of a certificate.
+/// A certificate signing request, with the subject and lifetime that the cluster gives it.
 pub(crate) struct SigningRequest<'a> {
     pub(crate) csr_pem: &'a str,
     pub(crate) subject: &'a Subject,
@@ -37,12 +37,13 @@ impl Authority {
     /// Creates the authority from the cluster object. An external CA for the same root takes
     /// precedence over the cluster's own key.
     pub(crate) fn of(cluster: &Cluster) -> Result<Self, IssueError> {
-        let broken = |error: identity::Error| IssueError::Authority(error.to_string());
+        let invalid = |error: identity::Error| IssueError::Authority(error.to_string());
         let current = &cluster.root_ca;
         let (cert_pem, key_pem, cross_signed_pem) = match &current.rotation {
             Some(next) => (&next.cert_pem, &next.key_pem, next.cross_signed_pem.as_str()),
             None => (&current.cert_pem, &current.key_pem, ""),
         };
+        // An external CA without a certificate of its own belongs to the current root.
         let is_for_root = |ca: &&ExternalCa| {
             let root = match ca.ca_cert_pem.trim() {
                 "" => current.cert_pem.trim(),
@@ -61,12 +62,12 @@ impl Authority {
                     .to_owned(),
             ));
         } else {
-            SigningBackend::Own(Box::new(RootCa::from_pem(cert_pem, key_pem).map_err(broken)?))
+            SigningBackend::Own(Box::new(RootCa::from_pem(cert_pem, key_pem).map_err(invalid)?))
         };
         Ok(Self {
             backend,
             cross_signed_pem: cross_signed_pem.to_owned(),
-            roots: RootBundle::from_pem(current.bundle_pem()).map_err(broken)?,
+            roots: RootBundle::from_pem(current.bundle_pem()).map_err(invalid)?,
         })
     }
 
@@ -80,7 +81,7 @@ impl Authority {
             SigningBackend::Own(_) => self.sign_own(request),
             SigningBackend::External(external_cas) => {
                 let chain = self.sign_externally(external_cas, tls, request).await?;
-                Ok(self.cross_signed(chain))
+                Ok(self.append_cross_signed(chain))
             }
         }
     }
@@ -94,10 +95,10 @@ impl Authority {
         let chain = root
             .issue(request.csr_pem, request.subject, request.validity, request.issued_at)
             .map_err(|error| IssueError::Request(error.to_string()))?;
-        Ok(self.cross_signed(chain))
+        Ok(self.append_cross_signed(chain))
     }
 
-    fn cross_signed(&self, mut chain: String) -> String {
+    fn append_cross_signed(&self, mut chain: String) -> String {
         if !self.cross_signed_pem.is_empty() {
             if !chain.ends_with('\n') {
                 chain.push('\n');
@@ -114,7 +115,7 @@ impl Authority {
         tls: &Tls,
         request: &SigningRequest<'_>,
     ) -> Result<String, IssueError> {
-        let mut why = String::new();
+        let mut reason = String::new();
         for ca in external_cas {
             let authority = external_ca::ExternalCa {
                 url: &ca.url,
@@ -128,13 +129,13 @@ impl Authority {
                         check_issued(&chain, request.csr_pem, request.subject, &self.roots);
                     match checked {
                         Ok(()) => return Ok(chain),
-                        Err(error) => why = format!("external CA {}: {error}", ca.url),
+                        Err(error) => reason = format!("external CA {}: {error}", ca.url),
                     }
                 }
-                Err(error) => why = failure::chain(&error),
+                Err(error) => reason = failure::chain(&error),
             }
-            tracing::warn!(url = ca.url, reason = why, "external CA failed to sign certificate");
+            tracing::warn!(url = ca.url, reason, "external CA failed to sign certificate");
         }
-        Err(IssueError::Authority(why))
+        Err(IssueError::Authority(reason))
     }
 }

@@ -21,7 +21,7 @@ pub(crate) const WINDOW: Duration = Duration::from_secs(60);
 /// Maximum number of remembered addresses, about 40 bytes each.
 const ADDRESSES_MAX: usize = 16_384;
 
-/// Invalid tokens of the last minute.
+/// Invalid tokens of the last minute. `subscriber` makes an IPv6 network count as one address.
 #[derive(Debug, Default)]
 pub(crate) struct BadTokens {
     tries: HashMap<IpAddr, Tries>,
@@ -52,13 +52,14 @@ impl Tries {
 impl BadTokens {
     /// Whether the address must wait before another token is checked.
     pub(crate) fn must_wait(&self, from: IpAddr, now: Timestamp) -> bool {
-        let own = self.tries.get(&subscriber(from)).map_or(0, |tries| tries.within_window(now));
-        let is_crowded = self.overall.within_window(now) >= TRIES_OVERALL_MAX;
-        own >= TRIES_MAX || is_crowded && own > 0
+        let own_tries =
+            self.tries.get(&subscriber(from)).map_or(0, |tries| tries.within_window(now));
+        let is_over_overall_limit = self.overall.within_window(now) >= TRIES_OVERALL_MAX;
+        own_tries >= TRIES_MAX || is_over_overall_limit && own_tries > 0
     }
 
-    /// Records an invalid token. Returns true for the first ones of an address, which are worth a
-    /// log message.
+    /// Records an invalid token. Returns true if it is worth a log message: it is the first of its
+    /// address in this window, and the overall limit is not exceeded.
     pub(crate) fn note(&mut self, from: IpAddr, now: Timestamp) -> bool {
         let from = subscriber(from);
         if self.tries.len() >= ADDRESSES_MAX && !self.tries.contains_key(&from) {
@@ -89,7 +90,7 @@ mod tests {
         let mut bad = BadTokens::default();
         for number in 0..TRIES_MAX {
             assert!(!bad.must_wait(guesser, start));
-            assert_eq!(bad.note(guesser, start), number == 0, "one line a window");
+            assert_eq!(bad.note(guesser, start), number == 0, "only the first is logged");
         }
         assert!(bad.must_wait(guesser, start));
         assert!(!bad.must_wait(other, start));
@@ -108,7 +109,7 @@ mod tests {
             assert!(!bad.must_wait(guesser, now));
             bad.note(guesser, now);
         }
-        assert!(bad.must_wait([11, 0, 0, 7].into(), now), "it had its one");
+        assert!(bad.must_wait([11, 0, 0, 7].into(), now), "it has used its single attempt");
         assert!(!bad.must_wait([10, 0, 0, 1].into(), now));
         assert!(!bad.must_wait([11, 0, 0, 7].into(), now.plus(WINDOW)));
     }

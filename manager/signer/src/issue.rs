@@ -1,4 +1,4 @@
-//! Decides which certificate a request receives. Pure: reads the store and signs nothing.
+//! Decides which certificate a request receives. Only [`issue_restored`] also signs it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use types::{Cluster, Node, NodeId, NodeRole, NodeSpec, Timestamp};
 
 use crate::authority::{Authority, SigningRequest};
 
-/// A manager certificate is dated this much after the last demotion of its node, because rounding
-/// to whole seconds must not make it older.
+/// A manager certificate is dated at least this long after the last demotion of its node, so that
+/// rounding to whole seconds cannot make it older than the demotion.
 const AFTER_DEMOTION: Duration = Duration::from_secs(1);
 
 /// A certificate to sign, and the node object that must be stored before it is delivered.
@@ -97,20 +97,20 @@ pub(crate) fn join(
 
 /// Decides on a renewed certificate, in the current role of the node.
 ///
-/// `old` is the key of the current certificate, `new` the requested one. Both stay valid until the
-/// next request, because the response can be lost.
+/// `old_key` is the key of the current certificate, `new_key` the requested one. Both stay valid
+/// until the next request, because the response can be lost.
 ///
 /// # Errors
 /// If the cluster does not contain the node, or it must leave the Raft group first.
 pub(crate) fn renew(
     state: &State,
     peer: &NodeIdentity,
-    old: Option<KeyDigest>,
-    new: KeyDigest,
+    old_key: Option<KeyDigest>,
+    new_key: KeyDigest,
     now: Timestamp,
 ) -> Result<PendingCertificate, IssueError> {
-    let mut keys = vec![new];
-    keys.extend(old.filter(|old| *old != new));
+    let mut keys = vec![new_key];
+    keys.extend(old_key.filter(|old_key| *old_key != new_key));
     for_existing_node(state, peer.node_id, keys, now)
 }
 
@@ -123,7 +123,7 @@ pub(crate) fn replace(
     key: KeyDigest,
     now: Timestamp,
 ) -> Result<PendingCertificate, IssueError> {
-    if existing(state, node_id)?.status.state == NodeState::Ready {
+    if existing_node(state, node_id)?.status.state == NodeState::Ready {
         return Err(IssueError::InUse(node_id));
     }
     for_existing_node(state, node_id, vec![key], now)
@@ -137,7 +137,7 @@ pub(crate) fn reissue(
     key: KeyDigest,
     now: Timestamp,
 ) -> Result<PendingCertificate, IssueError> {
-    let node = existing(state, node_id)?;
+    let node = existing_node(state, node_id)?;
     if !node.certificate.keys.contains(&key) {
         return Err(IssueError::UnknownKey(node_id));
     }
@@ -146,7 +146,7 @@ pub(crate) fn reissue(
 
 /// Returns the node. Only the record of its removal proves that it was removed: a restored cluster
 /// does not contain nodes that joined later.
-fn existing(state: &State, node_id: NodeId) -> Result<&Arc<Node>, IssueError> {
+fn existing_node(state: &State, node_id: NodeId) -> Result<&Arc<Node>, IssueError> {
     let cluster = state.cluster().ok_or(IssueError::NoCluster)?;
     if cluster.revoked.contains_key(&node_id) {
         return Err(IssueError::Removed(node_id));
@@ -167,15 +167,16 @@ pub fn issue_restored(
     now: Timestamp,
 ) -> Result<String, IssueError> {
     let mut cluster = cluster.clone();
-    // An external CA requires a certificate.
+    // The client of an external CA authenticates with a node certificate, which a restoring manager
+    // does not have yet. So the cluster's own key must sign.
     cluster.spec.external_cas.clear();
-    let order = SigningRequest {
+    let request = SigningRequest {
         csr_pem,
         subject,
         validity: effective_validity(cluster.spec.node_cert_expiry, validity_min),
         issued_at: issued_at(&cluster, subject, now),
     };
-    Authority::of(&cluster)?.sign_own(&order)
+    Authority::of(&cluster)?.sign_own(&request)
 }
 
 /// Decides on a certificate for a node that the cluster knows, in its desired role. `keys` become
@@ -186,7 +187,7 @@ fn for_existing_node(
     keys: Vec<KeyDigest>,
     now: Timestamp,
 ) -> Result<PendingCertificate, IssueError> {
-    let node = existing(state, node_id)?;
+    let node = existing_node(state, node_id)?;
     let cluster = state.cluster().ok_or(IssueError::NoCluster)?;
     if node.spec.role == NodeRole::Worker && node.manager_status.is_some() {
         return Err(IssueError::StillMember(node.id));

@@ -22,12 +22,13 @@ use types::{Cluster, Node, NodeId, Timestamp};
 
 /// Maximum number of nodes that renew at the same time, as in SwarmKit.
 pub const BATCH_MAX: usize = 30;
-/// Time until a node without a new certificate is notified again and no longer delays others.
-const RETRY: Duration = Duration::from_secs(10);
+/// Time after which a notified node without a new certificate no longer counts toward the batch.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Leader loop for root rotations. Its memory only contains recent notifications.
+/// Leader loop for root rotations.
 #[derive(Debug, Default)]
 pub struct RootRotator {
+    /// The time at which this leader has set `renew_now` for each node.
     notified: BTreeMap<NodeId, Timestamp>,
     /// The PEM of the new root and its parsed form, so that it is only parsed once.
     issuer: Option<(String, Issuer)>,
@@ -58,12 +59,12 @@ impl Planner for RootRotator {
         let Some(issuer) = self.issuer(next) else {
             return plan;
         };
-        let left: Vec<_> =
+        let on_old_root: Vec<_> =
             context.state.nodes().filter(|node| !is_issued_by(node, &issuer)).collect();
         let is_waited_for =
-            |node: &&std::sync::Arc<Node>| !(next.skip_unreachable && is_away(node));
-        if !left.iter().any(is_waited_for) {
-            match finished(cluster, next) {
+            |node: &&std::sync::Arc<Node>| !(next.skip_unreachable && is_down(node));
+        if !on_old_root.iter().any(is_waited_for) {
+            match with_new_root(cluster, next) {
                 Ok(cluster) => {
                     tracing::info!("root CA rotation complete");
                     plan.transactions.push(vec![Action::Update(cluster.into())]);
@@ -72,14 +73,14 @@ impl Planner for RootRotator {
             }
             return plan;
         }
-        let due = |notified: &BTreeMap<NodeId, Timestamp>, id| {
-            notified.get(&id).is_none_or(|at| context.now.since(*at) >= RETRY)
+        let is_due = |notified: &BTreeMap<NodeId, Timestamp>, id| {
+            notified.get(&id).is_none_or(|at| context.now.since(*at) >= RENEWAL_TIMEOUT)
         };
         let ready: Vec<_> =
-            left.into_iter().filter(|node| node.status.state == NodeState::Ready).collect();
-        let under_way = ready.iter().filter(|node| !due(&self.notified, node.id)).count();
+            on_old_root.into_iter().filter(|node| node.status.state == NodeState::Ready).collect();
+        let under_way = ready.iter().filter(|node| !is_due(&self.notified, node.id)).count();
         let mut actions = vec![];
-        for node in ready.iter().filter(|node| due(&self.notified, node.id)) {
+        for node in ready.iter().filter(|node| is_due(&self.notified, node.id)) {
             // This node was already notified, by a previous leader or too long ago.
             if node.certificate.renew_now {
                 continue;
@@ -93,8 +94,9 @@ impl Planner for RootRotator {
         }
         if actions.is_empty() {
             let notified = ready.iter().filter_map(|node| self.notified.get(&node.id));
-            if let Some(at) = notified.filter(|at| context.now.since(**at) < RETRY).min() {
-                plan.wake_at_latest(at.plus(RETRY));
+            if let Some(at) = notified.filter(|at| context.now.since(**at) < RENEWAL_TIMEOUT).min()
+            {
+                plan.wake_at_latest(at.plus(RENEWAL_TIMEOUT));
             }
         }
         for action in &actions {
@@ -134,24 +136,24 @@ fn is_issued_by(node: &Node, issuer: &Issuer) -> bool {
 }
 
 /// Whether the node is down. A node in an unknown state has not connected to a new leader yet.
-fn is_away(node: &Node) -> bool {
+fn is_down(node: &Node) -> bool {
     matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
 }
 
-/// Returns the cluster with the new root CA only: join tokens contain its digest, and the old root
-/// CA cross-signed it.
-fn finished(cluster: &Cluster, next: &RootRotation) -> Result<Cluster, identity::Error> {
+/// Returns the cluster with the new root CA only. The join tokens get its digest, and the lineage
+/// gets its cross-signed certificate, so that nodes that only trust the old root can follow.
+fn with_new_root(cluster: &Cluster, next: &RootRotation) -> Result<Cluster, identity::Error> {
     let mut cluster = cluster.clone();
     let bundle = RootBundle::from_pem(next.cert_pem.clone())?;
     // An invalid token stays unchanged: it is never accepted.
-    let renamed = |token: &mut String| {
-        if let Ok(read) = token.parse::<JoinToken>() {
-            *token = read.with_bundle(&bundle).reveal().to_string();
+    let set_root_digest = |token: &mut String| {
+        if let Ok(parsed) = token.parse::<JoinToken>() {
+            *token = parsed.with_bundle(&bundle).reveal().to_string();
         }
     };
     let root = &mut cluster.root_ca;
-    renamed(&mut root.worker_token);
-    renamed(&mut root.manager_token);
+    set_root_digest(&mut root.worker_token);
+    set_root_digest(&mut root.manager_token);
     let mut lineage = std::mem::take(&mut root.lineage);
     lineage.push(next.cross_signed_pem.clone());
     let forgotten = lineage.len().saturating_sub(LINEAGE_MAX);
@@ -165,7 +167,7 @@ fn finished(cluster: &Cluster, next: &RootRotation) -> Result<Cluster, identity:
         lineage,
     };
     for named in cluster.access.join_tokens.values_mut() {
-        renamed(&mut named.token);
+        set_root_digest(&mut named.token);
     }
     Ok(cluster)
 }

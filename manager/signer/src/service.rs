@@ -27,8 +27,8 @@ use crate::token_grant;
 
 /// Number of attempts if the node object changes at the same time, as in SwarmKit.
 const TRIES_MAX: usize = 3;
-/// Number of attempts for a join: its node ID can be in use, or other nodes can use the same
-/// limited token.
+/// Number of attempts for a join, which is repeated if the generated node ID is in use, or if
+/// another node has used the same limited token at the same time.
 const JOIN_TRIES_MAX: usize = 16;
 
 /// Metadata key of the response to a removed node, with the node's ID. Only a response with this
@@ -63,7 +63,6 @@ pub fn is_in_use(status: &Status) -> bool {
     status.metadata().contains_key(IN_USE_KEY)
 }
 
-/// Options of a signer.
 pub struct Options {
     /// Store with the signing key.
     pub store: Store,
@@ -104,11 +103,11 @@ impl Signer {
         Self { store, proposer, tls, validity_min, system, bad_tokens: Arc::default() }
     }
 
-    /// The state for a decision about another node. A manager that was partitioned does not know
-    /// nodes that joined meanwhile, demotions, and revoked tokens.
+    /// Returns the state on this basis. Decisions about other nodes need `Committed`, because a
+    /// partitioned manager misses joins, demotions and revoked tokens.
     async fn state(&self, basis: Basis) -> Result<Arc<State>, Status> {
         if basis == Basis::Committed {
-            self.proposer.read_barrier().await.map_err(unverified)?;
+            self.proposer.read_barrier().await.map_err(no_quorum_status)?;
         }
         Ok(self.store.state())
     }
@@ -128,16 +127,16 @@ impl Signer {
         let key = key_of(&request.csr_pem)?;
         for _ in 0..JOIN_TRIES_MAX {
             let state = self.state(Basis::Committed).await?;
-            let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(status)?;
+            let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(to_status)?;
             let grant =
                 token_grant::token_grant(cluster, &request.token, now).map_err(|refusal| {
                     if self.bad_tokens.lock().note(from, now) {
                         tracing::warn!(%from, %refusal, "rejected invalid join token");
                     }
-                    status(refusal)
+                    to_status(refusal)
                 })?;
-            let pending = match grant.replaced {
-                Some(id) => issue::replace(&state, id, key, now).map_err(status)?,
+            let pending = match grant.replaced_node {
+                Some(id) => issue::replace(&state, id, key, now).map_err(to_status)?,
                 None => {
                     let id = NodeId::generate(&mut self.system.random());
                     issue::join(cluster, id, grant.role, availability, key, now)
@@ -147,20 +146,21 @@ impl Signer {
             let id = issued.subject.node_id;
             let role = issued.subject.role;
             let node = issued.node.clone().into();
-            let mut actions = vec![match grant.replaced {
+            let mut actions = vec![match grant.replaced_node {
                 Some(_) => Action::Update(node),
                 None => Action::Create(node),
             }];
-            if let Some(name) = &grant.counted {
+            if let Some(name) = &grant.limited_token {
                 // Applied atomically, so that a limited token is never exceeded.
                 actions.push(Action::Update(token_grant::count_use(cluster, name).into()));
             }
             match self.proposer.propose(actions).await {
                 Ok(_) => {
-                    let is_replacement = grant.replaced.is_some();
-                    tracing::info!(node = %id, %role, token = grant.counted, is_replacement, "node joined");
+                    let is_replacement = grant.replaced_node.is_some();
+                    tracing::info!(node = %id, %role, token = grant.limited_token, is_replacement, "node joined");
                     return Ok(issued);
                 }
+                // The ID is in use, or an object has changed: decide again.
                 Err(ProposeError::Refused(refusal))
                     if matches!(refusal.reason, RefusalReason::Exists | RefusalReason::Stale) => {}
                 Err(error) => return Err(Status::unavailable(error.to_string())),
@@ -172,12 +172,12 @@ impl Signer {
     async fn renew(
         &self,
         peer: &identity::NodeIdentity,
-        old: Option<KeyDigest>,
+        old_key: Option<KeyDigest>,
         csr_pem: &str,
     ) -> Result<Issued, Status> {
-        let new = key_of(csr_pem)?;
+        let new_key = key_of(csr_pem)?;
         self.issue_to_existing(csr_pem, Basis::Committed, |state| {
-            issue::renew(state, peer, old, new, self.system.now())
+            issue::renew(state, peer, old_key, new_key, self.system.now())
         })
         .await
     }
@@ -216,8 +216,8 @@ impl Signer {
     ) -> Result<Issued, Status> {
         for _ in 0..TRIES_MAX {
             let state = self.state(basis).await?;
-            let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(status)?;
-            let pending = decide(&state).map_err(status)?;
+            let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(to_status)?;
+            let pending = decide(&state).map_err(to_status)?;
             let issued = self.sign(cluster, pending, csr_pem).await?;
             let node_id = issued.subject.node_id;
             let role_changes = state.node(node_id).is_none_or(|node| node.role != issued.node.role);
@@ -248,7 +248,7 @@ impl Ca for Signer {
         _: Request<GetRootCertificateRequest>,
     ) -> Result<Response<GetRootCertificateResponse>, Status> {
         let state = self.store.state();
-        let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(status)?;
+        let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(to_status)?;
         let bundle_pem = cluster.root_ca.cert_pem.clone();
         let lineage = cluster.root_ca.lineage.clone();
         Ok(Response::new(GetRootCertificateResponse {
@@ -288,14 +288,15 @@ impl Ca for Signer {
         let origin = *authorize::origin(&request)?;
         let peer = origin.node().copied();
         let from = address(&origin);
-        let key = request.extensions().get::<ConnInfo>();
+        let connection = request.extensions().get::<ConnInfo>();
         // A forwarded request does not use the node's own connection, so the connection's key is
         // not the node's.
-        let key =
-            key.filter(|_| origin.forwarded_by.is_none()).and_then(|connection| connection.key);
+        let key = connection
+            .filter(|_| origin.forwarded_by.is_none())
+            .and_then(|connection| connection.key);
         let request = request.into_inner();
         let issued = match (request.token.as_str(), &peer) {
-            ("", None) => return Err(status(IssueError::NoCredential)),
+            ("", None) => return Err(to_status(IssueError::NoCredential)),
             ("", Some(peer)) => self.renew(peer, key, &request.csr_pem).await?,
             (_, _) => self.join(&request, from).await?,
         };
@@ -310,15 +311,15 @@ impl Signer {
         pending: PendingCertificate,
         csr_pem: &str,
     ) -> Result<Issued, Status> {
-        let authority = Authority::of(cluster).map_err(status)?;
+        let authority = Authority::of(cluster).map_err(to_status)?;
         let validity = effective_validity(cluster.spec.node_cert_expiry, self.validity_min);
-        let order = SigningRequest {
+        let request = SigningRequest {
             csr_pem,
             subject: &pending.subject,
             validity,
             issued_at: pending.issued_at,
         };
-        let chain_pem = authority.sign(&self.tls, &order).await.map_err(status)?;
+        let chain_pem = authority.sign(&self.tls, &request).await.map_err(to_status)?;
         Ok(Issued {
             subject: pending.subject,
             node: pending.node,
@@ -339,17 +340,17 @@ impl Signer {
     }
 }
 
-/// Source address of a request. Requests from the local socket have none, but this service does not
-/// accept them.
+/// Source address of a request. Only requests from the local socket have none, and this service
+/// does not accept those, so the fallback has no effect.
 fn address(origin: &Origin) -> IpAddr {
     let addr = origin.remote_addr;
     addr.map_or(Ipv4Addr::LOCALHOST.into(), |addr| addr.ip())
 }
 
-/// Returns the public key of a certificate request.
+/// Returns the digest of the public key of a certificate request.
 fn key_of(csr_pem: &str) -> Result<KeyDigest, Status> {
     let key = identity::csr_key_digest(csr_pem);
-    key.map_err(|error| status(IssueError::Request(error.to_string())))
+    key.map_err(|error| to_status(IssueError::Request(error.to_string())))
 }
 
 /// Returns the addresses of the managers.
@@ -359,7 +360,7 @@ fn managers(state: &State) -> Vec<String> {
 }
 
 /// The response if a quorum does not confirm this manager's state.
-fn unverified(error: ProposeError) -> Status {
+fn no_quorum_status(error: ProposeError) -> Status {
     let mut status = Status::unavailable(format!(
         "this manager cannot verify its copy of the cluster state: {error}"
     ));
@@ -370,7 +371,7 @@ fn unverified(error: ProposeError) -> Status {
     status
 }
 
-fn status(refusal: IssueError) -> Status {
+fn to_status(refusal: IssueError) -> Status {
     let text = refusal.to_string();
     match refusal {
         IssueError::NoCredential => Status::unauthenticated(text),

@@ -1,4 +1,5 @@
-//! Rights of a join token: the cluster's permanent tokens and additional ones.
+//! Checks a join token against the permanent and the named tokens of the cluster, and returns the
+//! rights that it grants.
 
 use identity::{JoinToken, RootBundle};
 use types::{Cluster, NodeId, NodeRole, Timestamp};
@@ -11,9 +12,9 @@ pub(crate) struct TokenGrant {
     /// Role of the joining node.
     pub(crate) role: NodeRole,
     /// Name of the limited token whose use must be counted in the same transaction.
-    pub(crate) counted: Option<String>,
+    pub(crate) limited_token: Option<String>,
     /// The node that the joining machine replaces.
-    pub(crate) replaced: Option<NodeId>,
+    pub(crate) replaced_node: Option<NodeId>,
 }
 
 /// Returns the rights of a token at `now`.
@@ -24,30 +25,30 @@ pub(crate) fn token_grant(
 ) -> Result<TokenGrant, IssueError> {
     let token: JoinToken =
         text.parse().map_err(|e: identity::TokenError| IssueError::Token(e.to_string()))?;
-    let stored = |text: &str| -> Result<JoinToken, IssueError> {
+    let parse_stored = |text: &str| -> Result<JoinToken, IssueError> {
         text.parse().map_err(|e: identity::TokenError| IssueError::Authority(e.to_string()))
     };
     let bundle = RootBundle::from_pem(cluster.root_ca.cert_pem.clone())
         .map_err(|error| IssueError::Authority(error.to_string()))?;
-    // Constant-time comparison with every token.
-    let is_worker = token == stored(&cluster.root_ca.worker_token)?;
-    let is_manager = token == stored(&cluster.root_ca.manager_token)?;
+    // Every token is compared, each in constant time, so the duration does not reveal a match.
+    let is_worker = token == parse_stored(&cluster.root_ca.worker_token)?;
+    let is_manager = token == parse_stored(&cluster.root_ca.manager_token)?;
     let mut named = None;
-    for (name, known) in &cluster.access.join_tokens {
-        // The stored token contains the digest of the root CA at its creation.
-        if token == stored(&known.token)?.with_bundle(&bundle) {
-            named = Some((name, known));
+    for (name, named_token) in &cluster.access.join_tokens {
+        // A stored token may have the digest of an earlier root CA, so it gets the current one.
+        if token == parse_stored(&named_token.token)?.with_bundle(&bundle) {
+            named = Some((name, named_token));
         }
     }
-    let permanent = |role| TokenGrant { role, counted: None, replaced: None };
+    let permanent = |role| TokenGrant { role, limited_token: None, replaced_node: None };
     match (is_manager, is_worker, named) {
         (true, _, _) => Ok(permanent(NodeRole::Manager)),
         (false, true, _) => Ok(permanent(NodeRole::Worker)),
-        (false, false, Some((name, known))) => match known.ended(now) {
+        (false, false, Some((name, named_token))) => match named_token.ended(now) {
             None => Ok(TokenGrant {
-                role: known.role,
-                counted: known.uses_max.map(|_| name.clone()),
-                replaced: known.node,
+                role: named_token.role,
+                limited_token: named_token.uses_max.map(|_| name.clone()),
+                replaced_node: named_token.node,
             }),
             Some(why) => Err(IssueError::Token(format!("token {name} is {why}"))),
         },

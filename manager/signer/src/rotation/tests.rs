@@ -8,6 +8,10 @@ use types::{ClusterId, ClusterSpec};
 
 use super::*;
 
+/// Length of the part of a join token before its secret, which has the digest of the root CA.
+const SECRET_START: usize = 60;
+const WAIT_FOR_ALL: bool = false;
+
 struct World {
     store: Store,
     proposer: LocalProposer,
@@ -134,10 +138,10 @@ impl World {
 
 #[tokio::test]
 async fn nodes_renew_in_batches_of_thirty_until_rotation_completes() {
-    let mut world = World::new(70, false).await;
+    let mut world = World::new(70, WAIT_FOR_ALL).await;
     let before = world.root();
     assert_eq!(world.step().await, BATCH_MAX);
-    assert_eq!(world.step().await, 0, "planning finishes");
+    assert_eq!(world.step().await, 0, "the batch is full");
     world.renew(10).await;
     assert_eq!(world.step().await, 10);
     world.renew(70).await;
@@ -154,8 +158,8 @@ async fn nodes_renew_in_batches_of_thirty_until_rotation_completes() {
         (before.worker_token, after.worker_token.clone()),
         (before.manager_token, after.manager_token.clone()),
     ] {
-        assert_ne!(old[..60], new[..60], "the digest is the new root's");
-        assert_eq!(old[60..], new[60..], "the secret stays");
+        assert_ne!(old[..SECRET_START], new[..SECRET_START], "the digest is the new root's");
+        assert_eq!(old[SECRET_START..], new[SECRET_START..], "the secret stays");
     }
     // Nodes that only trust the old root CA accept the new one.
     let offered = RootBundle::from_pem(after.cert_pem.clone()).unwrap();
@@ -167,9 +171,9 @@ async fn nodes_renew_in_batches_of_thirty_until_rotation_completes() {
 
 #[tokio::test]
 async fn unresponsive_node_delays_others_only_temporarily() {
-    let mut world = World::new(40, false).await;
+    let mut world = World::new(40, WAIT_FOR_ALL).await;
     assert_eq!(world.step().await, BATCH_MAX);
-    world.now = world.now.plus(RETRY);
+    world.now = world.now.plus(RENEWAL_TIMEOUT);
     assert_eq!(world.step().await, 10);
 }
 
@@ -186,7 +190,7 @@ async fn rotation_waits_for_nodes_that_are_down_unless_skipped() {
         world.set_state(2, state).await;
         let notified = world.step().await;
         assert_eq!(notified, if state == NodeState::Ready { 3 } else { 2 });
-        // All but the second node, which is the first one again if it was notified.
+        // All nodes except the second renew: its notification, if any, is withdrawn first.
         let second = NodeId::from_number(2);
         let mut node = Node::clone(world.store.state().node(second).unwrap());
         node.certificate.renew_now = false;

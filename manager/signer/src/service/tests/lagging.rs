@@ -40,40 +40,41 @@ impl Propose for Lagging {
     }
 }
 
-/// Lets the signer miss these changes.
-fn miss(f: &mut Fixture, missed: Vec<Action>) -> Arc<Lagging> {
+/// Partitions the signer's manager, which misses these changes until the partition ends.
+fn partition(fixture: &mut Fixture, missed: Vec<Action>) -> Arc<Lagging> {
     let lagging = Arc::new(Lagging {
-        inner: f.signer.proposer.clone(),
+        inner: fixture.signer.proposer.clone(),
         missed: Mutex::new(missed),
         is_partitioned: AtomicBool::new(true),
     });
-    f.signer.proposer = lagging.clone();
+    fixture.signer.proposer = lagging.clone();
     lagging
 }
 
-/// A joined node with the node object, which is removed from the store again.
-async fn unknown_node(f: &Fixture) -> (Issued, String, Node) {
-    let joining = request(&f.worker_token);
-    let joined = f.signer.join(&joining, FROM).await.unwrap();
+/// Joins a node, and deletes it from the store without a record of a removal. Returns its
+/// certificate, its certificate request in PEM, and the deleted object.
+async fn unknown_node(fixture: &Fixture) -> (Issued, String, Node) {
+    let joining = request(&fixture.worker_token);
+    let joined = fixture.signer.join(&joining, FROM).await.unwrap();
     let id = joined.subject.node_id;
-    let node = Node::clone(f.signer.store.state().node(id).unwrap());
+    let node = Node::clone(fixture.signer.store.state().node(id).unwrap());
     let id = store::ObjectId::Node(id);
     let remove = Action::Remove { id, version: None };
-    f.signer.proposer.propose(vec![remove]).await.unwrap();
+    fixture.signer.proposer.propose(vec![remove]).await.unwrap();
     (joined, joining.csr_pem, node)
 }
 
 #[tokio::test]
 async fn partitioned_manager_does_not_decide_about_unknown_nodes() {
-    let mut f = fixture().await;
-    let (joined, csr_pem, node) = unknown_node(&f).await;
+    let mut fixture = new_fixture().await;
+    let (joined, csr_pem, node) = unknown_node(&fixture).await;
     let id = joined.subject.node_id;
-    let lagging = miss(&mut f, vec![Action::Create(node.into())]);
+    let lagging = partition(&mut fixture, vec![Action::Create(node.into())]);
     let peer = peer(&joined);
     let requests = async || {
         [
-            f.signer.renew(&peer, None, &csr_pem).await,
-            f.signer.reissue(id, &csr_pem, Basis::Committed).await,
+            fixture.signer.renew(&peer, None, &csr_pem).await,
+            fixture.signer.reissue(id, &csr_pem, Basis::Committed).await,
         ]
     };
     for refused in requests().await {
@@ -90,27 +91,27 @@ async fn partitioned_manager_does_not_decide_about_unknown_nodes() {
 /// The managers of a restored cluster do not know nodes that joined after the copy was made.
 #[tokio::test]
 async fn missing_node_does_not_count_as_removed() {
-    let f = fixture().await;
-    let (joined, csr_pem, _) = unknown_node(&f).await;
+    let fixture = new_fixture().await;
+    let (joined, csr_pem, _) = unknown_node(&fixture).await;
     let id = joined.subject.node_id;
-    let refused = f.signer.reissue(id, &csr_pem, Basis::Committed).await.unwrap_err();
+    let refused = fixture.signer.reissue(id, &csr_pem, Basis::Committed).await.unwrap_err();
     assert_eq!(refused.code(), Code::NotFound, "{refused}");
     assert!(!proves_removal(&refused, id));
 }
 
 #[tokio::test]
 async fn partitioned_manager_issues_no_certificate_to_a_demoted_one() {
-    let mut f = fixture().await;
-    let joining = request(&f.manager_token);
-    let joined = f.signer.join(&joining, FROM).await.unwrap();
+    let mut fixture = new_fixture().await;
+    let joining = request(&fixture.manager_token);
+    let joined = fixture.signer.join(&joining, FROM).await.unwrap();
     let id = joined.subject.node_id;
-    let mut node = Node::clone(f.signer.store.state().node(id).unwrap());
+    let mut node = Node::clone(fixture.signer.store.state().node(id).unwrap());
     node.spec.role = NodeRole::Worker;
-    let lagging = miss(&mut f, vec![Action::Update(node.into())]);
-    let reissue = || f.signer.reissue(id, &joining.csr_pem, Basis::Committed);
+    let lagging = partition(&mut fixture, vec![Action::Update(node.into())]);
+    let reissue = || fixture.signer.reissue(id, &joining.csr_pem, Basis::Committed);
     assert_eq!(reissue().await.unwrap_err().code(), Code::Unavailable);
     // A manager has the signing key, so it can always issue its own certificate.
-    let own = f.signer.reissue_own(id, &joining.csr_pem).await.unwrap();
+    let own = fixture.signer.reissue_own(id, &joining.csr_pem).await.unwrap();
     assert_eq!(own.subject.role, NodeRole::Manager);
     lagging.is_partitioned.store(false, Ordering::Relaxed);
     assert_eq!(reissue().await.unwrap().subject.role, NodeRole::Worker);
@@ -118,16 +119,16 @@ async fn partitioned_manager_issues_no_certificate_to_a_demoted_one() {
 
 #[tokio::test]
 async fn lagging_manager_rejects_revoked_tokens() {
-    let mut f = fixture().await;
-    let token = with_token(&f, None, None).await;
-    let mut cluster = Cluster::clone(f.signer.store.state().cluster().unwrap());
+    let mut fixture = new_fixture().await;
+    let token = add_token(&fixture, None, None).await;
+    let mut cluster = Cluster::clone(fixture.signer.store.state().cluster().unwrap());
     cluster.access.join_tokens.clear();
-    let lagging = miss(&mut f, vec![Action::Update(cluster.into())]);
-    let refused = f.signer.join(&request(&token), FROM).await.unwrap_err();
+    let lagging = partition(&mut fixture, vec![Action::Update(cluster.into())]);
+    let refused = fixture.signer.join(&request(&token), FROM).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");
     assert!(has_no_leader(&refused), "{refused:?}");
     lagging.is_partitioned.store(false, Ordering::Relaxed);
-    let refused = f.signer.join(&request(&token), FROM).await.unwrap_err();
+    let refused = fixture.signer.join(&request(&token), FROM).await.unwrap_err();
     assert!(refused.message().contains("was revoked"), "{refused}");
     assert!(!has_no_leader(&refused), "{refused:?}");
 }

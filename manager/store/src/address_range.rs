@@ -28,7 +28,7 @@ impl AddressRange {
         let aux = pool.into_iter().flat_map(|pool| pool.aux.values().copied());
         for address in aux.chain([subnet.gateway]) {
             if range.contains(address) {
-                range.reserved.insert(number(address));
+                range.reserved.insert(to_number(address));
             }
         }
         range
@@ -37,21 +37,20 @@ impl AddressRange {
     /// The host addresses of `part`, or of the whole subnet.
     #[must_use]
     pub fn within(subnet: IpNet, part: Option<IpNet>) -> Self {
-        let (low, high) = hosts(subnet);
+        let (low, high) = host_bounds(subnet);
         let part = part.unwrap_or(subnet);
         Self {
             is_v4: matches!(subnet, IpNet::V4(_)),
-            first: low.max(number(part.network())),
-            last: high.min(number(part.broadcast())),
+            first: low.max(to_number(part.network())),
+            last: high.min(to_number(part.broadcast())),
             reserved: BTreeSet::new(),
         }
     }
 
-    /// True if the address can be allocated.
     pub fn contains(&self, address: IpAddr) -> bool {
         address.is_ipv4() == self.is_v4
-            && (self.first..=self.last).contains(&number(address))
-            && !self.reserved.contains(&number(address))
+            && (self.first..=self.last).contains(&to_number(address))
+            && !self.reserved.contains(&to_number(address))
     }
 
     pub fn count(&self) -> u128 {
@@ -69,7 +68,7 @@ impl AddressRange {
     /// first address.
     pub fn after(&self, last: Option<IpAddr>) -> impl Iterator<Item = IpAddr> {
         let start = last
-            .map(|last| number(last).saturating_add(1))
+            .map(|last| to_number(last).saturating_add(1))
             .filter(|start| (self.first..=self.last).contains(start))
             .unwrap_or(self.first);
         (start..=self.last)
@@ -90,11 +89,12 @@ impl AddressRange {
 
 /// First and last host address of a subnet. Excludes the network address (IPv4) or the
 /// subnet-router anycast address (IPv6), and the IPv4 broadcast address.
-fn hosts(subnet: IpNet) -> (u128, u128) {
-    let low = number(subnet.network());
-    let high = number(subnet.broadcast());
+fn host_bounds(subnet: IpNet) -> (u128, u128) {
+    let low = to_number(subnet.network());
+    let high = to_number(subnet.broadcast());
     match subnet {
-        // Point-to-point links (RFC 3021) and single addresses have no such addresses.
+        // Point-to-point links (RFC 3021) and single addresses have no network or broadcast
+        // address, so all their addresses are for hosts.
         IpNet::V4(net) if net.prefix_len() >= 31 => (low, high),
         IpNet::V4(_) => (low + 1, high - 1),
         IpNet::V6(net) if net.prefix_len() >= 127 => (low, high),
@@ -102,7 +102,7 @@ fn hosts(subnet: IpNet) -> (u128, u128) {
     }
 }
 
-fn number(address: IpAddr) -> u128 {
+fn to_number(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => u32::from(address).into(),
         IpAddr::V6(address) => address.into(),
@@ -113,12 +113,12 @@ fn number(address: IpAddr) -> u128 {
 mod tests {
     use super::*;
 
-    fn texts(range: &AddressRange, last: Option<&str>) -> Vec<String> {
+    fn in_order(range: &AddressRange, last: Option<&str>) -> Vec<String> {
         let last = last.map(|last| last.parse().unwrap());
         range.after(last).map(|a| a.to_string()).collect()
     }
 
-    fn network(subnet: &str, range: Option<&str>, gateway: &str, aux: &[&str]) -> AddressRange {
+    fn range_of(subnet: &str, range: Option<&str>, gateway: &str, aux: &[&str]) -> AddressRange {
         let subnet: IpNet = subnet.parse().unwrap();
         let pool = types::network::AddressPool {
             subnet,
@@ -138,45 +138,45 @@ mod tests {
 
     #[test]
     fn allocation_order_continues_after_last_and_wraps() {
-        let range = network("10.0.0.0/29", None, "10.0.0.1", &["10.0.0.4"]);
+        let range = range_of("10.0.0.0/29", None, "10.0.0.1", &["10.0.0.4"]);
         assert_eq!(range.count(), 4);
         let all = ["10.0.0.2", "10.0.0.3", "10.0.0.5", "10.0.0.6"];
-        assert_eq!(texts(&range, None), all);
+        assert_eq!(in_order(&range, None), all);
         assert_eq!(
-            texts(&range, Some("10.0.0.3")),
+            in_order(&range, Some("10.0.0.3")),
             ["10.0.0.5", "10.0.0.6", "10.0.0.2", "10.0.0.3"]
         );
-        assert_eq!(texts(&range, Some("10.0.0.6")), all, "wraps at the end");
-        assert_eq!(texts(&range, Some("192.168.0.1")), all, "not of this subnet");
+        assert_eq!(in_order(&range, Some("10.0.0.6")), all, "wraps at the end");
+        assert_eq!(in_order(&range, Some("192.168.0.1")), all, "not of this subnet");
         assert!(!range.contains("10.0.0.7".parse().unwrap()), "broadcast");
         assert!(!range.contains("10.0.0.1".parse().unwrap()), "gateway");
     }
 
     #[test]
     fn ip_range_limits_addresses() {
-        let range = network("10.1.0.0/16", Some("10.1.2.0/30"), "10.1.0.1", &[]);
-        assert_eq!(texts(&range, None), ["10.1.2.0", "10.1.2.1", "10.1.2.2", "10.1.2.3"]);
-        let last = network("10.1.0.0/24", Some("10.1.0.252/30"), "10.1.0.1", &[]);
-        assert_eq!(texts(&last, None), ["10.1.0.252", "10.1.0.253", "10.1.0.254"]);
+        let range = range_of("10.1.0.0/16", Some("10.1.2.0/30"), "10.1.0.1", &[]);
+        assert_eq!(in_order(&range, None), ["10.1.2.0", "10.1.2.1", "10.1.2.2", "10.1.2.3"]);
+        let last = range_of("10.1.0.0/24", Some("10.1.0.252/30"), "10.1.0.1", &[]);
+        assert_eq!(in_order(&last, None), ["10.1.0.252", "10.1.0.253", "10.1.0.254"]);
     }
 
     #[test]
     fn ipv6_range_includes_last_address() {
-        let range = network("fd00::/125", None, "fd00::1", &[]);
+        let range = range_of("fd00::/125", None, "fd00::1", &[]);
         assert_eq!(range.count(), 6);
-        assert_eq!(texts(&range, None).first().unwrap(), "fd00::2");
-        assert_eq!(texts(&range, None).last().unwrap(), "fd00::7");
-        let large = network("fd00::/64", None, "fd00::1", &[]);
+        assert_eq!(in_order(&range, None).first().unwrap(), "fd00::2");
+        assert_eq!(in_order(&range, None).last().unwrap(), "fd00::7");
+        let large = range_of("fd00::/64", None, "fd00::1", &[]);
         assert_eq!(large.count(), (1 << 64) - 2);
         assert_eq!(large.after(None).next().unwrap().to_string(), "fd00::2");
     }
 
     #[test]
     fn smallest_subnets_have_expected_sizes() {
-        assert_eq!(network("10.0.0.0/32", None, "10.0.0.1", &[]).count(), 1);
-        assert_eq!(network("10.0.0.0/31", None, "10.0.0.0", &[]).count(), 1);
-        assert_eq!(network("10.0.0.0/30", None, "10.0.0.1", &[]).count(), 1);
-        let none = network("10.0.0.0/30", None, "10.0.0.1", &["10.0.0.2"]);
-        assert_eq!((none.count(), none.first()), (0, None));
+        assert_eq!(range_of("10.0.0.0/32", None, "10.0.0.1", &[]).count(), 1);
+        assert_eq!(range_of("10.0.0.0/31", None, "10.0.0.0", &[]).count(), 1);
+        assert_eq!(range_of("10.0.0.0/30", None, "10.0.0.1", &[]).count(), 1);
+        let exhausted = range_of("10.0.0.0/30", None, "10.0.0.1", &["10.0.0.2"]);
+        assert_eq!((exhausted.count(), exhausted.first()), (0, None));
     }
 }

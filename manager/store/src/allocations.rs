@@ -30,6 +30,7 @@ pub struct Allocations {
     /// The last allocated address of each subnet. The search for a free address continues after it,
     /// as in Swarm.
     last_allocated: OrdMap<(NetworkId, IpNet), IpAddr>,
+    /// The published ports with the services that publish them.
     ports: OrdSet<(Protocol, u16, ServiceId, PublishMode)>,
     services: OrdSet<(NetworkId, ServiceId)>,
     tasks: OrdSet<(NetworkId, TaskId)>,
@@ -68,11 +69,9 @@ impl Allocations {
         protocol: Protocol,
         port: u16,
     ) -> impl Iterator<Item = (ServiceId, PublishMode)> {
-        let low = PublishMode::Ingress;
-        let high = PublishMode::Host;
-        self.ports
-            .range((protocol, port, ServiceId::MIN, low)..=(protocol, port, ServiceId::MAX, high))
-            .map(|(_, _, service, mode)| (*service, *mode))
+        let first = (protocol, port, ServiceId::MIN, PublishMode::Ingress);
+        let last = (protocol, port, ServiceId::MAX, PublishMode::Host);
+        self.ports.range(first..=last).map(|(_, _, service, mode)| (*service, *mode))
     }
 
     /// The last allocated address of a subnet, even if it has been released since.
@@ -111,8 +110,8 @@ impl Allocations {
     /// least one address family.
     pub fn exhaustion(&self, network: &Network) -> Option<String> {
         let subnets = &network.subnets;
-        let is_full = |of: &Subnet| {
-            let mut segment = subnets.iter().filter(|subnet| subnet.vni == of.vni);
+        let is_full = |member: &Subnet| {
+            let mut segment = subnets.iter().filter(|subnet| subnet.vni == member.vni);
             segment.any(|subnet| self.free(network, subnet) == 0)
         };
         if subnets.is_empty() || !subnets.iter().all(is_full) {
@@ -151,6 +150,7 @@ impl Allocations {
 
     /// Updates the index after an object has changed.
     pub(crate) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
+        // Most changes are status reports of tasks, which do not affect the index.
         if let (Some(Object::Task(old)), Some(Object::Task(new))) = (old, new)
             && old.attachments == new.attachments
             && old.status.state.is_terminal() == new.status.state.is_terminal()
@@ -210,8 +210,7 @@ impl Allocations {
             self.tasks.remove(&(attachment.network, task.id));
             for address in &attachment.addresses {
                 let key = (attachment.network, address.addr());
-                // Another task may have the address already, because it was released when this task
-                // ended.
+                // The address was released when this task ended, so another task may own it now.
                 if self.addresses.get(&key) == Some(&AddressOwner::Task(task.id)) {
                     self.addresses.remove(&key);
                 }
@@ -278,11 +277,11 @@ pub fn allocated_port(service: &Service, requested: &PublishedPort) -> Option<u1
     (allocated.published_port != 0).then_some(allocated.published_port)
 }
 
-/// Returns overlapping address ranges of two networks, that of `a` first. Ranges of `macvlan` and
-/// `ipvlan` networks may overlap, because these networks use separate devices.
+/// Returns the first pair of overlapping address ranges, with the range of `a` first. Ranges of
+/// `macvlan` and `ipvlan` networks may overlap, because these networks use separate devices.
 pub(crate) fn networks_overlap(a: &Network, b: &Network) -> Option<(IpNet, IpNet)> {
-    let a = ranges(a);
-    let b = ranges(b);
+    let a = exclusive_ranges(a);
+    let b = exclusive_ranges(b);
     a.iter().find_map(|mine| {
         let theirs = b
             .iter()
@@ -292,17 +291,17 @@ pub(crate) fn networks_overlap(a: &Network, b: &Network) -> Option<(IpNet, IpNet
 }
 
 /// Address ranges that a network uses exclusively.
-fn ranges(network: &Network) -> BTreeSet<IpNet> {
-    let is_routed = match network.spec.driver {
+fn exclusive_ranges(network: &Network) -> BTreeSet<IpNet> {
+    let is_exclusive = match network.spec.driver {
         NetworkDriver::Overlay | NetworkDriver::Bridge => !network.spec.config_only,
         NetworkDriver::Macvlan
         | NetworkDriver::Ipvlan
         | NetworkDriver::Host
         | NetworkDriver::None => false,
     };
-    let chosen = network.spec.pools.iter().map(|pool| pool.subnet);
+    let requested = network.spec.pools.iter().map(|pool| pool.subnet);
     let allocated = network.subnets.iter().map(|subnet| subnet.subnet);
-    chosen.chain(allocated).filter(|_| is_routed).collect()
+    requested.chain(allocated).filter(|_| is_exclusive).collect()
 }
 
 #[cfg(test)]

@@ -51,8 +51,8 @@ impl State {
                 return Err((RefusalReason::NotFound, Kind::Network.with_name(target)));
             }
         }
-        let is_published = |port: &PublishedPort| port.mode == PublishMode::Ingress;
-        if spec.endpoint.ports.iter().any(is_published) && self.ingress().is_none() {
+        let is_ingress_port = |port: &PublishedPort| port.mode == PublishMode::Ingress;
+        if spec.endpoint.ports.iter().any(is_ingress_port) && self.ingress().is_none() {
             let text = "no ingress network exists: create one with `network create --ingress -d \
                         overlay NAME`, or publish with mode=host";
             return Err((RefusalReason::Conflict, text.to_owned()));
@@ -72,7 +72,7 @@ impl State {
         if port.published_port == 0 {
             return Ok(());
         }
-        if let Some(purpose) = self.own_purpose(port) {
+        if let Some(purpose) = self.reserved_purpose(port) {
             return Err((
                 RefusalReason::Conflict,
                 format!(
@@ -82,7 +82,7 @@ impl State {
             ));
         }
         let mut holders = self.allocations().port_holders(port.protocol, port.published_port);
-        // Nodes detect conflicts between ports in host mode, because these are local.
+        // Several services may publish a port in host mode: their tasks get different nodes.
         let taken = holders.find(|(holder, mode)| {
             *holder != id && !(port.mode == PublishMode::Host && *mode == PublishMode::Host)
         });
@@ -104,23 +104,23 @@ impl State {
 
     /// The purpose of a port that nodes use to communicate with each other. Publishing it would
     /// disconnect nodes, even those without a task of the service.
-    pub(crate) fn own_purpose(&self, port: &PublishedPort) -> Option<&'static str> {
+    pub(crate) fn reserved_purpose(&self, port: &PublishedPort) -> Option<&'static str> {
         let number = port.published_port;
-        let serves = |status: &ManagerStatus| {
+        let listens_on_port = |status: &ManagerStatus| {
             let address = status.addr.parse::<SocketAddr>();
             address.is_ok_and(|address| address.port() == number)
         };
-        let carries = |cluster: &Cluster| cluster.spec.network.data_path_port == number;
+        let is_data_path_port = |cluster: &Cluster| cluster.spec.network.data_path_port == number;
         match port.protocol {
             Protocol::Tcp if number == IMAGE_PORT => Some("image transfer"),
             Protocol::Tcp => {
                 let mut managers = self.nodes().filter_map(|node| node.manager_status.as_ref());
-                managers.any(serves).then_some("managers")
+                managers.any(listens_on_port).then_some("managers")
             }
             Protocol::Udp if number == GOSSIP_PORT => Some("gossip"),
             Protocol::Udp if number == ENCRYPTED_PORT => Some("encrypted networks"),
             Protocol::Udp => {
-                let cluster = self.cluster().filter(|cluster| carries(cluster));
+                let cluster = self.cluster().filter(|cluster| is_data_path_port(cluster));
                 cluster.map(|_| "overlay networks")
             }
             Protocol::Sctp => None,
@@ -140,8 +140,8 @@ impl State {
                 other.spec.name
             ));
         }
-        // From this level on, a name that the swarm does not have refers to a configuration on each
-        // node, with its own parent interface and addresses.
+        // Below `NODE_CONFIG_LEVEL`, the network of `--config-from` must exist in the swarm. From
+        // that level on, an unknown name refers to a configuration on each node.
         let level = self.cluster().map_or(0, |cluster| cluster.feature_level);
         if let Some(source) = &network.spec.config_from
             && (level < types::feature_level::NODE_CONFIG_LEVEL
@@ -217,15 +217,15 @@ impl State {
                 format!(
                     "network {} is in use by {kind} {}: {hint}",
                     network.spec.name,
-                    listed(&names)
+                    list_names(&names)
                 ),
             ));
         }
-        let source = |other: &&std::sync::Arc<Network>| {
+        let is_configured_from_it = |other: &&std::sync::Arc<Network>| {
             let from = other.spec.config_from.as_deref();
             from.is_some_and(|from| from.eq_ignore_ascii_case(&network.spec.name))
         };
-        match self.networks().find(source) {
+        match self.networks().find(is_configured_from_it) {
             Some(other) => Err((
                 RefusalReason::Conflict,
                 format!(
@@ -254,7 +254,7 @@ impl State {
     }
 }
 
-fn listed(names: &std::collections::BTreeSet<String>) -> String {
+fn list_names(names: &std::collections::BTreeSet<String>) -> String {
     let mut text = names.iter().take(NAMES_MAX).cloned().collect::<Vec<_>>().join(", ");
     if names.len() > NAMES_MAX {
         text += &format!(" and {} more", names.len() - NAMES_MAX);

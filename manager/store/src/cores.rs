@@ -5,9 +5,9 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 /// Number of tasks that a planner handles in one plan, if it can choose. They take less than 50 ms.
 pub const TASKS_PER_PLAN: usize = 5_000;
 
-/// Works on a number of `tasks` that cannot be split. If they are many, another thread takes over
-/// the other work of this one. Otherwise, planners could occupy all threads until the followers
-/// elect the next leader.
+/// Runs `work`, which concerns this number of `tasks` and cannot be split. If they are many, the
+/// runtime first moves the other futures of this thread to another thread. Otherwise planners could
+/// block all threads, and followers would miss the heartbeats and elect a new leader.
 pub fn without_delaying_raft<T>(tasks: usize, work: impl FnOnce() -> T) -> T {
     let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
     if tasks > TASKS_PER_PLAN && Handle::try_current().is_ok_and(has_threads) {
@@ -31,7 +31,7 @@ pub(crate) fn in_parts<I: Sync, T: Send>(items: &[I], work: impl Fn(&[I]) -> T +
     })
 }
 
-/// Runs both at the same time if they concern many `tasks`.
+/// Runs two closures, in parallel if they concern more than [`TASKS_PER_PLAN`] tasks.
 pub(crate) fn both<A: Send, B>(
     tasks: usize,
     first: impl FnOnce() -> A + Send,
@@ -67,6 +67,7 @@ mod tests {
             let (sender, receiver) = std::sync::mpsc::sync_channel(1);
             let mut heartbeat = JoinSet::new();
             heartbeat.spawn(async move { sender.send(()) });
+            // The only worker thread waits here, so the heartbeat needs another thread to run.
             let plan = || receiver.recv_timeout(Duration::from_secs(60));
             without_delaying_raft(TASKS_PER_PLAN + 1, plan)
         });

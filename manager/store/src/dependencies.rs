@@ -33,30 +33,33 @@ impl State {
     /// an update finds it again. Services that were removed or have no replicas are not awaited.
     pub fn unmet_dependency(&self, service: &Service) -> Option<String> {
         service.spec.depends_on.iter().find_map(|dependency| {
-            let other = self.service_by_name(&dependency.service)?;
-            let name = &other.spec.name;
-            // A trial can last for days, and its stable tasks serve meanwhile.
+            let needed = self.service_by_name(&dependency.service)?;
+            let name = &needed.spec.name;
+            // An update with a trial is not awaited: it can last for days, and the stable tasks
+            // serve meanwhile.
             if dependency.restart
-                && self.is_being_updated(other)
-                && self.trial_before(other).is_none()
+                && self.is_being_updated(needed)
+                && self.trial_before(needed).is_none()
             {
                 return Some(format!("waiting for the update of {name}"));
             }
-            let (is_met, what) = match dependency.condition {
-                DependencyCondition::Started => (self.has_task(other, has_started), "to start"),
-                DependencyCondition::Healthy => (self.has_task(other, is_running), "to be healthy"),
-                DependencyCondition::Completed => (self.has_completed(other), "to complete"),
+            let (is_met, condition) = match dependency.condition {
+                DependencyCondition::Started => (self.has_task(needed, has_started), "to start"),
+                DependencyCondition::Healthy => {
+                    (self.has_task(needed, is_running), "to be healthy")
+                }
+                DependencyCondition::Completed => (self.has_completed(needed), "to complete"),
             };
-            (!is_met).then(|| format!("waiting for {name} {what}"))
+            (!is_met).then(|| format!("waiting for {name} {condition}"))
         })
     }
 
-    /// The service with an open trial whose end the rolling update of this one awaits: itself, or
-    /// one with which it restarts.
+    /// The service whose open trial must end before the rolling update of `service`: that service
+    /// itself, or a direct or indirect dependency with the option `restart`.
     pub fn trial_before<'s>(&'s self, service: &'s Service) -> Option<&'s Service> {
-        let mut open = vec![service];
+        let mut to_visit = vec![service];
         let mut seen = BTreeSet::new();
-        while let Some(service) = open.pop() {
+        while let Some(service) = to_visit.pop() {
             if service.open_trial().is_some() {
                 return Some(service);
             }
@@ -66,20 +69,20 @@ impl State {
                 .iter()
                 .filter(|dependency| dependency.restart)
                 .filter_map(|dependency| Some(&**self.service_by_name(&dependency.service)?));
-            open.extend(followed.filter(|dependency| seen.insert(dependency.id)));
+            to_visit.extend(followed.filter(|dependency| seen.insert(dependency.id)));
         }
         None
     }
 
     fn has_task(&self, service: &Service, is_up: fn(&Task) -> bool) -> bool {
-        let is_off = service.spec.mode == ServiceMode::Replicated { replicas: 0 };
+        let has_no_replicas = service.spec.mode == ServiceMode::Replicated { replicas: 0 };
         // The state of tasks on nodes that are down is unknown.
         let is_known = |task: &Task| {
             let node = task.node_id.and_then(|id| self.node(id));
             node.is_some_and(|node| node.status.state != NodeState::Down)
         };
         let mut tasks = self.tasks_of_service(service.id);
-        is_off || tasks.any(|task| task.is_runnable() && is_up(task) && is_known(task))
+        has_no_replicas || tasks.any(|task| task.is_runnable() && is_up(task) && is_known(task))
     }
 
     /// Whether the last task of each slot has completed.
@@ -116,12 +119,12 @@ impl State {
     }
 }
 
-/// Whether no task of a slot was started yet, in this run if it belongs to a job. Only then does
-/// the slot wait for other services: otherwise their outage would spread.
+/// Whether no task of a slot was started yet, in this run if it belongs to a job. Only a first
+/// start waits for other services. If restarts waited too, the outage of one service would spread.
 ///
 /// A canceled task does not show whether its container was started or only prepared. So the
-/// orchestrator removes the tasks that it cancels while they wait, and the reaper keeps the last
-/// one with a container.
+/// orchestrator gives REMOVE to tasks that it cancels while they wait, and they do not count here.
+/// The reaper keeps the last task with a container, as evidence of the start.
 pub fn is_first_start<'t>(
     slot: impl IntoIterator<Item = &'t Task>,
     run: Option<JobIteration>,

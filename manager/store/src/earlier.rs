@@ -12,8 +12,8 @@ use types::service::Spelling;
 use types::stack::StackObjects;
 use types::{SecretBytes, ServiceSpec, Text};
 
-/// An entry of a history. Its settings stay encoded until a user needs them, which takes a fraction
-/// of the memory.
+/// An entry of a history. Its settings stay encoded until a user needs them, because encoded
+/// settings take a fraction of the memory.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Earlier {
     pub deployment: Deployment,
@@ -40,13 +40,13 @@ impl Earlier {
 
     /// The spec of a service at the end of this deployment, unless it was too large.
     pub fn spec(&self) -> Option<ServiceSpec> {
-        let message = objects::ServiceSpec::decode(self.kept()?).ok()?;
+        let message = objects::ServiceSpec::decode(self.kept_settings()?).ok()?;
         ServiceSpec::try_from(message).ok()
     }
 
     /// The objects of a stack at the end of this deployment, unless they were too large.
     pub fn objects(&self) -> Option<StackObjects> {
-        let message = objects::StackObjects::decode(self.kept()?).ok()?;
+        let message = objects::StackObjects::decode(self.kept_settings()?).ok()?;
         StackObjects::try_from(message).ok()
     }
 
@@ -62,33 +62,34 @@ impl Earlier {
         })
     }
 
-    fn kept(&self) -> Option<&[u8]> {
+    fn kept_settings(&self) -> Option<&[u8]> {
         (!self.settings.is_empty()).then(|| self.settings.bytes())
     }
 
-    /// The encoded size of all that can be large.
+    /// The encoded size of the settings and the changes, which are the only large parts.
     pub(crate) fn bytes(&self) -> usize {
         self.settings.len() + self.deployment.changes.len()
     }
 
     pub(crate) fn with_spec(self, spec: &ServiceSpec) -> Self {
-        // The spelling has no effect, and can be larger than the rest.
+        // The spelling, which records how a client wrote the spec, has no effect and can be large.
         let plain = ServiceSpec { spelling: Spelling::default(), ..spec.clone() };
         let settings = objects::ServiceSpec::from(&plain).encode_to_vec();
-        self.with_settings(settings).used_by(&[plain])
+        self.with_settings(settings).with_references_of(&[plain])
     }
 
     pub(crate) fn with_objects(self, kept: &StackObjects) -> Self {
         let settings = objects::StackObjects::from(kept).encode_to_vec();
-        self.with_settings(settings).used_by(&kept.services)
+        self.with_settings(settings).with_references_of(&kept.services)
     }
 
     pub(crate) fn with_settings(self, settings: Vec<u8>) -> Self {
         Self { settings: SecretBytes::new(settings), ..self }
     }
 
-    /// Notes the images and versions of the specs in the settings.
-    pub(crate) fn used_by(self, specs: &[ServiceSpec]) -> Self {
+    /// Records the images, secrets and configs that these specs use, so that they are known without
+    /// decoding the settings.
+    pub(crate) fn with_references_of(self, specs: &[ServiceSpec]) -> Self {
         let mut images = BTreeSet::new();
         let mut contents = BTreeSet::new();
         for spec in specs {

@@ -15,7 +15,8 @@ use crate::{Object, ObjectId, State};
 /// Maximum encoded size of the history of a service.
 const SERVICE_BYTES_MAX: usize = 128 << 10;
 
-/// Maximum encoded size of the history of a stack. Half of it exceeds a transaction.
+/// Maximum encoded size of the history of a stack. An entry may take half of it, which is more than
+/// a transaction can contain, so every entry keeps its settings.
 const STACK_BYTES_MAX: usize = 4 << 20;
 
 impl State {
@@ -27,10 +28,11 @@ impl State {
         }
     }
 
-    /// The service after a user has asked for an earlier spec.
+    /// The service after a user has requested a rollback to the spec `earlier`.
     ///
-    /// If that is the deployment before the one in progress, the changes that both sides have
-    /// received since then stay. A version that has not passed its trial gets another one.
+    /// If `earlier` is the version that the deployment in progress replaces, the service returns to
+    /// its working version, including the changes that both sides have received since. Otherwise, a
+    /// version that has never passed its trial gets a new trial.
     pub fn rolled_back(&self, service: &Service, earlier: ServiceSpec, now: Timestamp) -> Service {
         let history: Vec<_> = self
             .history(ObjectId::Service(service.id))
@@ -40,34 +42,34 @@ impl State {
         let is_previous = service.previous_spec.as_ref() == Some(&earlier);
         let previous_number = service.rollout().previous_number;
         let mut entries = history.iter();
-        let same = entries.rfind(|(_, spec)| spec.is_same_deployment(&earlier));
-        let mut origin = same.map(|(entry, _)| entry.deployment.origin());
+        let same_deployment = entries.rfind(|(_, spec)| spec.is_same_deployment(&earlier));
+        let mut origin = same_deployment.map(|(entry, _)| entry.deployment.origin());
         let mut changed = if let Some(working) = service.fallback()
             && (is_previous || origin == Some(previous_number))
         {
             origin = Some(previous_number).filter(|number| *number > 0);
             service.rolled_back(working.clone(), now)
         } else {
-            // The history shows whether this version has worked. A rollback to it that did not
-            // succeed is no evidence against it. The previous spec can have newer secrets than its
-            // entries.
-            let of_version = history.iter().filter(|(_, spec)| {
+            // The history shows whether this version has worked. An unsuccessful rollback to it is
+            // no evidence against it. The previous spec also matches entries that differ only in
+            // older secrets.
+            let version_entries = history.iter().filter(|(_, spec)| {
                 spec.is_same_release(&earlier)
                     || is_previous && spec.task.is_only_behind(&earlier.task)
             });
-            let verdict = of_version.clone().rfind(|(entry, _)| {
+            let verdict = version_entries.clone().rfind(|(entry, _)| {
                 entry.outcome == Outcome::Succeeded || entry.deployment.restores.is_none()
             });
-            let latest = of_version.clone().next_back();
+            let latest = version_entries.clone().next_back();
             let was_given_up = latest.is_some_and(|(entry, _)| entry.outcome == Outcome::Failed);
-            let is_untried = verdict.is_some_and(|(entry, _)| match entry.outcome {
+            let needs_trial = verdict.is_some_and(|(entry, _)| match entry.outcome {
                 Outcome::Succeeded => false,
                 Outcome::Unfinished => !is_previous || was_given_up,
                 Outcome::Failed => true,
             });
-            let tried = is_untried.then(|| service.with_spec(earlier.clone()));
-            let tried = tried.filter(|tried| tried.open_trial().is_some());
-            let mut changed = tried.unwrap_or_else(|| service.rolled_back(earlier, now));
+            let with_trial = needs_trial.then(|| service.with_spec(earlier.clone()));
+            let with_trial = with_trial.filter(|service| service.open_trial().is_some());
+            let mut changed = with_trial.unwrap_or_else(|| service.rolled_back(earlier, now));
             let has_worked = verdict.is_some_and(|(entry, _)| entry.outcome == Outcome::Succeeded);
             if let Some(rollout) = &mut changed.rollout {
                 rollout.has_taken_over = has_worked && rollout.working == Working::Previous;
@@ -83,8 +85,8 @@ impl State {
         changed
     }
 
-    /// Those of [`Self::kept_images`] of which nodes keep copies, see
-    /// [`types::TaskSpec::image_without_registry`]. The current ones come first.
+    /// The images of [`Self::kept_images`] that no registry has, so that nodes keep copies of them
+    /// (see [`types::TaskSpec::image_without_registry`]). The images of current specs come first.
     pub fn images_without_registry(&self) -> impl Iterator<Item = &Reference> {
         let current = self.services().map(|service| &service.spec);
         let previous = self.services().flat_map(|service| &service.previous_spec);
@@ -142,12 +144,12 @@ impl State {
             _ => return,
         };
         let Some(present) = present else {
-            // The stack is being removed, or an earlier version has written the object. The numbers
-            // start again.
+            // The object has no deployment if it is a stack that is being removed, or if a manager
+            // of an earlier release has written it. Deployments are then numbered from the start.
             self.forget_history(new.id());
             return;
         };
-        let Some(mut earlier) = replaced(old, new, present) else {
+        let Some(mut earlier) = replaced_entry(old, new, present) else {
             return;
         };
         if earlier.bytes() > bytes_max / 2 {
@@ -160,7 +162,7 @@ impl State {
     }
 
     pub(crate) fn forget_history(&mut self, id: ObjectId) {
-        // A removal can copy parts of the map even if the key is missing.
+        // The map is persistent, and a removal can copy parts of it even if the key is missing.
         if self.histories.contains_key(&id) {
             self.histories.remove(&id);
         }
@@ -168,7 +170,7 @@ impl State {
 }
 
 /// The deployment of `old`, if `new` has a later one.
-fn replaced(old: Option<&Object>, new: &Object, present: &Deployment) -> Option<Earlier> {
+fn replaced_entry(old: Option<&Object>, new: &Object, present: &Deployment) -> Option<Earlier> {
     let entry = |before: Deployment| {
         (before.number < present.number).then(|| Earlier::new(before, present.replaced))
     };
@@ -189,9 +191,9 @@ fn shorten(history: &mut Vec<Earlier>, bytes_max: usize) {
     let bytes = |history: &[Earlier]| history.iter().map(Earlier::bytes).sum::<usize>();
     while history.len() > 2 && (history.len() >= DEPLOYMENTS_MAX || bytes(history) > bytes_max) {
         let mut outcomes = history.iter().map(|earlier| earlier.outcome);
-        let worked = outcomes.rposition(|outcome| outcome == Outcome::Succeeded);
-        // The second entry goes instead of the first if the first is the only one that worked.
-        history.remove(usize::from(worked == Some(0)));
+        let last_success = outcomes.rposition(|outcome| outcome == Outcome::Succeeded);
+        // The second entry is removed instead of the first if only the first has worked.
+        history.remove(usize::from(last_success == Some(0)));
     }
 }
 
@@ -214,8 +216,8 @@ mod tests {
         state.apply(Version { index }, &transaction).unwrap();
     }
 
-    /// A service after this number of deployments, each with its own image and a variable of this
-    /// size.
+    /// A service after `count` deployments, each with its own image and an environment variable of
+    /// `bytes` bytes. `outcome` gives the result of the deployment with each number.
     fn deployed(count: u64, bytes: usize, outcome: impl Fn(u64) -> Outcome) -> State {
         let mut state = State::default();
         for number in 1..=count {

@@ -13,8 +13,8 @@ use types::{Node, Service};
 use crate::State;
 
 impl State {
-    /// The images of the services that mount the volumes of a move, with digests, as far as the
-    /// source can provide them. The tasks download the others when they start.
+    /// The images, with digests, of the services that mount the volumes of a move. Images that the
+    /// source cannot provide are omitted: the tasks download them when they start.
     pub fn images_of_move(&self, moving: &VolumeMove) -> BTreeSet<Reference> {
         let (Some(source), Some(target)) = (self.node(moving.from), self.node(moving.to)) else {
             return BTreeSet::new();
@@ -43,8 +43,8 @@ fn copy_name(service: &Service, source: &Node, target: &Node) -> Option<Referenc
         let copy = name.clone().with_digest(digest).ok()?;
         return digests.any(|own| own.as_str() == digest).then_some(copy);
     }
-    // The task looks for a tag, so the copy needs that tag. If an image on the target has the tag
-    // already, it keeps it, and nothing is copied.
+    // The task looks its image up by tag, so the copy needs that tag. If the target already has an
+    // image with the tag, the task uses that image, and nothing is copied.
     let name = name.clone().with_default_tag();
     let tag = name.canonical();
     if images(target).any(|image| image.names.contains(&tag)) {

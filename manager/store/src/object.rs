@@ -137,8 +137,7 @@ impl fmt::Display for ObjectId {
 }
 
 /// A [`Refusal`](crate::Refusal) names its object in a text such as `service web`, because managers
-/// of other versions read it in this form. The displayed form of an [`ObjectId`] is such a text
-/// too.
+/// of other versions expect this form. An [`ObjectId`] is displayed in the same form.
 impl Kind {
     pub(crate) fn with_name(self, name: impl fmt::Display) -> String {
         format!("{self} {name}")

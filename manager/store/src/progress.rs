@@ -12,7 +12,7 @@ pub struct Progress {
     pub last_run: Option<Timestamp>,
     /// Time and text of the last error.
     pub last_error: Option<(Timestamp, String)>,
-    /// Number of errors, including failures.
+    /// Number of errors, including those counted in `failures`.
     pub errors: u64,
     /// Number of times that the loop panicked or ended unexpectedly.
     pub failures: u64,

@@ -41,14 +41,9 @@ pub enum ProposeError {
     /// The proposal timed out and may still be committed.
     #[error("the change was not confirmed in time and may still be applied")]
     Timeout,
-    /// The transaction exceeds its size limit.
+    /// The encoded transaction has more than `max` bytes.
     #[error("the request is too large: {bytes} bytes, at most {max} are allowed")]
-    TooLarge {
-        /// Encoded size in bytes.
-        bytes: usize,
-        /// Maximum size in bytes.
-        max: usize,
-    },
+    TooLarge { bytes: usize, max: usize },
     /// This manager was demoted or is shutting down.
     #[error("this manager was demoted or is shutting down: use another manager")]
     Shutdown,

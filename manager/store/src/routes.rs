@@ -15,18 +15,21 @@ use crate::{Kind, RefusalReason, State};
 
 /// Routes by host, path and service.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RouteIndex(OrdMap<(String, String, ServiceId), Arc<Route>>);
+pub(crate) struct RouteIndex {
+    entries: OrdMap<(String, String, ServiceId), Arc<Route>>,
+}
 
 impl RouteIndex {
     pub(crate) fn add(&mut self, service: &Service) {
         for route in service.spec.routes() {
-            self.0.insert((route.host.clone(), route.path.clone(), service.id), Arc::new(route));
+            self.entries
+                .insert((route.host.clone(), route.path.clone(), service.id), Arc::new(route));
         }
     }
 
     pub(crate) fn remove(&mut self, service: &Service) {
         for route in service.spec.routes() {
-            self.0.remove(&(route.host, route.path, service.id));
+            self.entries.remove(&(route.host, route.path, service.id));
         }
     }
 }
@@ -66,8 +69,8 @@ impl State {
         }
     }
 
-    /// Frees the routes of a service until its next write. It is for drafts, which work on a copy
-    /// of the state.
+    /// Removes the routes of a service from the index until its next write, so that another service
+    /// can claim them. Only for a private copy of the state, on which changes are drafted.
     pub fn release_routes(&mut self, service: &Service) {
         self.routes.remove(service);
     }
@@ -95,15 +98,15 @@ impl State {
     fn routes_from(&self, host: String) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
         let routes = self
             .routes
-            .0
+            .entries
             .range((host, String::new(), ServiceId::MIN)..)
             .take_while(|_| self.cluster_with_routes().is_some());
         routes.filter_map(|((_, _, id), route)| Some((&**route, self.service(*id)?)))
     }
 
     /// The cluster, if it has the feature level for routes. Below that level the store ignores
-    /// routes, because managers of earlier versions see a plain label and must come to the same
-    /// result.
+    /// routes: managers of earlier versions see only a label, and all must apply a transaction
+    /// alike.
     fn cluster_with_routes(&self) -> Option<&Arc<Cluster>> {
         self.cluster().filter(|cluster| cluster.feature_level >= ROUTE_LEVEL)
     }
@@ -127,15 +130,16 @@ impl State {
     pub fn check_route_conflicts(&self, id: ServiceId, spec: &ServiceSpec) -> Refused {
         let settings = self.cluster().map(|cluster| cluster.proxy_settings()).unwrap_or_default();
         let routes = spec.routes();
-        let is_of_proxy = |port: &&PublishedPort| {
+        let is_proxy_port = |port: &&PublishedPort| {
             port.protocol == Protocol::Tcp && settings.ports().contains(&port.published_port)
         };
-        if let Some(port) = spec.endpoint.ports.iter().find(is_of_proxy) {
+        if let Some(port) = spec.endpoint.ports.iter().find(is_proxy_port) {
             let others = self.routes().filter(|(_, service)| service.id != id);
-            let mut all = others
+            let mut all_routes = others
                 .map(|(route, service)| (route, &service.spec))
                 .chain(routes.iter().map(|route| (route, spec)));
-            if let Some((route, owner)) = all.next() {
+            // The proxy only occupies its ports while at least one route exists.
+            if let Some((route, owner)) = all_routes.next() {
                 return conflict(format!(
                     "port {}/tcp is in use by route {} of service {}: publish another port, or move the routes \
                      with `swarmctl update --route-ports`",
@@ -197,7 +201,7 @@ impl State {
                 ..PublishedPort::default()
             };
             let user = holder.map(|holder| format!("service {}", holder.spec.name));
-            if let Some(user) = user.as_deref().or_else(|| self.own_purpose(&port)) {
+            if let Some(user) = user.as_deref().or_else(|| self.reserved_purpose(&port)) {
                 return conflict(format!(
                     "routes need port {published_port}/tcp, which is in use by {user}: free it, or select other \
                      ports with `swarmctl update --route-ports`"

@@ -20,7 +20,7 @@ pub struct Store {
     last_change: Arc<AtomicU64>,
 }
 
-/// An applied transaction, or a restored snapshot if there are no changes.
+/// An applied transaction, or the restoration of a snapshot, which has no changes.
 #[derive(Debug)]
 pub struct Commit {
     /// Version after the transaction.
@@ -61,7 +61,6 @@ impl Default for Store {
 }
 
 impl Store {
-    /// Creates an empty store.
     #[must_use]
     pub fn new() -> Self {
         let (commits, _) = broadcast::channel(WATCH_COMMITS_MAX);
@@ -100,8 +99,7 @@ impl Store {
         self.state.store(state.clone());
         let changes = result?;
         if !changes.is_empty() {
-            let commit = Commit { version, state, changes, replaced: false };
-            self.publish(commit);
+            self.publish(Commit { version, state, changes, replaced: false });
         }
         Ok(())
     }

@@ -12,16 +12,17 @@ use types::{ClusterId, Network, NetworkId};
 
 use crate::{AddressRange, State};
 
-/// Default address pools, in their order of use. Nodes allocate the subnets of their own networks
-/// from others.
+/// Default address pools of overlay networks, in their order of use. Nodes allocate the subnets of
+/// their local networks from other pools.
 pub const POOLS_V4: [Ipv4Net; 3] = [
     Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8),
     Ipv4Net::new_assert(Ipv4Addr::new(172, 16, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 0, 0), 16),
 ];
 
-/// Default address pool of the ingress network, on which each machine has an address. Hardly any
-/// machine that joins later has class E addresses (RFC 1112).
+/// Default address pool of the ingress network. Every machine has an address on that network, so it
+/// must not overlap with the subnets of any machine that joins later. Class E addresses (RFC 1112)
+/// are hardly ever in use.
 const POOL_INGRESS: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(241, 0, 0, 0), 8);
 
 /// Prefix length of subnets from the default address pools.
@@ -95,24 +96,20 @@ impl SubnetAllocator {
         if !network.subnets.is_empty() || !is_global {
             return Ok(network.subnets.clone());
         }
-        let chosen = |v4: bool| {
-            let pools = network
-                .spec
-                .pools
-                .iter()
-                .filter(move |pool| matches!(pool.subnet, IpNet::V4(_)) == v4);
+        let requested = |is_family: fn(&IpNet) -> bool| {
+            let pools = network.spec.pools.iter().filter(move |pool| is_family(&pool.subnet));
             pools.map(|pool| (pool.subnet, pool.gateway)).collect::<Vec<_>>()
         };
-        let mut v4 = chosen(true);
-        let mut v6 = chosen(false);
+        let mut v4 = requested(|net| matches!(net, IpNet::V4(_)));
+        let mut v6 = requested(|net| matches!(net, IpNet::V6(_)));
         if v4.is_empty() {
             let pools = if network.spec.ingress { &self.pools.ingress } else { &self.pools.v4 };
-            v4.push((self.taken.cut(pools, "IPv4")?, None));
+            v4.push((self.taken.allocate(pools, "IPv4")?, None));
         }
         while network.spec.ipv6 && v6.len() < v4.len() {
-            v6.push((self.taken.cut(&self.pools.v6, "IPv6")?, None));
+            v6.push((self.taken.allocate(&self.pools.v6, "IPv6")?, None));
         }
-        let vnis = self.vnis(network, v4.len())?;
+        let vnis = self.allocate_vnis(network, v4.len())?;
         let subnet = |((subnet, gateway), vni): ((IpNet, Option<IpAddr>), u32)| {
             let first = || AddressRange::within(subnet, None).first();
             Subnet {
@@ -130,7 +127,7 @@ impl SubnetAllocator {
 
     /// Allocates a VNI for each subnet: those requested by the user, then those after the highest
     /// used one, and finally the lowest free ones.
-    fn vnis(&mut self, network: &Network, count: usize) -> Result<Vec<u32>, Error> {
+    fn allocate_vnis(&mut self, network: &Network, count: usize) -> Result<Vec<u32>, Error> {
         let listed =
             network.spec.options.get(VXLAN_IDS_OPTION).into_iter().flat_map(|list| list.split(','));
         let mut chosen: Vec<u32> = listed.filter_map(|id| id.trim().parse().ok()).collect();
@@ -141,8 +138,8 @@ impl SubnetAllocator {
             }
         }
         let highest = self.vnis.last_key_value().map(|(vni, _)| *vni);
-        let after = highest.map_or(VNI_MIN, |highest| (highest + 1).max(VNI_MIN));
-        let mut candidates = (after..=VNI_MAX).chain(VNI_MIN..after);
+        let first_candidate = highest.map_or(VNI_MIN, |highest| (highest + 1).max(VNI_MIN));
+        let mut candidates = (first_candidate..=VNI_MAX).chain(VNI_MIN..first_candidate);
         while chosen.len() < count {
             let next = candidates
                 .find(|vni| !self.vnis.contains_key(vni) && !chosen.contains(vni))
@@ -166,9 +163,9 @@ struct Pools {
 impl Pools {
     fn of(state: &State) -> Self {
         let cluster = state.cluster();
-        let given = cluster.map_or(&[][..], |cluster| &cluster.spec.network.pools);
+        let custom = cluster.map_or(&[][..], |cluster| &cluster.spec.network.pools);
         let (v4, v6) =
-            given.iter().partition::<Vec<SubnetPool>, _>(|pool| matches!(pool.base, IpNet::V4(_)));
+            custom.iter().partition::<Vec<SubnetPool>, _>(|pool| matches!(pool.base, IpNet::V4(_)));
         let or_default = |pools: &[SubnetPool], bases: &[IpNet], size| match pools {
             [] => bases.iter().map(|base| SubnetPool { base: *base, size }).collect(),
             pools => pools.to_vec(),
@@ -201,7 +198,8 @@ type Ranges = BTreeSet<(u128, u128)>;
 struct UsedRanges {
     v4: Ranges,
     v6: Ranges,
-    /// Surroundings of the machines' IPv4 subnets. Only used if nothing else is free.
+    /// Surroundings of the machines' IPv4 subnets. Subnets are only allocated from these ranges if
+    /// nothing else is free.
     nearby: Ranges,
 }
 
@@ -209,13 +207,14 @@ impl UsedRanges {
     fn of(state: &State) -> Self {
         let mut used = Self::default();
         for network in state.networks() {
-            let chosen = network.spec.pools.iter().map(|pool| pool.subnet);
-            let given = network.subnets.iter().map(|subnet| subnet.subnet);
-            chosen.chain(given).for_each(|net| used.add(net));
+            let requested = network.spec.pools.iter().map(|pool| pool.subnet);
+            let allocated = network.subnets.iter().map(|subnet| subnet.subnet);
+            requested.chain(allocated).for_each(|net| used.add(net));
         }
         let descriptions = state.nodes().filter_map(|node| node.description.as_ref());
         for subnet in descriptions.flat_map(|description| description.network.used_subnets()) {
-            // A malicious node could otherwise claim all addresses of the ingress network.
+            // Class E subnets of nodes only count as nearby. Otherwise a malicious node could claim
+            // the whole pool of the ingress network.
             if !is_class_e(&subnet) {
                 used.add(subnet);
             }
@@ -236,17 +235,17 @@ impl UsedRanges {
     }
 
     /// Allocates the lowest free subnet of the pools.
-    fn cut(&mut self, pools: &[SubnetPool], family: &'static str) -> Result<IpNet, Error> {
-        let distant: Ranges = self.v4.union(&self.nearby).copied().collect();
-        let free = [&distant, &self.v4].into_iter().find_map(|used_v4| {
+    fn allocate(&mut self, pools: &[SubnetPool], family: &'static str) -> Result<IpNet, Error> {
+        let used_or_nearby: Ranges = self.v4.union(&self.nearby).copied().collect();
+        let free = [&used_or_nearby, &self.v4].into_iter().find_map(|used_v4| {
             pools.iter().find_map(|pool| match pool.base {
-                IpNet::V4(_) => lowest(*pool, used_v4),
-                IpNet::V6(_) => lowest(*pool, &self.v6),
+                IpNet::V4(_) => lowest_free(*pool, used_v4),
+                IpNet::V6(_) => lowest_free(*pool, &self.v6),
             })
         });
-        if let Some(piece) = free {
-            self.add(piece);
-            return Ok(piece);
+        if let Some(subnet) = free {
+            self.add(subnet);
+            return Ok(subnet);
         }
         let texts: Vec<String> =
             pools.iter().map(|pool| format!("{} in /{}", pool.base, pool.size)).collect();
@@ -255,26 +254,26 @@ impl UsedRanges {
 }
 
 /// The lowest subnet of a pool that overlaps with none of these ranges.
-fn lowest(pool: SubnetPool, used: &Ranges) -> Option<IpNet> {
+fn lowest_free(pool: SubnetPool, used: &Ranges) -> Option<IpNet> {
     let bits = u32::from(pool.base.max_prefix_len());
-    let (mut at, end) = bounds(pool.base);
-    let step = 1_u128 << (bits - u32::from(pool.size));
-    // Ordered by their first address, a single pass is sufficient.
+    let (mut start, end) = bounds(pool.base);
+    let subnet_size = 1_u128 << (bits - u32::from(pool.size));
+    // The ranges are ordered by their first address, so a single pass is sufficient.
     for (first, last) in used {
-        if *last < at {
+        if *last < start {
             continue;
         }
-        if *first > at + (step - 1) {
+        if *first > start + (subnet_size - 1) {
             break;
         }
-        at = (last / step + 1) * step;
+        start = (last / subnet_size + 1) * subnet_size;
     }
-    if at.checked_add(step - 1).is_none_or(|last| last > end) {
+    if start.checked_add(subnet_size - 1).is_none_or(|last| last > end) {
         return None;
     }
     let net = match pool.base {
-        IpNet::V4(_) => Ipv4Net::new(u32::try_from(at).ok()?.into(), pool.size).ok()?.into(),
-        IpNet::V6(_) => Ipv6Net::new(at.into(), pool.size).ok()?.into(),
+        IpNet::V4(_) => Ipv4Net::new(u32::try_from(start).ok()?.into(), pool.size).ok()?.into(),
+        IpNet::V6(_) => Ipv6Net::new(start.into(), pool.size).ok()?.into(),
     };
     Some(net)
 }

@@ -9,26 +9,26 @@ use crate::{Action, Propose, ProposeError, Store, Transaction};
 #[derive(Debug)]
 pub struct LocalProposer {
     store: Store,
-    version: Mutex<u64>,
+    last_index: Mutex<u64>,
 }
 
 impl LocalProposer {
     /// Creates a proposer that continues after the store's current version.
     #[must_use]
     pub fn new(store: Store) -> Self {
-        let version = store.state().version().index;
-        Self { store, version: Mutex::new(version) }
+        let last_index = Mutex::new(store.state().version().index);
+        Self { store, last_index }
     }
 }
 
 #[boxed::future]
 impl Propose for LocalProposer {
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
-        let mut version = self.version.lock();
-        *version += 1;
-        let index = Version { index: *version };
-        self.store.apply(index, &Transaction { now: Timestamp::now(), actions })?;
-        Ok(index)
+        let mut last_index = self.last_index.lock();
+        *last_index += 1;
+        let version = Version { index: *last_index };
+        self.store.apply(version, &Transaction { now: Timestamp::now(), actions })?;
+        Ok(version)
     }
 
     async fn read_barrier(&self) -> Result<(), ProposeError> {

@@ -60,7 +60,6 @@ pub enum Action {
     },
     /// Assigns a PENDING task to a node. Ignored if the task or the node has changed.
     TaskAssign {
-        /// ID of the task.
         task: TaskId,
         /// The node, which must be ready and active.
         node: NodeId,
@@ -70,7 +69,6 @@ pub enum Action {
     /// Allocates resources for a NEW task and moves it to the next state. Ignored if the task has
     /// already advanced, or if an address has been allocated to another owner.
     TaskAllocate {
-        /// ID of the task.
         task: TaskId,
         attachments: Vec<NetworkAttachment>,
         /// Ports that its node publishes for this task only.
@@ -80,18 +78,12 @@ pub enum Action {
     /// Connects a running task to a network on request of a user. Rejected if the task or the
     /// network does not allow it, and as stale if an address has been allocated to another owner.
     TaskConnect {
-        /// ID of the task.
         task: TaskId,
         /// The attachment with its addresses.
         attachment: NetworkAttachment,
     },
     /// Disconnects a task from a network. Rejected if the task was not connected manually.
-    TaskDisconnect {
-        /// ID of the task.
-        task: TaskId,
-        /// ID of the network.
-        network: NetworkId,
-    },
+    TaskDisconnect { task: TaskId, network: NetworkId },
     /// Allocates addresses and ports for a service. Ignored if the service's endpoint settings have
     /// changed, or if an address or port has been allocated to another owner. The version of the
     /// service does not change, so that concurrent updates by users still succeed.
@@ -105,7 +97,7 @@ pub enum Action {
     /// number. Neither of the service's versions changes, so that updates continue undisturbed.
     Scale { service: ServiceId, replicas: u64, scaling: Scaling },
     /// Stores the state of a deployment. Ignored unless the service has this version. The version
-    /// stays, because clients that have just read it would otherwise be refused.
+    /// does not change, so that updates by clients that have just read the service still succeed.
     Rollout { service: ServiceId, version: Version, rollout: Rollout },
     /// Updates the state of a node as observed by the dispatcher.
     NodeStatus {
@@ -118,7 +110,6 @@ pub enum Action {
     /// Makes a node the only manager, after a loss of quorum or from a backup. All other managers
     /// become workers, and their certificates lose the rights of a manager.
     Recover {
-        /// ID of the node.
         node: NodeId,
         /// Its Raft member, which is the only one.
         member: ManagerStatus,
@@ -128,9 +119,7 @@ pub enum Action {
 /// The effect of an action on an object. A created object has no `old`, a removed one has no `new`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
-    /// The object before the change.
     pub old: Option<Object>,
-    /// The object after the change.
     pub new: Option<Object>,
 }
 
@@ -147,7 +136,6 @@ impl Change {
 pub struct Refusal {
     /// Index of the rejected action, from 0.
     pub action: usize,
-    /// Reason for the rejection.
     pub reason: RefusalReason,
     /// Kind and ID or name of the object, or a complete message.
     pub object: String,

@@ -1,5 +1,5 @@
-//! Networks to which users connect running tasks, in addition to those of their services, and local
-//! containers.
+//! Checks and addresses for `network connect` and `network disconnect`, with which users attach
+//! running tasks and local containers to further networks.
 
 use std::net::IpAddr;
 
@@ -20,26 +20,26 @@ impl State {
     /// meantime.
     pub fn check_connection(&self, id: TaskId, attachment: &NetworkAttachment) -> Refused {
         let conflict = |text| Err((RefusalReason::Conflict, text));
-        let task = self.connectable(id)?;
+        let task = self.connectable_task(id)?;
         let network = self.network(attachment.network);
         let Some(network) = network else {
             return Err((RefusalReason::NotFound, Kind::Network.with_name(attachment.network)));
         };
         let name = &network.spec.name;
-        let for_services = if task.is_local() {
+        let alternative = if task.is_local() {
             ", or with `--driver bridge` for one node".to_owned()
         } else {
             format!(", or update the service with --network-add {name}")
         };
         if !network.spec.driver.is_global() {
             return conflict(format!(
-                "network {name} is local to each node: use an attachable overlay network{for_services}"
+                "network {name} is local to each node: use an attachable overlay network{alternative}"
             ));
         }
         if !network.spec.attachable {
             return conflict(format!(
                 "network {name} is not attachable: create it with `network create \
-                 --attachable`{for_services}"
+                 --attachable`{alternative}"
             ));
         }
         if task.attachments.iter().any(|attachment| attachment.network == network.id) {
@@ -50,10 +50,10 @@ impl State {
         }
         for address in &attachment.addresses {
             let subnet = network.subnets.iter().find(|subnet| subnet.subnet == address.trunc());
-            let is_given = |address| {
+            let is_allocatable = |address| {
                 subnet.is_some_and(|subnet| AddressRange::of(network, subnet).contains(address))
             };
-            if !is_given(address.addr()) {
+            if !is_allocatable(address.addr()) {
                 let subnets: Vec<_> =
                     network.subnets.iter().map(|subnet| subnet.subnet.to_string()).collect();
                 return conflict(format!(
@@ -69,8 +69,8 @@ impl State {
         Ok(())
     }
 
-    /// Finds one address for each address family of a network, all in the same segment. Those that
-    /// are not requested are allocated.
+    /// Finds one address for each address family of a network, all in the same segment (subnets
+    /// with the same VNI). A family without a requested address gets the next free one.
     ///
     /// # Errors
     /// [`RefusalReason::Malformed`] if the requested addresses are invalid,
@@ -133,7 +133,7 @@ impl State {
     /// # Errors
     /// The task is not connected to the network, or the network is part of its service's spec.
     pub fn check_disconnection(&self, id: TaskId, network: NetworkId) -> Refused {
-        let task = self.connectable(id)?;
+        let task = self.connectable_task(id)?;
         let found = self.network(network);
         let name = found.map_or_else(|| network.to_string(), |found| found.spec.name.clone());
         let conflict = |text| Err((RefusalReason::Conflict, text));
@@ -155,7 +155,7 @@ impl State {
 
     /// Returns the task if its networks can be changed. It must be running in its own network
     /// namespace.
-    fn connectable(&self, id: TaskId) -> Refused<&Task> {
+    fn connectable_task(&self, id: TaskId) -> Refused<&Task> {
         let Some(task) = self.task(id) else {
             return Err((RefusalReason::NotFound, format!("task {id}")));
         };
@@ -168,11 +168,11 @@ impl State {
             ));
         }
         let mut requested = task.spec.networks.iter();
-        if let Some(alone) = requested.find(|attachment| attachment.target.is_exclusive()) {
+        if let Some(exclusive) = requested.find(|attachment| attachment.target.is_exclusive()) {
             return conflict(format!(
                 "task {} uses network {}, which cannot be combined with others",
                 task.name(),
-                alone.target
+                exclusive.target
             ));
         }
         Ok(task)

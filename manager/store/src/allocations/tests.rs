@@ -12,20 +12,22 @@ use types::{Meta, NetworkSpec, Node, NodeId, TaskState, TaskStatus, Timestamp, V
 use super::*;
 use crate::{Action, ObjectId, Refusal, State, Transaction, codec};
 
-struct World(State);
+struct World {
+    state: State,
+}
 
 impl World {
     fn new() -> Self {
-        Self(State::default())
+        Self { state: State::default() }
     }
 
     fn apply(&mut self, actions: Vec<Action>) -> Result<(), Refusal> {
-        let version = Version { index: self.0.version().index + 1 };
+        let version = Version { index: self.state.version().index + 1 };
         let now = Timestamp::from_secs(1);
-        self.0.apply(version, &Transaction { now, actions }).map(|_| ())
+        self.state.apply(version, &Transaction { now, actions }).map(|_| ())
     }
 
-    fn make(&mut self, objects: Vec<Object>) {
+    fn create(&mut self, objects: Vec<Object>) {
         self.apply(objects.into_iter().map(Action::Create).collect()).unwrap();
     }
 
@@ -84,7 +86,7 @@ fn virtual_ip_belongs_to_one_service() {
     let mut world = World::new();
     let first = service(1, &[1], vec![]);
     let second = service(2, &[1], vec![]);
-    world.make(vec![
+    world.create(vec![
         network(1, "web", "10.0.0.0/24").into(),
         first.clone().into(),
         second.clone().into(),
@@ -101,7 +103,8 @@ fn virtual_ip_belongs_to_one_service() {
         let endpoint = endpoint.clone();
         world.apply(vec![Action::ServiceEndpoint { service, endpoint }]).unwrap();
     }
-    assert_eq!(world.0.service(first.id).unwrap().endpoint, endpoint);
-    let left = &world.0.service(second.id).unwrap().endpoint;
-    assert_eq!(left, &Endpoint::default());
+    assert_eq!(world.state.service(first.id).unwrap().endpoint, endpoint);
+    // The address was no longer free, so the action for the second service was ignored.
+    let second_endpoint = &world.state.service(second.id).unwrap().endpoint;
+    assert_eq!(second_endpoint, &Endpoint::default());
 }

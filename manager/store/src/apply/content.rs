@@ -11,22 +11,22 @@ use crate::{Object, ObjectId, RefusalReason};
 /// Adds the stored data to all versions of a changed secret or config that have none.
 pub(super) fn keep_data(object: Object, old: &Object) -> Result<Object, (RefusalReason, String)> {
     let id = object.id();
-    let is_whole = match (object, old) {
+    let completed = match (object, old) {
         (Object::Secret(mut new), Object::Secret(old)) => {
-            let is_whole = fill(&mut Arc::make_mut(&mut new).versions, &old.versions);
-            is_whole.then_some(Object::Secret(new))
+            let has_all_data = fill_in_data(&mut Arc::make_mut(&mut new).versions, &old.versions);
+            has_all_data.then_some(Object::Secret(new))
         }
         (Object::Config(mut new), Object::Config(old)) => {
-            let is_whole = fill(&mut Arc::make_mut(&mut new).versions, &old.versions);
-            is_whole.then_some(Object::Config(new))
+            let has_all_data = fill_in_data(&mut Arc::make_mut(&mut new).versions, &old.versions);
+            has_all_data.then_some(Object::Config(new))
         }
         (object, _) => Some(object),
     };
-    is_whole.ok_or_else(|| (RefusalReason::Malformed, id.to_string()))
+    completed.ok_or_else(|| (RefusalReason::Malformed, id.to_string()))
 }
 
 /// Returns false if a version has no data and none is stored.
-fn fill(versions: &mut [ContentVersion], stored: &[ContentVersion]) -> bool {
+fn fill_in_data(versions: &mut [ContentVersion], stored: &[ContentVersion]) -> bool {
     for version in versions.iter_mut().filter(|version| version.data.is_empty()) {
         match stored.iter().find(|known| known.number == version.number) {
             Some(stored) => version.clone_from(stored),
@@ -42,7 +42,7 @@ impl Step {
         match object {
             Object::Service(service) => {
                 let mut uses = service.spec.task.container.contents();
-                match uses.find(|reference| !self.is_kept(reference)) {
+                match uses.find(|reference| !self.version_exists(reference)) {
                     Some(lost) => {
                         Err((RefusalReason::NotFound, format!("{} {}", lost.id.kind(), lost.name)))
                     }
@@ -90,7 +90,7 @@ impl Step {
         Ok(())
     }
 
-    fn is_kept(&self, reference: &ContentUse<'_>) -> bool {
+    fn version_exists(&self, reference: &ContentUse<'_>) -> bool {
         match reference.id {
             ContentId::Secret(id) => self.state.secret(id).is_some_and(|secret| {
                 secret.spec.driver.is_some() || secret.version(reference.version).is_some()
@@ -111,10 +111,11 @@ impl Step {
         versions: &[ContentVersion],
     ) -> Checked {
         let is_ordered = versions.windows(2).all(|pair| pair[0].number < pair[1].number);
+        // A secret with a driver stores no versions, and all other contents have at least one.
         if !is_ordered || versions.is_empty() != has_driver {
             return Err((RefusalReason::Malformed, id.to_string()));
         }
-        let lacks = |spec: &ContainerSpec| {
+        let uses_dropped_version = |spec: &ContainerSpec| {
             spec.contents().any(|used| {
                 used.id == id
                     && !has_driver
@@ -123,16 +124,13 @@ impl Step {
         };
         let is_needed = self.state.services().any(|service| {
             let previous = service.previous_spec.as_ref();
-            lacks(&service.spec.task.container)
-                || previous.is_some_and(|spec| lacks(&spec.task.container))
+            uses_dropped_version(&service.spec.task.container)
+                || previous.is_some_and(|spec| uses_dropped_version(&spec.task.container))
         });
-        if is_needed || is_missing_in_live_task(&self.state, &lacks) {
+        let mut live_tasks = self.state.tasks().filter(|task| !task.status.state.is_terminal());
+        if is_needed || live_tasks.any(|task| uses_dropped_version(&task.spec.container)) {
             return Err((RefusalReason::InUse, id.to_string()));
         }
         Ok(())
     }
-}
-
-fn is_missing_in_live_task(state: &crate::State, lacks: &impl Fn(&ContainerSpec) -> bool) -> bool {
-    state.tasks().any(|task| !task.status.state.is_terminal() && lacks(&task.spec.container))
 }

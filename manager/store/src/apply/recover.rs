@@ -17,7 +17,7 @@ impl Step {
         }
         let mut cluster = Cluster::clone(&cluster);
         let access = &mut cluster.access;
-        // Increases even if the clock of an earlier manager was ahead.
+        // The time must increase with each recovery, even if an earlier manager's clock was ahead.
         access.recovered_at = self.now.max(Timestamp(access.recovered_at.0 + 1));
         let nodes: Vec<_> = self.state.nodes().cloned().collect();
         for node in nodes {

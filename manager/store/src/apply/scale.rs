@@ -14,7 +14,7 @@ impl Step {
         };
         let mut service = Service::clone(stored);
         service.keep_scale(ServiceMode::Replicated { replicas }, Some(scaling));
-        self.date_scale(&mut service);
+        self.set_scaling_time(&mut service);
         self.put(service.into());
     }
 
@@ -24,11 +24,11 @@ impl Step {
         if service.scaling.is_some() {
             service.keep_scale(old.spec.mode, old.scaling.as_ref());
         }
-        self.date_scale(service);
+        self.set_scaling_time(service);
     }
 
     /// Sets the time of a change of the number of replicas, which the proposer leaves unset.
-    pub(super) fn date_scale(&self, service: &mut Service) {
+    pub(super) fn set_scaling_time(&self, service: &mut Service) {
         if let Some(scaling) = service.scaling.as_mut().filter(|scaling| !scaling.since.is_set()) {
             scaling.since = self.now;
         }

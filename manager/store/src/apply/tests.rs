@@ -1,4 +1,4 @@
-//! Checks, merges and ignored actions.
+//! Applying transactions: which are rejected, and which actions are ignored.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ impl Fixture {
         self.state.apply(version, &Transaction { now: NOW, actions })
     }
 
-    fn reason(&mut self, actions: Vec<Action>) -> RefusalReason {
+    fn refusal(&mut self, actions: Vec<Action>) -> RefusalReason {
         self.apply(actions).expect_err("the transaction is rejected").reason
     }
 }
@@ -36,6 +36,7 @@ fn service(id: u128, name: &str) -> Service {
     )
 }
 
+/// The spelling records how a client wrote the spec. It has no effect on tasks.
 #[test]
 fn new_spelling_is_stored_without_a_new_spec_version() {
     let mut fixture = Fixture::new();
@@ -81,9 +82,9 @@ fn create_sets_versions_and_rejects_duplicates() {
     assert_eq!(stored.spec_version.index, 1);
 
     let same_id = vec![Action::Create(service(1, "other").into())];
-    assert_eq!(f.reason(same_id), RefusalReason::Exists);
+    assert_eq!(f.refusal(same_id), RefusalReason::Exists);
     let same_name = vec![Action::Create(service(2, "WEB").into())];
-    assert_eq!(f.reason(same_name), RefusalReason::NameTaken);
+    assert_eq!(f.refusal(same_name), RefusalReason::NameTaken);
 }
 
 #[test]
@@ -103,18 +104,18 @@ fn rejected_transaction_changes_only_the_version() {
 fn update_requires_current_version() {
     let mut f = Fixture::new();
     f.apply(vec![Action::Create(service(1, "web").into())]).unwrap();
-    let read = Service::clone(f.state.service(ServiceId::from_number(1)).unwrap());
-    let mut changed = read.clone();
+    let original = Service::clone(f.state.service(ServiceId::from_number(1)).unwrap());
+    let mut changed = original.clone();
     changed.spec.labels.insert("a".into(), "b".into());
 
     f.apply(vec![Action::Update(changed.clone().into())]).unwrap();
-    assert_eq!(f.reason(vec![Action::Update(changed.into())]), RefusalReason::Stale);
-    let stale = Some(read.meta.version);
-    let id = ObjectId::Service(read.id);
-    assert_eq!(f.reason(vec![Action::Remove { id, version: stale }]), RefusalReason::Stale);
+    assert_eq!(f.refusal(vec![Action::Update(changed.into())]), RefusalReason::Stale);
+    let stale = Some(original.meta.version);
+    let id = ObjectId::Service(original.id);
+    assert_eq!(f.refusal(vec![Action::Remove { id, version: stale }]), RefusalReason::Stale);
     f.apply(vec![Action::Remove { id, version: None }]).unwrap();
     assert!(f.state.service_by_name("web").is_none());
-    assert_eq!(f.reason(vec![Action::Update(read.into())]), RefusalReason::NotFound);
+    assert_eq!(f.refusal(vec![Action::Update(original.into())]), RefusalReason::NotFound);
 }
 
 #[test]
@@ -128,9 +129,9 @@ fn spec_version_changes_only_with_spec() {
     f.apply(vec![Action::Update(progress.into())]).unwrap();
     assert_eq!(stored(&f).spec_version.index, 1);
 
-    let mut renamed = stored(&f);
-    renamed.spec.labels.insert("a".into(), "b".into());
-    f.apply(vec![Action::Update(renamed.into())]).unwrap();
+    let mut relabeled = stored(&f);
+    relabeled.spec.labels.insert("a".into(), "b".into());
+    f.apply(vec![Action::Update(relabeled.into())]).unwrap();
     assert_eq!(stored(&f).spec_version.index, 3);
     assert_eq!(stored(&f).meta.created_at, NOW);
 }
@@ -143,7 +144,7 @@ fn rename_frees_old_name_and_rejects_taken_one() {
     f.apply(actions).unwrap();
     let mut a = Service::clone(f.state.service_by_name("a").unwrap());
     a.spec.name = "b".into();
-    assert_eq!(f.reason(vec![Action::Update(a.clone().into())]), RefusalReason::NameTaken);
+    assert_eq!(f.refusal(vec![Action::Update(a.clone().into())]), RefusalReason::NameTaken);
     a.spec.name = "c".into();
     f.apply(vec![Action::Update(a.into())]).unwrap();
     assert!(f.state.service_by_name("a").is_none());
@@ -167,7 +168,7 @@ fn task_states_never_decrease() {
     assert_eq!(f.state.task(id).unwrap().desired_state, TaskState::Shutdown);
 
     let unknown = Action::TaskDesired { task: TaskId::MAX, desired: TaskState::Remove };
-    assert!(f.apply(vec![unknown]).unwrap().is_empty(), "reports on unknown tasks drop out");
+    assert!(f.apply(vec![unknown]).unwrap().is_empty(), "actions for unknown tasks are ignored");
 }
 
 #[test]

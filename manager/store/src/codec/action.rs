@@ -4,7 +4,7 @@ use proto::ConvertError;
 use proto::store as wire;
 use types::{TaskId, TaskState, Version};
 
-use super::{DecodeError, all, object_from_wire, object_to_wire, parse_id, required};
+use super::{DecodeError, convert_all, object_from_wire, object_to_wire, parse_id, required};
 use crate::{Action, ObjectId};
 
 #[expect(clippy::too_many_lines, reason = "one arm for each action")]
@@ -14,6 +14,7 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
         Action::Create(object) => Wire::Create(Box::new(object_to_wire(object))),
         Action::Update(object) => Wire::Update(Box::new(object_to_wire(object))),
         Action::Remove { id, version } => {
+            // On the wire, version 0 stands for any version.
             let version = version.map_or(0, |version| version.index);
             Wire::Remove(wire::Removal {
                 kind: wire::Kind::from(id.kind()).into(),
@@ -62,17 +63,17 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
             scaling: Some(scaling.into()),
         }),
         Action::Rollout { service, version, rollout } => {
-            // Managers of earlier versions do not know the field `rollout`, and only read this
-            // action. It changes nothing, because desired states only increase and NEW is the
-            // lowest.
-            let ignored = Action::TaskDesired { task: TaskId::MIN, desired: TaskState::New };
+            // Managers of earlier versions do not know the field `rollout`, and fail on an empty
+            // action. So they get one that has no effect: desired states only increase, and NEW is
+            // the lowest.
+            let no_op = Action::TaskDesired { task: TaskId::MIN, desired: TaskState::New };
             return wire::Action {
                 rollout: Some(wire::ServiceRollout {
                     service_id: service.to_string(),
                     version: version.index,
                     rollout: Some(rollout.into()),
                 }),
-                ..action_to_wire(&ignored)
+                ..action_to_wire(&no_op)
             };
         }
         Action::NodeStatus { node, status, description } => {
@@ -121,8 +122,8 @@ pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeEr
         },
         Wire::TaskAllocate(allocation) => Action::TaskAllocate {
             task: parse_id("task_id", &allocation.task_id)?,
-            attachments: all(allocation.attachments)?,
-            host_ports: all(allocation.host_ports)?,
+            attachments: convert_all(allocation.attachments)?,
+            host_ports: convert_all(allocation.host_ports)?,
             status: required("status", allocation.status)?,
         },
         Wire::TaskConnect(connection) => Action::TaskConnect {

@@ -12,12 +12,12 @@ pub(super) fn encode_histories(state: &State) -> Vec<wire::History> {
     let histories = state.histories.iter().map(|(id, history)| wire::History {
         id: id.text().to_owned(),
         is_stack: matches!(id, ObjectId::Stack(_)),
-        deployments: history.iter().map(encode).collect(),
+        deployments: history.iter().map(encode_deployment).collect(),
     });
     histories.collect()
 }
 
-fn encode(earlier: &Earlier) -> wire::EarlierDeployment {
+fn encode_deployment(earlier: &Earlier) -> wire::EarlierDeployment {
     wire::EarlierDeployment {
         deployment: Some((&earlier.deployment).into()),
         outcome: DeploymentOutcome::from(earlier.outcome).into(),
@@ -34,12 +34,13 @@ pub(super) fn decode_history(state: &mut State, message: wire::History) -> Optio
         ObjectId::Service(message.id.parse::<ServiceId>().ok()?)
     };
     let entries = message.deployments.into_iter();
-    let history: Option<Vec<Earlier>> = entries.map(|entry| decode(entry, is_stack)).collect();
+    let history: Option<Vec<Earlier>> =
+        entries.map(|entry| decode_deployment(entry, is_stack)).collect();
     state.histories.insert(id, history?.into());
     Some(())
 }
 
-fn decode(message: wire::EarlierDeployment, is_stack: bool) -> Option<Earlier> {
+fn decode_deployment(message: wire::EarlierDeployment, is_stack: bool) -> Option<Earlier> {
     let outcome = message.outcome().into();
     let deployment = Deployment::try_from(message.deployment?).ok()?;
     let earlier = Earlier::new(deployment, outcome).with_settings(message.settings);
@@ -48,5 +49,5 @@ fn decode(message: wire::EarlierDeployment, is_stack: bool) -> Option<Earlier> {
     } else {
         Vec::from_iter(earlier.spec())
     };
-    Some(earlier.used_by(&specs))
+    Some(earlier.with_references_of(&specs))
 }

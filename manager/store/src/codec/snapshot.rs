@@ -17,11 +17,11 @@ use super::{DecodeError, object_from_wire, object_to_wire, parse, parse_id};
 use crate::cores::in_parts;
 use crate::{RestoreError, State};
 
-/// Number of tasks whose bytes or specs exist twice during the encoding or decoding.
+/// Number of tasks per batch. It limits the memory for temporary copies of their bytes and specs.
 const TASKS_AT_ONCE: usize = 1 << 15;
 
 /// Number of the field `objects` in [`wire::Snapshot`]. Its values are written and read one by one.
-const OBJECTS: u32 = 2;
+const OBJECTS_FIELD: u32 = 2;
 
 /// Encodes the complete state as a snapshot.
 #[must_use]
@@ -35,10 +35,10 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
             }
         });
     let feature_level = state.cluster().map_or(0, |cluster| cluster.feature_level);
-    let others = state.objects().take_while(|object| object.as_task().is_none());
+    let non_tasks = state.objects().take_while(|object| object.as_task().is_none());
     let mut bytes = wire::Snapshot {
         index: state.version().index,
-        objects: others.map(|object| object_to_wire(&object).encode_to_vec()).collect(),
+        objects: non_tasks.map(|object| object_to_wire(&object).encode_to_vec()).collect(),
         last_allocated: last_allocated.collect(),
         feature_level,
         histories: encode_histories(state),
@@ -55,7 +55,8 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
     bytes
 }
 
-/// Returns a snapshot with only these tasks. Concatenated messages are one message.
+/// Encodes a snapshot with only these tasks. It can be appended to another encoded snapshot,
+/// because protobuf merges concatenated messages.
 fn encode_tasks(state: &State, tasks: &[&Arc<Task>], shares_specs: bool) -> Vec<u8> {
     let mut bytes = Vec::new();
     for task in tasks {
@@ -66,7 +67,7 @@ fn encode_tasks(state: &State, tasks: &[&Arc<Task>], shares_specs: bool) -> Vec<
             (&***task).into()
         };
         let object = Some(wire::object::Object::Task(task));
-        encoding::message::encode(OBJECTS, &wire::Object { object }, &mut bytes);
+        encoding::message::encode(OBJECTS_FIELD, &wire::Object { object }, &mut bytes);
     }
     bytes
 }
@@ -77,19 +78,19 @@ fn encode_tasks(state: &State, tasks: &[&Arc<Task>], shares_specs: bool) -> Vec<
 /// The bytes are not a valid snapshot, an object is invalid, or the cluster uses features of a
 /// newer version.
 pub fn decode_snapshot(bytes: &[u8]) -> Result<State, RestoreError> {
-    let wrong = |error: DecodeError| RestoreError::Invalid(error.to_string());
-    let (message, objects) = split(bytes).map_err(wrong)?;
+    let invalid = |error: DecodeError| RestoreError::Invalid(error.to_string());
+    let (message, objects) = split_off_objects(bytes).map_err(invalid)?;
     check_support(message.feature_level).map_err(RestoreError::Newer)?;
-    decode_state(message, &objects).map_err(wrong)
+    decode_state(message, &objects).map_err(invalid)
 }
 
-/// Decodes all fields except the objects, which are not copied.
-fn split(mut bytes: &[u8]) -> Result<(wire::Snapshot, Vec<&[u8]>), DecodeError> {
+/// Decodes all fields except the objects, and returns those as slices of the input.
+fn split_off_objects(mut bytes: &[u8]) -> Result<(wire::Snapshot, Vec<&[u8]>), DecodeError> {
     let mut message = wire::Snapshot::default();
     let mut objects = Vec::new();
     while !bytes.is_empty() {
         match encoding::decode_key(&mut bytes)? {
-            (OBJECTS, WireType::LengthDelimited) => {
+            (OBJECTS_FIELD, WireType::LengthDelimited) => {
                 let length = prost::decode_length_delimiter(&mut bytes)?;
                 let object = bytes.split_off(..length);
                 objects.push(object.ok_or(DecodeError::Missing("the end of an object"))?);
@@ -158,7 +159,8 @@ fn decode_tasks(state: &State, objects: &[&[u8]]) -> Result<Vec<Arc<Task>>, Deco
 
 type Specs = HashMap<(ServiceId, Version), Arc<TaskSpec>>;
 
-/// Tasks of an earlier version of their service share its spec as well.
+/// Makes tasks of an earlier version of their service share one spec. A spec with a single
+/// reference is not shared with the service.
 fn with_shared_spec(mut task: Arc<Task>, specs: &mut Specs) -> Arc<Task> {
     if Arc::strong_count(&task.spec) == 1 {
         let shared =

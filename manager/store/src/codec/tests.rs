@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use types::feature_level::SHARED_SPEC_LEVEL;
 use types::id::OsRandom;
 use types::node::{Availability, NodeState, NodeStatus};
 use types::{
@@ -173,6 +174,7 @@ proptest! {
     }
 }
 
+/// Decoding and encoding the backups that earlier releases wrote must not lose a field.
 #[test]
 fn objects_of_earlier_versions_are_complete() {
     for (version, dir) in stored::copies(&["swarm.backup"]) {
@@ -193,11 +195,12 @@ fn objects_of_earlier_versions_are_complete() {
 #[test]
 fn large_snapshots_roundtrip_with_and_without_shared_specs() {
     let mut sizes = vec![];
-    for feature_level in [3, 4] {
+    for feature_level in [SHARED_SPEC_LEVEL - 1, SHARED_SPEC_LEVEL] {
         let cluster = types::Cluster { feature_level, ..types::testing::cluster() };
         let mut earlier = types::TaskSpec::default();
         earlier.container.image = "web:0".into();
         let earlier = Arc::new(earlier);
+        // Enough tasks to use several threads. Every third has the earlier spec.
         let tasks = (1..=6_000_u16).map(|number| {
             let task = types::testing::task(number.into());
             Object::from(Task {

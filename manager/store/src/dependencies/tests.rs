@@ -34,7 +34,8 @@ enum OnUpdate {
     Restart,
 }
 
-/// The reason why tasks of `web` wait for `db`.
+/// The reason why tasks of `web` wait for `db`, or an empty text if they do not wait. `edit`
+/// changes the service `db`, and `tasks` are its tasks.
 fn reason(
     condition: DependencyCondition,
     on_update: OnUpdate,
@@ -70,6 +71,7 @@ fn reason(
 
 #[test]
 fn tasks_wait_for_the_condition() {
+    // A task with PID 0 has no running process yet.
     let starting = |pid| {
         let mut task = task(1, Starting);
         task.status.container_status = Some(ContainerStatus { pid, ..ContainerStatus::default() });
@@ -88,12 +90,13 @@ fn tasks_wait_for_the_condition() {
         (Completed, vec![task(1, Complete), task(2, Failed)], "waiting for db to complete"),
         (Completed, vec![task(1, Complete), task(2, Failed), task(2, Complete)], ""),
     ] {
-        let shown = format!("{condition:?} {tasks:?}");
-        let two = |db: &mut Service| db.spec.mode = ServiceMode::Replicated { replicas: 2 };
-        assert_eq!(reason(condition, OnUpdate::Keep, two, tasks), expected, "{shown}");
+        let case = format!("{condition:?} {tasks:?}");
+        let two_replicas =
+            |db: &mut Service| db.spec.mode = ServiceMode::Replicated { replicas: 2 };
+        assert_eq!(reason(condition, OnUpdate::Keep, two_replicas, tasks), expected, "{case}");
     }
-    let none = |db: &mut Service| db.spec.mode = ServiceMode::Replicated { replicas: 0 };
-    assert_eq!(reason(Healthy, OnUpdate::Keep, none, vec![]), "");
+    let no_replicas = |db: &mut Service| db.spec.mode = ServiceMode::Replicated { replicas: 0 };
+    assert_eq!(reason(Healthy, OnUpdate::Keep, no_replicas, vec![]), "");
 }
 
 #[test]
@@ -113,7 +116,7 @@ fn only_the_current_run_of_a_job_counts() {
 
 #[test]
 fn restarts_wait_for_the_end_of_an_update() {
-    let old = || {
+    let outdated_task = || {
         let mut spec = TaskSpec::default();
         spec.container.image = "old".into();
         Task { spec: Arc::new(spec), spec_version: Version::default(), ..task(1, Running) }
@@ -127,8 +130,8 @@ fn restarts_wait_for_the_end_of_an_update() {
         });
     };
     let update = "waiting for the update of db";
-    assert_eq!(reason(Started, OnUpdate::Restart, |_| {}, vec![old()]), update);
-    assert_eq!(reason(Started, OnUpdate::Keep, |_| {}, vec![old()]), "");
+    assert_eq!(reason(Started, OnUpdate::Restart, |_| {}, vec![outdated_task()]), update);
+    assert_eq!(reason(Started, OnUpdate::Keep, |_| {}, vec![outdated_task()]), "");
     assert_eq!(reason(Started, OnUpdate::Restart, |_| {}, vec![task(1, Running)]), "");
-    assert_eq!(reason(Started, OnUpdate::Restart, paused, vec![old()]), "");
+    assert_eq!(reason(Started, OnUpdate::Restart, paused, vec![outdated_task()]), "");
 }

@@ -5,11 +5,8 @@ use types::{Cluster, ClusterSpec, Meta, NetworkSpec, Timestamp, Version};
 use super::*;
 use crate::{Action, Object, Transaction};
 
-fn network(id: u128, name: &str, vnis: &str) -> Network {
-    let mut spec = NetworkSpec { name: name.into(), ..NetworkSpec::default() };
-    if !vnis.is_empty() {
-        spec.options.insert(VXLAN_IDS_OPTION.into(), vnis.into());
-    }
+fn network(id: u128, name: &str) -> Network {
+    let spec = NetworkSpec { name: name.into(), ..NetworkSpec::default() };
     Network { id: NetworkId::from_number(id), meta: Meta::default(), spec, subnets: vec![] }
 }
 
@@ -30,15 +27,15 @@ fn state(pools: &[(&str, u8)], networks: Vec<Network>) -> State {
     state
 }
 
-fn chosen(state: &State, network: &Network) -> Vec<(String, u32)> {
+fn subnets_and_vnis(state: &State, network: &Network) -> Vec<(String, u32)> {
     let subnets = choose(state, network).unwrap().into_iter();
     subnets.map(|s| (s.subnet.to_string(), s.vni)).collect()
 }
 
 #[test]
 fn vnis_continue_after_highest_and_wrap() {
-    let with = |vni| {
-        let mut network = network(1, "a", "");
+    let with_vni = |vni| {
+        let mut network = network(1, "a");
         network.subnets = vec![Subnet {
             subnet: "10.9.0.0/24".parse().unwrap(),
             gateway: "10.9.0.1".parse().unwrap(),
@@ -46,14 +43,19 @@ fn vnis_continue_after_highest_and_wrap() {
         }];
         network
     };
-    let new = network(2, "b", "");
+    let new = network(2, "b");
     for (used, expected) in [(5000, 5001), (VNI_MAX, VNI_MIN), (7, VNI_MIN)] {
-        let state = state(&[], vec![with(used)]);
-        assert_eq!(chosen(&state, &new), [("10.0.0.0/24".into(), expected)]);
+        let state = state(&[], vec![with_vni(used)]);
+        assert_eq!(subnets_and_vnis(&state, &new), [("10.0.0.0/24".into(), expected)]);
     }
-    let state = state(&[], vec![with(5000)]);
-    assert_eq!(chosen(&state, &network(2, "b", "77"))[0].1, 77);
-    let error = choose(&state, &network(2, "b", "5000")).unwrap_err();
+    let state = state(&[], vec![with_vni(5000)]);
+    let requesting = |vni: &str| {
+        let mut network = new.clone();
+        network.spec.options.insert(VXLAN_IDS_OPTION.into(), vni.into());
+        network
+    };
+    assert_eq!(choose(&state, &requesting("77")).unwrap()[0].vni, 77);
+    let error = choose(&state, &requesting("5000")).unwrap_err();
     assert_eq!(
         error.to_string(),
         "VXLAN network identifier 5000 is already in use by network a: choose another"
@@ -65,11 +67,11 @@ fn exhausted_pools_are_reported() {
     let state = state(&[("10.0.0.0/30", 30), ("10.1.0.0/30", 30)], vec![]);
     let mut chooser = SubnetAllocator::of(&state);
     let subnets: Vec<_> = (1..=2)
-        .map(|id| chooser.choose(&network(id, "n", "")).unwrap()[0])
+        .map(|id| chooser.choose(&network(id, "n")).unwrap()[0])
         .map(|s| (s.subnet.to_string(), s.vni))
         .collect();
     assert_eq!(subnets, [("10.0.0.0/30".into(), 4096), ("10.1.0.0/30".into(), 4097)]);
-    let error = chooser.choose(&network(3, "n", "")).unwrap_err();
+    let error = chooser.choose(&network(3, "n")).unwrap_err();
     assert_eq!(
         error.to_string(),
         "every IPv4 subnet of the address pools (10.0.0.0/30 in /30, 10.1.0.0/30 in /30) is in \
@@ -86,7 +88,7 @@ fn ipv6_prefix_is_unique_local() {
 
 #[test]
 fn subnets_of_machines_are_avoided() {
-    let with = |pools: &[(&str, u8)], used: &[&str]| {
+    let with_machine = |pools: &[(&str, u8)], used: &[&str]| {
         let mut state = state(pools, vec![]);
         let mut node = types::testing::node(1);
         let description = node.description.as_mut().unwrap();
@@ -100,26 +102,27 @@ fn subnets_of_machines_are_avoided() {
         state.apply(Version { index: 2 }, &transaction).unwrap();
         state
     };
-    let mut ingress = network(2, "ingress", "");
+    let mut ingress = network(2, "ingress");
     ingress.spec.ingress = true;
+    // The configured pools, the subnets of the machine, and the subnet that a network gets.
     for (pools, used, expected) in [
         (&[][..], &["10.0.0.0/24"][..], "10.1.0.0/24"),
-        // The neighborhood of a DNS server, and a remote network.
+        // The whole /16 around a single address, such as a DNS server, is avoided too.
         (&[], &["10.0.0.2/32", "10.1.0.0/16"], "10.2.0.0/24"),
         (&[], &["10.0.0.0/8"], "172.16.0.0/24"),
         (&[("10.0.0.0/16", 24)], &["10.0.0.0/24"], "10.0.1.0/24"),
     ] {
-        let state = with(pools, used);
-        assert_eq!(chosen(&state, &network(1, "a", ""))[0].0, expected);
+        let state = with_machine(pools, used);
+        assert_eq!(choose(&state, &network(1, "a")).unwrap()[0].subnet.to_string(), expected);
         let expected = match pools {
             [] => "241.0.0.0/16",
             _ => expected,
         };
-        assert_eq!(chosen(&state, &ingress)[0].0, expected);
+        assert_eq!(choose(&state, &ingress).unwrap()[0].subnet.to_string(), expected);
     }
     // Class E addresses are avoided only as long as there are others.
     for (used, expected) in [("241.0.5.5/32", "241.1.0.0/16"), ("240.0.0.0/4", "241.0.0.0/16")] {
-        let state = with(&[], &[used]);
-        assert_eq!(chosen(&state, &ingress)[0].0, expected);
+        let state = with_machine(&[], &[used]);
+        assert_eq!(choose(&state, &ingress).unwrap()[0].subnet.to_string(), expected);
     }
 }

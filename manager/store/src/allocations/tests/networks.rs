@@ -1,4 +1,5 @@
-//! Conflicts between networks, and indexes of nodes.
+//! Conflicts between networks, and the `network_index` of nodes. `service` takes its number, the
+//! numbers of its networks and its ports; `allocate` takes the numbers of a task and a network.
 
 use super::*;
 
@@ -16,17 +17,17 @@ fn overlapping_networks_are_rejected() {
         network.subnets.clear();
         network
     };
-    world.make(vec![network(1, "web", "10.0.0.0/24").into()]);
+    world.create(vec![network(1, "web", "10.0.0.0/24").into()]);
     for subnet in ["10.0.0.0/24", "10.0.0.128/25", "10.0.0.0/16"] {
         let error = world.refusal(Action::Create(with_pool(2, "db", subnet).into()));
         assert!(error.contains("of network web"), "{error}");
     }
     let mut macvlan = with_pool(3, "lan", "10.0.0.0/24");
     macvlan.spec.driver = NetworkDriver::Macvlan;
-    world.make(vec![macvlan.into(), with_pool(4, "db", "10.0.1.0/24").into()]);
+    world.create(vec![macvlan.into(), with_pool(4, "db", "10.0.1.0/24").into()]);
     let mut ingress = network(5, "ingress", "10.0.2.0/24");
     ingress.spec.ingress = true;
-    world.make(vec![ingress.clone().into()]);
+    world.create(vec![ingress.clone().into()]);
     ingress.id = NetworkId::from_number(6);
     ingress.spec.name = "other".into();
     ingress.subnets.clear();
@@ -39,7 +40,7 @@ fn network_in_use_cannot_be_removed() {
     let mut world = World::new();
     let mut ingress = network(9, "ingress", "10.0.9.0/24");
     ingress.spec.ingress = true;
-    world.make(vec![
+    world.create(vec![
         network(1, "web", "10.0.0.0/24").into(),
         network(2, "db", "10.0.1.0/24").into(),
         ingress.into(),
@@ -58,31 +59,31 @@ fn network_in_use_cannot_be_removed() {
     }
     let unknown = world.refusal(Action::Create(service(3, &[7], vec![]).into()));
     assert!(unknown.starts_with("network "), "{unknown}");
-    let gone = [ServiceId::from_number(1), ServiceId::from_number(2)]
+    let service_removals = [ServiceId::from_number(1), ServiceId::from_number(2)]
         .map(|id| Action::Remove { id: ObjectId::Service(id), version: None });
-    world.apply(gone.to_vec()).unwrap();
+    world.apply(service_removals.to_vec()).unwrap();
     world.apply(vec![remove(1), remove(9)]).unwrap();
-    let late = service(4, &[], vec![published(81, 80, PublishMode::Ingress)]);
-    let error = world.refusal(Action::Create(late.into()));
+    let publishing = service(4, &[], vec![published(81, 80, PublishMode::Ingress)]);
+    let error = world.refusal(Action::Create(publishing.into()));
     assert!(error.contains("no ingress network"), "{error}");
 }
 
 #[test]
 fn node_indexes_are_unique_and_permanent() {
     let mut world = World::new();
-    world.make(vec![node(5).into(), node(3).into(), node(7).into()]);
+    world.create(vec![node(5).into(), node(3).into(), node(7).into()]);
     let index = |world: &World, id| {
-        let node = world.0.node(NodeId::from_number(id));
+        let node = world.state.node(NodeId::from_number(id));
         node.map(|node| node.network_index)
     };
     let indexes = [5, 3, 7].map(|id| index(&world, id).unwrap());
     assert_eq!(indexes, [1, 2, 3]);
-    let mut changed = Node::clone(world.0.node(NodeId::from_number(3)).unwrap());
+    let mut changed = Node::clone(world.state.node(NodeId::from_number(3)).unwrap());
     changed.network_index = 1;
     world.apply(vec![Action::Update(changed.into())]).unwrap();
     assert_eq!(index(&world, 3), Some(2), "the index never changes");
     let remove = Action::Remove { id: ObjectId::Node(NodeId::from_number(5)), version: None };
     world.apply(vec![remove]).unwrap();
-    world.make(vec![node(9).into()]);
+    world.create(vec![node(9).into()]);
     assert_eq!(index(&world, 9), Some(1));
 }

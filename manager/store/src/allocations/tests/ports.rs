@@ -1,4 +1,5 @@
-//! Published ports.
+//! Published ports. `published` takes the published port, or 0 to have one allocated, and the
+//! target port. `service` takes its number, the numbers of its networks and its ports.
 
 use super::*;
 
@@ -10,7 +11,7 @@ fn reserved_ports_cannot_be_published() {
     let mut manager = node(1);
     manager.manager_status =
         Some(types::node::ManagerStatus { raft_id: 1, addr: "192.0.2.1:2377".to_owned() });
-    world.make(vec![ingress.into(), manager.into()]);
+    world.create(vec![ingress.into(), manager.into()]);
     for (number, protocol, purpose) in [
         (2377, Protocol::Tcp, Some("managers")),
         (2377, Protocol::Udp, None),
@@ -20,11 +21,8 @@ fn reserved_ports_cannot_be_published() {
     ] {
         let mut port = published(number, 80, PublishMode::Ingress);
         port.protocol = protocol;
-        let requested = service(
-            u128::from(number) * 2 + u128::from(protocol == Protocol::Udp),
-            &[],
-            vec![port],
-        );
+        let unique_id = u128::from(number) * 2 + u128::from(protocol == Protocol::Udp);
+        let requested = service(unique_id, &[], vec![port]);
         let created = world.apply(vec![Action::Create(requested.into())]);
         let refusal = purpose.map(|purpose| {
             format!(
@@ -49,7 +47,7 @@ fn port_is_published_by_one_service() {
     ];
     for (first, second, clashes) in cases {
         let mut world = World::new();
-        world.make(vec![
+        world.create(vec![
             ingress.clone().into(),
             service(1, &[], vec![published(80, 8080, first)]).into(),
         ]);
@@ -62,9 +60,10 @@ fn port_is_published_by_one_service() {
                 "{refusal}"
             );
         }
+        // The same port number with another protocol never conflicts.
         let mut udp = published(80, 8081, second);
         udp.protocol = Protocol::Udp;
-        world.make(vec![service(3, &[], vec![udp]).into()]);
+        world.create(vec![service(3, &[], vec![udp]).into()]);
     }
 }
 
@@ -75,27 +74,27 @@ fn port_is_released_when_spec_changes() {
     ingress.spec.ingress = true;
     let requested = published(0, 8080, PublishMode::Ingress);
     let first = service(1, &[], vec![requested.clone()]);
-    world.make(vec![ingress.into(), first.clone().into()]);
+    world.create(vec![ingress.into(), first.clone().into()]);
     let endpoint = Endpoint {
         spec: first.spec.endpoint.clone(),
         ports: vec![published(30_000, 8080, PublishMode::Ingress)],
         virtual_ips: vec![],
     };
-    let give = |id: u128, endpoint: &Endpoint| Action::ServiceEndpoint {
+    let allocate_endpoint = |id: u128, endpoint: &Endpoint| Action::ServiceEndpoint {
         service: ServiceId::from_number(id),
         endpoint: endpoint.clone(),
     };
-    let before = world.0.service(first.id).unwrap().meta.version;
-    world.apply(vec![give(1, &endpoint)]).unwrap();
-    let stored = world.0.service(first.id).unwrap().clone();
+    let before = world.state.service(first.id).unwrap().meta.version;
+    world.apply(vec![allocate_endpoint(1, &endpoint)]).unwrap();
+    let stored = world.state.service(first.id).unwrap().clone();
     assert_eq!(stored.endpoint, endpoint);
     assert_eq!(stored.meta.version, before, "updates by users remain possible");
     assert_eq!(allocated_port(&stored, &requested), Some(30_000));
 
     // A second service that was planned with the same port does not get it.
-    world.make(vec![service(2, &[], vec![requested]).into()]);
-    world.apply(vec![give(2, &endpoint)]).unwrap();
-    let second = world.0.service(ServiceId::from_number(2)).unwrap();
+    world.create(vec![service(2, &[], vec![requested]).into()]);
+    world.apply(vec![allocate_endpoint(2, &endpoint)]).unwrap();
+    let second = world.state.service(ServiceId::from_number(2)).unwrap();
     assert_eq!(second.endpoint, Endpoint::default());
 
     // The port is free as soon as the first service no longer requests it, even before the
@@ -104,13 +103,13 @@ fn port_is_released_when_spec_changes() {
     changed.spec.endpoint.ports.clear();
     changed.endpoint = Endpoint::default();
     world.apply(vec![Action::Update(changed.into())]).unwrap();
-    let kept = &world.0.service(first.id).unwrap().endpoint;
+    let kept = &world.state.service(first.id).unwrap().endpoint;
     assert_eq!(kept, &endpoint, "only the allocator changes the endpoint");
-    let holders = world.0.allocations().port_holders(Protocol::Tcp, 30_000);
+    let holders = world.state.allocations().port_holders(Protocol::Tcp, 30_000);
     assert_eq!(holders.count(), 0);
-    world.apply(vec![give(1, &endpoint)]).unwrap();
+    world.apply(vec![allocate_endpoint(1, &endpoint)]).unwrap();
     assert_eq!(
-        world.0.allocations().port_holders(Protocol::Tcp, 30_000).count(),
+        world.state.allocations().port_holders(Protocol::Tcp, 30_000).count(),
         0,
         "planned for an outdated spec"
     );

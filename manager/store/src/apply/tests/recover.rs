@@ -6,6 +6,8 @@ use types::testing::cluster;
 
 use super::*;
 
+const NEW_RAFT_ID: u64 = 9;
+
 fn manager(number: u128) -> Node {
     let mut node = Node::new(NodeId::from_number(number));
     node.spec.role = NodeRole::Manager;
@@ -21,19 +23,21 @@ fn member(raft_id: u64) -> ManagerStatus {
 #[test]
 fn recovery_leaves_a_single_manager() {
     let mut f = Fixture::new();
-    let recover =
-        |node: u128| Action::Recover { node: NodeId::from_number(node), member: member(9) };
-    assert_eq!(f.reason(vec![recover(1)]), RefusalReason::NotFound);
+    let recover = |node: u128| Action::Recover {
+        node: NodeId::from_number(node),
+        member: member(NEW_RAFT_ID),
+    };
+    assert_eq!(f.refusal(vec![recover(1)]), RefusalReason::NotFound);
     let worker = Node::new(NodeId::from_number(4));
     let mut objects: Vec<Object> = [1, 2, 3].map(|number| manager(number).into()).into();
     objects.extend([cluster().into(), worker.into()]);
     f.apply(objects.into_iter().map(Action::Create).collect()).unwrap();
-    assert_eq!(f.reason(vec![recover(5)]), RefusalReason::NotFound);
+    assert_eq!(f.refusal(vec![recover(5)]), RefusalReason::NotFound);
 
     for round in 1..=2 {
         f.apply(vec![recover(2)]).unwrap();
         let access = &f.state.cluster().unwrap().access;
-        // The clock has not advanced.
+        // The clock stands still, so the second recovery is dated one tick after the first.
         let expected = NOW.0 + round - 1;
         assert_eq!(access.recovered_at, Timestamp(expected));
         assert_eq!(access.demoted.len(), 2);
@@ -41,7 +45,7 @@ fn recovery_leaves_a_single_manager() {
             let is_manager = node.id == NodeId::from_number(2);
             let role = if is_manager { NodeRole::Manager } else { NodeRole::Worker };
             assert_eq!((node.spec.role, node.role), (role, role));
-            assert_eq!(node.manager_status, is_manager.then(|| member(9)));
+            assert_eq!(node.manager_status, is_manager.then(|| member(NEW_RAFT_ID)));
             assert_eq!(access.demoted.contains_key(&node.id), node.certificate.renew_now);
         }
     }

@@ -9,19 +9,19 @@ use rustix::io::Errno;
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::RuntimeSpec;
 
-/// Name of the profile.
+/// The profile of containers whose spec names no other.
 const PROFILE: &str = "swarmd-container";
 
-/// Exists on kernels with AppArmor, also if it is disabled.
+/// Selects the profile for the next `execve`. Exists also on kernels where AppArmor is disabled.
 const ON_EXEC: &str = "/proc/self/attr/apparmor/exec";
 
 /// Confines the program that this process or its child executes next. Must be called before this
 /// process enters the container, whose `/proc` can be manipulated (CVE-2019-16884).
 pub(crate) fn confine_next_program(spec: &RuntimeSpec) -> Result<()> {
-    let own = &spec.apparmor_profile;
-    if !own.is_empty() {
-        let subject = format!("with AppArmor profile {own}");
-        let reason = match change_on_exec(own) {
+    let custom_profile = &spec.apparmor_profile;
+    if !custom_profile.is_empty() {
+        let subject = format!("with AppArmor profile {custom_profile}");
+        let reason = match change_on_exec(custom_profile) {
             Err(Errno::NOENT | Errno::INVAL) if !is_enabled() => "this node has no AppArmor",
             Err(Errno::NOENT) => "it is not loaded on this node: run `apparmor_parser -r FILE`",
             changed => return changed.during(Step::Privileges, subject),
@@ -32,8 +32,8 @@ pub(crate) fn confine_next_program(spec: &RuntimeSpec) -> Result<()> {
         return Ok(());
     }
     match change_on_exec(PROFILE) {
-        // AppArmor is missing or disabled, the profile is not loaded, or the daemon itself is
-        // confined, and its containers with it.
+        // The default profile is optional: AppArmor is missing or disabled, the profile is not
+        // loaded, or the daemon itself is confined, and its containers inherit its profile.
         Err(Errno::NOENT | Errno::INVAL | Errno::ACCESS | Errno::PERM) => Ok(()),
         result => result.during(Step::Privileges, format!("AppArmor profile {PROFILE}")),
     }

@@ -60,8 +60,8 @@ impl CapabilitySet {
     /// dropped ones, `drop ALL` means only the added ones; otherwise drops are applied before
     /// additions.
     pub(crate) fn with_changes(changes: &CapabilityChanges) -> Result<Self> {
-        let (adds_all, add) = parse_all(&changes.add)?;
-        let (drops_all, drop) = parse_all(&changes.drop)?;
+        let (adds_all, add) = parse_names(&changes.add)?;
+        let (drops_all, drop) = parse_names(&changes.drop)?;
         Ok(match (adds_all, drops_all) {
             (true, _) => Self::ALL.without(drop),
             (false, true) => add,
@@ -69,25 +69,25 @@ impl CapabilitySet {
         })
     }
 
-    /// Capabilities that the running kernel has. Unknown ones of newer kernels are in no set and
-    /// therefore always dropped.
+    /// The capabilities of a kernel whose highest one has the number `last_of_kernel`. Capabilities
+    /// that are newer than this program are in no set, and therefore always dropped.
     pub(crate) fn known_to(last_of_kernel: u32) -> Self {
         Self(Self::ALL.0 & (u64::MAX >> 63u32.saturating_sub(last_of_kernel)))
     }
 }
 
 /// Returns whether the names include `ALL`, and the set of the other ones.
-fn parse_all(names: &[String]) -> Result<(bool, CapabilitySet)> {
+fn parse_names(names: &[String]) -> Result<(bool, CapabilitySet)> {
     let mut set = CapabilitySet::EMPTY;
-    let mut all = false;
+    let mut includes_all = false;
     for name in names {
         let invalid = |error| RuntimeError::refuse(Step::ReadSpec, name, error);
         match name.parse::<Capability>().map_err(invalid)? {
-            Capability::All => all = true,
+            Capability::All => includes_all = true,
             Capability::Number(number) => set = set.union(CapabilitySet(1 << number)),
         }
     }
-    Ok((all, set))
+    Ok((includes_all, set))
 }
 
 /// Whether a set contains the capability with this name.
@@ -99,7 +99,7 @@ pub(crate) fn holds(set: CapabilitySet, name: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn changed(add: &[&str], drop: &[&str]) -> Option<u64> {
+    fn bits_after_changes(add: &[&str], drop: &[&str]) -> Option<u64> {
         let owned = |names: &[&str]| names.iter().map(|name| String::from(*name)).collect();
         let changes = CapabilityChanges { add: owned(add), drop: owned(drop) };
         CapabilitySet::with_changes(&changes).ok().map(CapabilitySet::bits)
@@ -107,6 +107,7 @@ mod tests {
 
     #[test]
     fn changes_apply_as_docker_does() {
+        // Bit 0 is CHOWN, bit 12 NET_ADMIN and bit 21 SYS_ADMIN. `None` means an error.
         let default = CapabilitySet::DEFAULT.bits();
         let all = CapabilitySet::ALL.bits();
         for (add, drop, expected) in [
@@ -123,7 +124,7 @@ mod tests {
             (&["FLY"], &[], None),
             (&[""], &[], None),
         ] {
-            assert_eq!(changed(add, drop), expected, "+{add:?} -{drop:?}");
+            assert_eq!(bits_after_changes(add, drop), expected, "+{add:?} -{drop:?}");
         }
     }
 

@@ -30,14 +30,15 @@ pub use change::Unsupported;
 pub(crate) use hierarchy::{Hierarchies, View, unescape};
 pub use usage::{Limits, Usage};
 
-/// Time limit for the processes of a killed cgroup to exit.
-const KILL_MAX: Duration = Duration::from_secs(5);
-const KILL_POLL: Duration = Duration::from_millis(2);
+/// Time limit for the processes of a cgroup to exit, freeze or thaw, and the interval of the check.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+const WAIT_POLL: Duration = Duration::from_millis(2);
 
 /// Cgroups of a container: one per hierarchy with version 1, a single one with version 2.
 #[derive(Debug)]
 pub(crate) struct Cgroup {
     version: Version,
+    /// The container's directories, which this module calls members. Never empty once created.
     members: Vec<CgroupDir>,
 }
 
@@ -60,7 +61,7 @@ impl Cgroup {
     ) -> Result<Self> {
         check_limits(resources)?;
         let mut cgroup = Self { version: hierarchies.version, members: Vec::new() };
-        match cgroup.fill(hierarchies, parent, id, resources) {
+        match cgroup.create_members(hierarchies, parent, id, resources) {
             Ok(()) => Ok(cgroup),
             Err(fault) => {
                 // An error of the cleanup would hide the cause.
@@ -70,7 +71,7 @@ impl Cgroup {
         }
     }
 
-    fn fill(
+    fn create_members(
         &mut self,
         hierarchies: &Hierarchies,
         parent: &str,
@@ -97,8 +98,8 @@ impl Cgroup {
         // As in Docker, limits that the kernel does not have are left out.
         self.set_limits(resources)?;
         if this_process::is_in_user_namespace() {
-            // Only the host may restrict devices. Containers cannot create any, and have only bound
-            // ones.
+            // The kernel lets only the host restrict devices. In a user namespace, containers
+            // cannot create device nodes anyway, and have only those that are bind-mounted.
             return Ok(());
         }
         match self.version {
@@ -159,17 +160,17 @@ impl Cgroup {
         }
     }
 
-    /// Adds the calling process, which has one thread, unless it was created in the cgroup. Since
-    /// Linux 6.0, this avoids the waiting of [`Self::admit`].
+    /// Adds the calling process, which must have one thread, with version 1; with version 2 it was
+    /// created in the cgroup. Since Linux 6.0, this avoids the delay of [`Self::admit`].
     pub(crate) fn enter(&self) -> Result<()> {
         let mut members = self.members.iter().filter(|_| matches!(self.version, Version::V1));
+        // The ID 0 means the thread that writes.
         members.try_for_each(|member| member.write("tasks", 0, Step::EnterCgroup))
     }
 
-    /// Adds a process, unless it was created in the cgroup.
+    /// Adds another process with version 1; with version 2 it was created in the cgroup.
     ///
-    /// With version 1 this can take the kernel some milliseconds of waiting, in which the process
-    /// can do other work.
+    /// The kernel can block this call for some milliseconds, while the added process continues.
     pub(crate) fn admit(&self, pid: i32) -> Result<()> {
         match self.version {
             Version::V1 => {
@@ -195,7 +196,8 @@ impl Cgroup {
             .unwrap_or(0)
     }
 
-    /// A descriptor that wakes its readers when the cgroup runs out of memory, and at other times.
+    /// A descriptor that wakes its readers when the cgroup runs out of memory. Other memory events
+    /// wake them too, so they must check [`Self::oom_kills`].
     pub(crate) fn oom_notifier(&self) -> Option<OwnedFd> {
         let member = self.member("memory")?;
         let flags = OFlags::RDONLY | OFlags::CLOEXEC;
@@ -224,12 +226,12 @@ impl Cgroup {
             if pids.is_empty() {
                 return Ok(());
             }
-            if waited >= KILL_MAX {
-                let left = format!("{} processes did not exit", pids.len());
-                return Err(RuntimeError::refuse(Step::Cgroup, &self.members[0].name, left));
+            if waited >= WAIT_MAX {
+                let reason = format!("{} processes did not exit", pids.len());
+                return Err(RuntimeError::refuse(Step::Cgroup, &self.members[0].name, reason));
             }
-            std::thread::sleep(KILL_POLL);
-            waited += KILL_POLL;
+            std::thread::sleep(WAIT_POLL);
+            waited += WAIT_POLL;
         }
     }
 
@@ -241,7 +243,7 @@ impl Cgroup {
                 result => return result,
             }
         }
-        // Frozen processes cannot fork while they are searched.
+        // Frozen processes cannot fork, so no new process escapes the list.
         self.set_frozen(true);
         for pid in self.pids()? {
             if let Some(pid) = Pid::from_raw(pid) {
@@ -252,7 +254,7 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Stops or continues all processes, and waits until they have.
+    /// Freezes or thaws all processes, and waits until the kernel has finished.
     pub(crate) fn set_paused(&self, is_paused: bool) -> Result<()> {
         for member in &self.members {
             let Some((file, value)) = self.version.freezer(&member.controllers, is_paused) else {
@@ -260,18 +262,18 @@ impl Cgroup {
             };
             let mut waited = Duration::ZERO;
             loop {
-                // With version 1, a process that was being created makes another attempt necessary.
+                // Version 1 can miss a process that is being forked, so each round writes again.
                 member.write(file, value, Step::Cgroup)?;
                 // A thawed container can end at once, and its cgroup with it.
                 if self.version.is_frozen(&member.dir).unwrap_or(false) == is_paused {
                     break;
                 }
-                if waited >= KILL_MAX {
+                if waited >= WAIT_MAX {
                     let reason = "some processes do not respond";
                     return Err(RuntimeError::refuse(Step::Cgroup, &member.name, reason));
                 }
-                std::thread::sleep(KILL_POLL);
-                waited += KILL_POLL;
+                std::thread::sleep(WAIT_POLL);
+                waited += WAIT_POLL;
             }
         }
         Ok(())
@@ -306,17 +308,17 @@ impl Cgroup {
         for member in &self.members {
             let mut waited = Duration::ZERO;
             loop {
-                // The shim keeps no directory of the node open, only those of its container.
+                // The shim does not keep the parent cgroup open, so the path leads through `..`.
                 let path = format!("../{}", member.name);
                 match unlinkat(&member.dir, path, AtFlags::REMOVEDIR) {
                     Ok(()) | Err(Errno::NOENT) => break,
-                    Err(Errno::BUSY) if waited < KILL_MAX => {
+                    Err(Errno::BUSY) if waited < WAIT_MAX => {
                         // The last process may still be exiting, or the container may have created
                         // child cgroups.
                         self.kill()?;
                         remove_children(&member.dir);
-                        std::thread::sleep(KILL_POLL);
-                        waited += KILL_POLL;
+                        std::thread::sleep(WAIT_POLL);
+                        waited += WAIT_POLL;
                     }
                     Err(errno) => {
                         let subject = format!("{} of {:?}", member.name, member.controllers);
@@ -328,6 +330,7 @@ impl Cgroup {
         Ok(())
     }
 
+    /// The directory in the hierarchy with this controller. Version 2 has one for all controllers.
     fn member(&self, controller: &str) -> Option<&CgroupDir> {
         match self.version {
             Version::V1 => self.members.iter().find(|member| member.has(controller)),
@@ -346,7 +349,7 @@ impl CgroupDir {
             .during(step, format!("{}/{file} to {value}", self.name))
     }
 
-    /// Like [`Self::write`] for a limit that not all kernels have. Returns whether this one has it.
+    /// Like [`Self::write`] for a limit that not all kernels have. Returns false if it is missing.
     fn write_if_supported(&self, file: &str, value: impl std::fmt::Display) -> Result<bool> {
         match self.write(file, value, Step::Cgroup) {
             Err(fault) if matches!(fault.errno, Some(libc::ENOENT | libc::EOPNOTSUPP)) => Ok(false),
@@ -354,8 +357,8 @@ impl CgroupDir {
         }
     }
 
-    /// Sets the weight for block I/O of each mechanism that the kernel has: every disk uses one of
-    /// them. Returns whether there is one.
+    /// Writes the block I/O weight to the file of each I/O scheduler, because disks can use
+    /// different ones. Returns false if the kernel has none of these files.
     fn write_weights(&self, weights: &[(&str, String)]) -> Result<bool> {
         let mut is_supported = false;
         for (file, weight) in weights {
@@ -381,11 +384,12 @@ fn check_limits(resources: &Resources) -> Result<()> {
         }
         Some(_) | None => {}
     }
-    if let (Some(both), memory) = (resources.memory_and_swap_bytes, resources.memory_bytes)
-        && memory.is_none_or(|memory| both < memory)
+    if let (Some(with_swap), memory) = (resources.memory_and_swap_bytes, resources.memory_bytes)
+        && memory.is_none_or(|memory| with_swap < memory)
     {
         return refuse("swap limit", String::from("it needs a memory limit that is not above it"));
     }
+    // The kernel requires a quota of at least 1 ms, and a period from 1 ms to 1 s.
     if let Some(cpu) = resources.cpu
         && (cpu.quota_us < 1000 || !(1000..=1_000_000).contains(&cpu.period_us))
     {
@@ -437,7 +441,7 @@ fn remove_children(top: &OwnedFd) {
     let _ = remove();
 }
 
-/// Removes the children of a cgroup that have none themselves. Returns the first that has.
+/// Removes childless children of a cgroup, up to the first child with children, which it returns.
 fn remove_leaves(dir: &OwnedFd) -> rustix::io::Result<Option<OwnedFd>> {
     for entry in rustix::fs::Dir::read_from(dir)? {
         let entry = entry?;
@@ -446,7 +450,7 @@ fn remove_leaves(dir: &OwnedFd) -> rustix::io::Result<Option<OwnedFd>> {
             continue;
         }
         let child = open_dir(dir, name)?;
-        // A directory counts itself, its entry above and one link for each child.
+        // A directory has two links (`.` and its name), and one more for each subdirectory.
         if fstat(&child)?.st_nlink > 2 {
             return Ok(Some(child));
         }
@@ -482,12 +486,12 @@ mod tests {
             cpu: Some(CpuQuota { quota_us, period_us }),
             ..Resources::default()
         };
-        let swap = |memory_bytes, both| Resources {
+        let swap = |memory_bytes, with_swap| Resources {
             memory_bytes,
-            memory_and_swap_bytes: Some(both),
+            memory_and_swap_bytes: Some(with_swap),
             ..Resources::default()
         };
-        for (resources, fine) in [
+        for (resources, is_valid) in [
             (none, true),
             (memory(6 << 20), true),
             (memory((6 << 20) - 1), false),
@@ -499,7 +503,7 @@ mod tests {
             (swap(Some(8 << 20), 7 << 20), false),
             (swap(None, 8 << 20), false),
         ] {
-            assert_eq!(check_limits(&resources).is_ok(), fine, "{resources:?}");
+            assert_eq!(check_limits(&resources).is_ok(), is_valid, "{resources:?}");
         }
     }
 

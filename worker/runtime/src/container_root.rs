@@ -19,12 +19,12 @@ use rustix::process::{fchdir, getcwd};
 
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 
-/// Attempts at one lookup. The kernel gives up on a path with `..` when a file is renamed or a file
-/// system is mounted anywhere at the same time.
+/// Attempts at one lookup. The kernel fails a path with `..` with `EAGAIN` if a file is renamed or
+/// a file system is mounted anywhere at the same time.
 const ATTEMPTS_MAX: usize = 128;
 /// Type of the file system for terminals, from `linux/magic.h`.
 const DEVPTS_MAGIC: u64 = 0x1cd1;
-/// Components that are created, and links to missing files that are followed, for one path.
+/// Limit for one path on the components that are created plus the dangling links that are followed.
 const MISSING_MAX: usize = 128;
 
 /// How the last component of a path is created if it is missing.
@@ -45,7 +45,7 @@ impl ContainerRoot {
         openat(CWD, "/", flags, Mode::empty()).map(Self)
     }
 
-    /// A file or directory of the host as root, for the paths that a container controls below it.
+    /// Uses a path of the host as the root, for the paths below it that a container controls.
     pub(crate) fn at(path: impl Arg) -> rustix::io::Result<Self> {
         openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).map(Self)
     }
@@ -61,8 +61,8 @@ impl ContainerRoot {
         self.create(path, leaf, ResolveFlags::empty()).map_err(|errno| fault(step, path, errno))
     }
 
-    /// Like [`Self::ensure`], for a mount of this kind. The kernel reports a directory on a file as
-    /// an invalid argument.
+    /// Like [`Self::ensure`], and checks that the target is of the same kind as the mount. The
+    /// kernel would report a directory mounted on a file only as an invalid argument.
     pub(crate) fn mount_point(&self, path: &str, mount: Leaf) -> Result<OwnedFd> {
         let at = self.ensure(Step::Mount, path, mount)?;
         let reason = match (mount, is_directory(&at).during(Step::Mount, path)?) {
@@ -97,7 +97,7 @@ impl ContainerRoot {
 
     /// Opens a regular file for reading; `None` if it does not exist.
     pub(crate) fn open_file(&self, step: Step, path: &str) -> Result<Option<File>> {
-        // Without waiting for the other end of a named pipe.
+        // `NONBLOCK` keeps the call from waiting for a writer if the path is a named pipe.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY;
         let file = match self.open(path, flags) {
             Ok(file) => file,
@@ -120,9 +120,11 @@ impl ContainerRoot {
             .map_err(|errno| fault(step, PATH, errno))?;
         let stat = fstat(&null).during(step, PATH)?;
         let is_device = FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice;
+        // The null device has the numbers 1:3.
         if !is_device || stat.st_rdev != makedev(1, 3) {
             return Err(RuntimeError::refuse(step, PATH, "it is not the null device"));
         }
+        // Clears `NONBLOCK`, which only had to protect the opening.
         fcntl_setfl(&null, OFlags::empty()).during(step, PATH)?;
         Ok(null)
     }
@@ -143,8 +145,8 @@ impl ContainerRoot {
         Ok(directory)
     }
 
-    /// Makes a directory the working directory of this process. Afterwards checks that it is inside
-    /// the container, whatever the way there was.
+    /// Makes a directory the working directory of this process. As a last defense, checks
+    /// afterwards that it is inside the container.
     pub(crate) fn enter(&self, path: &str) -> Result<()> {
         let enter = || -> rustix::io::Result<bool> {
             fchdir(self.open(path, OFlags::PATH | OFlags::DIRECTORY)?)?;
@@ -166,14 +168,15 @@ impl ContainerRoot {
         self.resolve(path, flags, ResolveFlags::empty())
     }
 
+    /// Opens a path inside the root, with `extra` flags. `BENEATH` excludes `IN_ROOT`.
     fn resolve(
         &self,
         path: impl Arg + Copy,
         flags: OFlags,
-        refused: ResolveFlags,
+        extra: ResolveFlags,
     ) -> rustix::io::Result<OwnedFd> {
-        let mut resolve = ResolveFlags::NO_MAGICLINKS | refused;
-        resolve.set(ResolveFlags::IN_ROOT, !refused.contains(ResolveFlags::BENEATH));
+        let mut resolve = ResolveFlags::NO_MAGICLINKS | extra;
+        resolve.set(ResolveFlags::IN_ROOT, !extra.contains(ResolveFlags::BENEATH));
         let flags = flags | OFlags::CLOEXEC;
         let mut result = Err(Errno::AGAIN);
         for _ in 0..ATTEMPTS_MAX {
@@ -185,11 +188,11 @@ impl ContainerRoot {
         result
     }
 
-    fn create(&self, path: &str, leaf: Leaf, refused: ResolveFlags) -> rustix::io::Result<OwnedFd> {
+    fn create(&self, path: &str, leaf: Leaf, extra: ResolveFlags) -> rustix::io::Result<OwnedFd> {
         let mut path = path.to_owned();
         for _ in 0..MISSING_MAX {
-            match self.resolve(path.as_str(), OFlags::PATH, refused) {
-                Err(Errno::NOENT) => path = self.create_next(&path, leaf, refused)?,
+            match self.resolve(path.as_str(), OFlags::PATH, extra) {
+                Err(Errno::NOENT) => path = self.create_next(&path, leaf, extra)?,
                 result => return result,
             }
         }
@@ -202,12 +205,12 @@ impl ContainerRoot {
         &self,
         path: &str,
         leaf: Leaf,
-        refused: ResolveFlags,
+        extra: ResolveFlags,
     ) -> rustix::io::Result<String> {
         let names: Vec<_> = path.split('/').filter(|name| !name.is_empty()).collect();
-        let mut parent = self.resolve("/", OFlags::PATH, refused)?;
+        let mut parent = self.resolve("/", OFlags::PATH, extra)?;
         for (at, name) in names.iter().enumerate() {
-            match self.resolve(names[..=at].join("/").as_str(), OFlags::PATH, refused) {
+            match self.resolve(names[..=at].join("/").as_str(), OFlags::PATH, extra) {
                 Err(Errno::NOENT) => {}
                 found => {
                     parent = found?;
@@ -217,15 +220,15 @@ impl ContainerRoot {
             match readlinkat(&parent, *name, Vec::new()) {
                 Ok(target) => {
                     let target = target.to_str().map_err(|_| Errno::ILSEQ)?;
-                    let above = if target.starts_with('/') { 0 } else { at };
-                    let all = [&names[..above], &[target], &names[at + 1..]];
-                    return Ok(all.concat().join("/"));
+                    let kept_names = if target.starts_with('/') { 0 } else { at };
+                    let parts = [&names[..kept_names], &[target], &names[at + 1..]];
+                    return Ok(parts.concat().join("/"));
                 }
                 Err(Errno::NOENT) => {
                     let is_last = at + 1 == names.len();
                     create_at(&parent, name, if is_last { leaf } else { Leaf::Directory })?;
                 }
-                // Another process has created it, in a volume that is shared.
+                // It exists and is not a link: another process has created it in a shared volume.
                 Err(Errno::INVAL) => {}
                 Err(errno) => return Err(errno),
             }
@@ -256,7 +259,7 @@ fn create_at(dir: &OwnedFd, name: &str, leaf: Leaf) -> rustix::io::Result<()> {
     }
 }
 
-/// Whether a descriptor is of a directory.
+/// Whether a descriptor refers to a directory.
 pub(crate) fn is_directory(fd: impl AsFd) -> rustix::io::Result<bool> {
     Ok(FileType::from_raw_mode(fstat(fd)?.st_mode) == FileType::Directory)
 }
@@ -276,6 +279,7 @@ mod tests {
     use std::os::unix::fs::symlink;
     use std::path::{Path, PathBuf};
 
+    /// A root with the directory `a/b`, `file` and these links, next to an empty `outside`.
     fn root_with(links: &[(&str, &str)]) -> (tempfile::TempDir, PathBuf, ContainerRoot) {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("root");
@@ -289,8 +293,8 @@ mod tests {
         (dir, root, ContainerRoot(fd))
     }
 
-    /// The path a descriptor is of, relative to the root.
-    fn place(fd: &OwnedFd, root: &Path) -> String {
+    /// The path to which a descriptor refers, relative to the root.
+    fn relative_path(fd: &OwnedFd, root: &Path) -> String {
         use std::os::fd::AsRawFd;
         let path = std::fs::read_link(format!("/proc/self/fd/{}", fd.as_raw_fd())).unwrap();
         path.strip_prefix(root.canonicalize().unwrap()).expect("inside").display().to_string()
@@ -307,7 +311,7 @@ mod tests {
             ("dangling", "/run/deep/er"),
             ("a/self", "."),
         ]);
-        for (path, place_inside) in [
+        for (path, expected) in [
             ("/", ""),
             ("/a/b", "a/b"),
             ("a//./b/", "a/b"),
@@ -322,10 +326,10 @@ mod tests {
             ("/new/../newer", "newer"),
         ] {
             match fd.create(path, Leaf::Directory, ResolveFlags::empty()) {
-                // `etc -> ../../../../etc` is itself, inside the root; so is `outside`.
-                Err(Errno::LOOP) => assert!(place_inside.is_empty(), "{path}"),
+                // Inside the root, the links `etc` and `outside` point to themselves.
+                Err(Errno::LOOP) => assert!(expected.is_empty(), "{path}"),
                 Err(errno) => panic!("{path}: {errno}"),
-                Ok(found) => assert_eq!(place(&found, &root), place_inside, "{path}"),
+                Ok(found) => assert_eq!(relative_path(&found, &root), expected, "{path}"),
             }
         }
         assert_eq!(std::fs::read_dir(root.join("../outside")).unwrap().count(), 0);
@@ -344,15 +348,15 @@ mod tests {
             "/proc/self/root/etc/passwd".into(),
             "/proc/self/exe".into(),
         ] {
-            let refused = |result: Result<()>| {
+            let assert_refused = |result: Result<()>| {
                 let fault = result.expect_err(&path);
                 assert!(fault.reason.contains("magic link"), "{fault}");
             };
-            refused(root.ensure(Step::Mount, &path, Leaf::File).map(drop));
-            refused(root.ensure(Step::Mount, &path, Leaf::Directory).map(drop));
-            refused(root.find(Step::Mask, &path).map(drop));
-            refused(root.open_file(Step::User, &path).map(drop));
-            refused(root.enter(&path));
+            assert_refused(root.ensure(Step::Mount, &path, Leaf::File).map(drop));
+            assert_refused(root.ensure(Step::Mount, &path, Leaf::Directory).map(drop));
+            assert_refused(root.find(Step::Mask, &path).map(drop));
+            assert_refused(root.open_file(Step::User, &path).map(drop));
+            assert_refused(root.enter(&path));
         }
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }

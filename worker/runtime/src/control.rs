@@ -1,8 +1,8 @@
 //! Protocol between daemon and shim: one JSON value per line on the control socket.
 //!
-//! A connection can carry many requests. Each receives exactly one [`Reply`] in order, and that for
+//! A connection can carry many requests. Each receives one [`Reply`], in order; the reply to
 //! [`Request::Wait`] arrives when the container exits. [`Request::Spawn`] and [`Request::Attach`]
-//! receive another one when the program exits. If the connection closes without a response, the
+//! receive a second reply when the program exits. If the connection closes without a reply, the
 //! shim has exited. The shim also sends one reply without a request, after the container was
 //! created or has failed, to the socket on its standard input.
 //!
@@ -34,7 +34,7 @@ pub const PROTOCOL: u32 = 3;
 /// The first version with [`Request::Spawn`] and [`Request::Attach`].
 pub const STREAMS_PROTOCOL: u32 = 3;
 
-/// Longest request in bytes. The kernel accepts about twice as much for a program.
+/// Longest request in bytes: about half of what the kernel accepts as arguments and environment.
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// Longest reply in bytes, which contains at most one error.
@@ -74,26 +74,27 @@ pub enum Request {
         /// Milliseconds until it is killed.
         timeout_ms: u64,
     },
-    /// Execute a program in the container whose streams come with this request: output, errors, and
-    /// input if it has one. With a terminal, a socket that receives its controlling end. Without
-    /// any descriptors, its output is discarded.
+    /// Execute a program in the container. The descriptors that come with this request become its
+    /// standard output, standard error and, if it has input, standard input. With a terminal, the
+    /// only descriptor is a socket, to which the master side of the terminal is sent. Without any
+    /// descriptors, the output is discarded.
     ///
     /// Answered after it was executed, and with [`Reply::Executed`] after it has exited. The
     /// program ends with the connection.
     Spawn { program: ExecSpec },
     /// Send a signal to the process group of the program that this connection has spawned.
     SignalSpawned { signal: i32 },
-    /// Let the spawned program continue without this connection. The controlling end of its
-    /// terminal comes with this request.
+    /// Let the spawned program continue without this connection. If it has a terminal, the master
+    /// side comes with this request.
     Detach,
     /// Copy the output of the container's own program to the pipes that come with this request, for
     /// standard output and standard error. The third descriptor is a socket. It receives the
     /// terminal of the program, or its standard input if that is open and `has_input` is set.
     ///
-    /// Answered with [`Reply::Attached`], and after the container has exited. Clients that are
-    /// attached before the start are those for which the program runs, like a command in a shell:
-    /// it waits for them to read its output, and by default its input ends with theirs. It never
-    /// waits for others, which receive [`Reply::Disconnected`] if a pipe is full.
+    /// Answered with [`Reply::Attached`], and again after the container has exited. If a client
+    /// attaches before the start, the program runs like a command in its shell: the program waits
+    /// for the client to read the output, and by default its input ends with the client's input. It
+    /// never waits for a later client, which receives [`Reply::Disconnected`] if a pipe is full.
     Attach { has_input: bool },
     /// Return the current state.
     State,

@@ -53,6 +53,7 @@ pub enum Step {
     Cwd,
     /// Loading the seccomp filter.
     Seccomp,
+    /// Executing a program, or entering the container for it.
     Exec,
     Log,
     Signal,
@@ -105,7 +106,7 @@ impl Step {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuntimeError {
     pub step: Step,
-    /// Its subject: a path, a name or a number.
+    /// The path, name or number that the step worked on.
     pub subject: String,
     /// The system error, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -134,8 +135,8 @@ impl RuntimeError {
         }
     }
 
-    /// The exit code of a shell: 127 for a missing program, 126 for one that is not executable, 137
-    /// if it was killed with its shim, 125 if the container could not be created.
+    /// The exit code, as in shells and Docker: 127 for a missing program, 126 for one that is not
+    /// executable, 137 if it was killed with its shim, 125 if the container could not be created.
     pub fn exit_code(&self) -> i32 {
         match (self.step, self.errno) {
             (Step::Exec, Some(libc::ENOENT | libc::ENOTDIR)) => 127,
@@ -155,9 +156,11 @@ impl fmt::Display for RuntimeError {
         if let Some(errno) = self.errno {
             write!(f, ": {}", std::io::Error::from_raw_os_error(errno))?;
         }
+        // In a user namespace, a denial is probably caused by the node's missing privileges, unless
+        // the step depends on the files of the image.
         let is_denied = matches!(self.errno, Some(libc::EPERM | libc::EACCES));
-        let is_of_image = matches!(self.step, Step::Exec | Step::Cwd | Step::User);
-        if is_denied && !is_of_image && this_process::is_in_user_namespace() {
+        let depends_on_image = matches!(self.step, Step::Exec | Step::Cwd | Step::User);
+        if is_denied && !depends_on_image && this_process::is_in_user_namespace() {
             f.write_str(": this node runs in a user namespace, see `swarmctl doctor`")?;
         }
         Ok(())

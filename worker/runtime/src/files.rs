@@ -1,7 +1,7 @@
 //! Reads and writes the files of a container, in a process of its own.
 //!
-//! The shim program serves one request and ends. It enters the mount namespace of a running
-//! container, or mounts the files of another one in its own, so nothing is left when it is killed.
+//! The shim program serves one request and exits. It enters the mount namespace of a running
+//! container, or mounts a stopped one in a namespace of its own, so no mount outlives the process.
 //! All paths are resolved in the container's root, which the container can change at any time.
 //! Standard input and output transfer archives, standard error a [`FileError`].
 
@@ -30,11 +30,11 @@ use describe::LastLink;
 pub(crate) use place::lock_files;
 use place::{ContainerFiles, Stored};
 
-/// An archive in error messages.
+/// The name by which error messages refer to the archive.
 const ARCHIVE: &str = "the archive";
 
-/// The variable with the [`FileMounts`] as JSON. They can contain passwords, and all users see
-/// arguments.
+/// The environment variable with the [`FileMounts`] as JSON. Mount options can contain passwords,
+/// so they must not be command-line arguments, which all users can see.
 pub(crate) const MOUNTS_VARIABLE: &str = "SWARM_MOUNTS";
 
 /// The parts of the file system of a container that does not run, in addition to its layers.
@@ -49,7 +49,7 @@ pub struct FileMounts {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "op")]
 pub enum FileRequest {
-    /// Fill the empty volumes of a container that has not run yet.
+    /// Copy the image's content into the empty volumes of a container that has not run yet.
     Fill,
     /// Like [`Self::Fill`], and create the container's mount points and its working directory.
     Prepare { cwd: String },
@@ -60,7 +60,7 @@ pub enum FileRequest {
         path: String,
         /// Return the target if it is a symbolic link.
         follow_link: bool,
-        /// Name in the archive, instead of its own.
+        /// Name of the file in the archive; empty for its own name.
         name: String,
     },
     /// Extract an archive.
@@ -71,7 +71,7 @@ pub enum FileRequest {
         keep_owners: bool,
         /// Refuse to replace a directory with a file, and the reverse.
         keep_kinds: bool,
-        /// `USER[:GROUP]` of the container who owns everything instead; can be empty.
+        /// `USER[:GROUP]` in the container that owns all files instead; empty for none.
         #[serde(default)]
         owner: String,
     },
@@ -80,7 +80,7 @@ pub enum FileRequest {
     /// Return a line for each file that differs from the image. Lines end with a NUL byte, and
     /// start with `A`, `C` or `D`, as in Docker.
     Changes,
-    /// Return the archive of a layer with these files.
+    /// Return the archive of an image layer with the files that differ from the image.
     Layer,
     /// Return an archive of all files, without volumes.
     Export,
@@ -95,8 +95,7 @@ pub struct FileDescription {
     pub mode: u32,
     /// Nanoseconds since the epoch.
     pub modified_ns: i64,
-    /// Target of a symbolic link, or of the last one if they follow each other. Empty for other
-    /// files.
+    /// Final target of a symbolic link, after following a chain of links. Empty for other files.
     pub link_target: String,
 }
 
@@ -135,22 +134,22 @@ pub(crate) fn serve(request: &str) -> Result<()> {
     let request: FileRequest =
         serde_json::from_str(request).map_err(|error| FileError::Refused(error.to_string()))?;
     let descriptors = Descriptors::open()?;
-    let output = || -> Result<File> { Ok(stream(rustix::stdio::stdout())?) };
+    let output = || -> Result<File> { Ok(duplicate_stream(rustix::stdio::stdout())?) };
     match request {
         FileRequest::Fill => ContainerFiles::open(Access::Fill).map(drop),
         FileRequest::Prepare { cwd } => {
             ContainerFiles::open(Access::Prepare { cwd: &cwd }).map(drop)
         }
         FileRequest::Describe { path } => {
-            let place = ContainerFiles::open(Access::Read)?;
-            let description = describe::describe(&place.root, &path)?;
+            let container = ContainerFiles::open(Access::Read)?;
+            let description = describe::describe(&container.root, &path)?;
             let json = serde_json::to_vec(&description).map_err(io::Error::from)?;
             Ok(output()?.write_all(&json)?)
         }
         FileRequest::Read { path, follow_link, name } => {
-            let place = ContainerFiles::open(Access::Read)?;
+            let container = ContainerFiles::open(Access::Read)?;
             let link = if follow_link { LastLink::Follow } else { LastLink::Keep };
-            let node = describe::find(&place.root, &path, link)?;
+            let node = describe::find(&container.root, &path, link)?;
             if node.is_of_kernel()? {
                 let reason = "it belongs to the kernel: read it with `swarmctl exec`";
                 return Err(FileError::Refused(reason.to_owned()));
@@ -159,7 +158,7 @@ pub(crate) fn serve(request: &str) -> Result<()> {
                 "" => describe::name(&path).unwrap_or("."),
                 name => name,
             };
-            let mut packer = Packer::new(output()?, descriptors, place.ids);
+            let mut packer = Packer::new(output()?, descriptors, container.ids);
             packer.tree(name.as_bytes(), &node)?;
             Ok(packer.finish().map(drop)?)
         }
@@ -173,6 +172,7 @@ pub(crate) fn serve(request: &str) -> Result<()> {
         FileRequest::Layer => {
             let stored = Stored::open(&Stored::read()?)?;
             let mut packer = Packer::new(output()?, Descriptors::open()?, stored.ids);
+            // Archive entries have no leading slash. A deleted file has no node.
             compare(&stored, &descriptors, &mut |_, path, node| match node {
                 Some(node) => packer.entry(&path[1..], node),
                 None => packer.whiteout(&path[1..]),
@@ -188,8 +188,8 @@ pub(crate) fn serve(request: &str) -> Result<()> {
     }
 }
 
-/// A standard stream of this process.
-fn stream(fd: impl AsFd) -> io::Result<File> {
+/// Duplicates a standard stream of this process to a descriptor above the three standard ones.
+fn duplicate_stream(fd: impl AsFd) -> io::Result<File> {
     Ok(rustix::io::fcntl_dupfd_cloexec(fd, 3)?.into())
 }
 
@@ -216,42 +216,42 @@ fn compare(
     Ok(comparison.run(&stored.upper, &stored.merged, &stored.image)?)
 }
 
-fn find_user(place: &ContainerFiles, name: &str) -> Result<User> {
+fn find_user(container: &ContainerFiles, name: &str) -> Result<User> {
     let spec = RuntimeSpec { user: name.to_owned(), ..RuntimeSpec::default() };
-    user::find(&place.root, &spec).map_err(|fault| FileError::Refused(fault.to_string()))
+    user::find(&container.root, &spec).map_err(|fault| FileError::Refused(fault.to_string()))
 }
 
 fn write(path: &str, keep_owners: bool, keep_kinds: bool, owner: &str) -> Result<()> {
-    let place = ContainerFiles::open(Access::Write)?;
-    let directory = describe::find(&place.root, path, LastLink::Follow)?;
+    let container = ContainerFiles::open(Access::Write)?;
+    let directory = describe::find(&container.root, path, LastLink::Follow)?;
     if !directory.is_directory() {
         let reason = "extraction point is not a directory";
         return Err(FileError::Refused(reason.to_owned()));
     }
-    refuse_read_only(&place.root, &directory)?;
-    let owner = (!owner.is_empty()).then(|| find_user(&place, owner)).transpose()?;
-    place.own_new_files()?;
-    // Special files get their modes when they are created.
+    refuse_read_only(&container.root, &directory)?;
+    let owner = (!owner.is_empty()).then(|| find_user(&container, owner)).transpose()?;
+    container.own_new_files()?;
+    // Special files get their modes when they are created, so the umask must not remove bits.
     rustix::process::umask(Mode::empty());
     let replaced = if keep_kinds { Replaced::Kept } else { Replaced::Removed };
     let root: OwnedFd =
-        place.root.open("/", OFlags::RDONLY | OFlags::DIRECTORY).map_err(io::Error::from)?;
-    let owners = (keep_owners || owner.is_some()).then_some(place.ids);
+        container.root.open("/", OFlags::RDONLY | OFlags::DIRECTORY).map_err(io::Error::from)?;
+    let owners = (keep_owners || owner.is_some()).then_some(container.ids);
     let mut tree = Tree::at(root, Path::new(path), ARCHIVE, owners, replaced);
     let names: Vec<&[u8]> = path.as_bytes().split(|&byte| byte == b'/').collect();
-    if !tree.start_at(&names).map_err(refused)? {
+    if !tree.start_at(&names).map_err(extraction_error)? {
         return Err(FileError::NotFound);
     }
-    let input = stream(rustix::stdio::stdin())?;
+    let input = duplicate_stream(rustix::stdio::stdin())?;
     let mut tar = TarReader::new(input, ARCHIVE).with_all_holes();
     if let Some(owner) = owner {
         tar = tar.with_owner(owner.uid, owner.gid);
     }
-    archive::extract(&mut tar, tree, ARCHIVE).map_err(refused)
+    archive::extract(&mut tar, tree, ARCHIVE).map_err(extraction_error)
 }
 
 /// Converts an error of an extraction. Only an invalid archive is the fault of the request.
-fn refused(error: archive::Error) -> FileError {
+fn extraction_error(error: archive::Error) -> FileError {
     match &error {
         archive::Error::File { source, .. } | archive::Error::Read { source, .. } => {
             FileError::Failed(format!("{error}: {source}"))
@@ -294,7 +294,7 @@ fn lookup_error(errno: Errno) -> FileError {
     FileError::Refused(reason.to_owned())
 }
 
-/// The owners on disk.
+/// The mapping of owners in an archive to owners on disk, which differ with a user namespace.
 fn ids_of(range: Option<crate::user_namespace::IdRange>) -> Ids {
     range.map_or_else(Ids::default, Into::into)
 }

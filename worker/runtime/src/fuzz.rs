@@ -8,16 +8,16 @@ use crate::capability::CapabilitySet;
 use crate::error::Result;
 use crate::{seccomp, user};
 
-/// Resolves a user with these files.
+/// Resolves a user with this content of `/etc/passwd` and `/etc/group`.
 ///
-/// # Panics
-/// If the result violates a guarantee.
+/// If an ID is out of range, the primary group is not the first one, or the home is not absolute.
 pub fn resolve_user(name: &str, passwd: &[u8], group: &[u8]) {
     let open = |path: &str| -> Result<Option<Box<dyn Read>>> {
         let file = if path == "/etc/passwd" { passwd } else { group };
         Ok(Some(Box::new(Cursor::new(file.to_vec()))))
     };
-    if let Ok(found) = user::resolve(name, &["0".to_owned()], &open) {
+    let extra_groups = ["0".to_owned()];
+    if let Ok(found) = user::resolve(name, &extra_groups, &open) {
         let ids = found.groups.iter().chain([&found.uid, &found.gid]);
         assert!(ids.max() <= Some(&user::ID_MAX), "{found:?}");
         assert_eq!(found.groups[0], found.gid);
@@ -25,7 +25,7 @@ pub fn resolve_user(name: &str, passwd: &[u8], group: &[u8]) {
     }
 }
 
-/// Compiles a profile.
+/// Compiles a seccomp profile to a BPF filter.
 ///
 /// # Panics
 /// If the kernel would reject the filter.

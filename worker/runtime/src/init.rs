@@ -37,7 +37,7 @@ use crate::user_namespace::{UserNamespace, host_id};
 
 pub(crate) use environment::hostname;
 
-/// Messages to the shim of a process that is about to execute a program in the container.
+/// Messages to the shim from a process that is about to execute a program in the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Message {
@@ -45,7 +45,7 @@ pub(crate) enum Message {
     Terminal,
     /// Everything is ready for executing the program.
     Ready,
-    /// PID of the process that executes the program, if that is another one.
+    /// PID of the process that executes the program, if that is not the sender.
     Program { pid: i32 },
     /// The program was not executed, and the process exits.
     Failed(RuntimeError),
@@ -54,7 +54,7 @@ pub(crate) enum Message {
 /// Sent by the shim to a process that enters a running container, after it has added the process to
 /// the cgroups.
 pub(crate) const ADMITTED: u8 = b'a';
-/// Sent by the shim to execute the program.
+/// Sent by the shim to the init process when it shall execute the program.
 pub(crate) const GO: u8 = b'g';
 
 /// Longest message in bytes; an error contains at most a path or two.
@@ -132,7 +132,7 @@ impl Init<'_> {
         rootfs.root.ensure(Step::Cwd, working_directory(spec), Leaf::Directory)?;
         let program = exec::Program::new(
             spec,
-            environment::complete(spec, &self.secrets.env, &hostname, &user.home),
+            environment::with_defaults(spec, &self.secrets.env, &hostname, &user.home),
         )?;
         if !spec.shares_cgroups {
             privilege::new_cgroup_namespace()?;
@@ -185,8 +185,8 @@ impl Init<'_> {
     fn set_hostname(&self) -> Result<String> {
         let name = hostname(self.config);
         let spec = &self.config.spec;
-        let is_of_host = spec.hostname.is_empty() && spec.network == Namespace::Host;
-        if is_of_host || spec.shares_hostname {
+        let uses_host_name = spec.hostname.is_empty() && spec.network == Namespace::Host;
+        if uses_host_name || spec.shares_hostname {
             return Ok(name);
         }
         rustix::system::sethostname(name.as_bytes()).during(Step::Hostname, &name)?;
@@ -214,9 +214,9 @@ fn report(channel: &OwnedFd, fault: RuntimeError) -> i32 {
     code
 }
 
-/// Connects the output and closes what else a copy of the shim has inherited, except the channel
-/// and the given mounts and namespaces. Comes before any lookup of a path that the container
-/// controls, because that path could lead through a descriptor of the host (CVE-2024-21626).
+/// Connects the standard streams, and closes all other descriptors inherited from the shim, except
+/// the channel and the mounts and namespaces in `kept`. Must precede any lookup of a path that the
+/// container controls, which could lead through a descriptor of the host (CVE-2024-21626).
 fn close_inherited<'a>(
     channel: &'a OwnedFd,
     input: Option<&OwnedFd>,
@@ -224,7 +224,7 @@ fn close_inherited<'a>(
     kept: impl Iterator<Item = &'a OwnedFd>,
 ) -> Result<()> {
     let close = || -> rustix::io::Result<()> {
-        // The output is used until the container's null device can be opened.
+        // Without input, the output pipe stands in until the container's null device is opened.
         dup2_stdin(input.unwrap_or(out))?;
         dup2_stdout(out)?;
         dup2_stderr(err)?;
@@ -235,13 +235,13 @@ fn close_inherited<'a>(
     close().during(Step::Stdio, "inherited descriptors")
 }
 
-/// Last steps of every process in a container that need privileges on the host: owner of the
-/// output, limits.
+/// The last steps that need privileges on the host, for every process in a container: sets the
+/// owner of the pipes, a new session keyring and the resource limits, and resets the signals.
 fn prepare_process(user: &User, config: &ShimConfig) -> Result<()> {
     let uid = Uid::from_raw(host_id(config.ids, user.uid)?);
     let gid = Gid::from_raw(host_id(config.ids, user.gid)?);
     for group in &user.groups {
-        // The kernel would only report an invalid argument.
+        // Rejects a group outside the container's ID range; the kernel would only report `EINVAL`.
         host_id(config.ids, *group)?;
     }
     // Standard input is a pipe until the null device or the terminal is connected.
@@ -277,8 +277,8 @@ fn become_user(user: &User, spec: &RuntimeSpec, input: &Input<'_>) -> Result<()>
             connect().during(Step::Stdio, "terminal")?;
         }
     }
-    // Root may enter directories that the user cannot. On a network file system it can be the other
-    // way round.
+    // The directory is entered as root, who may enter more than the user. On a network file system
+    // the reverse can be true, so a denied attempt is repeated as the user.
     let entered = root.enter(working_directory(spec));
     privilege::drop_to(user, spec)?;
     match entered {
@@ -293,10 +293,10 @@ fn working_directory(spec: &RuntimeSpec) -> &str {
 
 /// Waits for a message of the shim.
 fn wait_for(channel: &OwnedFd, expected: u8) -> Result<()> {
-    let mut word = [0];
+    let mut byte = [0];
     loop {
-        match rustix::io::read(channel, &mut word) {
-            Ok(1) if word[0] == expected => return Ok(()),
+        match rustix::io::read(channel, &mut byte) {
+            Ok(1) if byte[0] == expected => return Ok(()),
             Ok(_) => {
                 return Err(RuntimeError::refuse(Step::Shim, "wait", "the shim has exited"));
             }
@@ -324,7 +324,8 @@ fn write_sysctls(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
         }
         let path = format!("sys/{}", name.replace('.', "/"));
         let value = match (name.as_str(), value.as_str(), this_process::last_id()) {
-            // The default stands for all groups, and the kernel rejects those that do not exist.
+            // This default range means all groups. If the node runs in a user namespace, the kernel
+            // rejects groups above its last ID, so the range ends there.
             ("net.ipv4.ping_group_range", "0 2147483647", Some(last)) => format!("0 {last}"),
             _ => value.clone(),
         };
@@ -336,8 +337,8 @@ fn write_sysctls(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
 fn write_oom_score(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
     let score = spec.oom_score_adj.to_string();
     match write_proc(&rootfs.proc, "self/oom_score_adj", &score) {
-        // Only root of the host can go below the score of the node, which the container then
-        // inherits.
+        // In a user namespace, a process cannot lower its score below that of the daemon. The
+        // container then keeps the daemon's score.
         Err(error)
             if error.kind() == ErrorKind::PermissionDenied
                 && this_process::is_in_user_namespace() =>

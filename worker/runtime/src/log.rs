@@ -18,15 +18,15 @@
 //! | 8     | time of reading, in nanoseconds since the epoch                   |
 //! | n     | the text without its newline                                      |
 //!
-//! Earlier versions only know the lowest bit of the end. They write and read 2 like 0.
+//! Earlier versions only know the lowest bit of the end field, so they treat 2 (no newline) like 0.
 //!
-//! A binary format instead of JSON lines, because output can be arbitrary bytes and the shim does
-//! not have to escape it. Each record is appended by a single `write`. After a crash the last
+//! The format is binary instead of JSON lines, because output can be arbitrary bytes and the shim
+//! does not have to escape it. Each record is appended by a single `write`. After a crash the last
 //! record of a file can be incomplete; its length or checksum reveals this, and it ends the file.
 //!
-//! The first record of a file is a notice that continues. Its text is a number of eight bytes: the
-//! size of all earlier files. It tells readers how much they have missed. Earlier versions ignore a
-//! notice that never ends.
+//! The first record of a file is a notice with the end field 1 (continued). Its text is a number of
+//! eight bytes: the size of all earlier files, from which readers compute how much they have
+//! missed. No continuation follows, so earlier versions never show this notice.
 //!
 //! If the user wants it, the shim compresses complete files with gzip: `0000000001` becomes
 //! `0000000001.gz`. A position refers to the original content.
@@ -42,8 +42,8 @@
 //!
 //! # Other destinations
 //!
-//! The shim also sends the records to log servers, so this works while the daemon is replaced. See
-//! `log/output.rs` and `log/sender.rs`.
+//! Records for log servers are also sent by the shim, so sending continues while the daemon
+//! restarts. See `log/output.rs` and `log/sender.rs`.
 
 mod compress;
 mod connection;
@@ -93,7 +93,7 @@ fn file_numbers(dir: &std::path::Path) -> std::io::Result<Vec<u64>> {
         }
     }
     numbers.sort_unstable();
-    // For a moment, both versions of a file exist.
+    // At the end of a compression, the plain and the compressed file both exist.
     numbers.dedup();
     Ok(numbers)
 }

@@ -26,32 +26,31 @@ pub enum Unsupported {
 impl Resources {
     /// Whether a limit for the swap is requested.
     pub(super) fn limits_swap(&self) -> bool {
-        self.memory_and_swap_bytes.is_some_and(|both| both != u64::MAX)
+        self.memory_and_swap_bytes.is_some_and(|with_swap| with_swap != u64::MAX)
     }
 }
 
 impl Cgroup {
-    /// Applies limits to an empty cgroup, and removes it. Returns those that have no effect.
+    /// Tests limits on a temporary, empty cgroup. Returns the unsupported ones.
     pub(crate) fn try_limits(
         hierarchies: &Hierarchies,
         parent: &str,
         name: &str,
         resources: &Resources,
     ) -> Result<BTreeSet<Unsupported>> {
-        // An earlier daemon may have crashed during a trial, and left its cgroup.
-        if let Some(left) = Self::open(hierarchies, parent, name)? {
-            left.remove()?;
+        // An earlier daemon may have crashed in this function, and left its cgroup.
+        if let Some(leftover) = Self::open(hierarchies, parent, name)? {
+            leftover.remove()?;
         }
         let cgroup = Self::create(hierarchies, parent, name, &Resources::default())?;
-        let tried = enable_controllers(hierarchies, parent, resources)
+        let unsupported = enable_controllers(hierarchies, parent, resources)
             .and_then(|()| cgroup.check_cpusets(resources))
             .and_then(|()| cgroup.update(hierarchies, parent, resources));
         cgroup.remove()?;
-        tried
+        unsupported
     }
 
-    /// Replaces all limits except those for the access to devices. Returns those that have no
-    /// effect.
+    /// Replaces all limits except the device access rules. Returns the unsupported ones.
     pub(crate) fn update(
         &self,
         hierarchies: &Hierarchies,
@@ -60,11 +59,11 @@ impl Cgroup {
     ) -> Result<BTreeSet<Unsupported>> {
         check_limits(resources)?;
         enable_controllers(hierarchies, parent, resources)?;
-        self.remove_other_limits(resources)?;
+        self.reset_absent_limits(resources)?;
         self.set_limits(resources)
     }
 
-    /// Sets the given limits. Returns those that have no effect.
+    /// Sets the limits, with a default for the PID limit. Returns the unsupported ones.
     pub(super) fn set_limits(&self, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
         if let (None, Some(member)) = (resources.pids_max, self.member("pids")) {
             member.write_if_supported("pids.max", reserve::container_pids_max())?;
@@ -76,8 +75,8 @@ impl Cgroup {
     }
 
     /// Restores the defaults of the kernel for all that `resources` does not limit.
-    fn remove_other_limits(&self, resources: &Resources) -> Result<()> {
-        let (defaults, of_devices) = match self.version {
+    fn reset_absent_limits(&self, resources: &Resources) -> Result<()> {
+        let (defaults, device_defaults) = match self.version {
             Version::V1 => (v1::defaults(resources), v1::DEVICE_DEFAULTS),
             Version::V2 => (v2::defaults(resources), v2::DEVICE_DEFAULTS),
         };
@@ -86,7 +85,7 @@ impl Cgroup {
                 member.write_if_supported(file, value)?;
             }
         }
-        for (file, value) in of_devices {
+        for (file, value) in device_defaults {
             let Some(member) = self.member_with(file) else {
                 continue;
             };
@@ -97,8 +96,9 @@ impl Cgroup {
             }
         }
         for (file, wanted) in cpusets(resources) {
-            // The kernel refuses an empty list for a cgroup with processes.
-            if let Some((member, all)) = self.available(file)
+            // The kernel refuses an empty list for a cgroup with processes, so an earlier
+            // restriction is lifted by writing the whole list of the parent.
+            if let Some((member, all)) = self.parent_cpuset(file)
                 && wanted.is_empty()
                 && member.read(file).is_ok_and(|own| !["", &all].contains(&own.trim()))
             {
@@ -108,10 +108,11 @@ impl Cgroup {
         Ok(())
     }
 
-    /// With version 2, the kernel accepts processors that are absent, and then uses all others.
+    /// Rejects CPUs and memory nodes that the parent cgroup lacks. With version 2, the kernel would
+    /// accept them, and let the container use all CPUs instead.
     fn check_cpusets(&self, resources: &Resources) -> Result<()> {
         for (file, wanted) in cpusets(resources) {
-            if let Some((_, all)) = self.available(file)
+            if let Some((_, all)) = self.parent_cpuset(file)
                 && !is_part_of(wanted, &all)
             {
                 let reason = format!("{wanted:?} is not available: this node has {all}");
@@ -121,8 +122,8 @@ impl Cgroup {
         Ok(())
     }
 
-    /// The cgroup with a file of the controller `cpuset`, and the list that its parent permits.
-    fn available(&self, file: &str) -> Option<(&CgroupDir, String)> {
+    /// The directory with this `cpuset` file, and the list that the parent cgroup permits in it.
+    fn parent_cpuset(&self, file: &str) -> Option<(&CgroupDir, String)> {
         let member = self.member_with(file)?;
         let all = member.read(&match self.version {
             Version::V1 => format!("../{file}"),
@@ -149,8 +150,8 @@ pub(super) fn cpusets(resources: &Resources) -> [(&'static str, &str); 2] {
     [("cpuset.cpus", &resources.cpuset_cpus), ("cpuset.mems", &resources.cpuset_mems)]
 }
 
-/// Whether a list such as `0-2,4` is valid and within the list `all` of the kernel, which joins
-/// adjacent ranges.
+/// Whether a list such as `0-2,4` is valid and within the list `all`. The kernel joins adjacent
+/// ranges in `all`, so each range of `list` must lie within a single one.
 fn is_part_of(list: &str, all: &str) -> bool {
     let range = |text: &str| -> Option<RangeInclusive<u32>> {
         let (first, last) = text.split_once('-').unwrap_or((text, text));

@@ -13,7 +13,8 @@ const fn character(major: u32, minor: Option<u32>) -> DeviceRule {
     }
 }
 
-/// All devices can be created (`mknod` also requires a capability), and these can be opened.
+/// The default rules: every device node may be created (`m`; `mknod` also requires a capability),
+/// but only the listed character devices may be read and written.
 static ALLOWED: [DeviceRule; 11] = [
     DeviceRule {
         kind: DeviceKind::Character,
@@ -34,14 +35,15 @@ static ALLOWED: [DeviceRule; 11] = [
 ];
 
 /// The default rules and those of the container.
-pub(super) fn rules(more: &[DeviceRule]) -> impl Iterator<Item = &DeviceRule> {
-    ALLOWED.iter().chain(more)
+pub(super) fn rules(container_rules: &[DeviceRule]) -> impl Iterator<Item = &DeviceRule> {
+    ALLOWED.iter().chain(container_rules)
 }
 
 /// The rules as eBPF program for version 2. The kernel calls it for each access with `{ u32
 /// access_and_kind, u32 major, u32 minor }`; 1 permits the access.
-pub(super) fn program(more: &[DeviceRule]) -> Vec<u64> {
-    // Registers: r1 the context; r2 kind, r3 access, r4 major, r5 minor.
+pub(super) fn program(container_rules: &[DeviceRule]) -> Vec<u64> {
+    // Registers: r0 result, r1 context, r2 kind, r3 access, r4 major, r5 minor. `instruction` takes
+    // the operation, destination register, source register, offset and immediate value.
     let mut program = vec![
         instruction(LOAD_WORD, 2, 1, 0, 0),
         instruction(MOVE, 3, 2, 0, 0),
@@ -50,24 +52,25 @@ pub(super) fn program(more: &[DeviceRule]) -> Vec<u64> {
         instruction(LOAD_WORD, 4, 1, 4, 0),
         instruction(LOAD_WORD, 5, 1, 8, 0),
     ];
-    for rule in rules(more) {
-        let mut tests = vec![(JUMP_NOT_EQUAL, 2, number(rule.kind))];
+    for rule in rules(container_rules) {
+        let mut checks = vec![(JUMP_NOT_EQUAL, 2, kind_code(rule.kind))];
         let access = access_bits(&rule.access);
         if access != ALL_ACCESS {
             // The rule does not apply if other access bits are set.
-            tests.push((JUMP_BITS, 3, ALL_ACCESS & !access));
+            checks.push((JUMP_BITS, 3, ALL_ACCESS & !access));
         }
-        tests.extend(rule.major.map(|major| (JUMP_NOT_EQUAL, 4, major)));
-        tests.extend(rule.minor.map(|minor| (JUMP_NOT_EQUAL, 5, minor)));
-        let count = tests.len();
-        for (index, (code, register, value)) in tests.into_iter().enumerate() {
-            // On a mismatch, skip the remaining tests and the two permitting instructions.
+        checks.extend(rule.major.map(|major| (JUMP_NOT_EQUAL, 4, major)));
+        checks.extend(rule.minor.map(|minor| (JUMP_NOT_EQUAL, 5, minor)));
+        let count = checks.len();
+        for (index, (code, register, value)) in checks.into_iter().enumerate() {
+            // On a mismatch, skip the remaining checks and the two permitting instructions.
             let skip = u16::try_from(count - index - 1 + 2).expect("a rule is 4 tests at most");
             program.push(instruction(code, register, 0, skip, value));
         }
         program.push(instruction(MOVE_VALUE, 0, 0, 0, 1));
         program.push(instruction(EXIT, 0, 0, 0, 0));
     }
+    // No rule has matched, so the access is denied.
     program.push(instruction(MOVE_VALUE, 0, 0, 0, 0));
     program.push(instruction(EXIT, 0, 0, 0, 0));
     program
@@ -83,7 +86,7 @@ const JUMP_NOT_EQUAL: u8 = 0x55;
 const JUMP_BITS: u8 = 0x45;
 const EXIT: u8 = 0x95;
 
-/// `BPF_DEVCG_ACC_*`: make, read, write.
+/// All of the kernel's bits `BPF_DEVCG_ACC_*`: mknod, read and write.
 const ALL_ACCESS: u32 = 0b111;
 
 fn access_bits(access: &str) -> u32 {
@@ -96,8 +99,8 @@ fn access_bits(access: &str) -> u32 {
     })
 }
 
-/// `BPF_DEVCG_DEV_*`.
-fn number(kind: DeviceKind) -> u32 {
+/// The kernel's constant `BPF_DEVCG_DEV_*` for a kind of device.
+fn kind_code(kind: DeviceKind) -> u32 {
     match kind {
         DeviceKind::Block => 1,
         DeviceKind::Character => 2,
@@ -117,7 +120,7 @@ fn instruction(code: u8, to: u8, from: u8, offset: u16, value: u32) -> u64 {
 mod tests {
     use super::*;
 
-    /// Runs the program like the kernel.
+    /// Interprets the program like the kernel. Returns 1 if it permits the access, otherwise 0.
     fn run(program: &[u64], kind: u32, access: u32, major: u32, minor: u32) -> u64 {
         let context = [kind | access << 16, major, minor];
         let mut registers = [0u64; 11];
@@ -149,21 +152,21 @@ mod tests {
     fn device_program_matches_device_list() {
         let block = 1;
         let character = 2;
-        let make = 1;
+        let mknod = 1;
         let read = 2;
         let write = 4;
         let tun = DeviceRule { access: Cow::Borrowed("r"), ..super::character(10, Some(200)) };
         let program = program(&[tun]);
         for (kind, access, major, minor, allowed) in [
             (character, read | write, 1, 3, 1),
-            (character, read | write | make, 1, 9, 1),
+            (character, read | write | mknod, 1, 9, 1),
             (character, read, 1, 1, 0),  // mem
             (character, write, 1, 2, 0), // kmem
             (character, read, 5, 2, 1),
             (character, read | write, 136, 77, 1),
-            (character, make, 200, 9, 1),
-            (character, make | read, 200, 9, 0),
-            (block, make, 8, 0, 1),
+            (character, mknod, 200, 9, 1),
+            (character, mknod | read, 200, 9, 0),
+            (block, mknod, 8, 0, 1),
             (block, read, 8, 0, 0),
             (block, read, 1, 3, 0),
             (character, read, 10, 229, 0), // fuse

@@ -18,8 +18,8 @@ use rustix::mount::{
 use super::{open_dir, read_file, write_file};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 
-/// Version 1 controllers in which containers have a cgroup. Some are only needed for visibility:
-/// Java ignores its limits without `cpuset`.
+/// Version 1 controllers in which containers have a cgroup. Some only have to be visible in the
+/// container: Java ignores all of its limits if `cpuset` is missing.
 const V1_CONTROLLERS: [&str; 8] =
     ["cpu", "cpuacct", "cpuset", "memory", "pids", "blkio", "freezer", "devices"];
 /// `f_type` of a version 1 hierarchy, from `linux/magic.h`.
@@ -87,10 +87,10 @@ enum Root {
 }
 
 impl Hierarchies {
-    /// Reads the kernel's list of hierarchies and this process's mounts, which can hide them.
+    /// Uses the visible cgroup mounts of this process, or else mounts the hierarchies again.
     pub(crate) fn detect() -> Result<Self> {
         let read = |path: &str| std::fs::read_to_string(path).during(Step::FindCgroups, path);
-        let known = parse_known(&read("/proc/self/cgroup")?);
+        let known = parse_v1_hierarchies(&read("/proc/self/cgroup")?);
         let mounts = parse_mounts(&read("/proc/self/mountinfo")?, &known);
         match Self::of_mounts(&mounts, is_visible) {
             Some(found) => Ok(found),
@@ -123,6 +123,7 @@ impl Hierarchies {
         v2.map(|hierarchy| Self { version: Version::V2, hierarchies: vec![hierarchy] })
     }
 
+    /// Creates detached mounts. `known` has the controllers of each version 1 hierarchy.
     fn detached(known: &[Vec<String>]) -> Result<Self> {
         let mut hierarchies = Vec::new();
         for controllers in known.iter().filter(|controllers| is_wanted(controllers)) {
@@ -182,7 +183,7 @@ impl Hierarchies {
             loop {
                 match unlinkat(&root, path, AtFlags::REMOVEDIR) {
                     Ok(()) | Err(Errno::NOENT) => {}
-                    // A cgroup that the host has delegated to this node belongs to the host.
+                    // The cgroup is in use, or the host has delegated it to this node and owns it.
                     Err(Errno::BUSY | Errno::ACCESS) => break,
                     Err(errno) => {
                         let subject = format!("{path} of {hierarchy}");
@@ -190,7 +191,7 @@ impl Hierarchies {
                     }
                 }
                 match path.rsplit_once('/') {
-                    // Units belong to systemd.
+                    // The cgroup of a systemd service is left for systemd to remove.
                     Some((ancestor, _)) if !ancestor.ends_with(".service") => path = ancestor,
                     Some(_) | None => break,
                 }
@@ -206,13 +207,13 @@ pub(crate) struct View {
     version: Version,
     /// Controllers of the hierarchy; empty for version 2.
     pub(crate) controllers: Vec<String>,
-    /// Detached mount of the cgroup.
+    /// Detached bind mount of the cgroup; `None` if the hierarchy has no visible mount to clone.
     mount: Option<OwnedFd>,
 }
 
 impl View {
-    /// Returns the mount. Called in the container's cgroup namespace: without a mount to clone, a
-    /// new one shows the root of that namespace.
+    /// Returns the mount. Must be called in the container's cgroup namespace: if there is no bind
+    /// mount, this mounts the hierarchy again, and a new mount shows the root of that namespace.
     pub(crate) fn into_mount(self) -> rustix::io::Result<OwnedFd> {
         match (self.mount, self.version) {
             (Some(mount), _) => Ok(mount),
@@ -375,8 +376,8 @@ fn parse_mounts(mountinfo: &str, known: &[Vec<String>]) -> Vec<CgroupMount> {
     mountinfo.lines().filter_map(parse_line).collect()
 }
 
-/// The version 1 hierarchies in a `/proc/PID/cgroup`. Format: cgroups(7).
-fn parse_known(cgroup: &str) -> Vec<Vec<String>> {
+/// The controllers of each version 1 hierarchy in a `/proc/PID/cgroup`. Format: cgroups(7).
+fn parse_v1_hierarchies(cgroup: &str) -> Vec<Vec<String>> {
     // `name=` is not a controller, and version 2 has an empty list.
     let is_controller = |name: &&str| !name.is_empty() && !name.contains('=');
     cgroup
@@ -421,9 +422,9 @@ fn is_visible(mount: &CgroupMount) -> bool {
 mod tests {
     use super::*;
 
-    const CGROUP: &str = "9:name=systemd:/\n4:memory:/x\n3:net_cls:/\n1:cpu,cpuacct:/\n0::/\n";
+    const PROC_CGROUP: &str = "9:name=systemd:/\n4:memory:/x\n3:net_cls:/\n1:cpu,cpuacct:/\n0::/\n";
 
-    const HYBRID: &str = "\
+    const HYBRID_MOUNTINFO: &str = "\
 27 1 254:0 / / rw,relatime - ext4 /dev/vda rw,discard
 31 23 0:28 / /sys/fs/cgroup rw,relatime - tmpfs tmpfs rw,mode=755
 32 31 0:29 / /sys/fs/cgroup/cpu,cpuacct rw,relatime shared:3 - cgroup cgroup rw,seclabel,cpu,cpuacct
@@ -434,14 +435,14 @@ mod tests {
 ";
 
     fn mounts() -> Vec<CgroupMount> {
-        parse_mounts(HYBRID, &parse_known(CGROUP))
+        parse_mounts(HYBRID_MOUNTINFO, &parse_v1_hierarchies(PROC_CGROUP))
     }
 
     #[test]
     fn hybrid_hierarchies_are_used_as_version_1() {
         let found = Hierarchies::of_mounts(&mounts(), |_| true).unwrap();
         assert_eq!(found.version, Version::V1);
-        let names: Vec<_> = found.hierarchies.iter().map(|one| one.controllers.join("+")).collect();
+        let names: Vec<_> = found.hierarchies.iter().map(|v1| v1.controllers.join("+")).collect();
         assert_eq!(names, ["cpu+cpuacct", "memory"]);
         assert!(matches!(&found.hierarchies[1].root,
             Root::Mounted(path) if path.to_str() == Some("/sys/fs/cgroup/my memory")));
@@ -458,8 +459,8 @@ mod tests {
 
     #[test]
     fn named_and_unified_hierarchies_are_ignored() {
-        let known = parse_known(CGROUP);
-        let known: Vec<String> = known.iter().map(|one| one.join("+")).collect();
+        let known = parse_v1_hierarchies(PROC_CGROUP);
+        let known: Vec<String> = known.iter().map(|controllers| controllers.join("+")).collect();
         assert_eq!(known, ["memory", "net_cls", "cpu+cpuacct"]);
     }
 

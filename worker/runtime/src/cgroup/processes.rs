@@ -10,29 +10,29 @@ use super::{Cgroup, open_dir, read_file};
 const CGROUPS_MAX: usize = 1000;
 
 impl Cgroup {
-    /// PIDs of all processes, in order.
+    /// PIDs of all processes, ascending.
     pub(crate) fn all_pids(&self) -> Vec<i32> {
-        let mut pids: Vec<i32> = self.nested().flat_map(|(_, pids)| pids).collect();
+        let mut pids: Vec<i32> = self.descendants().flat_map(|(_, pids)| pids).collect();
         pids.sort_unstable();
         pids
     }
 
     /// The cgroup of the container that contains a process.
     pub(crate) fn containing(&self, pid: i32) -> Option<OwnedFd> {
-        let found = self.nested().find(|(_, pids)| pids.contains(&pid));
+        let found = self.descendants().find(|(_, pids)| pids.contains(&pid));
         found.map(|(dir, _)| dir)
     }
 
-    /// This cgroup and all below it, each with its processes.
-    fn nested(&self) -> impl Iterator<Item = (OwnedFd, Vec<i32>)> {
+    /// This cgroup and its descendants, breadth first, each with its PIDs.
+    fn descendants(&self) -> impl Iterator<Item = (OwnedFd, Vec<i32>)> {
         let mut paths = vec![String::from(".")];
-        let mut next = 0;
+        let mut next_index = 0;
         std::iter::from_fn(move || {
-            // Each hierarchy contains all processes.
+            // Each hierarchy contains all processes, so searching one is sufficient.
             let member = self.members.first()?;
             loop {
-                let path = paths.get(next)?.clone();
-                next += 1;
+                let path = paths.get(next_index)?.clone();
+                next_index += 1;
                 // The container can remove a nested cgroup at any time.
                 let Ok(dir) = open_dir(&member.dir, &path) else {
                     continue;

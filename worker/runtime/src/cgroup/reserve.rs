@@ -4,7 +4,7 @@
 //! a memory leak does not stop the daemon, the shims or a login. A single container can use at most
 //! half of the PIDs, so that others can still start.
 
-/// Processes and threads of a container without a configured limit. Few programs need more: the
+/// Default limit for the processes and threads of a container. Few programs need more: the
 /// default of Podman is 2,048, that of OpenShift 4,096.
 const CONTAINER_PIDS_MAX: u64 = 16_384;
 
@@ -22,27 +22,28 @@ pub(super) struct NodeLimits {
 /// The limits of all containers together on this machine.
 pub(super) fn node_limits() -> NodeLimits {
     NodeLimits {
-        memory_bytes: all_memory_bytes(machine_memory_bytes()),
-        pids_max: machine_pids().map(all_pids_max),
+        memory_bytes: total_memory_max(machine_memory_bytes()),
+        pids_max: machine_pids().map(total_pids_max),
     }
 }
 
 /// The PID limit of a container without its own limit.
 pub(super) fn container_pids_max() -> u64 {
-    machine_pids().map_or(CONTAINER_PIDS_MAX, one_pids_max)
+    machine_pids().map_or(CONTAINER_PIDS_MAX, per_container_pids_max)
 }
 
-fn all_memory_bytes(machine: u64) -> u64 {
+/// Memory for all containers together, in bytes. On a small machine they get at least half.
+fn total_memory_max(machine: u64) -> u64 {
     let reserved =
         (machine / 16).clamp(*MEMORY_RESERVED_BYTES.start(), *MEMORY_RESERVED_BYTES.end());
     machine.saturating_sub(reserved).max(machine / 2)
 }
 
-fn all_pids_max(machine: u64) -> u64 {
+fn total_pids_max(machine: u64) -> u64 {
     machine - machine / 8
 }
 
-fn one_pids_max(machine: u64) -> u64 {
+fn per_container_pids_max(machine: u64) -> u64 {
     (machine / 2).clamp(1, CONTAINER_PIDS_MAX)
 }
 
@@ -66,22 +67,23 @@ mod tests {
 
     #[test]
     fn memory_is_reserved_for_the_host() {
-        for (machine_mib, all_mib) in
+        for (machine_mib, containers_mib) in
             [(100, 50), (512, 384), (1024, 896), (4096, 3840), (16_384, 15_360), (262_144, 261_120)]
         {
-            assert_eq!(all_memory_bytes(machine_mib * MIB), all_mib * MIB);
+            assert_eq!(total_memory_max(machine_mib * MIB), containers_mib * MIB);
         }
     }
 
     #[test]
     fn pids_are_reserved_for_the_host() {
-        for (machine, all, one) in [
+        for (machine, total, single) in [
             (4_194_304, 3_670_016, 16_384),
             (32_768, 28_672, 16_384),
             (7_000, 6_125, 3_500),
             (1, 1, 1),
         ] {
-            assert_eq!((all_pids_max(machine), one_pids_max(machine)), (all, one));
+            assert_eq!(total_pids_max(machine), total);
+            assert_eq!(per_container_pids_max(machine), single);
         }
     }
 

@@ -13,9 +13,9 @@ use crate::error::{ErrorContext as _, Result, Step};
 /// Size of the buffer for a control file. All of them are smaller than a page, except on machines
 /// with very many disks.
 const FILE_BYTES_MAX: usize = 16 << 10;
-/// Minimum number of containers for another thread.
+/// Minimum number of containers that one thread reads; fewer are not worth starting a thread.
 const THREAD_CONTAINERS_MIN: usize = 50;
-/// Memory limits of version 1 from this number of bytes mean that there is none.
+/// Version 1 reports "no memory limit" as a number of bytes above this one.
 const V1_UNLIMITED: u64 = 1 << 62;
 
 /// Resource usage of a container.
@@ -23,13 +23,13 @@ const V1_UNLIMITED: u64 = 1 << 62;
 pub struct Usage {
     /// CPU time of all its processes, including those that have exited.
     pub cpu: Duration,
-    /// The parts of `cpu` in programs and in the kernel.
+    /// The parts of `cpu` in user mode and in kernel mode.
     pub cpu_user: Duration,
     pub cpu_kernel: Duration,
-    /// Number of periods of its CPU limit, and of those in which it has reached the limit.
+    /// Number of elapsed periods of its CPU quota, and of periods in which it used up the quota.
     pub periods: u64,
     pub throttled_periods: u64,
-    /// Time in which the limit has stopped it.
+    /// Total time for which the CPU quota has throttled it.
     pub throttled: Duration,
     /// Memory in bytes, without cached files that the kernel can drop.
     pub memory_bytes: u64,
@@ -49,12 +49,13 @@ pub struct Limits {
     pub memory_bytes: Option<u64>,
 }
 
-/// A control file.
+/// A control file with its parser. Files are parsed in the order of their table, so a parser can
+/// build on the value of an earlier one.
 struct Source<T> {
     /// The controller that provides it.
     controller: &'static str,
     file: &'static str,
-    /// Adds its content.
+    /// Parses the content of the file into the result.
     add: fn(&str, &mut T),
 }
 
@@ -76,7 +77,7 @@ fn add_periods(text: &str, usage: &mut Usage) {
 
 static V1: [Source<Usage>; 7] = [
     source("cpuacct", "cpuacct.usage", |text, usage| {
-        usage.cpu = Duration::from_nanos(number(text));
+        usage.cpu = Duration::from_nanos(number_or_zero(text));
     }),
     source("cpuacct", "cpuacct.stat", |text, usage| {
         let time = |name| {
@@ -91,14 +92,14 @@ static V1: [Source<Usage>; 7] = [
         usage.throttled = Duration::from_nanos(number_after(text, "throttled_time").unwrap_or(0));
     }),
     source("memory", "memory.usage_in_bytes", |text, usage| {
-        usage.memory_bytes = number(text);
+        usage.memory_bytes = number_or_zero(text);
     }),
     source("memory", "memory.stat", |text, usage| {
         let cached = number_after(text, "total_inactive_file").unwrap_or(0);
         usage.memory_bytes = usage.memory_bytes.saturating_sub(cached);
     }),
     source("pids", "pids.current", |text, usage| {
-        usage.processes = number(text);
+        usage.processes = number_or_zero(text);
     }),
     source("blkio", "blkio.throttle.io_service_bytes", |text, usage| {
         // Lines such as `8:0 Read 4096`.
@@ -117,14 +118,14 @@ static V2: [Source<Usage>; 5] = [
         add_periods(text, usage);
     }),
     source("memory", "memory.current", |text, usage| {
-        usage.memory_bytes = number(text);
+        usage.memory_bytes = number_or_zero(text);
     }),
     source("memory", "memory.stat", |text, usage| {
         let cached = number_after(text, "inactive_file").unwrap_or(0);
         usage.memory_bytes = usage.memory_bytes.saturating_sub(cached);
     }),
     source("pids", "pids.current", |text, usage| {
-        usage.processes = number(text);
+        usage.processes = number_or_zero(text);
     }),
     source("io", "io.stat", |text, usage| {
         // Lines such as `8:0 rbytes=4096 wbytes=0 rios=1 wios=0 dbytes=0 dios=0`.
@@ -137,15 +138,15 @@ static V2: [Source<Usage>; 5] = [
 
 static V1_LIMITS: [Source<Limits>; 3] = [
     source("cpu", "cpu.cfs_quota_us", |text, limits| {
-        // -1 without a limit.
+        // Holds the quota until the next file supplies the period. -1 (no limit) becomes `None`.
         limits.nano_cpus = text.trim().parse().ok();
     }),
     source("cpu", "cpu.cfs_period_us", |text, limits| {
-        let share = |quota| nano_cpus(quota, number(text));
-        limits.nano_cpus = limits.nano_cpus.and_then(share);
+        let to_nano_cpus = |quota| nano_cpus(quota, number_or_zero(text));
+        limits.nano_cpus = limits.nano_cpus.and_then(to_nano_cpus);
     }),
     source("memory", "memory.limit_in_bytes", |text, limits| {
-        limits.memory_bytes = Some(number(text)).filter(|bytes| *bytes < V1_UNLIMITED);
+        limits.memory_bytes = Some(number_or_zero(text)).filter(|bytes| *bytes < V1_UNLIMITED);
     }),
 ];
 
@@ -153,7 +154,7 @@ static V2_LIMITS: [Source<Limits>; 2] = [
     source("cpu", "cpu.max", |text, limits| {
         let (quota, period) = text.split_once(' ').unwrap_or((text, ""));
         let quota = quota.parse().ok();
-        limits.nano_cpus = quota.and_then(|quota| nano_cpus(quota, number(period)));
+        limits.nano_cpus = quota.and_then(|quota| nano_cpus(quota, number_or_zero(period)));
     }),
     source("memory", "memory.max", |text, limits| {
         limits.memory_bytes = text.trim().parse().ok();
@@ -191,20 +192,20 @@ impl Hierarchies {
         let mut directories = Vec::new();
         let mut ids = BTreeSet::new();
         for hierarchy in &self.hierarchies {
-            let is_here = |source: &&Source<T>| {
+            let is_in_hierarchy = |source: &&Source<T>| {
                 let mut controllers = hierarchy.controllers.iter();
                 self.version == Version::V2 || controllers.any(|name| name == source.controller)
             };
-            let sources: Vec<&Source<T>> = sources.iter().filter(is_here).collect();
+            let sources: Vec<&Source<T>> = sources.iter().filter(is_in_hierarchy).collect();
             if sources.is_empty() {
                 continue;
             }
             let Some(dir) = hierarchy.open_parent(parent)? else {
                 continue;
             };
-            let failed = || format!("{parent} of {hierarchy}");
-            for entry in Dir::read_from(&dir).during(Step::Cgroup, failed())? {
-                let entry = entry.during(Step::Cgroup, failed())?;
+            let subject = || format!("{parent} of {hierarchy}");
+            for entry in Dir::read_from(&dir).during(Step::Cgroup, subject())? {
+                let entry = entry.during(Step::Cgroup, subject())?;
                 if let Ok(id) = entry.file_name().to_str()
                     && entry.file_type() == FileType::Directory
                     && !id.starts_with('.')
@@ -224,9 +225,9 @@ fn read_all<T: Default + Send>(
     directories: &[(OwnedFd, Vec<&Source<T>>)],
     ids: &[String],
 ) -> BTreeMap<String, T> {
-    let read_some = |ids: &[String]| -> Vec<(String, T)> {
+    let read_chunk = |ids: &[String]| -> Vec<(String, T)> {
         let mut buffer = vec![0; FILE_BYTES_MAX];
-        let mut read_one = |id: &String| {
+        let mut read_container = |id: &String| {
             let mut values = T::default();
             for (dir, sources) in directories {
                 for source in sources {
@@ -239,17 +240,17 @@ fn read_all<T: Default + Send>(
             }
             (id.clone(), values)
         };
-        ids.iter().map(&mut read_one).collect()
+        ids.iter().map(&mut read_container).collect()
     };
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let share = ids.len().div_ceil(threads).max(THREAD_CONTAINERS_MIN);
+    let per_thread = ids.len().div_ceil(threads).max(THREAD_CONTAINERS_MIN);
     std::thread::scope(|scope| {
-        let (first, others) = ids.split_at(share.min(ids.len()));
-        let others: Vec<_> =
-            others.chunks(share).map(|ids| scope.spawn(|| read_some(ids))).collect();
-        let mut all = BTreeMap::from_iter(read_some(first));
-        for other in others {
-            all.extend(other.join().expect("reading files does not panic"));
+        let (own_ids, other_ids) = ids.split_at(per_thread.min(ids.len()));
+        let readers: Vec<_> =
+            other_ids.chunks(per_thread).map(|ids| scope.spawn(|| read_chunk(ids))).collect();
+        let mut all = BTreeMap::from_iter(read_chunk(own_ids));
+        for reader in readers {
+            all.extend(reader.join().expect("reading files does not panic"));
         }
         all
     })
@@ -267,13 +268,13 @@ fn read<'a>(dir: impl AsFd, path: &str, buffer: &'a mut [u8]) -> Option<&'a str>
     }
 }
 
-fn number(text: &str) -> u64 {
+fn number_or_zero(text: &str) -> u64 {
     text.trim().parse().unwrap_or(0)
 }
 
 /// Sum of a field over all lines that have it.
 fn sum<'a>(text: &'a str, field: impl Fn(&'a str) -> Option<&'a str>) -> u64 {
-    text.lines().filter_map(field).map(number).sum()
+    text.lines().filter_map(field).map(number_or_zero).sum()
 }
 
 #[cfg(test)]
@@ -292,7 +293,7 @@ mod tests {
     #[test]
     fn limits_are_equal_in_both_cgroup_versions() {
         let limits = |nano_cpus, memory_bytes| Limits { nano_cpus, memory_bytes };
-        for (quota, memory, max, expected) in [
+        for (v1_quota, v1_memory, [v2_cpu, v2_memory], expected) in [
             ("-1\n", "9223372036854771712\n", ["max 100000\n", "max\n"], limits(None, None)),
             (
                 "150000\n",
@@ -302,12 +303,12 @@ mod tests {
             ),
         ] {
             let v1 = [
-                ("cpu.cfs_quota_us", quota),
+                ("cpu.cfs_quota_us", v1_quota),
                 ("cpu.cfs_period_us", "100000\n"),
-                ("memory.limit_in_bytes", memory),
+                ("memory.limit_in_bytes", v1_memory),
             ];
             assert_eq!(parse(&V1_LIMITS, &v1), expected);
-            let v2 = [("cpu.max", max[0]), ("memory.max", max[1])];
+            let v2 = [("cpu.max", v2_cpu), ("memory.max", v2_memory)];
             assert_eq!(parse(&V2_LIMITS, &v2), expected);
         }
     }

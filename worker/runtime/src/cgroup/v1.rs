@@ -7,7 +7,7 @@ use super::{Cgroup, CgroupDir, Unsupported, device};
 use crate::error::{Result, RuntimeError, Step};
 use crate::spec::{IoKind, Resources};
 
-/// Files with a line for each block device, and the value that removes it.
+/// Control files with a line for each block device, and the value that removes such a line.
 pub(super) const DEVICE_DEFAULTS: &[(&str, &str)] = &[
     ("blkio.throttle.read_bps_device", "0"),
     ("blkio.throttle.write_bps_device", "0"),
@@ -16,7 +16,7 @@ pub(super) const DEVICE_DEFAULTS: &[(&str, &str)] = &[
     ("blkio.bfq.weight_device", "default"),
 ];
 
-/// The files of absent limits, with their values in a new cgroup.
+/// The control files of the limits that `resources` does not set, each with its default value.
 pub(super) fn defaults(resources: &Resources) -> Vec<(&'static str, &'static str)> {
     let has_memory = resources.memory_bytes.is_some();
     let has_reservation = resources.memory_reservation_bytes.is_some();
@@ -35,6 +35,7 @@ pub(super) fn defaults(resources: &Resources) -> Vec<(&'static str, &'static str
 
 pub(super) fn limit_devices(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
     if let Some(member) = cgroup.member("devices") {
+        // `a` denies all devices, and the rules then allow some.
         member.write("devices.deny", "a", Step::Cgroup)?;
         for rule in device::rules(&resources.devices) {
             member.write("devices.allow", rule, Step::Cgroup)?;
@@ -43,7 +44,7 @@ pub(super) fn limit_devices(cgroup: &Cgroup, resources: &Resources) -> Result<()
     Ok(())
 }
 
-/// Sets the given limits. Returns those that have no effect.
+/// Sets the limits. Returns those that the kernel does not support.
 pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
     limit_cpu(cgroup, resources)?;
     let mut unsupported = limit_io(cgroup, resources)?;
@@ -110,10 +111,11 @@ fn limit_memory(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsup
             let _ = member.write("memory.memsw.limit_in_bytes", -1, Step::Cgroup);
             member.write("memory.limit_in_bytes", bytes, Step::Cgroup)?;
         }
-        let both = resources.memory_and_swap_bytes.unwrap_or(bytes.saturating_mul(2));
-        let value = match both {
+        // As in Docker, a container may by default use as much swap as memory.
+        let with_swap = resources.memory_and_swap_bytes.unwrap_or(bytes.saturating_mul(2));
+        let value = match with_swap {
             u64::MAX => "-1".to_owned(),
-            both => both.to_string(),
+            with_swap => with_swap.to_string(),
         };
         // Kernels without swap accounting lack the file; the memory limit holds regardless.
         if !member.write_if_supported("memory.memsw.limit_in_bytes", value)?
@@ -126,9 +128,10 @@ fn limit_memory(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsup
         let member = controller(cgroup, "memory")?;
         let file = "memory.soft_limit_in_bytes";
         member.write_if_supported(file, bytes)?;
-        // Recent kernels accept the value and ignore it. Others round it down to pages.
-        let kept = member.read(file).unwrap_or_default();
-        if !kept.trim().parse().is_ok_and(|kept: u64| kept <= bytes) {
+        // Recent kernels accept the value and ignore it, which only reading it back reveals.
+        // Kernels that apply it round it down to pages.
+        let stored = member.read(file).unwrap_or_default();
+        if !stored.trim().parse().is_ok_and(|stored: u64| stored <= bytes) {
             unsupported.insert(Unsupported::Reservation);
         }
     }

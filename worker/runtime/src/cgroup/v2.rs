@@ -9,14 +9,14 @@ use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::{IoKind, Resources};
 use crate::syscall;
 
-/// Files with a line for each block device, and the value that removes it.
+/// Control files with a line for each block device, and the value that removes such a line.
 pub(super) const DEVICE_DEFAULTS: &[(&str, &str)] = &[
     ("io.max", "rbps=max wbps=max riops=max wiops=max"),
     ("io.weight", "default"),
     ("io.bfq.weight", "default"),
 ];
 
-/// The files of absent limits, with their values in a new cgroup.
+/// The control files of the limits that `resources` does not set, each with its default value.
 pub(super) fn defaults(resources: &Resources) -> Vec<(&'static str, &'static str)> {
     let has_memory = resources.memory_bytes.is_some();
     let has_reservation = resources.memory_reservation_bytes.is_some();
@@ -33,8 +33,8 @@ pub(super) fn defaults(resources: &Resources) -> Vec<(&'static str, &'static str
     absent.map(|(_, file, value)| (file, value)).collect()
 }
 
-/// Enables the controllers for the requested limits. Others are enabled if possible, for their
-/// counters.
+/// Enables the controllers that the requested limits need, or fails. The other controllers are
+/// enabled if possible, because they provide the usage statistics.
 pub(super) fn enable_controllers(
     hierarchy: &Hierarchy,
     parent: &str,
@@ -73,7 +73,7 @@ pub(super) fn limit_devices(cgroup: &Cgroup, resources: &Resources) -> Result<()
         .during(Step::Cgroup, "device program")
 }
 
-/// Sets the given limits. Returns those that have no effect.
+/// Sets the limits. Returns those that the kernel does not support.
 pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
     let Some(member) = cgroup.members.first() else {
         return Ok(BTreeSet::new());
@@ -96,10 +96,11 @@ pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<U
     }
     if let Some(bytes) = resources.memory_bytes {
         write("memory.max", bytes.to_string())?;
-        let both = resources.memory_and_swap_bytes.unwrap_or(bytes.saturating_mul(2));
-        let swap = match both {
+        // As in Docker, a container may by default use as much swap as memory.
+        let with_swap = resources.memory_and_swap_bytes.unwrap_or(bytes.saturating_mul(2));
+        let swap = match with_swap {
             u64::MAX => "max".to_owned(),
-            both => both.saturating_sub(bytes).to_string(),
+            with_swap => with_swap.saturating_sub(bytes).to_string(),
         };
         // Kernels without swap lack the file; the memory limit holds regardless.
         if !member.write_if_supported("memory.swap.max", swap)? && resources.limits_swap() {
@@ -142,14 +143,15 @@ fn limit_io(member: &CgroupDir, resources: &Resources) -> Result<BTreeSet<Unsupp
     Ok(unsupported)
 }
 
-/// Sets the weight for a device, or for all others. Returns whether the kernel supports it.
+/// Sets an I/O weight. `device` is the prefix `"MAJOR:MINOR "`, or empty for the default weight of
+/// all devices. Returns whether the kernel supports weights.
 fn write_weight(member: &CgroupDir, device: &str, weight: u64) -> Result<bool> {
     // The BFQ scheduler takes the weight of version 1, from 10 to 1000. `io.weight` has a scale
     // from 1 to 10000.
-    let wide = 1 + (weight.clamp(10, 1000) - 10) * 9999 / 990;
+    let scaled_weight = 1 + (weight.clamp(10, 1000) - 10) * 9999 / 990;
     member.write_weights(&[
         ("io.bfq.weight", format!("{device}{weight}")),
-        ("io.weight", format!("{device}{wide}")),
+        ("io.weight", format!("{device}{scaled_weight}")),
     ])
 }
 
@@ -181,6 +183,7 @@ mod tests {
 
     #[test]
     fn io_weight_is_set_for_each_scheduler() {
+        // The files that the kernel has, and their content for weight 500 (4950 when scaled).
         for (existing, expected) in [
             (&["io.weight"][..], &["4950"][..]),
             (&["io.weight", "io.bfq.weight"], &["4950", "500"]),
@@ -200,11 +203,11 @@ mod tests {
             assert_eq!(result.unwrap(), unsupported(Unsupported::IoWeight));
             let written = existing.iter().map(|name| std::fs::read_to_string(file(name)).unwrap());
             assert!(written.eq(expected.iter().copied()), "{existing:?}");
-            let of_device = Resources {
+            let with_device_weight = Resources {
                 io_limits: vec![IoLimit { major: 8, minor: 1, kind: IoKind::Weight, rate: 500 }],
                 ..Resources::default()
             };
-            let result = limit_io(&member, &of_device);
+            let result = limit_io(&member, &with_device_weight);
             assert_eq!(result.unwrap(), unsupported(Unsupported::DeviceWeight));
             for (name, weight) in existing.iter().zip(expected) {
                 let text = std::fs::read_to_string(file(name)).unwrap();

@@ -16,17 +16,17 @@ use crate::state::SOCKET_FILE;
 pub(super) struct Connection {
     stream: BufReader<UnixStream>,
     /// Start of an incomplete response.
-    begun: Vec<u8>,
+    partial_line: Vec<u8>,
 }
 
 impl Connection {
     pub(super) fn new(stream: UnixStream) -> Self {
-        // Responses are short, and there can be a thousand waiting connections.
-        Self { stream: BufReader::with_capacity(1024, stream), begun: Vec::new() }
+        // The buffer is small, because responses are short and a thousand connections can wait.
+        Self { stream: BufReader::with_capacity(1024, stream), partial_line: Vec::new() }
     }
 
-    /// Connects to the shim of a container's directory, through a descriptor because a socket
-    /// address is limited to 107 bytes.
+    /// Connects to the shim's socket in a container's directory. The path leads through
+    /// `/proc/self/fd`, because the real one can exceed the 107 bytes of a socket address.
     pub(super) async fn open(dir: &Path) -> io::Result<Self> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let dir = openat(CWD, dir, flags, Mode::empty())?;
@@ -62,9 +62,9 @@ impl Connection {
 
     /// Returns the next response. Cancel safe.
     pub(super) async fn response(&mut self) -> io::Result<Reply> {
-        let left = REPLY_BYTES_MAX.saturating_sub(self.begun.len());
-        (&mut self.stream).take(left as u64).read_until(b'\n', &mut self.begun).await?;
-        let text = std::mem::take(&mut self.begun);
+        let room = REPLY_BYTES_MAX.saturating_sub(self.partial_line.len());
+        (&mut self.stream).take(room as u64).read_until(b'\n', &mut self.partial_line).await?;
+        let text = std::mem::take(&mut self.partial_line);
         if text.last() != Some(&b'\n') {
             return Err(ErrorKind::UnexpectedEof.into());
         }
@@ -81,7 +81,7 @@ impl Connection {
     }
 }
 
-/// Whether an error means that no process listens. A full backlog does not.
+/// Whether an error means that the shim has exited. A full listen backlog does not count.
 pub(super) fn is_gone(error: &io::Error) -> bool {
     matches!(
         error.kind(),

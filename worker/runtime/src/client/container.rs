@@ -31,7 +31,7 @@ const SHIM_START_POLL: Duration = Duration::from_millis(10);
 #[derive(Debug, Clone)]
 pub struct Container {
     inner: Arc<Inner>,
-    /// See [`Self::with_mounts`].
+    /// Mounts for file requests while the container does not run, see [`Self::with_mounts`].
     pub(super) mounts: Option<Arc<FileMounts>>,
 }
 
@@ -72,7 +72,7 @@ impl Container {
         self.inner.pid
     }
 
-    /// PIDs of all its processes on the host, in order. Blocks.
+    /// PIDs of all its processes on the host, ascending. Blocks.
     pub fn processes(&self) -> Result<Vec<i32>, Error> {
         let Inner { shared, id, .. } = &*self.inner;
         let cgroup = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id)
@@ -87,7 +87,7 @@ impl Container {
         let network = state
             .map(|state| ContainerNetwork::of(state.init))
             .transpose()
-            .map_err(|error| self.io(error))?;
+            .map_err(|error| self.io_error(error))?;
         network.flatten().ok_or_else(|| Error::Ended(self.inner.id.clone()))
     }
 
@@ -106,7 +106,7 @@ impl Container {
 
     pub async fn phase(&self) -> Result<Phase, Error> {
         match self.call(Request::State).await? {
-            None => self.settle().await.map(|_| Phase::Exited),
+            None => self.reap_after_shim().await.map(|_| Phase::Exited),
             Some(Reply::State { phase, .. }) => Ok(phase),
             Some(other) => Err(self.unexpected(other)),
         }
@@ -115,7 +115,7 @@ impl Container {
     /// Starts the program of a created container. An error with [`crate::Step::Exec`] means that
     /// the image has no such executable; the container has exited then.
     pub async fn start(&self) -> Result<(), Error> {
-        self.call_done(Request::Start).await
+        self.call_expecting_done(Request::Start).await
     }
 
     /// Directory with its `hosts`, `hostname` and `resolv.conf`.
@@ -123,8 +123,8 @@ impl Container {
         self.inner.dir.join(ETC_DIR)
     }
 
-    /// Stops or continues all processes, and waits until they have. A paused container does not
-    /// react to signals.
+    /// Pauses or unpauses all processes, and waits until the kernel has finished. A paused
+    /// container does not react to signals.
     pub async fn set_paused(&self, is_paused: bool) -> Result<(), Error> {
         self.change_cgroup(move |cgroup| cgroup.set_paused(is_paused)).await
     }
@@ -164,18 +164,18 @@ impl Container {
 
     /// Sends a signal to the init process.
     pub async fn signal(&self, signal: i32) -> Result<(), Error> {
-        self.call_done(Request::Signal { signal }).await
+        self.call_expecting_done(Request::Signal { signal }).await
     }
 
     /// Kills the container; [`Self::wait`] returns after it has exited.
     pub async fn kill(&self) -> Result<(), Error> {
         self.signal(libc::SIGKILL).await?;
-        self.end_pause().await;
+        self.unpause_killed().await;
         Ok(())
     }
 
-    /// Continues the processes of a killed container, because stopped ones do not end.
-    async fn end_pause(&self) {
+    /// Unpauses a killed container, because frozen processes do not exit.
+    async fn unpause_killed(&self) {
         // An error means that the container has ended.
         drop(self.set_paused(false).await);
     }
@@ -184,8 +184,8 @@ impl Container {
     /// measures the time, so it also works if this process exits.
     pub async fn stop(&self, signal: i32, grace: Duration) -> Result<ExitStatus, Error> {
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        // Both requests are sent at once: on a full disk, only clients that already wait receive
-        // the exit status.
+        // Both requests are sent at once: on a full disk the shim cannot store the exit status, so
+        // only clients that already wait receive it.
         let requests = [Request::Stop { signal, grace_ms }, Request::Wait];
         let stop = async {
             let mut connection = Connection::open(&self.inner.dir).await?;
@@ -200,7 +200,7 @@ impl Container {
             Ok(Reply::Failed { fault }) => Err(self.failed(fault)),
             Ok(other) => Err(self.unexpected(other)),
             Err(error) if is_gone(&error) => self.wait().await,
-            Err(error) => Err(self.io(error)),
+            Err(error) => Err(self.io_error(error)),
         }
     }
 
@@ -222,9 +222,9 @@ impl Container {
     }
 
     /// Executes a program in the running container, connected to this process. An error with a
-    /// [`Self::fault`](Error::fault) means that it was not executed.
+    /// [fault](Error::fault) means that it was not executed.
     pub async fn spawn(&self, program: &ExecSpec) -> Result<ExecProcess, Error> {
-        let (ours, theirs) = NewStreams::new(program).map_err(|error| self.io(error))?;
+        let (ours, theirs) = NewStreams::new(program).map_err(|error| self.io_error(error))?;
         let theirs: Vec<_> = theirs.iter().map(|end| end.as_fd()).collect();
         self.spawn_with(program, ours, &theirs).await
     }
@@ -236,7 +236,7 @@ impl Container {
             Some(_) => self.spawn(program).await?,
             None => self.spawn_with(program, NewStreams::None, &[]).await?,
         };
-        process.detach().await.map_err(|error| self.io(error))
+        process.detach().await.map_err(|error| self.io_error(error))
     }
 
     async fn spawn_with(
@@ -251,17 +251,18 @@ impl Container {
             return Err(self.refused(response));
         };
         let connected = ours.connect(connection, None);
-        let mut process = connected.map_err(|error| self.io(error))?;
+        let mut process = connected.map_err(|error| self.io_error(error))?;
         process.pid = pid;
         Ok(process)
     }
 
-    /// Connects this process to the container's own program, which ignores the input unless it has
-    /// a terminal or open standard input. If it has not started yet, it will wait for this process
-    /// to read its output, and its input will end with that of this process. Otherwise, a slow
-    /// reader is disconnected.
+    /// Attaches this process to the container's own program. Input is ignored unless the program
+    /// has a terminal or open standard input. A program that has not started yet will wait for this
+    /// process to read its output, and its input will end when this process closes it. A program
+    /// that already runs does not wait, and this process is disconnected if it reads too slowly.
     pub async fn attach(&self, has_input: bool) -> Result<ExecProcess, Error> {
-        let (ours, theirs) = NewStreams::attached(has_input).map_err(|error| self.io(error))?;
+        let (ours, theirs) =
+            NewStreams::attached(has_input).map_err(|error| self.io_error(error))?;
         let theirs = theirs.each_ref().map(|end| end.as_fd());
         let request = Request::Attach { has_input };
         let (connection, response) = self.send_streams(&request, &theirs).await?;
@@ -269,7 +270,7 @@ impl Container {
             return Err(self.refused(response));
         };
         let attached = ours.connect(connection, Some(at_ns));
-        attached.map_err(|error| self.io(error))
+        attached.map_err(|error| self.io_error(error))
     }
 
     /// Sends a request with the streams of a program. Returns the connection and the response.
@@ -292,21 +293,22 @@ impl Container {
         match sent.await {
             Ok(connected) => Ok(connected),
             Err(error) if is_gone(&error) => Err(self.ended().await),
-            Err(error) => Err(self.io(error)),
+            Err(error) => Err(self.io_error(error)),
         }
     }
 
     /// Waits for the container to exit. Returns immediately if it has.
     pub async fn wait(&self) -> Result<ExitStatus, Error> {
         match self.exit_status()? {
-            Some(status) if status.is_of_dead_shim() => return self.settle().await,
+            // The processes of a container whose shim died may still have to be killed.
+            Some(status) if status.is_of_dead_shim() => return self.reap_after_shim().await,
             Some(status) => return Ok(status),
             None => {}
         }
         match self.call(Request::Wait).await? {
             Some(Reply::Exited { status }) => Ok(status),
             Some(other) => Err(self.unexpected(other)),
-            None => self.settle().await,
+            None => self.reap_after_shim().await,
         }
     }
 
@@ -321,7 +323,7 @@ impl Container {
     pub async fn finish_layer(&self) -> Result<(ExitStatus, PathBuf), Error> {
         let status = self.wait().await?;
         let inner = Arc::clone(&self.inner);
-        // The mounts end with the shim.
+        // The layer stays mounted until the shim has exited, so this waits for the shim.
         blocking(move || reap::finish(&inner.shared, &inner.id, &inner.dir)).await?;
         Ok((status, self.inner.dir.join(UPPER_DIR)))
     }
@@ -331,18 +333,18 @@ impl Container {
         match Connection::open(&self.inner.dir).await {
             Ok(mut connection) => {
                 match connection.call(Request::Signal { signal: libc::SIGKILL }).await {
-                    Err(error) if !is_gone(&error) => return Err(self.io(error)),
+                    Err(error) if !is_gone(&error) => return Err(self.io_error(error)),
                     Ok(_) | Err(_) => {}
                 }
-                self.end_pause().await;
+                self.unpause_killed().await;
                 match connection.call(Request::Wait).await {
-                    Err(error) if !is_gone(&error) => return Err(self.io(error)),
+                    Err(error) if !is_gone(&error) => return Err(self.io_error(error)),
                     Ok(_) | Err(_) => {}
                 }
                 connection.closed().await;
             }
             Err(error) if is_gone(&error) => {}
-            Err(error) => return Err(self.io(error)),
+            Err(error) => return Err(self.io_error(error)),
         }
         let inner = Arc::clone(&self.inner);
         blocking(move || reap::clear(&inner.shared, &inner.id, &inner.dir)).await
@@ -364,14 +366,14 @@ impl Container {
                     tokio::time::sleep(SHIM_START_POLL).await;
                     waited += SHIM_START_POLL;
                 }
-                Err(error) if is_gone(&error) => return self.settle().await.map(drop),
-                Err(error) => return Err(self.io(error)),
+                Err(error) if is_gone(&error) => return self.reap_after_shim().await.map(drop),
+                Err(error) => return Err(self.io_error(error)),
             }
         }
     }
 
     /// Determines the exit status after the shim has exited, and cleans up.
-    async fn settle(&self) -> Result<ExitStatus, Error> {
+    async fn reap_after_shim(&self) -> Result<ExitStatus, Error> {
         let inner = Arc::clone(&self.inner);
         blocking(move || reap::settle(&inner.shared, &inner.id, &inner.dir)).await
     }
@@ -385,11 +387,11 @@ impl Container {
         match response {
             Ok(reply) => Ok(Some(reply)),
             Err(error) if is_gone(&error) => Ok(None),
-            Err(error) => Err(self.io(error)),
+            Err(error) => Err(self.io_error(error)),
         }
     }
 
-    async fn call_done(&self, request: Request) -> Result<(), Error> {
+    async fn call_expecting_done(&self, request: Request) -> Result<(), Error> {
         let response = self.call(request).await?;
         self.check_done(response).await
     }
@@ -417,14 +419,14 @@ impl Container {
 
     /// The error for a request to a container that has exited.
     async fn ended(&self) -> Error {
-        match self.settle().await {
+        match self.reap_after_shim().await {
             Ok(_) => Error::Ended(self.inner.id.clone()),
             Err(error) => error,
         }
     }
 
     fn failed(&self, fault: RuntimeError) -> Error {
-        // The init process can exit before the shim has noticed.
+        // `ESRCH` means that the init process has exited before the shim has noticed it.
         if fault.step == crate::Step::Exec
             && fault.errno == Some(rustix::io::Errno::SRCH.raw_os_error())
         {
@@ -433,7 +435,7 @@ impl Container {
         Error::Fault { id: self.inner.id.clone(), fault }
     }
 
-    fn io(&self, error: io::Error) -> Error {
+    fn io_error(&self, error: io::Error) -> Error {
         failed_to("communicate with the shim of", &self.inner.dir)(error).into()
     }
 

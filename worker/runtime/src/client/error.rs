@@ -13,10 +13,10 @@ pub enum Error {
         #[source]
         fault: RuntimeError,
     },
-    /// A file operation failed.
+    /// An operation on a file of the node failed, such as the state directory.
     #[error(transparent)]
     File(#[from] files::FileError),
-    /// A request for the files of a container failed.
+    /// A request to read or write files inside a container failed.
     #[error("container {id}: {source}")]
     Files {
         id: String,
@@ -29,7 +29,7 @@ pub enum Error {
     /// The parent cgroup is invalid.
     #[error("invalid parent cgroup {0:?}: use a path like tenant.slice/tenant-a.slice")]
     InvalidCgroup(String),
-    /// Containers cannot have user namespaces with these IDs.
+    /// The node cannot give containers user namespaces with the configured ID range.
     #[error("user namespaces are not available: {reason}")]
     UserNamespaces { reason: String },
     /// A container with this ID exists.

@@ -13,18 +13,18 @@ use crate::control::{Reply, Request};
 use crate::spec::{ExecSpec, TerminalSize};
 use crate::syscall;
 
-/// Largest part of the output in bytes.
+/// Maximum size in bytes of one chunk of output.
 const OUTPUT_BYTES_MAX: usize = 32 << 10;
-/// Maximum output that is read after the program has exited: the largest size of two pipes.
-/// Background processes can continue to write.
+/// Maximum output in bytes that is read after the program has exited: the largest size of two
+/// pipes. Without a limit, its background processes could keep the stream going forever.
 const REST_BYTES_MAX: usize = 2 << 20;
 /// Maximum output that an attached client has not read yet, in bytes for each stream.
 const ATTACHED_BYTES_MAX: usize = 1 << 20;
 /// Exit code of a program that was killed with its container: 128 + SIGKILL.
-const KILLED: i32 = 137;
+const KILLED_EXIT_CODE: i32 = 137;
 
-/// A program in a container that is connected to this process: one that was executed for it, which
-/// receives SIGHUP if this is dropped, or the container's own program.
+/// A program in a container whose streams are connected to this process: a spawned program, which
+/// receives SIGHUP if this is dropped, or the container's own program after an attach.
 #[derive(Debug)]
 pub struct ExecProcess {
     /// PID on the host. Unknown for the container's own program, and with shims of earlier
@@ -35,9 +35,9 @@ pub struct ExecProcess {
     output: Option<Stream>,
     errors: Option<Stream>,
     terminal: Option<OwnedFd>,
-    /// For the container's own program, the time since which this process receives its output.
+    /// When this process attached to the container's own program; `None` for a spawned program.
     attached_at_ns: Option<u64>,
-    /// The last event.
+    /// The final event, once the shim has announced it. Remaining output is returned before it.
     end: Option<ExecEvent>,
     /// Output that may still be read after the exit, in bytes.
     rest_bytes: usize,
@@ -58,15 +58,16 @@ pub enum ExecEvent {
     Disconnected,
 }
 
-/// Ends of a program's streams in this process, before it was connected.
+/// This process's ends of a program's streams, until [`Self::connect`] makes an [`ExecProcess`].
 pub(super) enum NewStreams {
+    /// The socket on which the master side of the terminal arrives.
     Terminal(UnixStream),
     Pipes {
         input: Option<OwnedFd>,
         output: OwnedFd,
         errors: OwnedFd,
     },
-    /// The streams of the container's own program.
+    /// The streams of the container's own program. Its terminal or input arrives on `input`.
     Attached {
         input: UnixStream,
         has_input: bool,
@@ -115,8 +116,7 @@ impl NewStreams {
         Ok((ours, theirs))
     }
 
-    /// Connects this process to the program. `attached_at_ns` is that of the container's own
-    /// program.
+    /// Connects this process to the program. `attached_at_ns` is `None` for a spawned program.
     pub(super) fn connect(
         self,
         connection: Connection,
@@ -159,7 +159,8 @@ impl NewStreams {
     }
 }
 
-/// Receives a program's end of a stream, which has arrived before the response of the shim.
+/// Receives the descriptor of a terminal or input, if one was sent. It need not wait, because the
+/// descriptor is sent before the response of the shim.
 fn receive_end(socket: &UnixStream) -> io::Result<Option<OwnedFd>> {
     socket.set_nonblocking(true)?;
     let mut received = Vec::new();
@@ -173,7 +174,7 @@ impl ExecProcess {
     /// Waits for the next event, and writes the input meanwhile. Cancel safe.
     pub async fn next(&mut self) -> io::Result<ExecEvent> {
         loop {
-            if let Some(end) = self.end.clone().filter(|_| self.has_ended()) {
+            if let Some(end) = self.end.clone().filter(|_| self.may_finish()) {
                 return Ok(self.take_rest().unwrap_or(end));
             }
             tokio::select! {
@@ -185,30 +186,31 @@ impl ExecProcess {
                 },
                 () = self.input.write() => return Ok(ExecEvent::InputWritten),
                 response = self.connection.response(), if self.end.is_none() => {
-                    self.end = self.end_after(response)?;
+                    self.end = self.final_event_of(response)?;
                 }
             }
         }
     }
 
-    /// Whether there is no further output. That of an executed program can stay open, because it
-    /// can leave background processes.
-    fn has_ended(&self) -> bool {
+    /// Whether the final event may be returned. Attached streams are read to their end first. The
+    /// streams of a spawned program are not, because its background processes can keep them open.
+    fn may_finish(&self) -> bool {
         let is_at_end =
             |stream: &Option<Stream>| stream.as_ref().is_none_or(|stream| stream.is_at_end);
         self.attached_at_ns.is_none() || (is_at_end(&self.output) && is_at_end(&self.errors))
     }
 
-    /// The last event, if this response of the shim announces it.
-    fn end_after(&self, response: io::Result<Reply>) -> io::Result<Option<ExecEvent>> {
+    /// The final event, if this response of the shim announces it.
+    fn final_event_of(&self, response: io::Result<Reply>) -> io::Result<Option<ExecEvent>> {
         Ok(Some(match response {
             Ok(Reply::Executed { code, .. }) => ExecEvent::Exited(code),
             Ok(Reply::Exited { status }) if self.attached_at_ns.is_some() => {
                 ExecEvent::Exited(status.code)
             }
-            Ok(Reply::Exited { .. }) => ExecEvent::Exited(KILLED),
+            // The container has exited, which kills a spawned program.
+            Ok(Reply::Exited { .. }) => ExecEvent::Exited(KILLED_EXIT_CODE),
             Ok(Reply::Disconnected) => ExecEvent::Disconnected,
-            // Responses to signals: the program may be exiting.
+            // These answer `signal`. A failure is ignored, because the program may be exiting.
             Ok(
                 Reply::Done { .. }
                 | Reply::Failed { .. }
@@ -216,7 +218,7 @@ impl ExecProcess {
                 | Reply::Attached { .. },
             ) => return Ok(None),
             // The shim has died, and the container with it.
-            Err(error) if is_gone(&error) => ExecEvent::Exited(KILLED),
+            Err(error) if is_gone(&error) => ExecEvent::Exited(KILLED_EXIT_CODE),
             Err(error) => return Err(error),
         }))
     }
@@ -261,7 +263,7 @@ impl ExecProcess {
             None => Request::SignalSpawned { signal },
             Some(_) => Request::Signal { signal },
         };
-        exited_is_ok(self.connection.send(&[request]).await)
+        ignore_shim_exit(self.connection.send(&[request]).await)
     }
 
     /// Lets the program continue without this process.
@@ -271,7 +273,7 @@ impl ExecProcess {
         }
         let terminal: Vec<BorrowedFd<'_>> = self.terminal.iter().map(AsFd::as_fd).collect();
         let detached = self.connection.send_with(&Request::Detach, &terminal);
-        exited_is_ok(detached.await)
+        ignore_shim_exit(detached.await)
     }
 
     /// Output that the program left in its pipes.
@@ -288,7 +290,7 @@ impl ExecProcess {
 }
 
 /// Ignores that the shim has exited: [`ExecProcess::next`] reports that as an event.
-fn exited_is_ok(result: io::Result<()>) -> io::Result<()> {
+fn ignore_shim_exit(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if is_gone(&error) => Ok(()),
         result => result,
@@ -299,14 +301,14 @@ fn exited_is_ok(result: io::Result<()>) -> io::Result<()> {
 #[derive(Debug, Default)]
 struct Input {
     stream: Option<Stream>,
-    /// Tells the shim when an attached client closes its input.
+    /// Closing this socket notifies the shim that an attached client has closed its input.
     socket: Option<UnixStream>,
     pending: Vec<u8>,
     is_closing: bool,
 }
 
 impl Input {
-    /// Writes the pending input, and waits if there is none. Cancel safe.
+    /// Writes the pending input. Never returns if there is none. Cancel safe.
     async fn write(&mut self) {
         if self.pending.is_empty() {
             return std::future::pending().await;
@@ -348,8 +350,8 @@ async fn read(stream: &mut Option<Stream>) -> Option<Vec<u8>> {
 #[derive(Debug)]
 struct Stream {
     end: AsyncFd<OwnedFd>,
-    /// Whether there is no further output. A terminal stays open, because its program would receive
-    /// SIGHUP.
+    /// Whether there is no further output. The descriptor is kept even then, because closing a
+    /// terminal would send SIGHUP to its program.
     is_at_end: bool,
 }
 

@@ -15,11 +15,11 @@ use super::container::Container;
 use crate::files::{FileDescription, FileError, FileMounts, FileRequest, MOUNTS_VARIABLE};
 use crate::shim;
 
-/// Maximum number of these processes.
+/// Maximum number of concurrent file requests on this node, each of which is a process.
 const PROCESSES_MAX: usize = 256;
 /// Maximum size of a chunk of data in bytes.
 const CHUNK_BYTES_MAX: usize = 256 << 10;
-/// Size of the pipes in bytes, so that both sides work at the same time.
+/// Size of the pipes in bytes. Large pipes let the daemon and the process work at the same time.
 const PIPE_BYTES: usize = 1 << 20;
 /// Maximum size of an error in bytes.
 const ERROR_BYTES_MAX: u64 = 64 << 10;
@@ -35,15 +35,15 @@ pub struct FileTransfer {
 }
 
 impl Container {
-    /// Uses these mounts for requests for its files while it does not run, instead of those of its
-    /// last run.
+    /// Sets the mounts that file requests see while the container does not run. By default, they
+    /// see the mounts of its last run.
     #[must_use]
     pub fn with_mounts(mut self, mounts: FileMounts) -> Self {
         self.mounts = Some(Arc::new(mounts));
         self
     }
 
-    /// Starts a request for its files, whether it runs or not.
+    /// Starts a request for the files of the container, whether it runs or not.
     pub fn transfer_files(&self, request: &FileRequest) -> Result<FileTransfer, Error> {
         let id = self.id().to_owned();
         let Ok(permit) = PROCESSES.try_acquire() else {
@@ -66,12 +66,12 @@ impl Container {
             .stdin(if is_write { Stdio::piped() } else { Stdio::null() })
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            // A process that writes removes incomplete files when its input ends.
+            // A writing process is not killed: it removes incomplete files when its input ends.
             .kill_on_drop(!is_write)
             .spawn()
             .map_err(failed_to("start a process for the files in", self.dir()))?;
         if let Some(output) = &process.stdout {
-            // The default size also works.
+            // A failure is ignored, because the default size is only slower.
             let _ = rustix::pipe::fcntl_setpipe_size(output, PIPE_BYTES);
         }
         Ok(FileTransfer { id, process, _permit: permit })

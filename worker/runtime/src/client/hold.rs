@@ -1,9 +1,9 @@
-//! Pauses that the daemon needs for a while, for example to read a volume. Such a pause never
-//! outlasts the daemon.
+//! Holds: temporary pauses of a container that the daemon needs, for example to read a volume. A
+//! hold ends by itself if the daemon dies.
 //!
-//! A file in the directory of the container marks the pause, and the daemon touches it every
-//! second. If that stops, the shim removes the file and continues the container. Shims of earlier
-//! versions leave that to the next daemon.
+//! A file in the directory of the container marks the hold, and the daemon touches it every second.
+//! If the touches stop, the shim removes the file and unpauses the container. Shims of earlier
+//! versions do not, so the next daemon also releases holds when it starts.
 //!
 //! ```text
 //! hold          creates the file, sends a request so that the shim notices it, freezes the cgroup
@@ -38,7 +38,7 @@ impl Container {
         paused
     }
 
-    /// Tells the shim that the daemon still needs the pause. Returns false if that has ended.
+    /// Notifies the shim that the hold is still needed. Returns false if the hold has ended.
     pub fn extend_hold(&self) -> bool {
         // Truncating the empty file updates its modification time.
         let marker =
@@ -46,7 +46,7 @@ impl Container {
         marker.is_ok()
     }
 
-    /// Continues a container after [`Self::hold`].
+    /// Unpauses a container after [`Self::hold`].
     pub async fn release(&self) -> Result<(), Error> {
         match self.set_paused(false).await {
             Ok(()) | Err(Error::Ended(_)) => {}
@@ -56,19 +56,19 @@ impl Container {
         Ok(files::remove(&marker).map_err(failed_to("remove", &marker))?)
     }
 
-    /// Whether the daemon has paused the container.
+    /// Whether the container is paused by [`Self::hold`].
     pub fn is_held(&self) -> bool {
         is_held(self.shared(), self.id())
     }
 }
 
-/// Whether the daemon has paused the container with this ID.
+/// Whether the container with this ID is paused by [`Container::hold`].
 pub(super) fn is_held(shared: &Shared, id: &str) -> bool {
     shared.dir(id).join(HELD_FILE).exists()
 }
 
-/// Continues a container if an earlier daemon has held it. Blocks.
-pub(super) fn release_left(shared: &Shared, id: &str) {
+/// Unpauses a container if an earlier daemon has left it held. Blocks.
+pub(super) fn release_leftover(shared: &Shared, id: &str) {
     let marker = shared.dir(id).join(HELD_FILE);
     if !marker.exists() {
         return;
@@ -76,7 +76,7 @@ pub(super) fn release_left(shared: &Shared, id: &str) {
     let released = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id)
         .and_then(|cgroup| cgroup.map_or(Ok(()), |cgroup| cgroup.set_paused(false)));
     match released {
-        // A marker that stays is removed by the next daemon.
+        // If the marker cannot be removed, the next daemon tries again.
         Ok(()) => drop(files::remove(&marker)),
         Err(fault) => {
             tracing::error!(container = id, %fault, "failed to resume a paused container")

@@ -1,4 +1,4 @@
-//! The network of a running container, as the node uses it.
+//! Access of the daemon to the network namespace of a running container.
 
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -15,7 +15,7 @@ use crate::syscall;
 /// The network namespace of a running container. This handle does not keep the namespace alive.
 #[derive(Debug)]
 pub struct ContainerNetwork {
-    /// The init process of the container.
+    /// A pidfd of the container's init process, which becomes readable when that exits.
     init: AsyncFd<OwnedFd>,
 }
 
@@ -29,7 +29,7 @@ impl ContainerNetwork {
             Err(rustix::io::Errno::SRCH) => return Ok(None),
             process => process?,
         };
-        // Another process could have the PID now.
+        // The PID may have been reused, so the process is verified after the pidfd was opened.
         if !init.exists() {
             return Ok(None);
         }
@@ -37,7 +37,7 @@ impl ContainerNetwork {
         Ok(Some(Self { init }))
     }
 
-    /// Creates a non-blocking socket, which stays in the namespace.
+    /// Creates a non-blocking socket in the container's network namespace.
     pub async fn socket(&self, family: AddressFamily, kind: SocketType) -> io::Result<OwnedFd> {
         let init = self.init.get_ref().try_clone()?;
         let create = move || {

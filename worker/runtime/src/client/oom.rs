@@ -1,4 +1,4 @@
-//! Notices processes that the kernel kills for lack of memory while their container continues.
+//! Notices OOM kills of processes in a container that keeps running.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -10,19 +10,20 @@ use super::shared::blocking;
 use crate::cgroup::Cgroup;
 use crate::syscall;
 
-/// Time between a notification and the look at the counter. Cgroup version 1 notifies before the
-/// kill, and version 2 whenever the container touches its limit.
-const SETTLE: Duration = Duration::from_millis(250);
+/// Delay between a notification and reading the kill counter. Cgroup version 1 notifies before the
+/// kill is counted, and version 2 every time the container reaches its limit.
+const COUNTER_DELAY: Duration = Duration::from_millis(250);
 
-/// The processes of a container that the OOM killer ends.
+/// Watches a container for kills by the OOM killer.
 #[derive(Debug)]
 pub struct OomKills {
     container: Container,
     /// `None` if the container has ended, or the kernel has no memory controller.
     notifier: Option<AsyncFd<OwnedFd>>,
-    /// The last value of the counter, and the part of it that the caller knows.
+    /// The last value read from the cgroup's kill counter.
     count: u64,
-    taken: u64,
+    /// The value of `count` at the last [`Self::take_new`].
+    reported_count: u64,
 }
 
 impl Container {
@@ -38,7 +39,7 @@ impl Container {
             container: self.clone(),
             notifier: notifier.and_then(|notifier| syscall::watch(notifier).ok()),
             count,
-            taken: 0,
+            reported_count: 0,
         }
     }
 
@@ -52,13 +53,12 @@ impl Container {
 }
 
 impl OomKills {
-    /// Whether there are kills that the caller has not seen yet.
+    /// Whether there were kills since the last call.
     pub fn take_new(&mut self) -> bool {
-        std::mem::replace(&mut self.taken, self.count) < self.count
+        std::mem::replace(&mut self.reported_count, self.count) < self.count
     }
 
-    /// Waits for new kills. It never returns after the end of the container, whose exit status has
-    /// the rest.
+    /// Waits for new kills. Never returns once the container has exited: see its exit status then.
     pub async fn next(&mut self) {
         while !self.take_new() {
             let Some(notifier) = &self.notifier else {
@@ -69,7 +69,7 @@ impl OomKills {
                 Ok(mut ready) => ready.clear_ready(),
                 Err(_) => return std::future::pending().await,
             }
-            tokio::time::sleep(SETTLE).await;
+            tokio::time::sleep(COUNTER_DELAY).await;
             let container = self.container.clone();
             let count = blocking(move || container.cgroup().map(|cgroup| cgroup.oom_kills()));
             self.count = self.count.max(count.await.unwrap_or_default());

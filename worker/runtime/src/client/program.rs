@@ -1,4 +1,4 @@
-//! The shim program.
+//! A sealed copy of the shim program in memory, and its use for helper commands.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -32,19 +32,19 @@ impl ShimProgram {
         self.0.path()
     }
 
-    /// Command that runs the program for something other than a container.
+    /// Command that runs the shim program as a helper: `option` selects the job, such as
+    /// [`crate::shim::REMOVE`], and `dir` is the directory to work on.
     pub(super) fn command(&self, option: &str, dir: &Path) -> Command {
         let mut command = Command::new(self.path());
         command.arg0(FILE_NAME).arg(option).arg(dir).env_clear();
         command
     }
 
-    /// Runs the program for something other than a container, and waits for its end. Returns its
-    /// error output if it fails.
-    pub(super) fn run(&self, option: &str, dir: &Path, rest: &[String]) -> Result<(), String> {
+    /// Runs a [`Self::command`] to its end. Returns its error output if it fails.
+    pub(super) fn run(&self, option: &str, dir: &Path, args: &[String]) -> Result<(), String> {
         let output = self
             .command(option, dir)
-            .args(rest)
+            .args(args)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .output()
@@ -52,10 +52,10 @@ impl ShimProgram {
         if output.status.success() {
             return Ok(());
         }
-        let words = &output.stderr[..output.stderr.len().min(REASON_BYTES_MAX)];
-        match String::from_utf8_lossy(words).trim_end() {
+        let stderr = &output.stderr[..output.stderr.len().min(REASON_BYTES_MAX)];
+        match String::from_utf8_lossy(stderr).trim_end() {
             "" => Err(output.status.to_string()),
-            words => Err(words.to_owned()),
+            reason => Err(reason.to_owned()),
         }
     }
 }

@@ -31,45 +31,45 @@ pub(super) fn settle(shared: &Shared, id: &str, dir: &Path) -> Result<ExitStatus
     let failed = |fault| Error::Fault { id: id.to_owned(), fault };
     if let Some(status) = state::read::<ExitStatus>(dir, EXIT_FILE).map_err(failed)? {
         if status.is_of_dead_shim() {
-            // The process that recorded it may still be cleaning up. The container has only exited
-            // after that.
+            // Another caller has recorded this status, and may still be killing the processes. The
+            // container only counts as exited when they are gone.
             clear_processes(shared, id, dir).map_err(failed)?;
         }
         return Ok(status);
     }
-    // Without a readable state the closed socket is the only information.
+    // If the state file is unreadable, the closed socket is taken as proof that the shim is dead.
     if let Ok(Some(state)) = state::read::<ContainerProcesses>(dir, STATE_FILE)
-        && let Some(shim) = open(state.shim)
+        && let Some(shim) = open_pidfd(state.shim)
         && !ends_soon(&shim)
     {
         let error =
             io::Error::new(io::ErrorKind::ConnectionReset, "it is running but does not respond");
         return Err(failed_to("communicate with the shim of", dir)(error).into());
     }
-    // The shim may have recorded the exit status last.
+    // The shim may have recorded the exit status just before it exited.
     if let Some(status) = state::read(dir, EXIT_FILE).map_err(failed)? {
         return Ok(status);
     }
     let lost = io::Error::other("it has exited, and its container with it");
     let fault = RuntimeError::refuse(Step::ShimDied, id, crash_report(dir, &lost));
     let status = ExitStatus::of_fault(fault, crate::syscall::now_ns());
-    // Recorded before the cleanup, so that a shim that is still starting notices it (it checks
-    // after creating its container). A full disk must not prevent the exit: the next caller tries
-    // again.
-    let first = state::write_first(dir, EXIT_FILE, &status).unwrap_or(true);
+    // The status is recorded before the cleanup, so that a shim that is still starting notices it
+    // (it checks after creating its container). On a full disk the cleanup continues anyway, and
+    // the next caller records the status.
+    let is_first_writer = state::write_first(dir, EXIT_FILE, &status).unwrap_or(true);
     clear_processes(shared, id, dir).map_err(failed)?;
-    if first {
+    if is_first_writer {
         return Ok(status);
     }
     let written = state::read(dir, EXIT_FILE).map_err(failed)?;
     Ok(written.unwrap_or(status))
 }
 
-/// Waits until the shim of an exited container has ended, and removes what it has left except
-/// files.
+/// Waits until the shim of an exited container has exited too, and removes remaining processes and
+/// cgroups. The container's files stay.
 pub(super) fn finish(shared: &Shared, id: &str, dir: &Path) -> Result<(), Error> {
     if let Ok(Some(state)) = state::read::<ContainerProcesses>(dir, STATE_FILE)
-        && let Some(shim) = open(state.shim)
+        && let Some(shim) = open_pidfd(state.shim)
     {
         // Clients receive the exit status before the shim ends.
         ends_soon(&shim);
@@ -99,7 +99,7 @@ fn clear_processes(shared: &Shared, id: &str, dir: &Path) -> Result<(), RuntimeE
 
 /// Opens a pidfd of a recorded process, if it still exists. The descriptor is opened first, so that
 /// it refers to the verified process.
-fn open(process: Process) -> Option<OwnedFd> {
+fn open_pidfd(process: Process) -> Option<OwnedFd> {
     let pid = Pid::from_raw(process.pid)?;
     let descriptor = pidfd_open(pid, PidfdFlags::empty()).ok()?;
     process.exists().then_some(descriptor)
@@ -107,7 +107,7 @@ fn open(process: Process) -> Option<OwnedFd> {
 
 /// Kills a process and waits for its exit.
 fn kill(process: Process) {
-    if let Some(descriptor) = open(process) {
+    if let Some(descriptor) = open_pidfd(process) {
         // The process may exit in between. An unkillable process is reported by its cgroup.
         let _ = pidfd_send_signal(&descriptor, Signal::KILL);
         ends_soon(&descriptor);
@@ -123,9 +123,9 @@ fn ends_soon(descriptor: &OwnedFd) -> bool {
 /// Returns the shim's log, or the error if there is none.
 pub(super) fn crash_report(dir: &Path, error: &io::Error) -> String {
     match std::fs::read(dir.join(SHIM_LOG_FILE)) {
-        Ok(words) if !words.is_empty() => {
-            let words = &words[..words.len().min(CRASH_REPORT_BYTES_MAX)];
-            String::from_utf8_lossy(words).trim_end().to_owned()
+        Ok(log) if !log.is_empty() => {
+            let log = &log[..log.len().min(CRASH_REPORT_BYTES_MAX)];
+            String::from_utf8_lossy(log).trim_end().to_owned()
         }
         Ok(_) | Err(_) => error.to_string(),
     }

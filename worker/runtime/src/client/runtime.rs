@@ -38,8 +38,10 @@ use crate::user_namespace::IdRange;
 
 /// Longest container ID, which names a directory and a cgroup.
 const ID_BYTES_MAX: usize = 64;
-/// Longest name of a directory.
+/// Longest component of a cgroup path, as for any directory name.
 const CGROUP_NAME_BYTES_MAX: usize = 255;
+/// [`Container::pid`] of a container that has no recorded init process.
+const NO_PID: i32 = 0;
 
 /// Options of a [`Runtime`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +66,7 @@ pub struct Runtime {
     shared: Arc<Shared>,
 }
 
-/// The directory in which a container starts.
+/// Whether a container starts in a new directory or in that of its earlier runs.
 #[derive(Debug, Clone, Copy)]
 enum ContainerDir {
     New,
@@ -126,7 +128,7 @@ impl Runtime {
         self.shared.dir(id).join(UPPER_DIR)
     }
 
-    /// Host IDs of the users in new containers, if these have user namespaces.
+    /// The range of host IDs for the users in new containers; `None` without user namespaces.
     pub fn ids(&self) -> Option<IdRange> {
         self.shared.ids
     }
@@ -169,10 +171,10 @@ impl Runtime {
             self.shared.trash.discard(&self.shared.dir(id));
             return Err(error);
         }
-        Ok(Container::new(Arc::clone(&self.shared), id, 0))
+        Ok(Container::new(Arc::clone(&self.shared), id, NO_PID))
     }
 
-    /// Checks the limits of a container without changing it. Returns those that have no effect on
+    /// Tests the limits of a spec on a temporary cgroup. Returns the limits that have no effect on
     /// this node. Blocks.
     pub fn try_limits(&self, id: &str, spec: &RuntimeSpec) -> Result<BTreeSet<Unsupported>, Error> {
         check_names(id, spec)?;
@@ -186,8 +188,7 @@ impl Runtime {
             .map_err(|fault| Error::Fault { id: id.to_owned(), fault })
     }
 
-    /// Like [`Self::create_with`] for a container that has exited, with its files and logs. They
-    /// also remain after an error.
+    /// Like [`Self::create_with`] for an exited container. Its files and logs stay, also on errors.
     pub async fn restart(
         &self,
         id: &str,
@@ -220,6 +221,7 @@ impl Runtime {
         });
         let response = match started.await {
             Ok(socket) => first_response(socket).await,
+            // The directory belongs to another container, and must not be discarded.
             Err(Error::Exists(id)) => return Err(Error::Exists(id)),
             Err(error) => {
                 self.discard(id, dir, kind).await;
@@ -258,7 +260,7 @@ impl Runtime {
         }
         let pid = match state::read::<state::ContainerProcesses>(&dir, state::STATE_FILE) {
             Ok(Some(state)) => state.init.pid,
-            Ok(None) | Err(_) => 0,
+            Ok(None) | Err(_) => NO_PID,
         };
         let container = Container::new(Arc::clone(&self.shared), id, pid);
         container.finish_if_orphaned().await?;
@@ -286,8 +288,8 @@ impl Runtime {
         Ok(ids)
     }
 
-    /// Removes incomplete directories of a previous daemon, and continues the containers that it
-    /// has held. Must be called before containers are created. Blocks.
+    /// Removes incomplete directories of a previous daemon, and unpauses the containers that it
+    /// left held ([`Container::hold`]). Must be called before containers are created. Blocks.
     pub fn remove_unfinished(&self) -> Result<(), Error> {
         let state_dir = &self.shared.state_dir;
         let failed = || failed_to("list containers in", state_dir);
@@ -297,7 +299,7 @@ impl Runtime {
             if is_container && !entry.path().join(MADE_FILE).exists() {
                 self.shared.trash.discard(&entry.path());
             } else if is_container {
-                hold::release_left(&self.shared, &entry.file_name().to_string_lossy());
+                hold::release_leftover(&self.shared, &entry.file_name().to_string_lossy());
             }
         }
         Ok(())
@@ -341,7 +343,7 @@ impl Runtime {
             .map_err(|fault| Error::Fault { id: String::from("-"), fault })
     }
 
-    /// Removes a container that was not created, unless it has files of an earlier run.
+    /// Cleans up after a failed creation. A reused directory keeps the files of earlier runs.
     async fn discard(&self, id: &str, dir: PathBuf, kind: ContainerDir) {
         let shared = Arc::clone(&self.shared);
         let name = id.to_owned();
@@ -374,6 +376,7 @@ impl Shared {
         config
     }
 
+    /// Creates the directory of a container, and marks it as complete with `MADE_FILE`.
     fn make_dir(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
         let dir = self.make_empty_dir(config)?;
         std::fs::write(dir.join(MADE_FILE), "").map_err(failed_to("mark", &dir))?;
@@ -398,7 +401,7 @@ impl Shared {
         Ok(dir)
     }
 
-    /// Creates the directory of a container that can start again.
+    /// Creates the directory as if the container had exited: with writable layer and exit status.
     fn make_files(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
         let failed = |fault| Error::Fault { id: config.id.clone(), fault };
         let dir = self.make_empty_dir(config)?;
@@ -420,8 +423,8 @@ impl Shared {
         // Overlayfs rejects the work directory of a volatile mount, so each run gets a new one.
         let work = dir.join(WORK_DIR);
         files::remove_tree(&work).map_err(failed_to("remove", &work))?;
-        // The exit status is removed last. Without it, the next daemon would search for the old
-        // shim.
+        // The exit status is removed last: after a crash in between, the next daemon would
+        // otherwise take the remaining files for those of a running shim.
         for file in [SHIM_LOG_FILE, SOCKET_FILE, STATE_FILE, EXIT_FILE] {
             let path = dir.join(file);
             files::remove(&path).map_err(failed_to("remove", &path))?;
@@ -478,7 +481,7 @@ fn check_names(id: &str, spec: &RuntimeSpec) -> Result<(), Error> {
     }
 }
 
-/// Whether a name is valid for a cgroup. Those of systemd contain many characters.
+/// Whether a name is valid for a cgroup. Unlike IDs, names of systemd can contain `@` and more.
 fn is_cgroup_name(name: &str) -> bool {
     let is_special = name.starts_with('.') || name.chars().any(char::is_control);
     (1..=CGROUP_NAME_BYTES_MAX).contains(&name.len()) && !is_special

@@ -20,9 +20,11 @@ pub(super) struct Shared {
     pub(super) program: Arc<ShimProgram>,
     pub(super) trash: Trash,
     pub(super) state_dir: PathBuf,
+    /// The parent cgroup of containers whose spec names none.
     pub(super) cgroup_parent: String,
-    /// Other parent cgroups that containers have or had.
+    /// Custom parent cgroups that containers have or had. Statistics are also read from these.
     pub(super) other_parents: Mutex<BTreeSet<String>>,
+    /// Host IDs for the user namespaces of containers; `None` without user namespaces.
     pub(super) ids: Option<IdRange>,
     pub(super) selinux: Option<Policy>,
     pub(super) hierarchies: Hierarchies,
@@ -33,10 +35,10 @@ impl Shared {
         self.state_dir.join(id)
     }
 
-    /// The parent cgroup of a container.
+    /// The parent cgroup of a container: the one recorded in its directory, or else the default.
     pub(super) fn cgroup_parent(&self, id: &str) -> String {
-        let own = std::fs::read_to_string(self.dir(id).join(CGROUP_FILE));
-        own.unwrap_or_else(|_| self.cgroup_parent.clone())
+        let custom = std::fs::read_to_string(self.dir(id).join(CGROUP_FILE));
+        custom.unwrap_or_else(|_| self.cgroup_parent.clone())
     }
 
     /// Notes that a container has another parent cgroup.
@@ -53,7 +55,7 @@ impl Shared {
         let others = self.other_parents.lock().clone();
         for parent in others {
             let found = read(&parent)?.into_iter();
-            // Other programs can have cgroups there.
+            // A custom parent can also contain cgroups of other programs, which are left out.
             all.extend(found.filter(|(id, _)| self.dir(id).exists()));
         }
         Ok(all)

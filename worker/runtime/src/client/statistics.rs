@@ -35,7 +35,7 @@ pub struct Traffic {
 /// Reads the statistics of all running containers, by ID.
 pub(super) fn read(shared: &Shared) -> Result<BTreeMap<String, ContainerStatistics>> {
     let mut limits = shared.by_container(|parent| shared.hierarchies.limits(parent))?;
-    let host_network = network(Path::new("/proc/self"));
+    let host_network = network_namespace(Path::new("/proc/self"));
     let mut all = BTreeMap::new();
     for (id, usage) in shared.by_container(|parent| shared.hierarchies.usage(parent))? {
         let state = state::read::<ContainerProcesses>(&shared.dir(&id), STATE_FILE);
@@ -44,7 +44,7 @@ pub(super) fn read(shared: &Shared) -> Result<BTreeMap<String, ContainerStatisti
         };
         let process = PathBuf::from(format!("/proc/{}", init.pid));
         // A process that has exited has no network.
-        let Some(network) = network(&process) else {
+        let Some(network) = network_namespace(&process) else {
             continue;
         };
         let traffic = if Some(network) == host_network {
@@ -59,14 +59,14 @@ pub(super) fn read(shared: &Shared) -> Result<BTreeMap<String, ContainerStatisti
     Ok(all)
 }
 
-/// Identifies the network namespace of a process.
-fn network(process: &Path) -> Option<u64> {
+/// The inode number that identifies the network namespace of a process.
+fn network_namespace(process: &Path) -> Option<u64> {
     let namespace = std::fs::metadata(process.join("ns/net"));
     namespace.ok().map(|file| file.ino())
 }
 
-/// Sums up the interfaces in `/proc/PID/net/dev`, except the loopback interface and the queues of
-/// limits.
+/// Sums up the interfaces in `/proc/PID/net/dev`, except the loopback interface and the interfaces
+/// that implement bandwidth limits, whose traffic would be counted twice.
 fn traffic(interfaces: &str) -> Traffic {
     let mut sum = Traffic::default();
     for line in interfaces.lines() {
@@ -78,6 +78,7 @@ fn traffic(interfaces: &str) -> Traffic {
             continue;
         }
         let counters: Vec<&str> = counters.split_ascii_whitespace().collect();
+        // Eight columns for receiving precede those for sending.
         for (column, total) in [
             (0, &mut sum.received_bytes),
             (1, &mut sum.received_packets),

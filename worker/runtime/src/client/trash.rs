@@ -23,9 +23,9 @@ const DIR: &str = ".trash";
 /// How long a caller waits for a removal, which then continues in the background.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Size of a directory whose space no caller waits for.
+/// Size up to which a directory is small: the daemon removes it itself, and callers do not wait.
 const SMALL_BYTES_MAX: u64 = 256 << 10;
-/// Size for which each entry counts at least.
+/// Minimum size that each entry counts as, so that many or deeply nested empty files are not small.
 const ENTRY_BYTES_MIN: u64 = 4 << 10;
 
 /// The directories of removed containers.
@@ -48,10 +48,10 @@ impl Trash {
             Ok(()) | Err(_) => {}
         }
         let entries = std::fs::read_dir(&dir).map_err(failed_to("read", &dir))?;
-        let left: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+        let leftovers: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
         let trash = Self { dir, program };
-        if !left.is_empty() {
-            drop(trash.remove(left));
+        if !leftovers.is_empty() {
+            drop(trash.remove(leftovers));
         }
         Ok(trash)
     }
@@ -62,7 +62,7 @@ impl Trash {
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         // The ID may be reused before the directory is removed.
         let moved = self.dir.join(format!("{name}-{}", crate::syscall::now_ns()));
-        let removed = match std::fs::rename(dir, &moved) {
+        let to_remove = match std::fs::rename(dir, &moved) {
             Ok(()) => moved,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return,
             // If the disk has no space for another name, the directory is removed in place.
@@ -70,13 +70,13 @@ impl Trash {
         };
         // An error means that the removal takes longer, or that the thread could not start, which
         // is logged.
-        let _ = self.remove(vec![removed]).recv_timeout(WAIT_MAX);
+        let _ = self.remove(vec![to_remove]).recv_timeout(WAIT_MAX);
     }
 
     /// Removes directories in the background. The receiver is notified when that has finished, or
     /// as soon as a directory in the trash turns out to be small.
     fn remove(&self, dirs: Vec<PathBuf>) -> mpsc::Receiver<()> {
-        let (ended, end) = mpsc::sync_channel(1);
+        let (notify, notified) = mpsc::sync_channel(1);
         let program = Arc::clone(&self.program);
         let trash = self.dir.clone();
         let removal = move || {
@@ -85,7 +85,7 @@ impl Trash {
                     // The caller need not wait for so little space. But it must wait for a
                     // directory outside of the trash, which still occupies the ID of its container.
                     if dir.starts_with(&trash) {
-                        let _ = ended.try_send(());
+                        let _ = notify.try_send(());
                     }
                     if files::remove_tree(&dir).is_ok() {
                         continue;
@@ -100,13 +100,13 @@ impl Trash {
                 }
             }
             // The caller may have stopped waiting.
-            let _ = ended.try_send(());
+            let _ = notify.try_send(());
         };
         let thread = std::thread::Builder::new().name("removal".to_owned()).spawn(removal);
         if let Err(error) = thread {
             tracing::error!(%error, "files of removed containers stay until the daemon restarts");
         }
-        end
+        notified
     }
 }
 
@@ -114,7 +114,7 @@ fn is_small(dir: &Path) -> bool {
     room_after(dir, SMALL_BYTES_MAX).is_some()
 }
 
-/// Subtracts the size of a directory's content from `room`. Stops reading when that is used up.
+/// `room` minus the size of a directory's content; `None` as soon as it is used up, or on errors.
 fn room_after(dir: &Path, room: u64) -> Option<u64> {
     std::fs::read_dir(dir).ok()?.try_fold(room, |room, entry| {
         let entry = entry.ok()?;
@@ -138,7 +138,7 @@ mod tests {
             ("many", many, false),
         ] {
             let dir = tempfile::tempdir().unwrap();
-            // Links are not followed.
+            // The link is not followed, or no directory would be small.
             std::os::unix::fs::symlink("/", dir.path().join("link")).unwrap();
             for (path, bytes) in files {
                 let path = dir.path().join(path);

@@ -14,7 +14,7 @@ use crate::user_namespace::IdRange;
 const DIR: &str = ".user-namespace";
 
 /// Checks that the kernel and the file system of the containers support user namespaces, and that
-/// no user of the host controls their IDs. Blocks.
+/// `ids` overlaps no subordinate IDs of a host user, who could control the containers. Blocks.
 pub(super) fn check(
     program: &ShimProgram,
     trash: &Trash,

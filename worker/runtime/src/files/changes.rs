@@ -1,7 +1,9 @@
 //! Compares the files of a container with those of its image.
 //!
-//! Only directories with a changed file are in the writable layer, so the others are not read. The
-//! layer itself is not compared: it can refer to files of the image under other names.
+//! The comparison uses three trees of overlayfs: `upper` (the writable layer), `merged` (the
+//! container's view) and `image`. `upper` only selects the names to compare, so unchanged
+//! directories are not read. The files themselves come from `merged`, because an entry of `upper`
+//! can refer to a file of the image under another name.
 
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
@@ -13,8 +15,8 @@ use rustix::io::Errno;
 /// Maximum depth of nested directories.
 const DEPTH_MAX: usize = 256;
 
-/// Files and directories on which the runtime mounts something in every container. It creates them,
-/// if they are missing, like the marker `/.dockerenv`.
+/// Paths that the runtime creates in every container if they are missing: its mount points, and the
+/// marker `/.dockerenv`. They do not count as changes.
 const MOUNT_POINTS: [&[u8]; 8] = [
     b"/.dockerenv",
     b"/dev",
@@ -29,7 +31,7 @@ const MOUNT_POINTS: [&[u8]; 8] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {
     Added,
-    /// Also a directory with changed files.
+    /// The file differs, or is a directory with changed files.
     Modified,
     Deleted,
 }
@@ -41,7 +43,8 @@ pub(super) type Report<'a> = dyn FnMut(Change, &[u8], Option<&Node>) -> io::Resu
 pub(super) struct Comparison<'a, 'b> {
     descriptors: &'a Descriptors,
     report: &'a mut Report<'b>,
-    /// The parent directories of the current file that were not reported.
+    /// Unchanged parent directories of the current file, with their paths. They are only reported
+    /// if a change is found below them.
     parents: Vec<(Vec<u8>, Rc<Node>)>,
 }
 
@@ -52,10 +55,10 @@ impl<'a, 'b> Comparison<'a, 'b> {
 
     /// Compares the root directories. As in Docker, their own attributes do not matter.
     pub(super) fn run(mut self, upper: &Node, merged: &Node, image: &Node) -> io::Result<()> {
-        self.directory(b"", Some(upper), merged, Some(image), 1)
+        self.compare_directory(b"", Some(upper), merged, Some(image), 1)
     }
 
-    fn directory(
+    fn compare_directory(
         &mut self,
         path: &[u8],
         upper: Option<&Node>,
@@ -69,6 +72,7 @@ impl<'a, 'b> Comparison<'a, 'b> {
         }
         let names = match upper {
             Some(upper) if !hides_image(upper)? => upper.names()?,
+            // The writable layer does not list the changes here, so all names are compared.
             _ => {
                 let mut names = merged.names()?;
                 if let Some(image) = image {
@@ -86,12 +90,12 @@ impl<'a, 'b> Comparison<'a, 'b> {
             let merged = child(merged, &name)?;
             let upper = upper.flatten();
             let image = image.flatten();
-            self.file(&path, upper.as_ref(), merged, image.as_ref(), depth)?;
+            self.compare_file(&path, upper.as_ref(), merged, image.as_ref(), depth)?;
         }
         Ok(())
     }
 
-    fn file(
+    fn compare_file(
         &mut self,
         path: &[u8],
         upper: Option<&Node>,
@@ -101,7 +105,7 @@ impl<'a, 'b> Comparison<'a, 'b> {
     ) -> io::Result<()> {
         let Some(merged) = merged else {
             return match image {
-                Some(_) => self.change(Change::Deleted, path, None),
+                Some(_) => self.emit(Change::Deleted, path, None),
                 // The container has created the file and deleted it again.
                 None => Ok(()),
             };
@@ -112,28 +116,30 @@ impl<'a, 'b> Comparison<'a, 'b> {
             None => (!is_mount_point(path, &merged)).then_some(Change::Added),
         };
         match change {
-            Some(change) => self.change(change, path, Some(&*merged))?,
+            Some(change) => self.emit(change, path, Some(&*merged))?,
             None if merged.is_directory() => self.parents.push((path.to_owned(), merged.clone())),
             None => {}
         }
         if merged.is_directory() {
             let upper = upper.filter(|upper| upper.is_directory());
             let image = image.filter(|image| image.is_directory());
-            self.directory(path, upper, &merged, image, depth + 1)?;
+            self.compare_directory(path, upper, &merged, image, depth + 1)?;
             // The directory is still on the stack if nothing in it has changed.
             self.parents.pop_if(|(parent, _)| *parent == path);
         }
         Ok(())
     }
 
-    fn change(&mut self, change: Change, path: &[u8], node: Option<&Node>) -> io::Result<()> {
+    /// Reports a change, after the parent directories that were not reported yet.
+    fn emit(&mut self, change: Change, path: &[u8], node: Option<&Node>) -> io::Result<()> {
         for (path, directory) in self.parents.drain(..) {
             (self.report)(Change::Modified, &path, Some(&*directory))?;
         }
         (self.report)(change, path, node)
     }
 
-    /// Docker's comparison. Copies of a file can have times without a fraction.
+    /// Compares metadata like Docker, and no content. A time without a fraction matches any time in
+    /// that second, because copies of a file can lose the fraction.
     fn differs(&self, new: &Node, old: &Node) -> io::Result<bool> {
         let new_stat = new.stat();
         let old_stat = old.stat();
@@ -183,8 +189,8 @@ fn is_mount_point(path: &[u8], node: &Node) -> bool {
     MOUNT_POINTS.contains(&path) && (node.is_directory() || node.stat().st_size == 0)
 }
 
-/// Whether the content of a directory of the writable layer does not come from the same directory
-/// of the image.
+/// Whether a directory of the writable layer hides the same directory of the image: in terms of
+/// overlayfs, it is opaque or redirected.
 fn hides_image(directory: &Node) -> io::Result<bool> {
     let directory = directory.open_directory()?;
     Ok(attribute(&directory, archive::opaque_attribute())? == b"y"

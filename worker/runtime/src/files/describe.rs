@@ -7,7 +7,7 @@ use rustix::io::Errno;
 use super::{FileDescription, FileError, Result, lookup_error};
 use crate::container_root::ContainerRoot;
 
-/// Maximum number of links that follow each other, as in the kernel.
+/// Maximum length of a chain of symbolic links, as in the kernel.
 const LINKS_MAX: usize = 40;
 
 /// The treatment of a symbolic link at the end of a path.
@@ -17,7 +17,7 @@ pub(super) enum LastLink {
     Keep,
 }
 
-/// Finds a file. Links in the place of its parent directories are always followed.
+/// Finds a file. Symbolic links before the last component of the path are always followed.
 pub(super) fn find(root: &ContainerRoot, path: &str, link: LastLink) -> Result<Node> {
     let follow = match link {
         LastLink::Follow => OFlags::empty(),
@@ -32,14 +32,14 @@ pub(super) fn find(root: &ContainerRoot, path: &str, link: LastLink) -> Result<N
 pub(super) fn describe(root: &ContainerRoot, path: &str) -> Result<FileDescription> {
     let node = find(root, path, LastLink::Keep)?;
     let stat = node.stat();
-    let seconds = stat.st_mtime.saturating_mul(1_000_000_000);
+    let whole_seconds_ns = stat.st_mtime.saturating_mul(1_000_000_000);
     Ok(FileDescription {
         name: name(path).unwrap_or("/").to_owned(),
         size: u64::try_from(stat.st_size).unwrap_or_default(),
         mode: stat.st_mode,
-        modified_ns: seconds.saturating_add_unsigned(stat.st_mtime_nsec),
+        modified_ns: whole_seconds_ns.saturating_add_unsigned(stat.st_mtime_nsec),
         link_target: match node.kind() {
-            FileType::Symlink => target(root, path)?,
+            FileType::Symlink => final_target(root, path)?,
             _ => String::new(),
         },
     })
@@ -51,8 +51,8 @@ pub(super) fn name(path: &str) -> Option<&str> {
     (!matches!(last, "." | "..")).then_some(last)
 }
 
-/// Follows a symbolic link, which may lead to a missing file. Returns an absolute path.
-fn target(root: &ContainerRoot, path: &str) -> Result<String> {
+/// Follows a chain of symbolic links, which may end at a missing file. Returns an absolute path.
+fn final_target(root: &ContainerRoot, path: &str) -> Result<String> {
     let mut path = path.to_owned();
     for _ in 0..LINKS_MAX {
         let node = match find(root, &path, LastLink::Keep) {

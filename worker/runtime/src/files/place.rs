@@ -21,44 +21,46 @@ use crate::user_namespace::{IdRange, own_new_files};
 /// The root of a container with its mounts, as the container sees it.
 pub(super) struct ContainerFiles {
     pub(super) root: ContainerRoot,
+    /// The mapping of owners in archives to owners on disk.
     pub(super) ids: Ids,
+    /// The host IDs of the container's user namespace, if it has one.
     range: Option<IdRange>,
     /// Exists while this process changes the files of a container that does not run.
-    _copy: Option<StoppedCopy>,
+    _write_guard: Option<StoppedWrite>,
 }
 
-struct StoppedCopy {
-    /// The container's directory.
-    home: OwnedFd,
+/// A guard for writing to a container that does not run. Dropping it unmounts the files.
+struct StoppedWrite {
+    container_dir: OwnedFd,
     /// Prevents the start of the container.
     _lock: OwnedFd,
 }
 
-impl StoppedCopy {
+impl StoppedWrite {
     fn new(lock: OwnedFd) -> Result<Self> {
-        let home = openat(CWD, ".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
+        let container_dir = openat(CWD, ".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
             .during(Step::Overlay, "the container's directory")?;
-        Ok(Self { home, _lock: lock })
+        Ok(Self { container_dir, _lock: lock })
     }
 }
 
-impl Drop for StoppedCopy {
+impl Drop for StoppedWrite {
     fn drop(&mut self) {
-        // What is left is removed by the next copy, or with the container.
-        let _ = stopped::leave(&self.home);
+        // After an error, the leftovers are removed by the next write, or with the container.
+        let _ = stopped::leave(&self.container_dir);
     }
 }
 
 impl ContainerFiles {
     /// Enters the container whose directory is the working directory.
     pub(super) fn open(access: Access<'_>) -> Result<Self> {
-        if let Some(running) = Self::running()? {
+        if let Some(running) = Self::enter_running()? {
             return Ok(running);
         }
         let lock = || lock_files(Path::new("."), FlockOperation::LockExclusive);
         let lock = (access != Access::Read).then(lock).transpose()?;
         // The container may have started while this process waited for the lock.
-        if let Some(running) = Self::running()? {
+        if let Some(running) = Self::enter_running()? {
             return Ok(running);
         }
         let files = Stored::read()?;
@@ -71,18 +73,18 @@ impl ContainerFiles {
                 readonly_rootfs: false,
             },
         };
-        let copy = lock.map(StoppedCopy::new).transpose()?;
+        let write_guard = lock.map(StoppedWrite::new).transpose()?;
         Ok(Self {
             root: stopped::enter(&files, &mounts, access)?,
             ids: ids_of(files.ids),
             range: files.ids,
-            _copy: copy,
+            _write_guard: write_guard,
         })
     }
 
-    /// Enters the mount namespace of a running container. Without this, replacing a file on which
-    /// something is mounted would remove that mount.
-    fn running() -> Result<Option<Self>> {
+    /// Enters the mount namespace of the container; `None` if it does not run. From outside of that
+    /// namespace, replacing a file on which something is mounted would remove the mount.
+    fn enter_running() -> Result<Option<Self>> {
         let here = Path::new(".");
         let state = state::read::<ContainerProcesses>(here, STATE_FILE)?;
         let Some(init) = state.map(|state| state.init) else {
@@ -98,10 +100,10 @@ impl ContainerFiles {
             let process = pidfd_open(pid, PidfdFlags::empty())?;
             // The container's program can have changed its root.
             let root = ContainerRoot::at(format!("/proc/{}/root", init.pid))?;
-            let ids = std::fs::read_to_string(format!("/proc/{}/uid_map", init.pid))?;
+            let uid_map = std::fs::read_to_string(format!("/proc/{}/uid_map", init.pid))?;
             // If the container shares the user namespace of the node, its map is that of the node.
-            let is_of_node = ids == std::fs::read_to_string("/proc/self/uid_map")?;
-            let range = range(&ids).filter(|_| !is_of_node);
+            let is_of_node = uid_map == std::fs::read_to_string("/proc/self/uid_map")?;
+            let range = parse_uid_map(&uid_map).filter(|_| !is_of_node);
             // If the init process still exists, its PID was not reused while these files were
             // opened.
             Ok(init.exists().then_some((process, root, range)))
@@ -112,7 +114,7 @@ impl ContainerFiles {
         };
         move_into_thread_name_spaces(process.as_fd(), ThreadNameSpaceType::MOUNT)
             .during(Step::Mount, "enter the container")?;
-        Ok(Some(Self { root, ids: ids_of(range), range, _copy: None }))
+        Ok(Some(Self { root, ids: ids_of(range), range, _write_guard: None }))
     }
 
     /// Gives all files that this process creates from now on to the container's root.
@@ -122,7 +124,7 @@ impl ContainerFiles {
 }
 
 /// Parses `/proc/PID/uid_map`. Returns `None` for the user namespace of the host.
-fn range(map: &str) -> Option<IdRange> {
+fn parse_uid_map(map: &str) -> Option<IdRange> {
     let mut numbers = map.split_ascii_whitespace().skip(1);
     format!("{}:{}", numbers.next()?, numbers.next()?).parse().ok()
 }
@@ -152,13 +154,14 @@ pub(crate) fn lock_files(
 pub(super) struct Stored {
     /// Layer with the files that differ from the image.
     pub(super) upper: Node,
-    /// This layer on those of the image.
+    /// The container's view: `upper` on top of the layers of the image.
     pub(super) merged: Node,
     pub(super) image: Node,
     pub(super) ids: Ids,
 }
 
 impl Stored {
+    /// Reads the description of the container's files from the working directory.
     pub(super) fn read() -> Result<StoredFiles> {
         state::read(Path::new("."), FILES_FILE)?.ok_or(FileError::EarlierVersion)
     }

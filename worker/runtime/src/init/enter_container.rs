@@ -1,8 +1,8 @@
 //! Executes a program in a running container by entering its namespaces.
 //!
-//! The entering process drops all privileges before any process of the container can see it. In the
-//! container's PID namespace it only has a child that executes the program. A container that can
-//! trace processes therefore gains nothing (CVE-2016-9962).
+//! The entering process drops all privileges before any process of the container can see it: it
+//! stays outside of the container's PID namespace, and only its child, which executes the program,
+//! is inside. A container that can trace processes therefore gains nothing (CVE-2016-9962).
 //!
 //! ```text
 //! shim                       entering process                 program's process
@@ -53,7 +53,7 @@ pub(crate) struct EnterContainer<'a> {
 pub(crate) struct Streams {
     /// `None` for the null device, and with a terminal.
     pub(crate) input: Option<OwnedFd>,
-    /// With a terminal, a socket that receives its controlling end.
+    /// With a terminal, a socket to which its master side is sent.
     pub(crate) output: OwnedFd,
     /// `None` if errors are part of the output.
     pub(crate) errors: Option<OwnedFd>,
@@ -76,12 +76,12 @@ impl EnterContainer<'_> {
         apparmor::confine_next_program(&self.config.spec)?;
         selinux::confine_next_program(self.config.selinux.as_ref())?;
         let init = enter_namespaces(self.init).during(Step::Exec, "enter the container")?;
-        let program = self.become_user(&init)?;
+        let program = self.prepare_program(&init)?;
         drop(init);
         set_dumpable_behavior(DumpableBehavior::NotDumpable).during(Step::Exec, "protection")?;
         send(&self.channel, &Message::Ready, &[])?;
         wait_for(&self.channel, ADMITTED)?;
-        // The shim is also the parent of the program's process.
+        // A sibling is a child of the shim, so the shim receives the program's exit status.
         match syscall::fork_sibling().during(Step::Clone, "exec process")? {
             Forked::Parent(pid) => send(&self.channel, &Message::Program { pid }, &[]),
             Forked::Child => {
@@ -91,13 +91,14 @@ impl EnterContainer<'_> {
         }
     }
 
-    fn become_user(&self, init: &OwnedFd) -> Result<exec::Program> {
+    /// Prepares the program and its streams, and switches to its user. `init` is a pidfd.
+    fn prepare_program(&self, init: &OwnedFd) -> Result<exec::Program> {
         let spec = self.program.apply_to(&self.config.spec);
         umask(rustix::fs::Mode::from_raw_mode(0o022));
         let root = ContainerRoot::of_current_process().during(Step::Exec, "open /")?;
         let user = user::find(&root, &spec)?;
-        // Secret variables are not stored, so only the container's program has them.
-        let env = environment::complete(&spec, &[], &hostname(self.config), &user.home);
+        // Secret variables are not stored, so only the container's own program has them.
+        let env = environment::with_defaults(&spec, &[], &hostname(self.config), &user.home);
         let program = exec::Program::new(&spec, env)?;
         let input = match self.program.terminal {
             Some(size) => {
@@ -132,8 +133,8 @@ fn enter_namespaces(init: i32) -> rustix::io::Result<OwnedFd> {
     Ok(init)
 }
 
-/// Creates a terminal in the container, sends its controlling end through the socket that is
-/// connected as output, and connects the standard streams to the other end.
+/// Creates a pseudoterminal in the container, sends its master side through the socket that is the
+/// standard output so far, and connects the standard streams to the other side.
 fn connect_terminal(root: &ContainerRoot, size: TerminalSize) -> Result<()> {
     let terminals = root.open_terminals(Step::Stdio)?;
     let connect = || -> std::io::Result<()> {

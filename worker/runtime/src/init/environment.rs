@@ -11,8 +11,8 @@ use crate::state::ShimConfig;
 /// Docker's default search path.
 pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Hostname of a container: the given one, else the host's if it shares its network or its name,
-/// else the start of its ID.
+/// Hostname of a container: the one in its spec, else the host's if it shares the host's network or
+/// hostname, else its short ID.
 pub(crate) fn hostname(config: &ShimConfig) -> String {
     if !config.spec.hostname.is_empty() {
         return config.spec.hostname.clone();
@@ -27,9 +27,9 @@ pub(crate) fn hostname(config: &ShimConfig) -> String {
     short_id(id).to_owned()
 }
 
-/// Adds missing `PATH`, `HOSTNAME` and `HOME` variables, and `TERM` with a terminal. Later
-/// duplicates take precedence.
-pub(super) fn complete(
+/// The environment of a program: defaults for `PATH`, `HOSTNAME`, `HOME` and, with a terminal,
+/// `TERM`, then the variables of the spec, then the secret ones. Later duplicates take precedence.
+pub(super) fn with_defaults(
     spec: &RuntimeSpec,
     secrets: &[Zeroizing<String>],
     hostname: &str,
@@ -40,12 +40,12 @@ pub(super) fn complete(
     let terminal = spec.tty.then(|| "TERM=xterm".to_owned());
     let secrets = secrets.iter().map(|pair| &**pair);
     let mut env: Vec<Option<String>> = Vec::new();
-    // An image can have very many variables.
+    // The index of each name in `env`. An image can have too many variables for a linear search.
     let mut positions = HashMap::new();
     for pair in defaults.iter().chain(&terminal).chain(&spec.env).chain(secrets) {
         // A name without a value removes the variable.
         let (name, variable) = match pair.split_once('=') {
-            // As in Docker, an empty home is that of the user.
+            // As in Docker, an empty `HOME` is replaced by the user's home directory.
             Some(("HOME", "")) => ("HOME", Some(format!("HOME={home}"))),
             Some((name, _)) => (name, Some(pair.clone())),
             None => (pair.as_str(), None),
@@ -76,29 +76,29 @@ mod tests {
             (&["PATH=/p", "HOME="], &["PATH=/p", "HOSTNAME=h", "HOME=/root"]),
             (&["HOSTNAME", "NOTHING"], &[&path, "HOME=/root"]),
         ] {
-            assert_eq!(complete(&spec(env), &[], "h", "/root"), expected, "{env:?}");
+            assert_eq!(with_defaults(&spec(env), &[], "h", "/root"), expected, "{env:?}");
         }
         for (env, expected) in [(&[][..], "TERM=xterm"), (&["TERM=vt100"], "TERM=vt100")] {
             let spec = RuntimeSpec { tty: true, ..spec(env) };
-            assert_eq!(complete(&spec, &[], "h", "/root").last().unwrap(), expected);
+            assert_eq!(with_defaults(&spec, &[], "h", "/root").last().unwrap(), expected);
         }
     }
 
-    /// An image chooses them. With a search for each one, this test takes many minutes.
+    /// With a linear search for each variable, this test would take many minutes.
     #[test]
     fn image_can_have_very_many_variables() {
         let spec = RuntimeSpec {
             env: (0..200_000).map(|n| format!("V{n}=x")).collect(),
             ..RuntimeSpec::default()
         };
-        assert_eq!(complete(&spec, &[], "h", "/root").len(), 200_003);
+        assert_eq!(with_defaults(&spec, &[], "h", "/root").len(), 200_003);
     }
 
     #[test]
     fn program_without_a_terminal_has_no_term() {
         let container = RuntimeSpec { tty: true, ..RuntimeSpec::default() };
         let spec = crate::spec::ExecSpec::default().apply_to(&container);
-        let env = complete(&spec, &[], "h", "/root");
+        let env = with_defaults(&spec, &[], "h", "/root");
         assert!(!env.iter().any(|pair| pair.starts_with("TERM=")), "{env:?}");
     }
 }

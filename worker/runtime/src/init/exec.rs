@@ -44,21 +44,22 @@ impl Program {
 
     /// Executes the first existing candidate. Returns only on errors.
     pub(super) fn execute(&self) -> RuntimeError {
-        // A candidate that cannot be executed does not end the search, but its error is reported if
-        // there is no other one.
-        let mut worst = Errno::NOENT;
+        // As with `execvp`, a candidate without execute permission does not end the search, but its
+        // error is reported if no later one can be executed.
+        let mut final_errno = Errno::NOENT;
         for path in &self.candidates {
-            let errno = match check(path) {
+            let errno = match check_inside_container(path) {
                 Ok(()) => syscall::execve(path, &self.args, &self.env),
                 Err(errno) => errno,
             };
             match errno {
+                // A single candidate is reported with its exact error instead.
                 Errno::NOENT | Errno::NOTDIR if self.candidates.len() > 1 => {}
-                Errno::ACCESS => worst = Errno::ACCESS,
+                Errno::ACCESS => final_errno = Errno::ACCESS,
                 errno => return container_root::fault(Step::Exec, &self.name, errno),
             }
         }
-        RuntimeError::errno(Step::Exec, &self.name, worst)
+        RuntimeError::errno(Step::Exec, &self.name, final_errno)
     }
 }
 
@@ -67,8 +68,8 @@ impl Program {
 /// The program is then executed by its path, not by the descriptor from this lookup: the kernel
 /// would name the process after the descriptor, and scripts could not be executed. If the container
 /// changes the path in between, it still leads to nothing of the host, because this process holds
-/// no descriptor of the host and its own program is sealed.
-fn check(path: &CStr) -> rustix::io::Result<()> {
+/// no descriptor of the host and runs from a sealed copy of the shim in memory.
+fn check_inside_container(path: &CStr) -> rustix::io::Result<()> {
     let mut absolute = Vec::new();
     if !path.to_bytes().starts_with(b"/") {
         absolute = getcwd(absolute)?.into_bytes();

@@ -15,8 +15,9 @@ pub(super) fn run_as_child(
     channel: &OwnedFd,
     program: &Program,
 ) -> Result<std::convert::Infallible> {
-    let all: Vec<i32> = (1..=Signal::MAX).collect();
-    syscall::block_signals(&all).during(Step::Exec, "signals")?;
+    let all_signals: Vec<i32> = (1..=Signal::MAX).collect();
+    syscall::block_signals(&all_signals).during(Step::Exec, "signals")?;
+    // The container's seccomp filter is loaded by now, and may refuse `clone3`.
     let child = match syscall::clone3(0, None).or_else(|_| syscall::fork()) {
         Ok(Forked::Parent(pid)) => pid,
         Ok(Forked::Child) => {
@@ -25,14 +26,15 @@ pub(super) fn run_as_child(
         }
         Err(errno) => return Err(errno).during(Step::Clone, "the program's process"),
     };
-    // The child's copy of the socket tells the shim when the program runs.
+    // The shim learns that the program runs when the last copy of the channel closes. So this
+    // process closes its copy, with all other descriptors.
     debug_assert!(channel.as_raw_fd() > 2, "standard streams were connected before");
     syscall::close_from(0).during(Step::Exec, "descriptors")?;
     loop {
         if let Some(code) = reap(child) {
             syscall::exit_now(code);
         }
-        let signal = syscall::next_signal(&all);
+        let signal = syscall::next_signal(&all_signals);
         if signal != libc::SIGCHLD {
             // The child may have exited; the loop then ends with the next iteration.
             let _ = syscall::kill(child, signal);
@@ -40,18 +42,19 @@ pub(super) fn run_as_child(
     }
 }
 
-/// Reaps exited processes. Returns the exit code of the program if it was among them.
-fn reap(program: i32) -> Option<i32> {
+/// Reaps exited processes. Returns the exit code of `child` if it was among them.
+fn reap(child: i32) -> Option<i32> {
     loop {
         match wait(WaitOptions::NOHANG) {
-            Ok(Some((pid, status))) if pid.as_raw_pid() == program => return Some(code(status)),
+            Ok(Some((pid, status))) if pid.as_raw_pid() == child => return Some(exit_code(status)),
             Ok(Some(_)) => {}
             Ok(None) | Err(_) => return None,
         }
     }
 }
 
-fn code(status: WaitStatus) -> i32 {
+/// The exit code as a shell reports it: 128 + the signal number for a killed process.
+fn exit_code(status: WaitStatus) -> i32 {
     status
         .exit_status()
         .or_else(|| status.terminating_signal().map(|signal| 128 + signal))

@@ -21,9 +21,8 @@ pub(super) fn new_cgroup_namespace() -> Result<()> {
     syscall::unshare(UnshareFlags::NEWCGROUP).during(Step::EnterCgroup, "namespace")
 }
 
-/// Open files of a process unless the specification says otherwise: soft and hard limit. Enough for
-/// servers that do not raise it themselves (nginx, RabbitMQ), and few enough for programs that
-/// close or count every possible descriptor.
+/// Default soft and hard limit for open files. Enough for servers that do not raise it themselves
+/// (nginx, RabbitMQ), and low enough for programs that close or count every possible descriptor.
 const OPEN_FILES: (u64, u64) = (1 << 16, 1 << 20);
 
 /// Sets per-process limits. Must precede dropping capabilities, because raising a limit requires
@@ -35,11 +34,12 @@ pub(super) fn set_rlimits(rlimits: &[Rlimit]) -> Result<()> {
         let name = rlimit.name.parse::<UlimitName>().map_err(invalid)?;
         // In a user namespace, no process can exceed the hard limit of the node.
         let ceiling = getrlimit(resource(name)).maximum.filter(|_| is_in_user_namespace());
-        let value = |limit: u64| {
+        // `u64::MAX` means unlimited, which rustix expresses as `None`.
+        let capped = |limit: u64| {
             Some(limit.min(ceiling.unwrap_or(u64::MAX))).filter(|limit| *limit != u64::MAX)
         };
         let limit =
-            rustix::process::Rlimit { current: value(rlimit.soft), maximum: value(rlimit.hard) };
+            rustix::process::Rlimit { current: capped(rlimit.soft), maximum: capped(rlimit.hard) };
         let subject = || format!("{} to {}:{}", rlimit.name, rlimit.soft, rlimit.hard);
         setrlimit(resource(name), limit).during(Step::Rlimit, subject())?;
     }
@@ -101,7 +101,7 @@ pub(super) fn drop_to(user: &User, spec: &RuntimeSpec) -> Result<()> {
         }
         Seccomp::Unconfined => {}
     }
-    let last = drop_bounding_set(keep)?;
+    let last_capability = drop_bounding_set(keep)?;
     match syscall::set_groups(&user.groups) {
         // A user namespace with a single group forbids all changes of the groups.
         Err(Errno::PERM) if this_process::last_id() == Some(0) => {}
@@ -111,8 +111,8 @@ pub(super) fn drop_to(user: &User, spec: &RuntimeSpec) -> Result<()> {
     syscall::set_ids(user.uid, user.gid)
         .during(Step::Privileges, format!("user {} group {}", user.uid, user.gid))?;
     let subject = "capabilities";
-    let now = capabilities(None).during(Step::Privileges, subject)?.permitted.bits();
-    let mask = keep.intersection(CapabilitySet::known_to(last)).bits() & now;
+    let permitted = capabilities(None).during(Step::Privileges, subject)?.permitted.bits();
+    let mask = keep.intersection(CapabilitySet::known_to(last_capability)).bits() & permitted;
     // The inheritable set is always empty (CVE-2022-24769, CVE-2022-29162).
     syscall::set_capabilities(mask, mask, 0).during(Step::Privileges, subject)
 }
@@ -122,6 +122,7 @@ pub(super) fn drop_to(user: &User, spec: &RuntimeSpec) -> Result<()> {
 fn drop_bounding_set(keep: CapabilitySet) -> Result<u32> {
     for number in 0..CAPABILITIES_MAX {
         let result = if keep.has(number) {
+            // This only probes whether the kernel knows the capability; `EINVAL` ends the loop.
             syscall::is_in_bounding_set(number).map(drop)
         } else {
             syscall::drop_from_bounding_set(number)

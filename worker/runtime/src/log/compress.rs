@@ -16,16 +16,16 @@ use rustix::process::{Pid, WaitOptions, waitpid};
 use super::{compressed_name, file_name};
 use crate::syscall::{self, Forked};
 
-/// Name of the file that is being written.
+/// Name of the compressed file until it is complete.
 const UNFINISHED: &str = "unfinished.gz";
 
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Compresses files in a process of its own, one at a time. While a container writes faster, files
-/// remain as they are.
+/// Compresses files in a separate process, one at a time. A file that fills up while the previous
+/// one is still being compressed stays uncompressed.
 #[derive(Debug, Default)]
 pub(super) struct Compressor {
-    /// Closed when the process ends.
+    /// The read end of a pipe, which reports end of file when the compressing process has exited.
     running: Option<OwnedFd>,
 }
 
@@ -49,7 +49,7 @@ impl Compressor {
     }
 }
 
-/// Compresses a file in a new process. Returns a descriptor that closes at its end.
+/// Compresses a file in a new process. Returns a pipe that reports end of file when that exits.
 fn fork_compression(dir: &Path, number: u64) -> rustix::io::Result<OwnedFd> {
     let (ours, theirs) = pipe_with(PipeFlags::CLOEXEC)?;
     match syscall::fork()? {
@@ -86,7 +86,7 @@ pub(super) fn compress(dir: &Path, number: u64) -> io::Result<()> {
     }
     std::fs::rename(&unfinished, &compressed)?;
     match std::fs::remove_file(&plain) {
-        // Rotation has removed the file in the meantime.
+        // Rotation has removed the plain file in the meantime, so its copy must not stay.
         Err(error) if error.kind() == ErrorKind::NotFound => std::fs::remove_file(&compressed),
         removed => removed,
     }
@@ -98,7 +98,7 @@ pub(super) enum LogFile {
     Plain(BufReader<File>),
     Compressed {
         content: Box<BufReader<GzDecoder<File>>>,
-        /// Number of bytes that were read.
+        /// Number of uncompressed bytes that were read.
         offset: u64,
     },
 }
@@ -123,6 +123,7 @@ impl LogFile {
         match self {
             Self::Plain(file) => file.seek(SeekFrom::Start(to)).map(drop),
             Self::Compressed { content, offset } => {
+                // A gzip stream cannot go backwards, so it is decoded again from its start.
                 if to < *offset {
                     let mut file = content.get_ref().get_ref().try_clone()?;
                     file.rewind()?;
@@ -140,7 +141,7 @@ impl Read for LogFile {
     #[inline]
     fn read_exact(&mut self, buffer: &mut [u8]) -> io::Result<()> {
         match self {
-            // Mostly a copy from its buffer.
+            // `BufReader` has a fast path for this, which usually only copies from its buffer.
             Self::Plain(file) => file.read_exact(buffer),
             Self::Compressed { .. } => self.take(u64::MAX).read_exact(buffer),
         }
@@ -152,8 +153,7 @@ impl Read for LogFile {
             Self::Compressed { content, offset } => {
                 let count = match content.read(buffer) {
                     Ok(count) => count,
-                    // A power failure has damaged the file. As without compression, the damage ends
-                    // it.
+                    // Damage from a power failure counts as end of file, as in a plain file.
                     Err(error)
                         if matches!(
                             error.kind(),

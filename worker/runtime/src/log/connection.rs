@@ -1,4 +1,4 @@
-//! Connections to log servers, and to the process that writes files.
+//! Connections to log servers, and to the shim's child process that writes the log files.
 
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -16,17 +16,17 @@ use super::tls::TlsSession;
 use crate::spec::LogAddress;
 
 /// Time after which a server that accepts nothing counts as not reachable.
-const STALLED: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A connection that never waits.
+/// A non-blocking connection.
 #[derive(Debug)]
 pub(super) struct Connection {
     socket: OwnedFd,
-    /// TLS, with another handle of the socket.
+    /// The TLS session, and a duplicate of `socket` through which it reads and writes.
     tls: Option<Box<(TlsSession, TcpStream)>>,
-    /// Whether messages have no boundaries.
+    /// Whether this is a stream socket, on which messages need delimiters.
     pub(super) is_stream: bool,
-    /// Whether it has accepted a message.
+    /// Whether a message was ever sent successfully, which shows that the server is reachable.
     pub(super) is_proven: bool,
 }
 
@@ -40,6 +40,7 @@ impl Connection {
                 let socket = new_socket(AddressFamily::UNIX, SocketType::DGRAM)?;
                 match connect(&socket, &address) {
                     Ok(()) => (socket, false),
+                    // The server listens on a stream socket.
                     Err(Errno::PROTOTYPE) => {
                         let socket = new_socket(AddressFamily::UNIX, SocketType::STREAM)?;
                         connect(&socket, &address)?;
@@ -55,7 +56,8 @@ impl Connection {
             }
             LogAddress::Tcp(address) => (connect_tcp(address)?, true),
             LogAddress::Tls { address, host, options } => {
-                // The files were valid when the container was created, and may be again soon.
+                // The certificate and key files were valid when the container was created, and may
+                // be again soon. So this fails like a connection error, and the caller retries.
                 let session = TlsSession::new(host, options).map_err(|_| Errno::ACCESS)?;
                 let socket = connect_tcp(address)?;
                 let handle = rustix::io::fcntl_dupfd_cloexec(&socket, 3)?;
@@ -66,7 +68,7 @@ impl Connection {
         Ok(Self { socket, tls, is_stream, is_proven: false })
     }
 
-    /// The connection to a process of this container.
+    /// The connection to the process that writes the log files.
     pub(super) fn to_process(socket: OwnedFd) -> Self {
         Self { socket, tls: None, is_stream: false, is_proven: true }
     }
@@ -80,8 +82,7 @@ impl Connection {
         PollFd::new(&self.socket, event)
     }
 
-    /// Sends the start of a message, and returns its size. With TLS, that is always the whole
-    /// message.
+    /// Sends what fits of a message, and returns that size. With TLS, it is the whole message.
     pub(super) fn send(&mut self, message: &[u8]) -> rustix::io::Result<usize> {
         let sent = match self.tls.as_deref_mut() {
             None => rustix::net::send(&self.socket, message, SendFlags::NOSIGNAL)?,
@@ -94,7 +95,7 @@ impl Connection {
         Ok(sent)
     }
 
-    /// Sends a message as a file that no one can change, which only journald accepts.
+    /// Sends a message as a sealed memfd, which journald accepts if a datagram is too small.
     pub(super) fn send_file(&self, message: &[u8]) -> rustix::io::Result<usize> {
         let file = memfd_create("log", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
         let mut rest = message;
@@ -108,7 +109,7 @@ impl Connection {
         Ok(message.len())
     }
 
-    /// Announces the end. Returns an event that occurs when a process has handled everything.
+    /// Shuts down the sending side. Returns an event that occurs when the peer closes its side.
     pub(super) fn finish(&mut self) -> PollFd<'_> {
         if let Some((tls, socket)) = self.tls.as_deref_mut() {
             tls.close(socket);
@@ -132,13 +133,13 @@ fn family(address: &SocketAddr) -> AddressFamily {
 
 fn connect_tcp(address: &SocketAddr) -> rustix::io::Result<OwnedFd> {
     let socket = new_socket(family(address), SocketType::STREAM)?;
-    let stalled_ms = u32::try_from(STALLED.as_millis()).unwrap_or(u32::MAX);
+    let stalled_ms = u32::try_from(STALL_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
     sockopt::set_tcp_user_timeout(&socket, stalled_ms)?;
     // Detects a server that is lost while this side waits for it.
     sockopt::set_socket_keepalive(&socket, true)?;
-    sockopt::set_tcp_keepidle(&socket, STALLED)?;
+    sockopt::set_tcp_keepidle(&socket, STALL_TIMEOUT)?;
     match connect(&socket, address) {
-        // Sending waits for the connection.
+        // While the connection is being established, sending returns `EAGAIN`.
         Ok(()) | Err(Errno::INPROGRESS) => Ok(socket),
         Err(errno) => Err(errno),
     }

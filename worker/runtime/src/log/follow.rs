@@ -1,4 +1,4 @@
-//! Follows a log.
+//! Follows the logs of a container as they grow, like `tail -f`.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -12,22 +12,22 @@ use tokio::io::unix::AsyncFd;
 use super::reader::Reader;
 use super::record::Record;
 
-/// Time between reads without notifications.
+/// Time between reads if inotify is not available.
 const POLL: Duration = Duration::from_millis(200);
 
 /// Reads a log and waits for new records at its end.
 #[derive(Debug)]
 pub struct Follower {
     reader: Reader,
-    /// Notifies about changes. `None` if the node has no more instances: often, all programs of a
-    /// user share 128.
+    /// An inotify instance for the directory. `None` if the limit for instances or watches is
+    /// reached: often, all programs of a user share 128 instances.
     watch: Option<AsyncFd<OwnedFd>>,
 }
 
 impl Follower {
     /// Follows the log in `dir`, which must be the directory of `reader`.
     pub fn new(dir: &Path, reader: Reader) -> io::Result<Self> {
-        let watch = match watch(dir) {
+        let watch = match open_inotify(dir) {
             Ok(watch) => Some(crate::syscall::watch(watch)?),
             Err(Errno::MFILE | Errno::NOSPC) => None,
             Err(errno) => return Err(errno.into()),
@@ -47,7 +47,7 @@ impl Follower {
                 tokio::time::sleep(POLL).await;
                 continue;
             };
-            // Everything written since the watch started has caused an event.
+            // No record is missed: each write since the watch started has queued an event.
             let mut ready = watch.readable().await?;
             let mut events = [0; 4096];
             match rustix::io::read(watch.get_ref(), &mut events) {
@@ -70,7 +70,7 @@ impl Follower {
     }
 }
 
-fn watch(dir: &Path) -> rustix::io::Result<OwnedFd> {
+fn open_inotify(dir: &Path) -> rustix::io::Result<OwnedFd> {
     let watch = inotify::init(inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK)?;
     let events = inotify::WatchFlags::MODIFY
         | inotify::WatchFlags::CREATE
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
     use crate::spec::LogOptions;
 
-    /// Runs again in a user namespace without inotify instances.
+    /// The test runs itself again in a user namespace that allows no inotify instances.
     #[tokio::test]
     async fn logs_are_followed_without_notifications() {
         const INSIDE: &str = "SWARM_TEST_WITHOUT_INOTIFY";
@@ -101,6 +101,7 @@ mod tests {
                 .output();
             match output {
                 Ok(output) if output.status.success() => {}
+                // A failed test exits with 101. Other codes come from `unshare` or the script.
                 Ok(output) if output.status.code() != Some(101) => {
                     println!("skipped: no user namespaces: {output:?}");
                 }

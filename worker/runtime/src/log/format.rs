@@ -13,6 +13,8 @@ const INFORMATION: u8 = 6;
 
 /// Longest name of an application in RFC 5424.
 const APP_NAME_MAX: usize = 48;
+/// Longest hostname in RFC 5424.
+const HOSTNAME_MAX: usize = 255;
 
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
@@ -27,10 +29,10 @@ pub(super) enum Encoder {
     Syslog {
         version: SyslogFormat,
         facility: u8,
-        /// The text between the time and the message.
+        /// The header fields between the time and the message: hostname, tag and PID.
         origin: String,
         /// Whether each message on a stream starts with its size (RFC 5425).
-        is_counted: bool,
+        is_octet_counted: bool,
     },
 }
 
@@ -45,15 +47,15 @@ impl Encoder {
                 Self::Journald { fields: encoded }
             }
             LogFormat::Syslog { version, facility, hostname, tag } => {
-                let tag = word(tag, APP_NAME_MAX);
+                let tag = header_field(tag, APP_NAME_MAX);
                 let is_local = matches!(receiver.address, LogAddress::Unix(_));
-                // RFC 5424 limits the name of a machine to 255 characters.
+                let hostname = header_field(hostname, HOSTNAME_MAX);
                 let origin = match version {
-                    // Servers on the same machine expect no name of the machine.
+                    // Servers on the same machine expect no hostname.
                     SyslogFormat::Rfc3164 if is_local => format!("{tag}[{pid}]: "),
-                    SyslogFormat::Rfc3164 => format!("{} {tag}[{pid}]: ", word(hostname, 255)),
+                    SyslogFormat::Rfc3164 => format!("{hostname} {tag}[{pid}]: "),
                     SyslogFormat::Rfc5424 | SyslogFormat::Rfc5424Micro => {
-                        format!("{} {tag} {pid} - - ", word(hostname, 255))
+                        format!("{hostname} {tag} {pid} - - ")
                     }
                 };
                 let is_tls = matches!(receiver.address, LogAddress::Tls { .. });
@@ -61,13 +63,13 @@ impl Encoder {
                     version: *version,
                     facility: *facility,
                     origin,
-                    is_counted: is_tls && *version != SyslogFormat::Rfc3164,
+                    is_octet_counted: is_tls && *version != SyslogFormat::Rfc3164,
                 }
             }
         }
     }
 
-    /// Adds the message for a record, without an end.
+    /// Appends the message for a record, without the framing that [`Self::delimit`] adds.
     pub(super) fn encode(&self, header: &Header, text: &[u8], message: &mut Vec<u8>) {
         let severity = match header.stream {
             Stream::Stdout => INFORMATION,
@@ -115,7 +117,7 @@ impl Encoder {
     /// Separates a message from the next one on a stream.
     pub(super) fn delimit(&self, message: &mut Vec<u8>) {
         match self {
-            Self::Syslog { is_counted: true, .. } => {
+            Self::Syslog { is_octet_counted: true, .. } => {
                 let size = format!("{} ", message.len());
                 message.splice(..0, size.into_bytes());
             }
@@ -137,12 +139,13 @@ fn add_field(message: &mut Vec<u8>, name: &str, value: &[u8]) {
     message.push(b'\n');
 }
 
-/// A text that cannot be confused with the next field of a syslog message.
-fn word(text: &str, max: usize) -> String {
-    let fits = |c: char| if c.is_ascii_graphic() { c } else { '_' };
+/// Makes a text a valid field of a syslog header: at most `max` printable ASCII characters without
+/// spaces, or `-` if it is empty.
+fn header_field(text: &str, max: usize) -> String {
+    let printable = |c: char| if c.is_ascii_graphic() { c } else { '_' };
     match text {
         "" => "-".to_owned(),
-        text => text.chars().take(max).map(fits).collect(),
+        text => text.chars().take(max).map(printable).collect(),
     }
 }
 
@@ -153,6 +156,7 @@ mod tests {
     /// Noon in UTC, with a fraction.
     const TIME_NS: u64 = 1_700_049_600_123_456_789;
 
+    /// Encodes a line of the process with PID 7. An empty `address` means the local socket.
     fn message(format: LogFormat, address: &str, stream: Stream, text: &str) -> String {
         let address = match address {
             "" => LogAddress::Unix("/dev/log".into()),
@@ -169,9 +173,10 @@ mod tests {
     #[test]
     fn syslog_messages_have_the_format_of_their_rfc() {
         let [month, day, hour, ..] = local_time(TIME_NS / 1_000_000_000);
-        assert_eq!(month, 10);
+        assert_eq!(month, 10, "November, counted from 0");
         let local = format!("Nov {day:>2} {hour:02}:00:00");
         let server = "10.0.0.1:514";
+        // The priority is 8 * facility + severity: 30 for standard output, 27 for standard error.
         for (version, address, stream, tag, expected) in [
             (
                 SyslogFormat::Rfc3164,

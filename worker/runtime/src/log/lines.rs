@@ -8,7 +8,7 @@ pub(crate) struct LineSplitter {
     stream: Stream,
     /// Start of an incomplete line.
     begun: Vec<u8>,
-    /// Whether the last record announces another one.
+    /// Whether the last record ended with [`LineEnd::Continued`].
     is_continued: bool,
 }
 
@@ -26,12 +26,13 @@ impl LineSplitter {
         &self.begun
     }
 
-    /// Adds the complete lines in `bytes`.
+    /// Adds the complete lines in `bytes` to `to`, split at [`TEXT_BYTES_MAX`], and keeps the rest.
     pub(crate) fn take(&mut self, timestamp_ns: u64, mut bytes: &[u8], to: &mut Records) {
         while !bytes.is_empty() {
             let room = TEXT_BYTES_MAX - self.begun.len();
+            // One more byte is searched, because the newline needs no room in the record.
             let window = &bytes[..bytes.len().min(room + 1)];
-            let (length, rest, end) = match memchr::memchr(b'\n', window) {
+            let (text_bytes, consumed_bytes, end) = match memchr::memchr(b'\n', window) {
                 Some(at) => (at, at + 1, LineEnd::Newline),
                 None if bytes.len() >= room => (room, room, LineEnd::Continued),
                 None => {
@@ -39,15 +40,15 @@ impl LineSplitter {
                     return;
                 }
             };
-            let text = [&self.begun[..], &bytes[..length]];
+            let text = [&self.begun[..], &bytes[..text_bytes]];
             to.add(timestamp_ns, self.stream, end, &text);
             self.is_continued = end == LineEnd::Continued;
             self.begun = Vec::new();
-            bytes = &bytes[rest..];
+            bytes = &bytes[consumed_bytes..];
         }
     }
 
-    /// Adds the last line without a newline.
+    /// Ends the stream: if its last line has no newline, adds the record that ends this line.
     pub(crate) fn finish(&mut self, timestamp_ns: u64, to: &mut Records) {
         if std::mem::take(&mut self.is_continued) || !self.begun.is_empty() {
             to.add(timestamp_ns, self.stream, LineEnd::Missing, &[&self.begun]);

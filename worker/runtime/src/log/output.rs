@@ -21,7 +21,9 @@ const FINISH_MS: u64 = 10_000;
 /// The destinations of a container's output.
 #[derive(Debug)]
 pub(crate) struct OutputLog {
+    /// `None` if no files are kept, or if a separate process writes them.
     files: Option<Writer>,
+    /// Sends to the log server, or to that process.
     sender: Option<Sender>,
 }
 
@@ -32,6 +34,7 @@ impl OutputLog {
         let buffer = options.buffer_bytes;
         let sender = match (&options.receiver, buffer) {
             (Some(receiver), _) => Some(Sender::to_server(receiver, buffer, pid)),
+            // Without a server, non-blocking mode decouples the container from the disk.
             (None, Some(buffer)) => match files.take() {
                 Some(files) => Some(Sender::to_process(start_writer(files)?, buffer)),
                 None => None,
@@ -55,12 +58,12 @@ impl OutputLog {
         self.sender.as_ref().is_none_or(Sender::has_room)
     }
 
-    /// The event before which [`Self::advance`] has no effect.
+    /// The event after which [`Self::advance`] can send more, if it waits for one.
     pub(crate) fn event(&self) -> Option<PollFd<'_>> {
         self.sender.as_ref()?.event()
     }
 
-    /// Time at which [`Self::advance`] connects again.
+    /// Monotonic time at which [`Self::advance`] should be called to retry a failed connection.
     pub(crate) fn deadline_ms(&self) -> Option<u64> {
         self.sender.as_ref()?.deadline_ms()
     }
@@ -70,7 +73,7 @@ impl OutputLog {
         if let Some(sender) = &mut self.sender {
             sender.advance(now_ms);
             if let Some(dropped) = sender.take_dropped() {
-                self.report(dropped);
+                self.report_dropped(dropped);
             }
         }
     }
@@ -80,7 +83,7 @@ impl OutputLog {
         let end_ms = syscall::monotonic_ms() + FINISH_MS;
         let dropped = self.sender.as_mut().map_or(0, |sender| sender.flush(end_ms));
         if dropped > 0 {
-            self.report(dropped);
+            self.report_dropped(dropped);
         }
         if let Some(sender) = self.sender.take() {
             sender.close(end_ms);
@@ -95,7 +98,7 @@ impl OutputLog {
     }
 
     /// Adds a notice about missing lines to all destinations.
-    fn report(&mut self, dropped: u64) {
+    fn report_dropped(&mut self, dropped: u64) {
         let text = format!(
             "{dropped} lines were dropped, because the log driver was too slow or not reachable"
         );

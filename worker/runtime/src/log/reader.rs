@@ -17,10 +17,11 @@ pub struct Position {
     pub offset: u64,
 }
 
+/// The place in the logs at which a [`Reader`] starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
     Oldest,
-    /// The last complete lines.
+    /// This number of lines before the end.
     Tail(usize),
     /// The position of an earlier reader.
     At(Position),
@@ -32,12 +33,13 @@ pub struct Reader {
     dir: PathBuf,
     position: Position,
     file: Option<LogFile>,
-    /// Size of all files before the current one, if it was read from its start.
+    /// Size of all files before the current one, from its first record; `None` if that was skipped.
     earlier_bytes: Option<u64>,
-    /// Size of all files up to the end of the previous one.
+    /// Size of all files up to the end of the one that was read before. If `earlier_bytes` is
+    /// larger, rotation has removed files in between.
     read_bytes: Option<u64>,
-    /// Record that follows a notice about missing ones.
-    next: Option<Record>,
+    /// A record that is held back while the notice about missing logs is returned before it.
+    held_back: Option<Record>,
     /// Skips records before this time, in nanoseconds since the epoch.
     since_ns: u64,
     /// Ends before the first record after this time.
@@ -57,31 +59,33 @@ impl Reader {
     /// Opens the log in `dir` (see [`crate::client::Container::log_dir`]). Records before
     /// `since_ns` are skipped, and [`Start::Tail`] does not count them.
     pub fn open(dir: &Path, start: Start, since_ns: u64) -> io::Result<Self> {
-        let from = |position| Self {
+        let reader_at = |position| Self {
             dir: dir.to_owned(),
             position,
             file: None,
             earlier_bytes: None,
             read_bytes: None,
-            next: None,
+            held_back: None,
             since_ns,
             until_ns: u64::MAX,
             spare: Vec::new(),
         };
         let oldest = Position { file: 0, offset: 0 };
         match start {
-            Start::Oldest => Ok(from(oldest)),
-            Start::At(position) => Ok(from(position)),
+            Start::Oldest => Ok(reader_at(oldest)),
+            Start::At(position) => Ok(reader_at(position)),
             Start::Tail(lines) => {
                 // Reads ever larger parts of the end of the log, until one has enough lines.
                 let mut distance = tail::DISTANCE_MIN;
                 while let Some((file, offset)) = tail::before_end(dir, distance) {
-                    if let (position, true) = from(Position { file, offset }).tail(lines)? {
-                        return Ok(from(position));
+                    let (position, is_enough) = reader_at(Position { file, offset }).tail(lines)?;
+                    if is_enough {
+                        return Ok(reader_at(position));
                     }
                     distance *= 8;
                 }
-                Ok(from(from(oldest).tail(lines)?.0))
+                let (position, _) = reader_at(oldest).tail(lines)?;
+                Ok(reader_at(position))
             }
         }
     }
@@ -95,7 +99,7 @@ impl Reader {
 
     /// Returns the next record; `None` if there is none yet. Can be called again after more was
     /// written.
-    #[expect(clippy::should_implement_trait, reason = "an invalid range")]
+    #[expect(clippy::should_implement_trait, reason = "it can fail, and continue after `None`")]
     pub fn next(&mut self) -> io::Result<Option<Record>> {
         let next = self.next_written()?;
         Ok(next.filter(|record| record.timestamp_ns <= self.until_ns))
@@ -107,8 +111,8 @@ impl Reader {
     }
 
     fn next_written(&mut self) -> io::Result<Option<Record>> {
-        if self.next.is_some() {
-            return Ok(self.next.take());
+        if self.held_back.is_some() {
+            return Ok(self.held_back.take());
         }
         loop {
             if self.file.is_none() && !self.open_file()? {
@@ -116,7 +120,7 @@ impl Reader {
             }
             match self.read()? {
                 Step::Record(record) if record.timestamp_ns < self.since_ns => {}
-                Step::Record(record) => return Ok(Some(self.after_missing(record))),
+                Step::Record(record) => return Ok(Some(self.notice_or_record(record))),
                 Step::End => {
                     // The next file is only started when this one is complete.
                     if !self.has_later_file()? {
@@ -126,7 +130,7 @@ impl Reader {
                     // file.
                     match self.read()? {
                         Step::Record(record) if record.timestamp_ns < self.since_ns => {}
-                        Step::Record(record) => return Ok(Some(self.after_missing(record))),
+                        Step::Record(record) => return Ok(Some(self.notice_or_record(record))),
                         Step::End => self.leave_file(),
                     }
                 }
@@ -134,8 +138,9 @@ impl Reader {
         }
     }
 
-    /// Returns a notice before `record` if files were removed before they were read.
-    fn after_missing(&mut self, record: Record) -> Record {
+    /// Returns `record`, unless files were removed before they were read. Then it returns a notice
+    /// about them, and holds `record` back for the next call.
+    fn notice_or_record(&mut self, record: Record) -> Record {
         let missing = match (self.read_bytes.take(), self.earlier_bytes) {
             (Some(read), Some(earlier)) => earlier.saturating_sub(read),
             _ => 0,
@@ -152,7 +157,7 @@ impl Reader {
             end: LineEnd::Newline,
             text: text.into_bytes(),
         };
-        self.next = Some(record);
+        self.held_back = Some(record);
         notice
     }
 
@@ -211,25 +216,24 @@ impl Reader {
             if record.stream != Stream::Notice || record.end != LineEnd::Continued {
                 return Ok(Step::Record(record));
             }
-            // The first record of a file.
+            // A continued notice starts each file, and holds the size of all earlier files.
             let bytes = record.text.try_into().ok();
             self.earlier_bytes = bytes.map(u64::from_le_bytes);
         }
     }
 
-    /// Position before the last `lines` complete lines, and whether it has read any before them.
+    /// Position before the last `lines` complete lines, and whether more lines precede it.
     fn tail(mut self, lines: usize) -> io::Result<(Position, bool)> {
         let mut starts = VecDeque::with_capacity(lines.min(4096) + 1);
         let mut at_line_start = true;
-        let mut has_more = lines == 0;
+        let mut has_earlier_lines = lines == 0;
         loop {
             let before = self.position;
             let Some(record) = self.next()? else {
-                return Ok((starts.front().copied().unwrap_or(self.position), has_more));
+                return Ok((starts.front().copied().unwrap_or(self.position), has_earlier_lines));
             };
             if at_line_start && lines > 0 {
-                // A change of file between two records advances the position, but not past a
-                // record.
+                // If the reader has moved to another file, this record is the first one there.
                 let start = if before.file == self.position.file {
                     before
                 } else {
@@ -238,7 +242,7 @@ impl Reader {
                 starts.push_back(start);
                 if starts.len() > lines {
                     starts.pop_front();
-                    has_more = true;
+                    has_earlier_lines = true;
                 }
             }
             at_line_start = record.end != LineEnd::Continued;
@@ -268,7 +272,7 @@ fn read_record(
         }
         if magic != *MAGIC {
             let [name @ .., digit, end] = magic;
-            // Otherwise the file is damaged.
+            // `swlog` with another number is a newer format. Anything else is a damaged file.
             let is_version = digit.is_ascii_digit() && (end == b'\n' || end.is_ascii_digit());
             if name == MAGIC[..name.len()] && is_version {
                 let reason = "a newer version wrote these logs: install it to read them";

@@ -8,6 +8,7 @@ pub const TEXT_BYTES_MAX: usize = 16 << 10;
 /// Bytes before the text.
 pub(super) const HEADER_BYTES: usize = 16;
 
+/// Bits of the header byte that encodes the [`LineEnd`].
 const FLAG_CONTINUED: u8 = 1;
 const FLAG_MISSING: u8 = 2;
 
@@ -42,7 +43,7 @@ pub struct Record {
     pub text: Vec<u8>,
 }
 
-/// The fields before the text.
+/// The fields before the text. The documentation of [`crate::log`] has their layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) text_bytes: usize,
@@ -67,15 +68,15 @@ impl Header {
             LineEnd::Missing => FLAG_MISSING,
         };
         bytes[8..].copy_from_slice(&self.timestamp_ns.to_le_bytes());
-        let check = check(&bytes);
-        bytes[6..8].copy_from_slice(&check.to_le_bytes());
+        let checksum = checksum(&bytes);
+        bytes[6..8].copy_from_slice(&checksum.to_le_bytes());
         bytes
     }
 
     /// Returns `None` for an invalid header.
     pub(super) fn decode(bytes: &[u8; HEADER_BYTES]) -> Option<Self> {
-        let written = u16::from_le_bytes([bytes[6], bytes[7]]);
-        if written != check(bytes) {
+        let stored_checksum = u16::from_le_bytes([bytes[6], bytes[7]]);
+        if stored_checksum != checksum(bytes) {
             return None;
         }
         let stream = match bytes[4] {
@@ -98,10 +99,10 @@ impl Header {
     }
 }
 
-/// Fletcher-16 of a header without its checksum. Never 0 for a header of zeros, which a file can
-/// contain after a power failure.
-fn check(header: &[u8; HEADER_BYTES]) -> u16 {
-    // The sums of 14 bytes fit, so one modulo at the end is sufficient.
+/// Fletcher-16 of a header without its checksum field. The sum starts at 1, so that a header of
+/// zeros, which a file can contain after a power failure, is invalid.
+fn checksum(header: &[u8; HEADER_BYTES]) -> u16 {
+    // The sums of 14 bytes cannot overflow, so one modulo at the end is sufficient.
     let mut low = 1u32;
     let mut high = 0u32;
     for byte in header[..6].iter().chain(&header[8..]) {
@@ -153,7 +154,7 @@ pub(super) fn first(records: &[u8]) -> Option<(Header, &[u8])> {
     Some((header, texts.get(..header.text_bytes)?))
 }
 
-/// The offsets at which a header can start, judged only by its stream.
+/// The offsets at which a header can start: four bytes before each valid stream code (1, 2 or 3).
 pub(super) fn possible_starts(bytes: &[u8]) -> impl Iterator<Item = usize> {
     memchr::memchr3_iter(1, 2, 3, bytes.get(4..).unwrap_or_default())
 }

@@ -15,7 +15,7 @@ use super::record::{HEADER_BYTES, count, first, fitting};
 use crate::spec::{LogAddress, LogReceiver};
 use crate::syscall::monotonic_ms;
 
-/// Size of waiting records in bytes from which on the container waits for the server.
+/// Size of the queue in bytes at which the container starts to wait for the server.
 const BLOCKING_BYTES_MAX: usize = 64 << 10;
 /// Size in bytes of the records that are kept while the server is not reachable.
 const UNREACHABLE_BYTES_MAX: u64 = types::log_driver::BUFFER_DEFAULT;
@@ -23,13 +23,13 @@ const UNREACHABLE_BYTES_MAX: u64 = types::log_driver::BUFFER_DEFAULT;
 const RETRY_MS: u64 = 1000;
 /// Time without progress after which no more records are sent for a container that has exited.
 const FLUSH_STALLED_MS: u64 = 2000;
-/// Number of messages between other work of the shim.
+/// Maximum number of messages that are sent before the shim turns to its other work.
 const TURN_MESSAGES_MAX: usize = 256;
 
 /// Sends records to a log server, or to a process that writes files.
 #[derive(Debug)]
 pub(super) struct Sender {
-    /// The server. `None` for a process, which receives encoded records.
+    /// The log server. `None` for the process that writes files, which receives raw records.
     server: Option<(LogAddress, Encoder)>,
     connection: Option<Connection>,
     /// Waiting records, after `head` bytes that were already sent.
@@ -38,6 +38,7 @@ pub(super) struct Sender {
     /// The message that is being sent, and the number of sent bytes.
     message: Vec<u8>,
     sent: usize,
+    /// Whether the container waits for a slow server, instead of losing records.
     is_blocking: bool,
     queue_bytes_max: usize,
     /// Number of records that did not fit.
@@ -85,6 +86,7 @@ impl Sender {
         }
         while let Some((_, text)) = first(records) {
             let (record, rest) = records.split_at(HEADER_BYTES + text.len());
+            // An empty queue accepts even a record that exceeds the limit.
             if self.queued() == 0 || self.queued() + record.len() <= self.queue_bytes_max {
                 self.queue.extend_from_slice(record);
             } else {
@@ -154,7 +156,7 @@ impl Sender {
         let connection = self.connection.as_mut().ok_or(Errno::PIPE)?;
         if self.message.is_empty() {
             let waiting = &self.queue[self.head..];
-            let taken = match (&self.server, first(waiting)) {
+            let taken_bytes = match (&self.server, first(waiting)) {
                 (Some((_, encoder)), Some((header, text))) => {
                     encoder.encode(&header, text, &mut self.message);
                     if connection.is_stream {
@@ -162,15 +164,17 @@ impl Sender {
                     }
                     HEADER_BYTES + text.len()
                 }
-                (_, first) => {
-                    let least = first.map_or(waiting.len(), |(_, text)| HEADER_BYTES + text.len());
-                    let size = fitting(waiting, BATCH_BYTES_MAX).max(least);
+                // The process that writes files receives a batch of at least one record.
+                (_, oldest) => {
+                    let minimum =
+                        oldest.map_or(waiting.len(), |(_, text)| HEADER_BYTES + text.len());
+                    let size = fitting(waiting, BATCH_BYTES_MAX).max(minimum);
                     self.message.extend_from_slice(&waiting[..size]);
                     size
                 }
             };
-            self.head += taken;
-            // Moves the rest only after as much was sent, so each byte is moved about once.
+            self.head += taken_bytes;
+            // The queue is compacted only when half of it was sent, so each byte moves about once.
             if self.head > self.queue.len() / 2 {
                 self.queue.drain(..self.head);
                 self.head = 0;
@@ -205,10 +209,10 @@ impl Sender {
         self.message.shrink_to_fit();
     }
 
-    /// Number of dropped records, once the others were sent.
+    /// Takes the number of dropped records once the queue is empty, so one notice covers them all.
     pub(super) fn take_dropped(&mut self) -> Option<u64> {
-        let is_known = self.dropped > 0 && self.is_idle();
-        is_known.then(|| std::mem::take(&mut self.dropped))
+        let is_final = self.dropped > 0 && self.is_idle();
+        is_final.then(|| std::mem::take(&mut self.dropped))
     }
 
     /// Sends the remaining records while the server accepts some, but not longer than until
@@ -229,11 +233,11 @@ impl Sender {
             };
             wait_for(event, stalled_at_ms - now_ms);
         }
-        let current = match &self.server {
+        let in_message = match &self.server {
             Some(_) => u64::from(!self.message.is_empty()),
             None => count(&self.message),
         };
-        let unsent = current + count(&self.queue[self.head..]);
+        let unsent = in_message + count(&self.queue[self.head..]);
         self.message.clear();
         self.queue.clear();
         self.head = 0;
@@ -241,7 +245,7 @@ impl Sender {
         std::mem::take(&mut self.dropped) + unsent
     }
 
-    /// Waits until the process has written everything, but not longer than until `end_ms`.
+    /// Flushes and closes the connection. Waits for a process that writes files until `end_ms`.
     pub(super) fn close(mut self, end_ms: u64) {
         self.flush(end_ms);
         if let Some(connection) = &mut self.connection {
@@ -260,6 +264,6 @@ fn wait_for(event: PollFd<'_>, timeout_ms: u64) {
         tv_sec: i64::try_from(timeout_ms / 1000).unwrap_or(i64::MAX),
         tv_nsec: i64::try_from(timeout_ms % 1000 * 1_000_000).unwrap_or(0),
     };
-    // The caller checks the result.
+    // After an error or a timeout, the caller continues as after the event.
     let _ = poll(&mut [event], Some(&timeout));
 }

@@ -12,9 +12,11 @@ const RECORD_BYTES_MAX: usize = HEADER_BYTES + TEXT_BYTES_MAX;
 
 /// Number of bytes that one search reads.
 const SEARCH_BYTES: usize = 4 * RECORD_BYTES_MAX;
+/// Minimum distance from the end, so that a search has enough bytes to read.
 pub(super) const DISTANCE_MIN: u64 = SEARCH_BYTES as u64;
 
-/// File and offset of a record about `distance` bytes before the end. `None` if the log is shorter.
+/// File number and offset of a record about `distance` bytes before the end. `None` if the log is
+/// shorter. The offset is 0 if the file is compressed, or if the search finds no record.
 pub(super) fn before_end(dir: &Path, mut distance: u64) -> Option<(u64, u64)> {
     for number in file_numbers(dir).ok()?.into_iter().rev() {
         let plain = File::open(dir.join(file_name(number)));
@@ -34,21 +36,27 @@ pub(super) fn before_end(dir: &Path, mut distance: u64) -> Option<(u64, u64)> {
     None
 }
 
-/// Output can look like a header. But one of the candidates within the length of a record is real,
-/// and a real header leads to the next one, so the last candidate that remains is real.
+/// Returns the offset of a record shortly after `offset`, which can be in the middle of one.
+///
+/// A container's output can look like a header, so every valid header within the length of one
+/// record is a candidate. At least one is real, and a real header always leads to the next one. The
+/// chains of all candidates are followed until the false ones have ended or joined the real one.
 fn record_after(file: &File, offset: u64) -> Option<u64> {
     let mut magic = [0; MAGIC.len()];
     let mut bytes = vec![0; SEARCH_BYTES];
     file.read_exact_at(&mut magic, 0).ok().filter(|()| magic == *MAGIC)?;
     file.read_exact_at(&mut bytes, offset).ok()?;
-    let next = |at: usize| Some(at + HEADER_BYTES + first(&bytes[at..])?.1.len());
+    let record_end = |at: usize| {
+        let (_, text) = first(&bytes[at..])?;
+        Some(at + HEADER_BYTES + text.len())
+    };
     let starts = possible_starts(&bytes).take_while(|at| *at < RECORD_BYTES_MAX);
-    let mut candidates: BTreeSet<usize> = starts.filter_map(next).collect();
+    let mut candidates: BTreeSet<usize> = starts.filter_map(record_end).collect();
     loop {
         let at = candidates.pop_first().filter(|at| at + RECORD_BYTES_MAX <= SEARCH_BYTES)?;
         if candidates.is_empty() {
             return Some(offset + at as u64);
         }
-        candidates.extend(next(at));
+        candidates.extend(record_end(at));
     }
 }

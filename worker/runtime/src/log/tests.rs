@@ -1,21 +1,31 @@
 //! Splitting lines, rotation, and reading incomplete or removed files.
+//!
+//! Small numbers before texts and records are timestamps in nanoseconds. The last argument of
+//! `read_all` and `Reader::open` skips the records before that time, so 0 reads all. `new_writer`
+//! takes the size of a file in bytes, and the number of files.
 
 use std::io::Write;
 use std::path::Path;
 
 use super::compress::compress;
+use super::record::HEADER_BYTES;
 use super::writer::Writer;
 use super::*;
 use crate::spec::LogOptions;
 
-/// Size of a file without lines.
-const START_BYTES: usize = MAGIC.len() + 16 + 8;
+/// Size of a file without lines: the magic, and the notice with the size of earlier files.
+const START_BYTES: usize = MAGIC.len() + HEADER_BYTES + size_of::<u64>();
+
+fn writer_without_rotation(dir: &Path) -> Writer {
+    new_writer(dir, 1 << 20, 5)
+}
 
 fn new_writer(dir: &Path, file_bytes_max: u64, files_max: u32) -> Writer {
     let options = LogOptions { file_bytes_max, files_max, ..LogOptions::default() };
     Writer::new(dir.to_owned(), &options)
 }
 
+/// Writes `line N` with the timestamp N for each number in the range.
 fn write_lines(writer: &mut Writer, range: std::ops::Range<u64>) {
     for number in range {
         let mut records = Records::default();
@@ -26,10 +36,10 @@ fn write_lines(writer: &mut Writer, range: std::ops::Range<u64>) {
 }
 
 fn read_all(dir: &Path, start: Start, since_ns: u64) -> Vec<String> {
-    rest(&mut Reader::open(dir, start, since_ns).unwrap())
+    read_rest(&mut Reader::open(dir, start, since_ns).unwrap())
 }
 
-fn rest(reader: &mut Reader) -> Vec<String> {
+fn read_rest(reader: &mut Reader) -> Vec<String> {
     let mut texts = Vec::new();
     while let Some(record) = reader.next().unwrap() {
         texts.push(String::from_utf8_lossy(&record.text).into_owned());
@@ -53,7 +63,7 @@ fn output_is_split_into_lines() {
     out.take(7, b"\nlast", &mut records);
     out.finish(8, &mut records);
     err.finish(8, &mut records);
-    new_writer(dir.path(), 1 << 20, 5).write(8, records.as_bytes());
+    writer_without_rotation(dir.path()).write(8, records.as_bytes());
     let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
     let mut seen = Vec::new();
     while let Some(Record { timestamp_ns, stream, end, text }) = reader.next().unwrap() {
@@ -83,7 +93,7 @@ fn records_contain_exactly_the_output() {
         let mut splitter = LineSplitter::new(Stream::Stdout);
         splitter.take(1, output, &mut records);
         splitter.finish(2, &mut records);
-        new_writer(dir.path(), 1 << 20, 5).write(2, records.as_bytes());
+        writer_without_rotation(dir.path()).write(2, records.as_bytes());
         let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
         let mut read = Vec::new();
         let mut last = LineEnd::Newline;
@@ -105,6 +115,7 @@ fn rotation_keeps_the_newest_files() {
     assert_eq!(file_numbers(dir.path()).unwrap().len(), 3);
     let texts = read_all(dir.path(), Start::Oldest, 0);
     assert_eq!(texts.last().unwrap(), "line 99");
+    // Seven lines fit into a file, so two files are full and the third is started.
     assert!(texts.len() > 14 && texts.len() < 22, "{}", texts.len());
     let first: usize = texts[0].strip_prefix("line ").unwrap().parse().unwrap();
     let expected: Vec<_> = (first..100).map(|number| format!("line {number}")).collect();
@@ -118,7 +129,7 @@ fn next_run_continues_the_last_file() {
         let mut writer = new_writer(dir.path(), 200, 3);
         write_lines(&mut writer, run..run + 1);
         if run == 10 {
-            // The machine has lost power.
+            // A power failure leaves an incomplete record.
             let last = file_name(*file_numbers(dir.path()).unwrap().last().unwrap());
             let file = std::fs::File::options().append(true).open(dir.path().join(last));
             file.unwrap().write_all(&[7; 9]).unwrap();
@@ -168,7 +179,7 @@ fn tail_counts_lines_not_parts() {
     ] {
         records.add(1, Stream::Stdout, end, &[text.as_bytes()]);
     }
-    new_writer(dir.path(), 1 << 20, 5).write(1, records.as_bytes());
+    writer_without_rotation(dir.path()).write(1, records.as_bytes());
     assert_eq!(read_all(dir.path(), Start::Tail(2), 0), ["b1", "b2", "b3", "c"]);
 }
 
@@ -177,11 +188,11 @@ fn reader_continues_during_rotation() {
     let dir = tempfile::tempdir().unwrap();
     let mut writer = new_writer(dir.path(), 200, 4);
     let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
-    assert!(rest(&mut reader).is_empty());
+    assert!(read_rest(&mut reader).is_empty());
     let mut seen = Vec::new();
     for start in (0..100).step_by(7) {
         write_lines(&mut writer, start..start + 7);
-        seen.extend(rest(&mut reader));
+        seen.extend(read_rest(&mut reader));
     }
     let expected: Vec<_> = (0..105).map(|number| format!("line {number}")).collect();
     assert_eq!(seen, expected);
@@ -207,7 +218,7 @@ fn reader_sees_how_much_it_has_missed() {
     let missing = "400 bytes of logs are missing, because they were removed before they were read";
     expected.push(missing.to_owned());
     expected.extend((121..130).map(|number| format!("line {number}")));
-    assert_eq!(rest(&mut reader), expected);
+    assert_eq!(read_rest(&mut reader), expected);
 }
 
 #[test]
@@ -239,7 +250,7 @@ fn files_never_exceed_their_size() {
 fn truncated_record_ends_only_its_file() {
     let whole = {
         let dir = tempfile::tempdir().unwrap();
-        let mut writer = new_writer(dir.path(), 1 << 20, 5);
+        let mut writer = writer_without_rotation(dir.path());
         write_lines(&mut writer, 0..3);
         std::fs::read(dir.path().join(file_name(1))).unwrap()
     };
@@ -247,7 +258,7 @@ fn truncated_record_ends_only_its_file() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(file_name(1)), &whole[..length]).unwrap();
         std::fs::write(dir.path().join(file_name(2)), &whole).unwrap();
-        let complete = length.saturating_sub(START_BYTES) / (16 + "line 0".len());
+        let complete = length.saturating_sub(START_BYTES) / (HEADER_BYTES + "line 0".len());
         let texts = read_all(dir.path(), Start::Oldest, 0);
         assert_eq!(texts.len(), complete + 3, "cut to {length} bytes");
         // Zeros and noise, as after a power failure, are not records.
@@ -275,21 +286,22 @@ fn logs_of_a_newer_version_are_not_skipped() {
 fn dropped_output_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
-    let mut writer = new_writer(&log, 1 << 20, 5);
+    let mut writer = writer_without_rotation(&log);
     write_lines(&mut writer, 0..2); // the directory is missing: as good as a full disk
     std::fs::create_dir(&log).unwrap();
     write_lines(&mut writer, 2..4);
     let mut reader = Reader::open(&log, Start::Oldest, 0).unwrap();
     let notice = reader.next().unwrap().unwrap();
     assert_eq!(notice.stream, Stream::Notice);
+    // Two records, each with a header of 16 bytes and a text of 6.
     assert_eq!(notice.text, b"44 bytes of logs were dropped, because they could not be written");
-    assert_eq!(rest(&mut reader), ["line 2", "line 3"]);
+    assert_eq!(read_rest(&mut reader), ["line 2", "line 3"]);
 }
 
 #[test]
 fn reading_ends_while_the_container_writes_faster() {
     let dir = tempfile::tempdir().unwrap();
-    let mut writer = new_writer(dir.path(), 1 << 20, 5);
+    let mut writer = writer_without_rotation(dir.path());
     write_lines(&mut writer, 1..4);
     let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap().until(3);
     let mut seen = Vec::new();
@@ -309,7 +321,7 @@ fn compressed_files_are_read_like_others() {
     let mut writer = new_writer(dir.path(), 2000, 5);
     write_lines(&mut writer, 0..200);
     let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
-    let expected = rest(&mut Reader::open(dir.path(), Start::Oldest, 0).unwrap());
+    let expected = read_rest(&mut Reader::open(dir.path(), Start::Oldest, 0).unwrap());
     for _ in 0..10 {
         reader.next().unwrap();
     }
@@ -330,7 +342,7 @@ fn compressed_files_are_read_like_others() {
     // Positions stay valid, also for a file that is already open.
     let position = Start::At(reader.position());
     assert_eq!(read_all(dir.path(), position, 0), expected[10..]);
-    assert_eq!(rest(&mut reader), expected[10..]);
+    assert_eq!(read_rest(&mut reader), expected[10..]);
     // Damage ends only its file.
     let first = dir.path().join(compressed_name(complete[0]));
     let whole = std::fs::read(&first).unwrap();
@@ -360,10 +372,12 @@ fn tail_starts_near_the_end_also_if_output_looks_like_records() {
             writer.write(number, records.as_bytes());
             write_lines(&mut writer, number..number + 1);
         }
+        // The search ends beyond the first MiB of file 1, or in a later file.
         assert!(tail::before_end(dir.path(), tail::DISTANCE_MIN).unwrap() > (1, 1 << 20));
         drop(compress(dir.path(), 2));
         let all = read_all(dir.path(), Start::Oldest, 0);
         for lines in [0, 1, 600, 1999, 2000, 5000].into_iter().chain(45..75) {
+            // Each line consists of two records: the forged text, and `line N`.
             let found = read_all(dir.path(), Start::Tail(lines), 0);
             assert!(
                 found == all[all.len().saturating_sub(2 * lines)..],

@@ -253,7 +253,7 @@ mod tests {
             (Stage::Complete, Refusal::Timeout, 7),
         ] {
             let start = tokio::time::Instant::now();
-            let upload = Arc::new((stage, start.into()).into());
+            let upload = Arc::new(Step { stage, since: start.into() }.into());
             assert_eq!(
                 expire(start.into(), Some(&upload), Some(Duration::from_secs(7))).await,
                 refusal

@@ -46,16 +46,21 @@ fn is_from_unknown_task(history: &History, request: &Request) -> bool {
     let Some(task) = tasks.find(|task| response.contains(&task.name)) else {
         return false;
     };
-    outages::with_role(history, Role::Database)
-        .filter(|database| outages::life(history, database).overlaps(request.span))
-        .any(|database| {
-            let spans = outages::spans(history, database.node, &[Effect::NoDaemon]);
-            spans.iter().any(|off| {
-                let known = outages::reaction(history, off.end, &[database.node]);
-                let span = Span::new(off.start, known);
-                span.contains(task.start) && span.overlaps(request.span)
-            })
+    database_nodes(history, request.span).any(|node| {
+        let spans = outages::spans(history, node, &[Effect::NoDaemon]);
+        spans.iter().any(|off| {
+            let known = outages::reaction(history, off.end, &[node]);
+            let span = Span::new(off.start, known);
+            span.contains(task.start) && span.overlaps(request.span)
         })
+    })
+}
+
+/// The nodes that run a container of the database during `span`.
+fn database_nodes(history: &History, span: Span) -> impl Iterator<Item = usize> {
+    outages::with_role(history, Role::Database)
+        .filter(move |database| outages::life(history, database).overlaps(span))
+        .map(|database| database.node)
 }
 
 /// The requests of one kind through one node.
@@ -120,11 +125,8 @@ impl Route<'_> {
             let others = outages::spans(history, node, effects);
             others.iter().any(|other| other.overlaps(span))
         };
-        let hits_database = self.is_write
-            && outages::with_role(history, Role::Database).any(|database| {
-                fault.nodes.contains(&database.node)
-                    && outages::life(history, database).overlaps(span)
-            });
+        let hits_database =
+            self.is_write && database_nodes(history, span).any(|node| fault.nodes.contains(&node));
         let applies = match outages::effect(fault) {
             Effect::Unreachable => {
                 // The node needs gossip and its daemon to avoid the tasks of another one.

@@ -27,7 +27,7 @@ pub(crate) fn leader(programs: &Programs, results: &mut Results) -> Result<()> {
             let mut client = Client::new(lab.node((leader + 1) % 3))?;
             client.create(spec("before", 0))?;
             if silent {
-                lab.node(leader).plug(false)?;
+                lab.node(leader).unplug()?;
             }
             let start = Instant::now();
             lab.node_mut(leader).power_off();
@@ -54,7 +54,7 @@ pub(crate) fn worker(programs: &Programs, results: &mut Results) -> Result<()> {
             client.wait_running("f", 12)?;
             let victim = client.node_id(lab.node(2).name())?;
             if silent {
-                lab.node(2).plug(false)?;
+                lab.node(2).unplug()?;
             }
             let start = Instant::now();
             lab.node_mut(2).power_off();

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use harness::{Namespace, Node, Programs};
+use harness::{Namespace, Node, Programs, Signal};
 use serde_json::Value;
 
 use self::swarm::{call, get, list, run_service, running_tasks, spec, wait};
@@ -55,7 +55,7 @@ pub(crate) fn heal(programs: &Programs, results: &mut Results) -> Result<()> {
         let before = running_tasks(manager)?;
         let is_new = |task: &Value| before.iter().all(|old| old["ID"] != task["ID"]);
         let time = seconds(|| {
-            node.signal(victim, 9)?;
+            node.signal(victim, Signal::KILL)?;
             wait("the replacement", || Ok(running_tasks(manager)?.iter().any(is_new)))
         })?;
         times.push(time * 1000.0);
@@ -74,7 +74,7 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
         };
         let leader = lab.nodes().iter().position(is_leader).context("no leader")?;
         if silent {
-            lab.node(leader).plug(false)?;
+            lab.node(leader).unplug()?;
         }
         let mut tries = 0;
         let time = seconds(|| {
@@ -96,7 +96,7 @@ pub(crate) fn nodefail(programs: &Programs, results: &mut Results) -> Result<()>
         run_service(lab.node(0), &spec("f", 12))?;
         let victim = get(lab.node(2), "/info")?["Swarm"]["NodeID"].take();
         if silent {
-            lab.node(2).plug(false)?;
+            lab.node(2).unplug()?;
         }
         let start = Instant::now();
         lab.node_mut(2).power_off();

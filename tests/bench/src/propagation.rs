@@ -97,7 +97,7 @@ pub(crate) fn dead_node(programs: &Programs, results: &mut Results) -> Result<()
         wait_calm(&namespace, address).context("before anything is cut")?;
         let mut control = Client::new(lab.node(0))?;
         let cut = Instant::now();
-        silent.plug(false)?;
+        silent.unplug()?;
         let (lost, down) = std::thread::scope(|scope| {
             let lost = scope.spawn(|| wait_calm(&namespace, address));
             let down = control
@@ -114,7 +114,7 @@ pub(crate) fn dead_node(programs: &Programs, results: &mut Results) -> Result<()
             lost.context("after the cut")?.context("no connection to a silent node was lost")?;
         times.push(lost.duration_since(cut).as_secs_f64());
         known.push(down?.as_secs_f64());
-        silent.plug(true)?;
+        silent.plug()?;
         Probe::of_service(&lab, 0, "web", 4)?;
     }
     results.add("silent_node.out_of_rotation", "s", times);

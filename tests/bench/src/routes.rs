@@ -131,6 +131,6 @@ fn lost_node(lab: &Lab, site: &Site) -> Result<f64> {
         (0..count).try_fold(0.0, |longest, _| Ok(timed(lab, site, "/slow/5")?.max(longest)))
     };
     longest(30)?;
-    lab.node(2).plug(false)?;
+    lab.node(2).unplug()?;
     longest(600)
 }

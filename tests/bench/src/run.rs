@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use harness::image::ImageRecipe;
-use harness::{Lab, LabOptions, Node, Programs, busybox};
+use harness::{Lab, LabOptions, Node, Programs, Signal, busybox};
 use proto::local::local_containers_client::LocalContainersClient;
 use proto::local::{ContainerSpec, CreateRequest, RemoveRequest, StartRequest};
 use proto::objects;
@@ -103,7 +103,7 @@ fn list(node: &Node, local: &Local, results: &mut Results) -> Result<()> {
 /// Compares the additional memory of the daemon for a container with that for a task.
 fn memory(node: &Node, results: &mut Results) -> Result<()> {
     let additional = |add: &mut dyn FnMut() -> Result<()>| -> Result<Vec<f64>> {
-        node.stop_daemon(15)?;
+        node.stop_daemon(Signal::TERM)?;
         node.start_daemon()?;
         std::thread::sleep(SETTLE);
         let before = daemon_mib(node)?;

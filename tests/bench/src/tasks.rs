@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use harness::{Programs, eventually};
+use harness::{Programs, Signal, eventually};
 
 use crate::client::{Client, RUNNING, on_networks, spec};
 use crate::results::Results;
@@ -70,7 +70,7 @@ pub(crate) fn heal(programs: &Programs, results: &mut Results) -> Result<()> {
         let victim = *node.pids_of("web")?.first().context("each node runs one")?;
         let before: Vec<String> = client.tasks("h")?.into_iter().map(|task| task.id).collect();
         let start = Instant::now();
-        node.signal(victim, 9)?;
+        node.signal(victim, Signal::KILL)?;
         client.wait("the replacement", |client| {
             Ok(client.tasks("h")?.iter().any(|task| {
                 let running = task.status.as_ref().is_some_and(|status| status.state == RUNNING);

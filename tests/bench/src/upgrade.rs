@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use harness::{Lab, Node, Programs, wait_for};
+use harness::{Lab, Node, Programs, Signal, wait_for};
 
 use crate::client::{Client, spec};
 use crate::results::Results;
@@ -71,7 +71,7 @@ fn during_restart(lab: &Lab, node: usize, run: usize) -> Result<Writes> {
             .collect();
         let restarted = lab
             .node(node)
-            .stop_daemon(15)
+            .stop_daemon(Signal::TERM)
             .and_then(|()| lab.node(node).start_daemon())
             .and_then(|_| wait_reachable(lab, node));
         is_over.store(true, Ordering::Relaxed);

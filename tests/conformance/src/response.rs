@@ -3,7 +3,7 @@
 use std::io::Read as _;
 
 use anyhow::Result;
-use harness::docker::http::Response;
+use harness::http::Response;
 use serde_json::{Map, Value, json};
 
 use crate::facts::{MESSAGE, plain, unique};

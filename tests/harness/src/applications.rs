@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::Result;
+use serde_json::{Value, json};
+
 use crate::debian::Debian;
 use crate::image::write_image;
 use crate::layer::{Layer, LayerFiles};
-use anyhow::Result;
-use serde_json::{Value, json};
 
 /// Packages that PostgreSQL only needs to compile expensive queries. They are half of its image.
 const COMPILER: &[&str] = &["libllvm", "libz3"];
@@ -28,7 +29,7 @@ server:x:999:
 struct Application {
     name: &'static str,
     packages: &'static [&'static str],
-    /// A file that no package has.
+    /// Path and content of a file that no package has.
     file: (&'static str, &'static str),
     /// The `config` object of the image configuration.
     config: Value,
@@ -169,7 +170,8 @@ impl Packages {
         };
         Ok(Self {
             base: debian.base()?,
-            applications: { applications().into_iter() }
+            applications: applications()
+                .into_iter()
                 .filter(|application| names.contains(&application.name))
                 .map(with_packages)
                 .collect::<Result<_>>()?,

@@ -4,23 +4,24 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::{Lab, has_package, run, wait_for, words};
 use anyhow::Result;
 use serde_json::json;
 
 use crate::server::Server;
+use crate::{Lab, has_package, run, wait_for, words};
 
+/// Both servers. They stop when this value is dropped.
 pub struct Authority {
     pebble: Server,
     _dns: Server,
-    /// The arguments of `swarmctl` that select it.
+    /// The arguments of `swarmctl` that select this authority.
     pub consent: String,
-    /// The root of the certificates that it issues.
+    /// The root of the certificates that the authority issues.
     pub root: PathBuf,
 }
 
 impl Authority {
-    /// If not, prints why the test is skipped.
+    /// Whether the required programs are installed. If not, prints why the test is skipped.
     #[must_use]
     pub fn is_installed() -> bool {
         ["pebble", "openssl", "curl"].iter().all(|program| has_package(program, program))
@@ -29,33 +30,33 @@ impl Authority {
     /// Starts both servers. DNS knows only these hosts, and gives them this address.
     pub fn start(lab: &Lab, hosts: &[&str], address: IpAddr) -> Result<Self> {
         let dir = lab.dir();
-        let own = lab.outside_addresses()[0];
+        let hub = lab.outside_addresses()[0];
         let dns = lab.dns_server();
-        let certificate = self_signed(dir, "pebble", &format!("IP:{own}"))?;
+        let certificate = self_signed(dir, "pebble", &format!("IP:{hub}"))?;
         let config = json!({"pebble": {
-            "listenAddress": format!("{own}:14000"),
-            "managementListenAddress": format!("{own}:15000"),
+            "listenAddress": format!("{hub}:14000"),
+            "managementListenAddress": format!("{hub}:15000"),
             "certificate": "pebble.crt",
             "privateKey": "pebble.key",
             "httpPort": 80,
         }});
         std::fs::write(dir.join("pebble.json"), config.to_string())?;
-        let pebble = format!(
+        let pebble_command = format!(
             "PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json -dnsserver {dns}:53"
         );
-        let dns = format!(
+        let dns_command = format!(
             "pebble-challtestsrv -dns01={dns}:53 -defaultIPv4= -defaultIPv6= -http01= -https01= -tlsalpn01="
         );
         let authority = Self {
-            pebble: lab.outside(|| Server::start(dir, "pebble", &pebble))?,
-            _dns: lab.outside(|| Server::start(dir, "dns", &dns))?,
+            pebble: lab.outside(|| Server::start(dir, "pebble", &pebble_command))?,
+            _dns: lab.outside(|| Server::start(dir, "dns", &dns_command))?,
             consent: format!(
-                "update --acme https://{own}:14000/dir --acme-root {}",
+                "update --acme https://{hub}:14000/dir --acme-root {}",
                 certificate.display()
             ),
             root: dir.join("root.crt"),
         };
-        curl(lab, &format!("-o root.crt https://{own}:15000/roots/0 https://{own}:14000/dir"))?;
+        curl(lab, &format!("-o root.crt https://{hub}:15000/roots/0 https://{hub}:14000/dir"))?;
         hosts.iter().try_for_each(|host| Self::point(lab, host, address))?;
         Ok(authority)
     }
@@ -72,12 +73,14 @@ impl Authority {
         self.pebble.output().matches(text).count()
     }
 
+    /// The number of issued certificates.
     #[must_use]
     pub fn issued(&self) -> usize {
         self.count("Issued certificate")
     }
 }
 
+/// Repeats a call of curl on the hub until it succeeds, because the servers may still be starting.
 fn curl(lab: &Lab, line: &str) -> Result<()> {
     let mut curl = Command::new("curl");
     curl.current_dir(lab.dir())
@@ -86,7 +89,8 @@ fn curl(lab: &Lab, line: &str) -> Result<()> {
     lab.outside(|| wait_for(line, || run(&mut curl).map(|_| Ok(()))))
 }
 
-/// Writes `NAME.crt`, `NAME.key`, and both as `NAME.pem`, for a subject such as `DNS:example.com`. Returns the first.
+/// Writes `NAME.crt`, `NAME.key`, and both as `NAME.pem`, for a subject such as `DNS:example.com`.
+/// Returns the path of `NAME.crt`.
 pub fn self_signed(dir: &Path, name: &str, subject: &str) -> Result<PathBuf> {
     let script = format!(
         "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} \

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::{Lab, Namespace, TIMEOUT, has_package, run, wait_for, words};
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 
 use crate::server::Server;
+use crate::{Lab, Namespace, TIMEOUT, has_package, run, wait_for, words};
 
 const OPTIONS: &str = "--headless --no-sandbox --no-proxy-server --disable-gpu --disable-dev-shm-usage \
     --disable-background-networking --disable-component-update";
@@ -20,10 +20,11 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// If not, prints why the test is skipped.
+    /// Whether the required programs are installed. If not, prints why the test is skipped.
     #[must_use]
     pub fn is_installed() -> bool {
-        // On Ubuntu, the program is a script that starts a snap, which cannot see the files of a lab.
+        // On Ubuntu, the program is a script that starts a snap, which cannot see the files of a
+        // lab.
         if std::fs::read_to_string("/usr/bin/chromedriver")
             .is_ok_and(|script| script.contains("snap"))
         {

@@ -5,9 +5,10 @@ use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use crate::uninterrupted;
 use anyhow::{Context, Result, bail};
 use rustix::net::{AddressFamily, SocketType, ipproto};
+
+use crate::uninterrupted;
 
 /// Timeout of a request.
 const CALL_MAX: Duration = Duration::from_secs(5);

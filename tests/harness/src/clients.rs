@@ -4,8 +4,9 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::{has_program, missing, run, skip};
 use anyhow::{Context, Result};
+
+use crate::{has_program, missing, run, skip};
 
 const DEBIAN_UNSTABLE: &str = "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] \
                                http://deb.debian.org/debian sid main\n";
@@ -49,7 +50,7 @@ enum Source {
 }
 
 impl Client {
-    /// Its package, and its path in the directory of the package.
+    /// The package of the client, and its path in the directory of the package.
     fn source(self) -> (Source, &'static str) {
         use Source::{CondaForge, DebianSystem, DebianUnstable, Npm, PyPi};
         match self {
@@ -78,8 +79,8 @@ impl Client {
         }
     }
 
-    /// The program, or for a library the value of `PYTHONPATH` or `NODE_PATH`. Prints why the test is
-    /// skipped if it cannot be installed.
+    /// The program, or for a library the value of `PYTHONPATH` or `NODE_PATH`. Prints why the test
+    /// is skipped if it cannot be installed.
     #[must_use]
     pub fn install(self) -> Option<PathBuf> {
         let (source, path) = self.source();
@@ -96,7 +97,7 @@ impl Client {
     }
 }
 
-/// The directory with all clients. Cargo marks its target directories with this file.
+/// The directory with all clients, in the target directory. Cargo marks that with `CACHEDIR.TAG`.
 pub fn directory() -> Result<PathBuf> {
     let exe = std::env::current_exe()?;
     let mut dirs = exe.ancestors();
@@ -119,7 +120,7 @@ impl Source {
     fn install(&self) -> Result<PathBuf> {
         let name = self.package().replace("==", "-").replace(['=', '@'], "-");
         let all = directory()?;
-        // Other tests wait until this one has the package.
+        // Other tests wait for this lock, so that the package is downloaded only once.
         let lock = File::create(all.join(format!("{name}.lock")))?;
         lock.lock()?;
         let dir = all.join(&name);

@@ -8,6 +8,7 @@ use crate::browser::Browser;
 use crate::server::Server;
 use crate::{Lab, wait_for};
 
+/// An expression of JavaScript that is true once a page has received its first update.
 const IS_LIVE: &str = "'live' in document.body.dataset";
 
 pub struct Dashboard<'a> {
@@ -20,6 +21,7 @@ pub struct Dashboard<'a> {
 }
 
 impl<'a> Dashboard<'a> {
+    /// Starts a dashboard that connects to a daemon's socket.
     pub fn of_socket(lab: &Lab, browser: &'a Browser, socket: &Path) -> Result<Self> {
         Self::start(lab, browser, &format!("SWARM_HOST=unix://{}", socket.display()))
     }
@@ -46,7 +48,7 @@ impl<'a> Dashboard<'a> {
         let server = lab.outside(|| Server::start(&dir, "dashboard", &line))?;
         let url = wait_for("the dashboard", || {
             let output = server.output();
-            Ok(output.split_once("\nOpening").map(|parts| parts.0.to_owned()).ok_or(output))
+            Ok(output.split_once("\nOpening").map(|(url, _)| url.to_owned()).ok_or(output))
         })?;
         let mut files =
             std::fs::read_dir(dir)?.flatten().map(|entry| entry.path().display().to_string());

@@ -30,9 +30,10 @@ const INSTALLERS: &[&str] = &[
 /// Downloaded packages. Each request is downloaded once and then kept.
 pub struct Debian {
     dir: PathBuf,
-    /// Lists what a request need not contain, in the format of dpkg.
+    /// A status file of dpkg. It lists packages as installed, so that apt-get does not download
+    /// them.
     status: PathBuf,
-    /// Other tests wait until this one has its packages.
+    /// Other tests wait for this lock, so that only one downloads at a time.
     _lock: File,
 }
 

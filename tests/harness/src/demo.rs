@@ -10,7 +10,7 @@ use test_machine::wait_for;
 
 use crate::image::{WEB_PORT, write_example_image};
 use crate::registry::{LabRegistry, Settings};
-use crate::{Lab, Node};
+use crate::{Lab, Node, Signal};
 
 /// Receives the output of the demo.
 pub trait Reporter {
@@ -96,14 +96,6 @@ impl<'a> Demo<'a> {
         Ok(())
     }
 
-    /// Loads both versions of the example image on every node, without a registry.
-    pub fn load_images(&mut self) -> Result<()> {
-        self.reporter.report("Loading images from files on each node.");
-        self.lab.load_example("1")?;
-        self.lab.load_example("2")?;
-        self.show(0, &["image", "ls"])
-    }
-
     fn example_archive(&self, version: &str) -> Result<PathBuf> {
         let to = self.lab.dir().join(format!("web-{version}.tar"));
         write_example_image(&self.lab.programs().web, version, &to)?;
@@ -178,7 +170,7 @@ impl<'a> Demo<'a> {
         self.reporter
             .report(&format!("Killing a container on {name} (PID {victim}) with SIGKILL."));
         let start = Instant::now();
-        self.lab.node(MANAGERS).signal(victim, 9)?;
+        self.lab.node(MANAGERS).signal(victim, Signal::KILL)?;
         wait_for("a replacement of the container", || {
             let history = self.manager()?.ctl(&[
                 "service",
@@ -339,7 +331,10 @@ impl<'a> Demo<'a> {
         let mut pages = String::new();
         for node in self.lab.nodes() {
             let page = wait_for(&format!("a page from {}", node.name()), || {
-                Ok(self.lab.fetch(node.address(), WEB_PORT, "/").map_err(|e| format!("{e:#}")))
+                Ok(self
+                    .lab
+                    .fetch(node.address(), WEB_PORT, "/")
+                    .map_err(|error| format!("{error:#}")))
             })?;
             ensure!(page.contains(expected), "{} answered {page:?}", node.name());
             pages += &format!("{}: {page}", node.address());
@@ -348,40 +343,30 @@ impl<'a> Demo<'a> {
         Ok(())
     }
 
-    pub fn manager(&self) -> Result<&Node> {
+    fn manager(&self) -> Result<&Node> {
         let mut managers = self.lab.nodes().iter().take(MANAGERS);
         managers.find(|node| node.is_on()).context("no manager is switched on")
     }
 
     /// Index of the leader.
-    pub fn leader(&self) -> Result<usize> {
-        wait_for("a leader", || {
-            let list = ["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"];
-            let nodes = self.manager()?.ctl(&list)?;
-            let name = nodes.lines().find_map(|line| line.strip_suffix(" Leader"));
-            let index = self.lab.nodes().iter().position(|node| Some(node.name()) == name);
-            Ok(index.ok_or(nodes.clone()))
-        })
+    fn leader(&self) -> Result<usize> {
+        wait_for("a leader", || self.lab.current_leader().map(Ok))
     }
 
     /// Waits until this many nodes are ready.
-    pub fn wait_nodes_ready(&self, count: usize) -> Result<()> {
-        wait_for("the nodes to be ready", || {
-            let nodes = self.manager()?.ctl(&["node", "ls", "--format", "{{.Status}}"])?;
-            let ready = nodes.lines().filter(|status| *status == "Ready").count();
-            Ok(if ready == count { Ok(()) } else { Err(nodes) })
-        })
+    fn wait_nodes_ready(&self, count: usize) -> Result<()> {
+        wait_for("the nodes to be ready", || self.lab.check_nodes_ready(count).map(Ok))
     }
 
     /// Waits until `service ls` shows this for the service.
-    pub fn wait_replicas(&self, service: &str, replicas: &str) -> Result<()> {
+    fn wait_replicas(&self, service: &str, replicas: &str) -> Result<()> {
         wait_for(&format!("{service} to be at {replicas}"), || {
             let list =
                 self.manager()?.ctl(&["service", "ls", "--format", "{{.Name}} {{.Replicas}}"])?;
             let wanted = format!("{service} {replicas}");
-            let there =
+            let is_there =
                 list.lines().any(|line| line == wanted || line.starts_with(&format!("{wanted} ")));
-            Ok(if there { Ok(()) } else { Err(list) })
+            Ok(if is_there { Ok(()) } else { Err(list) })
         })
     }
 
@@ -389,11 +374,11 @@ impl<'a> Demo<'a> {
     pub fn wait_all_running(&self) -> Result<()> {
         wait_for("all replicas to run", || {
             let list = self.manager()?.ctl(&["service", "ls", "--format", "{{.Replicas}}"])?;
-            let whole = list.lines().all(|line| {
+            let are_complete = list.lines().all(|line| {
                 let counts = line.split(' ').next().unwrap_or("");
                 counts.split_once('/').is_some_and(|(running, wanted)| running == wanted)
             });
-            Ok(if whole { Ok(()) } else { Err(list) })
+            Ok(if are_complete { Ok(()) } else { Err(list) })
         })
     }
 

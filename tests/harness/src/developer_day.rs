@@ -1,4 +1,5 @@
-//! A developer's day on a machine without a swarm, as shell scripts for a lab and a virtual machine.
+//! A developer's day on a machine without a swarm, as shell scripts for a lab and a virtual
+//! machine.
 //!
 //! They need `swarmctl`, `script` and the image `busybox:1`, and fail at the first difference.
 

@@ -10,10 +10,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::Node;
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
+use crate::Node;
 use crate::clients::Client;
 
 const PAGE: &str = "docs/reference/compatibility.md";
@@ -28,8 +28,9 @@ pub fn socket(node: &Node) -> PathBuf {
     format!("/proc/{pid}/root/run/swarm/docker.sock").into()
 }
 
-/// The docker CLI for one node, until the node is powered off. When it is dropped, the test fails if the
-/// node has received a call that it does not support and that the compatibility page does not list.
+/// The docker CLI for one node, until the node is powered off. When it is dropped, the test fails
+/// if the node has received a call that it does not support and that the compatibility page does
+/// not list.
 pub struct Docker {
     cli: PathBuf,
     socket: PathBuf,
@@ -120,7 +121,8 @@ impl Docker {
         self.output(self.command(args), &args.join(" "))
     }
 
-    /// Runs a line of the shell, such as `echo a | docker secret create a -`, and returns its output.
+    /// Runs a line of the shell, such as `echo a | docker secret create a -`, and returns its
+    /// output.
     ///
     /// # Errors
     /// If the exit code is not 0; contains the error output.

@@ -5,11 +5,12 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use anyhow::{Context, Result};
+use serde_json::json;
+
 use crate::debian::Debian;
 use crate::registry::Authority;
 use crate::{Lab, Node, run, wait_for};
-use anyhow::{Context, Result};
-use serde_json::json;
 
 /// The registry in image names. Nodes know the name from `/etc/hosts`.
 pub const HOST: &str = "registry.test:5000";

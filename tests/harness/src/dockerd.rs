@@ -6,16 +6,17 @@
 
 use std::path::Path;
 
-use crate::{Node, wait_for};
 use anyhow::{Context, Result, ensure};
 
 use crate::clients::Client;
 use crate::docker::http;
+use crate::{Node, wait_for};
 
 /// Gives the engine a root file system of its own.
 const SCRIPT: &str = include_str!("dockerd.sh");
 
-/// Starts the engine with further options, and waits until it responds. Downloads it the first time.
+/// Starts the engine with further options, and waits until it responds. Downloads it the first
+/// time.
 pub fn start(node: &Node, options: &[&str]) -> Result<()> {
     let system = Client::Dockerd
         .install()

@@ -72,8 +72,8 @@ impl HostOptions {
     }
 }
 
-/// Replaces the DNS servers in the mount namespace of the caller. Called by the node's init process;
-/// `dir` is on a file system that ends with it.
+/// Replaces the DNS servers in the mount namespace of the caller. Called by the node's init
+/// process; `dir` is on a file system that ends with it.
 pub fn mount_dns_server(dir: &str) -> Result<()> {
     const PATH: &str = "/etc/resolv.conf";
     if !Path::new(PATH).exists() {

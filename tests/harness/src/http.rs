@@ -1,23 +1,90 @@
-//! A minimal HTTP client.
+//! A minimal HTTP client, with one connection for each request.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 
-/// Fetches a page from the calling thread's network namespace and returns its body.
-pub(crate) fn get(address: SocketAddr, path: &str, limit: Duration) -> Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, limit)
+/// A complete response.
+#[derive(Debug)]
+pub struct Response {
+    pub status: u16,
+    /// The status line and the headers.
+    pub head: String,
+    pub body: Vec<u8>,
+}
+
+impl Response {
+    /// Parses the first response in `bytes`.
+    pub fn parse(bytes: &[u8]) -> Result<Self> {
+        let text = || format!("not a response: {:?}", String::from_utf8_lossy(bytes));
+        let (head, mut rest) = split(bytes, b"\r\n\r\n").with_context(text)?;
+        let head = String::from_utf8(head.to_vec())?;
+        let status = head.split(' ').nth(1).with_context(text)?.parse()?;
+        let mut body = vec![];
+        if head.to_lowercase().contains("transfer-encoding: chunked") {
+            while let Some((size, chunk)) = split(rest, b"\r\n") {
+                let size = usize::from_str_radix(str::from_utf8(size)?, 16)?;
+                body.extend(chunk.get(..size).with_context(text)?);
+                rest = chunk.get(size + 2..).with_context(text)?;
+            }
+        } else {
+            body.extend(rest);
+        }
+        Ok(Self { status, head, body })
+    }
+
+    /// The values of all headers with this name.
+    pub fn headers(&self, name: &str) -> impl Iterator<Item = &str> {
+        let fields = self.head.lines().filter_map(|line| line.split_once(": "));
+        fields.filter_map(move |(key, value)| key.eq_ignore_ascii_case(name).then_some(value))
+    }
+
+    #[must_use]
+    pub fn text(&self) -> String {
+        String::from_utf8_lossy(&self.body).into_owned()
+    }
+
+    pub fn json(&self) -> Result<Value> {
+        serde_json::from_slice(&self.body).with_context(|| self.text())
+    }
+}
+
+fn split<'a>(bytes: &'a [u8], at: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let index = bytes.windows(at.len()).position(|window| window == at)?;
+    Some((&bytes[..index], &bytes[index + at.len()..]))
+}
+
+/// The bytes of a request such as `GET /`, with headers such as `Cookie: a=1`. The server closes
+/// the connection after its response.
+pub fn encode(call: &str, host: &str, headers: &[&str], body: &[u8]) -> Vec<u8> {
+    let start = format!("{call} HTTP/1.1\r\nHost: {host}\r\nConnection: close");
+    let head = [&[start.as_str()], headers, &["\r\n"]].concat().join("\r\n");
+    [head.as_bytes(), body].concat()
+}
+
+/// Sends a request, and reads the response until the server closes the connection.
+pub fn send(mut stream: impl Read + Write, request: &[u8]) -> Result<Response> {
+    let mut response = vec![];
+    stream.write_all(request)?;
+    stream.read_to_end(&mut response)?;
+    Response::parse(&response)
+}
+
+/// Fetches a page from the calling thread's network namespace and returns its body. `limit` applies
+/// to the connection and to each read.
+///
+/// # Errors
+/// Also if the status is not 200.
+pub fn get(address: SocketAddr, path: &str, limit: Duration) -> Result<String> {
+    let stream = TcpStream::connect_timeout(&address, limit)
         .with_context(|| format!("connecting to {address}"))?;
     stream.set_read_timeout(Some(limit))?;
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).with_context(|| format!("reading from {address}"))?;
-    let (head, body) =
-        answer.split_once("\r\n\r\n").context("the response has no complete header")?;
-    if head.split(' ').nth(1) != Some("200") {
-        bail!("unexpected response of {address}: {}", head.lines().next().unwrap_or(""));
-    }
-    Ok(body.to_owned())
+    let request = encode(&format!("GET {path}"), &address.to_string(), &[], &[]);
+    let response = send(stream, &request).with_context(|| format!("reading from {address}"))?;
+    let status_line = response.head.lines().next().unwrap_or_default();
+    ensure!(response.status == 200, "unexpected response of {address}: {status_line}");
+    Ok(String::from_utf8(response.body)?)
 }

@@ -6,16 +6,19 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use test_machine::network::{BRIDGE, HUB, Network, Subnet};
 use test_machine::{Namespace, leftovers, run};
 
 use crate::image::{ImageRecipe, write_archive, write_example_image};
 use crate::ipv6::Router;
-use crate::{HostOptions, Node, Programs, http};
+use crate::{HostOptions, Node, Programs, http, wait_ok};
 
 /// Number of labs that this process has created, for unique names.
 static LABS: AtomicU32 = AtomicU32::new(0);
+
+/// The directory in which `ip netns` keeps the names of namespaces.
+const NAMESPACES_DIR: &str = "/run/netns";
 
 /// Prefix in the router advertisements on the hub network.
 const AUTOCONF_PREFIX: Ipv6Addr = Ipv6Addr::new(0xfd79, 0, 0, 0, 0, 0, 0, 0);
@@ -70,7 +73,7 @@ pub struct Lab {
 /// The name of a network namespace, which `ip -n` and other programs accept.
 pub(crate) struct NamespaceName {
     text: String,
-    /// Whether it remains after this value.
+    /// Whether the namespace remains after this value is dropped.
     stays: bool,
 }
 
@@ -80,7 +83,7 @@ impl NamespaceName {
         run(Command::new("ip").args(["netns", "add", &text]))?;
         let stays = options.keep;
         let name = Self { text, stays };
-        let namespace = Namespace::open(format!("/run/netns/{}", name.as_str()))?;
+        let namespace = Namespace::open(Path::new(NAMESPACES_DIR).join(name.as_str()))?;
         namespace.ip("link set lo up")?;
         Ok((name, namespace))
     }
@@ -104,8 +107,7 @@ impl Lab {
         if let Some(reason) = options.host.unavailable() {
             bail!("a lab cannot run here: {reason}");
         }
-        let number = LABS.fetch_add(1, Ordering::Relaxed);
-        let name = format!("swl{}x{number}", std::process::id());
+        let name = unused_name(&options.parent_dir);
         let mut hubs = Vec::new();
         let mut network = |part: &str, subnet| {
             let (name, hub) = NamespaceName::create(format!("{name}-{part}"), &options)?;
@@ -181,6 +183,42 @@ impl Lab {
         &self.nodes
     }
 
+    /// Waits until the swarm has a leader, and returns its index.
+    #[track_caller]
+    pub fn leader(&self) -> usize {
+        wait_ok("a leader", || self.current_leader())
+    }
+
+    /// Index of the leader, according to the first node that is powered on.
+    pub(crate) fn current_leader(&self) -> Result<usize> {
+        let leader = self.first_powered()?.leader()?;
+        let index = self.nodes.iter().position(|node| node.name() == leader);
+        index.with_context(|| format!("the lab has no node {leader:?}"))
+    }
+
+    /// Waits until exactly `count` nodes are ready.
+    #[track_caller]
+    pub fn wait_nodes_ready(&self, count: usize) {
+        wait_ok("the nodes to be ready", || self.check_nodes_ready(count));
+    }
+
+    pub(crate) fn check_nodes_ready(&self, count: usize) -> Result<()> {
+        let nodes = self.first_powered()?.ctl(&["node", "ls", "--format", "{{.Status}}"])?;
+        ensure!(nodes.lines().filter(|status| *status == "Ready").count() == count, nodes);
+        Ok(())
+    }
+
+    /// Like [`Node::wait_running`], on the first node that is powered on.
+    #[track_caller]
+    pub fn wait_running(&self, service: &str, count: usize) {
+        self.first_powered().expect("a node is powered on").wait_running(service, count);
+    }
+
+    /// The node that answers queries about the swarm. Managers have the lowest indexes.
+    fn first_powered(&self) -> Result<&Node> {
+        self.nodes.iter().find(|node| node.is_on()).context("all nodes are powered off")
+    }
+
     /// PIDs of the nodes' init processes on the host. Killing them ends the lab.
     pub fn pids(&self) -> Vec<u32> {
         self.nodes.iter().filter_map(Node::pid).collect()
@@ -224,8 +262,7 @@ impl Lab {
     /// Runs `work` on a thread of the host on the private network, see
     /// [`HostOptions::second_interface`].
     pub fn in_private<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-        let private = self.private.as_ref();
-        private.context("no private network")?.hub().inside(work)
+        self.private.as_ref().context("no private network")?.hub().inside(work)
     }
 
     /// Addresses of the host on the private network. The hub has a route to them through the first
@@ -299,6 +336,12 @@ impl Lab {
         self.load_archive(&archive)
     }
 
+    /// Loads `web:1` and `web:2` on every node.
+    pub fn load_examples(&self) -> Result<()> {
+        self.load_example("1")?;
+        self.load_example("2")
+    }
+
     fn load_archive(&self, archive: &Path) -> Result<()> {
         for node in &self.nodes {
             node.ctl(&["image", "load", &archive.to_string_lossy()])?;
@@ -335,6 +378,23 @@ impl Drop for Lab {
         });
         if let Err(error) = std::fs::remove_dir_all(&self.dir) {
             eprintln!("removing {}: {error}", self.dir.display());
+        }
+    }
+}
+
+/// A name for a new lab. A run that was killed or kept may have had the same process ID, so names
+/// that still have a namespace, a directory or a cgroup are skipped.
+fn unused_name(parent_dir: &Path) -> String {
+    loop {
+        let name = format!("swl{}x{}", std::process::id(), LABS.fetch_add(1, Ordering::Relaxed));
+        let prefix = format!("{name}-");
+        let mut namespaces = std::fs::read_dir(NAMESPACES_DIR).into_iter().flatten().flatten();
+        let is_used = namespaces
+            .any(|file| file.file_name().to_string_lossy().starts_with(&prefix))
+            || parent_dir.join(&name).exists()
+            || !leftovers::cgroups(&name).is_empty();
+        if !is_used {
+            return name;
         }
     }
 }

@@ -17,7 +17,7 @@ pub mod docker;
 pub mod docker_registry;
 pub mod dockerd;
 pub mod host;
-mod http;
+pub mod http;
 pub mod image;
 pub mod ipv6;
 pub mod lab;
@@ -36,17 +36,20 @@ pub mod released;
 pub mod server;
 mod setup;
 pub mod site;
+mod wait;
 
 pub use host::HostOptions;
 pub use lab::{Lab, LabOptions};
 pub use machine::Machine;
-pub use node::{Finished, Node, words};
+pub use node::{Finished, Node, Task, words};
 pub use probe::Probe;
 pub use programs::Programs;
 pub use random::Random;
-pub use setup::{finish, lab, lab_on, lab_with, lab_with_busybox, with_environment};
+pub use rustix::process::Signal;
+pub use setup::{finish, lab, lab_on, lab_with, lab_with_busybox, swarm, with_environment};
 pub use test_machine::{
     Namespace, TIMEOUT, busybox, capture, eventually, has_containers, has_namespaces, has_package,
     has_program, leftovers, missing, number_from_env, run, short_or_long, skip, uninterrupted,
     wait_for,
 };
+pub use wait::{wait_ok, wait_until};

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::Lab;
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
 
+use crate::Lab;
 use crate::calls::{Caller, Conversation, whoami};
 
 /// Number of clients that open a connection per request.
@@ -20,6 +20,7 @@ const SHORT_PAUSE: Duration = Duration::from_millis(20);
 /// Time between requests on a persistent connection.
 const LONG_PAUSE: Duration = Duration::from_millis(100);
 
+/// Clients that send requests until [`Load::stop`].
 pub struct Load {
     shared: Arc<Shared>,
     clients: Vec<JoinHandle<Result<()>>>,
@@ -58,12 +59,12 @@ impl Load {
         for number in 0..SHORT_CLIENTS {
             let shared = Arc::clone(&shared);
             let at = at.to_vec();
-            clients.push(lab.stay_outside(move || short(&shared, &at, number, started)));
+            clients.push(lab.stay_outside(move || short_client(&shared, &at, number, started)));
         }
         for at in at {
             let shared = Arc::clone(&shared);
             let at = *at;
-            clients.push(lab.stay_outside(move || long(&shared, at, started)));
+            clients.push(lab.stay_outside(move || long_client(&shared, at, started)));
         }
         Self { shared, clients, started }
     }
@@ -92,12 +93,11 @@ impl Load {
         for client in self.clients {
             client.join().expect("a client does not panic")?;
         }
-        let lost = self.shared.lost.lock();
         Ok(Outcome {
             responses: self.shared.responses.load(Ordering::Relaxed),
             lasted: self.started.elapsed(),
             reconnects: self.shared.reconnects.load(Ordering::Relaxed),
-            lost: lost.clone(),
+            lost: self.shared.lost.lock().clone(),
         })
     }
 }
@@ -107,6 +107,7 @@ impl Shared {
         self.is_over.load(Ordering::Relaxed)
     }
 
+    /// Counts a response, or records a lost request with its time since `started`.
     fn note(&self, outcome: Result<()>, at: SocketAddr, started: Instant) {
         match outcome {
             Ok(()) => {
@@ -115,29 +116,30 @@ impl Shared {
             Err(error) => {
                 let after = started.elapsed();
                 let text = format!("{after:.3?} at {at}: {error:#}");
-                let lost = self.lost.lock();
-                lost.expect("a client does not panic").push(text);
+                self.lost.lock().push(text);
             }
         }
     }
 }
 
-fn short(shared: &Shared, at: &[SocketAddr], number: usize, started: Instant) -> Result<()> {
+/// Opens a connection for each request. `number` selects the first address of this client.
+fn short_client(shared: &Shared, at: &[SocketAddr], number: usize, started: Instant) -> Result<()> {
     for turn in number.. {
         if shared.is_over() {
             break;
         }
         let at = at[turn % at.len()];
-        let noted = whoami(at).map(|caller| {
+        let outcome = whoami(at).map(|caller| {
             shared.versions.lock().insert(caller.version);
         });
-        shared.note(noted, at, started);
+        shared.note(outcome, at, started);
         std::thread::sleep(SHORT_PAUSE);
     }
     Ok(())
 }
 
-fn long(shared: &Shared, at: SocketAddr, started: Instant) -> Result<()> {
+/// Keeps one connection, and opens another one after the service has closed it.
+fn long_client(shared: &Shared, at: SocketAddr, started: Instant) -> Result<()> {
     let mut conversation: Option<Conversation> = None;
     while !shared.is_over() {
         let talk = |conversation: &mut Option<Conversation>| {

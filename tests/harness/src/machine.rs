@@ -1,7 +1,7 @@
 //! Virtual machines with Debian, systemd and a real kernel, emulated by QEMU.
 //!
-//! The caller runs in its own PID, network and mount namespaces, see [`isolate`]. When it exits, the
-//! kernel removes the machines, their network and their disks, even if the caller was killed.
+//! The caller runs in its own PID, network and mount namespaces, see [`isolate`]. When it exits,
+//! the kernel removes the machines, their network and their disks, even if the caller was killed.
 
 mod channel;
 pub mod hub;
@@ -15,14 +15,14 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use channel::Channel;
 use rustix::mount::{MountFlags, mount};
 use serde_json::json;
+use system::System;
 use test_machine::network::{BRIDGE, HUB, Network, Subnet};
 use test_machine::{Namespace, run, wait_for};
 
 use crate::http;
-use channel::Channel;
-use system::System;
 
 /// Timeout of starting the kernel and systemd. Emulation on a busy host takes a minute.
 const BOOT_MAX: Duration = Duration::from_secs(400);
@@ -33,22 +33,22 @@ const COMMAND_MAX: Duration = Duration::from_secs(300);
 /// Timeout of an HTTP request.
 const FETCH_MAX: Duration = Duration::from_secs(10);
 
-/// Longest interval for requesting the result of a command. Each request needs processor time of the
-/// machine.
+/// Longest interval for requesting the result of a command. Each request needs processor time of
+/// the machine.
 const RESULT_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 /// Memory of a machine.
 const MEMORY: &str = "1G";
 
-/// Options of the guest's kernel. Tests do not need protection against attacks on the processor. The
-/// emulator translates a program only once if it always has the same addresses. A login prompt would wait
-/// for a device that udev does not announce.
+/// Options of the guest's kernel. Tests do not need protection against attacks on the processor.
+/// The emulator translates a program only once if it always has the same addresses. A login prompt
+/// would wait for a device that udev does not announce.
 const KERNEL_OPTIONS: &str = "root=/dev/vda rw console=ttyS0 quiet systemd.show_status=0 \
                               mitigations=off norandmaps net.ifnames=0 \
                               systemd.mask=serial-getty@ttyS0.service";
 
-/// Restarts this program in new namespaces, unless it already runs there, and creates the network of
-/// the machines and a tmpfs at `dir` for their disks.
+/// Restarts this program in new namespaces, unless it already runs there, and creates the network
+/// of the machines and a tmpfs at `dir` for their disks.
 pub fn isolate(dir: &Path) -> Result<()> {
     if std::process::id() != 1 {
         let mut restart = Command::new("unshare");
@@ -209,9 +209,18 @@ impl Machine {
         self.wait_booted()
     }
 
-    /// Connects or disconnects the network cable.
-    pub fn plug(&self, plugged: bool) -> Result<()> {
-        let link = json!({ "name": "eth0", "up": plugged });
+    /// Disconnects the network cable.
+    pub fn unplug(&self) -> Result<()> {
+        self.set_link(false)
+    }
+
+    /// Connects the network cable again.
+    pub fn plug(&self) -> Result<()> {
+        self.set_link(true)
+    }
+
+    fn set_link(&self, is_up: bool) -> Result<()> {
+        let link = json!({ "name": "eth0", "up": is_up });
         let monitor = &self.emulator()?.monitor;
         monitor.request("set_link", &link, COMMAND_MAX).map(drop)
     }
@@ -277,8 +286,7 @@ impl Machine {
     }
 
     fn emulator(&self) -> Result<&Emulator> {
-        let emulator = self.emulator.as_ref();
-        emulator.with_context(|| format!("{} is switched off", self.name))
+        self.emulator.as_ref().with_context(|| format!("{} is switched off", self.name))
     }
 }
 

@@ -2,8 +2,10 @@
 
 mod commands;
 mod programs;
+mod queries;
 
-use std::fs::{File, OpenOptions};
+use std::collections::BTreeMap;
+use std::fs::OpenOptions;
 use std::io::{BufRead, BufReader, Write};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -12,6 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use parking_lot::Mutex;
+use rustix::process::Signal;
 use test_machine::network::{Network, Subnet};
 use test_machine::{Namespace, wait_for};
 
@@ -19,6 +22,7 @@ use crate::lab::NamespaceName;
 use crate::{HostOptions, LabOptions, Programs, host};
 
 pub use commands::{Finished, words};
+pub use queries::Task;
 
 /// A node of a lab.
 pub struct Node {
@@ -187,8 +191,8 @@ impl Node {
             .stdout(Stdio::piped())
             .spawn()
             .with_context(|| format!("starting {}", self.programs.node_init.display()))?;
-        let stdin = process.stdin.take().context("its stdin was asked for")?;
-        let stdout = BufReader::new(process.stdout.take().context("its stdout was asked for")?);
+        let stdin = process.stdin.take().context("the input is a pipe")?;
+        let stdout = BufReader::new(process.stdout.take().context("the output is a pipe")?);
         self.init = Some(Init { process, pipes: Mutex::new((stdin, stdout)) });
         self.order("ping")?;
         Ok(())
@@ -204,14 +208,15 @@ impl Node {
         }
     }
 
-    /// Connects or disconnects the network link.
-    pub fn plug(&self, plugged: bool) -> Result<()> {
-        let state = if plugged { "up" } else { "down" };
-        self.net.ip(&format!("link set eth0 {state}"))?;
-        if plugged {
-            Subnet::NODES.route_remote(&self.net)?;
-        }
-        Ok(())
+    /// Disconnects the network link.
+    pub fn unplug(&self) -> Result<()> {
+        self.net.ip("link set eth0 down").map(drop)
+    }
+
+    /// Connects the network link again.
+    pub fn plug(&self) -> Result<()> {
+        self.net.ip("link set eth0 up")?;
+        Subnet::NODES.route_remote(&self.net)
     }
 
     /// Sets the MTU of the link to the hub network, in bytes.
@@ -254,13 +259,13 @@ impl Node {
     }
 
     /// Sends a signal to the daemon and waits until it exits.
-    pub fn stop_daemon(&self, signal: i32) -> Result<()> {
-        self.order(&format!("stop\t{signal}")).map(drop)
+    pub fn stop_daemon(&self, signal: Signal) -> Result<()> {
+        self.order(&format!("stop\t{}", signal.as_raw())).map(drop)
     }
 
     /// Sends a signal to a process, identified by its PID in the node.
-    pub fn signal(&self, pid: u32, signal: i32) -> Result<()> {
-        self.order(&format!("signal\t{pid}\t{signal}")).map(drop)
+    pub fn signal(&self, pid: u32, signal: Signal) -> Result<()> {
+        self.order(&format!("signal\t{pid}\t{}", signal.as_raw())).map(drop)
     }
 
     /// PIDs (in the node) of all processes with this program name.
@@ -329,9 +334,9 @@ impl Node {
     }
 
     /// Proportional set size of all processes, in KiB, by program name.
-    pub fn memory_by_program(&self) -> Result<std::collections::BTreeMap<String, u64>> {
+    pub fn memory_by_program(&self) -> Result<BTreeMap<String, u64>> {
         let answer = self.order("pss")?;
-        let mut sums = std::collections::BTreeMap::new();
+        let mut sums = BTreeMap::new();
         for entry in answer.split('\t').filter(|entry| !entry.is_empty()) {
             let (name, kib) = entry.rsplit_once('=').context("name=KiB")?;
             *sums.entry(name.to_owned()).or_insert(0) += kib.parse::<u64>()?;
@@ -343,10 +348,11 @@ impl Node {
     fn order(&self, order: &str) -> Result<String> {
         let init = self.init.as_ref().with_context(|| format!("{} is switched off", self.name))?;
         let mut pipes = init.pipes.lock();
-        writeln!(pipes.0, "{order}").context("sending a command to pid 1")?;
-        pipes.0.flush()?;
+        let (stdin, stdout) = &mut *pipes;
+        writeln!(stdin, "{order}").context("sending a command to pid 1")?;
+        stdin.flush()?;
         let mut answer = String::new();
-        pipes.1.read_line(&mut answer).context("reading the response of pid 1")?;
+        stdout.read_line(&mut answer).context("reading the response of pid 1")?;
         match answer.trim_end_matches('\n').split_once('\t') {
             Some(("ok", rest)) => Ok(rest.to_owned()),
             Some(("error", rest)) => bail!("{}: {order:?}: {rest}", self.name),
@@ -356,18 +362,15 @@ impl Node {
 
     /// Keeps all processes running after the lab is dropped.
     pub(crate) fn leave_running(&mut self) {
-        if let Some(init) = self.init.take() {
-            // Without this command, closing the pipe would power off the node.
-            self.init = Some(init);
-            drop(self.order("stay"));
-            self.init = None;
-        }
+        // Without this command, closing the pipe would power off the node.
+        drop(self.order("stay"));
+        self.init = None;
     }
 
     /// Appends a line to the daemon's log, to mark the steps of a test.
     pub fn remark(&self, text: &str) -> Result<()> {
         let path = self.dir.join("swarmd.log");
-        let mut log: File = OpenOptions::new().append(true).create(true).open(path)?;
+        let mut log = OpenOptions::new().append(true).create(true).open(path)?;
         writeln!(log, "=== {text}")?;
         Ok(())
     }

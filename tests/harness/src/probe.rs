@@ -1,7 +1,7 @@
 //! Network tests from inside a task: DNS, connections, datagrams, addresses.
 
 use std::collections::BTreeMap;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::process::Command;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use hickory_proto::op::{Edns, Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use sha2::{Digest as _, Sha256};
-use test_machine::{Namespace, uninterrupted, wait_for};
+use test_machine::{Namespace, run, uninterrupted, wait_for};
 
 use crate::{Lab, Node, http};
 
@@ -54,7 +54,7 @@ pub fn hostname(task: &str) -> String {
 }
 
 impl Probe {
-    /// Its default hostname.
+    /// The task's default hostname.
     pub fn hostname(&self) -> String {
         hostname(&self.task)
     }
@@ -66,7 +66,8 @@ impl Probe {
         wait_for(&what, || Self::of_running(lab, manager, service, count))
     }
 
-    /// Like [`Self::of_service`] without waiting. Returns the list of tasks while other ones run.
+    /// Like [`Self::of_service`] without waiting. The inner error is the output of `service ps`,
+    /// if another number of tasks runs or a task is still starting or stopping.
     pub fn of_running(
         lab: &Lab,
         manager: usize,
@@ -86,7 +87,7 @@ impl Probe {
                 let node = lab
                     .nodes()
                     .iter()
-                    .position(|one| one.name() == node)
+                    .position(|candidate| candidate.name() == node)
                     .context("a task's node is one of the lab's")?;
                 probes.push(Self::of_task(lab, node, task, name)?);
             } else if !["Complete", "Failed", "Shutdown", "Rejected", "Orphaned"].contains(&current)
@@ -116,15 +117,16 @@ impl Probe {
     }
 
     /// Sends a DNS query, and repeats it over TCP if the response is truncated.
-    pub fn resolve(&self, name: &str, of: RecordType) -> Result<Answer> {
-        self.within(|| resolve(name, of)).with_context(|| format!("failed to resolve {name} {of}"))
+    pub fn resolve(&self, name: &str, kind: RecordType) -> Result<Answer> {
+        self.within(|| resolve(name, kind))
+            .with_context(|| format!("failed to resolve {name} {kind}"))
     }
 
     /// Sorted IPv4 and IPv6 addresses of a name; empty if it does not exist.
     pub fn addresses_of(&self, name: &str) -> Result<Vec<IpAddr>> {
         let mut addresses = Vec::new();
-        for of in [RecordType::A, RecordType::AAAA] {
-            let answer = self.resolve(name, of)?;
+        for kind in [RecordType::A, RecordType::AAAA] {
+            let answer = self.resolve(name, kind)?;
             let parsed = answer.data.iter().map(|address| Ok(address.parse()?));
             addresses.extend(parsed.collect::<Result<Vec<IpAddr>>>()?);
         }
@@ -143,7 +145,7 @@ impl Probe {
         self.within(|| http::get(address, path, ANSWER_MAX))
     }
 
-    /// The response of the example service: `host` (first 12 characters of the task ID), `version`,
+    /// The response of the example service: `host` (see [`hostname`]), `version` and
     /// `client` (the source address).
     pub fn whoami(&self, address: SocketAddr) -> Result<BTreeMap<String, String>> {
         Ok(whoami(&self.get(address, "/whoami")?))
@@ -170,19 +172,20 @@ impl Probe {
         let list = self.ip(&["-o", "addr", "show", "scope", "global"])?;
         let lines = list.lines().map(|line| {
             let words: Vec<&str> = line.split_whitespace().collect();
-            let interface = words.get(1);
-            let address = words.get(3);
-            let (interface, address) = interface.zip(address).context("ip prints four words")?;
+            let [_, interface, _, address, ..] = words[..] else {
+                bail!("ip prints four words");
+            };
             let (address, prefix) = address.split_once('/').unwrap_or((address, "0"));
-            Ok(((*interface).to_owned(), address.parse()?, prefix.parse()?))
+            Ok((interface.to_owned(), address.parse()?, prefix.parse()?))
         });
         lines.collect()
     }
 
-    /// Its address in a subnet such as `10.0.9.0/24` or `fd00::/64`.
+    /// The task's address in a subnet such as `10.0.9.0/24` or `fd00::/64`.
     pub fn address_in(&self, subnet: &str) -> Result<IpAddr> {
         let (network, prefix) = subnet.split_once('/').context("NETWORK/PREFIX")?;
-        let (network, prefix): (IpAddr, u32) = (network.parse()?, prefix.parse()?);
+        let network: IpAddr = network.parse()?;
+        let prefix: u32 = prefix.parse()?;
         let addresses = self.addresses()?;
         let found = addresses.iter().find(|(_, address, _)| is_in(*address, network, prefix));
         let (_, address, _) =
@@ -192,12 +195,7 @@ impl Probe {
 
     /// Output of an `ip` command in the namespace.
     pub fn ip(&self, words: &[&str]) -> Result<String> {
-        self.within(|| {
-            let output = Command::new("ip").args(words).output()?;
-            let errors = String::from_utf8_lossy(&output.stderr);
-            ensure!(output.status.success(), "ip {words:?}: {}", errors.trim());
-            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-        })
+        self.within(|| run(Command::new("ip").args(words)))
     }
 }
 
@@ -235,10 +233,10 @@ fn is_in(address: IpAddr, network: IpAddr, prefix: u32) -> bool {
     }
 }
 
-fn resolve(name: &str, of: RecordType) -> Result<Answer> {
+fn resolve(name: &str, kind: RecordType) -> Result<Answer> {
     let mut query = Message::query();
     query.metadata.recursion_desired = true;
-    query.add_query(Query::query(Name::from_ascii(name)?, of));
+    query.add_query(Query::query(Name::from_ascii(name)?, kind));
     let mut edns = Edns::new();
     edns.set_max_payload(DNS_BYTES_MAX);
     query.set_edns(edns);
@@ -255,7 +253,7 @@ fn resolve(name: &str, of: RecordType) -> Result<Answer> {
         let mut stream = TcpStream::connect_timeout(&DNS_SERVER, QUERY_MAX)?;
         stream.set_read_timeout(Some(QUERY_MAX))?;
         let length = u16::try_from(bytes.len())?.to_be_bytes();
-        std::io::Write::write_all(&mut stream, &[&length[..], &bytes].concat())?;
+        stream.write_all(&[&length[..], &bytes].concat())?;
         let mut length = [0; 2];
         stream.read_exact(&mut length)?;
         packet.resize(u16::from_be_bytes(length).into(), 0);

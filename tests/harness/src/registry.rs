@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 
 use anyhow::{Context, Result};
 use test_registry::Registry;
+
 pub use test_registry::{Auth, Authority, Endpoint, Fault, Identity, Request, Settings, TestImage};
 use tokio::sync::oneshot;
 
@@ -33,8 +34,7 @@ impl LabRegistry {
         let (stop, stopped) = oneshot::channel();
         let thread = lab.stay_outside(move || {
             // On this thread only, because other threads are in other network namespaces.
-            let runtime = tokio::runtime::Builder::new_current_thread();
-            let runtime = { runtime }.enable_all().build()?;
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(async {
                 let registry = Registry::start(settings).await.map(Arc::new);
                 let is_started = registry.is_ok();

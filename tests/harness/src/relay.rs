@@ -1,7 +1,7 @@
 //! A slow and lossy network between the nodes, for kernels without netem.
 //!
-//! The nodes route their IPv4 packets for each other to the hub, whose kernel forwards nothing. A thread
-//! reads them there, drops some, and sends the others later.
+//! The nodes route their IPv4 packets for each other to the hub, whose kernel forwards nothing. A
+//! thread reads them there, drops some, and sends the others later.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -86,19 +86,20 @@ impl Link {
         while !self.is_over.load(Ordering::Relaxed) {
             let now = Instant::now();
             for (_, to, packet) in
-                under_way.drain(..under_way.partition_point(|packet| packet.0 <= now))
+                under_way.drain(..under_way.partition_point(|(due, ..)| *due <= now))
             {
                 let to = SocketAddrV4::new(to, 0);
-                // One that is too large is lost, as on a real link.
+                // A packet that is too large is lost, as on a real link.
                 let _ = rustix::net::sendto(&self.output, &packet, SendFlags::empty(), &to);
             }
-            let wait = under_way.front().map_or(IDLE_MAX, |packet| packet.0 - now);
+            let wait = under_way.front().map_or(IDLE_MAX, |(due, ..)| *due - now);
             let mut ready = [PollFd::new(&self.input, PollFlags::IN)];
             if poll(&mut ready, Some(&wait.min(IDLE_MAX).try_into()?)).unwrap_or(0) == 0 {
                 continue;
             }
             let (length, _) = rustix::net::recv(&self.input, &mut buffer[..], RecvFlags::empty())?;
             let mut packet = buffer[..length].to_vec();
+            // The destination address in the IPv4 header.
             let to = Ipv4Addr::from(<[u8; 4]>::try_from(&packet[16..20])?);
             if self.nodes.contains(&to.into()) && !self.is_lost() {
                 complete_checksum(&mut packet);
@@ -120,6 +121,7 @@ impl Link {
 /// Sets the checksum of TCP or UDP, which the kernel omits between virtual devices.
 fn complete_checksum(packet: &mut [u8]) {
     let (header, content) = packet.split_at_mut(usize::from(packet[0] & 0x0f) * 4);
+    // The offset of the checksum in the header of TCP (protocol 6) or UDP (17).
     let at = match header[9] {
         6 => 16,
         17 => 6,
@@ -130,6 +132,7 @@ fn complete_checksum(packet: &mut [u8]) {
     };
     field.fill(0);
     let word = |pair: &[u8]| usize::from(pair[0]) << 8 | usize::from(*pair.get(1).unwrap_or(&0));
+    // The sum includes both addresses, the protocol and the length.
     let words = header[12..20].chunks(2).chain(content.chunks(2)).map(word);
     let sum = words.sum::<usize>() + usize::from(header[9]) + content.len();
     // The complement of the sum in one's complement, and never zero.

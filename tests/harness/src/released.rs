@@ -4,8 +4,9 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 
-use crate::{Programs, run};
 use anyhow::{Context as _, Result};
+
+use crate::{Programs, run};
 
 const COMMIT: &str = include_str!("../../released/commit.txt");
 /// Each is the only program of the package with its name.
@@ -15,9 +16,8 @@ const PROGRAMS: [&str; 5] = ["swarmd", "swarmctl", "swarm-shim", "swarm-datapath
 #[must_use]
 pub fn unavailable() -> Option<String> {
     let commit = COMMIT.trim();
-    let found = run(git().args(["cat-file", "-e", commit]));
-    found.err()?;
-    Some(format!("needs git, and a clone with the commit {commit}"))
+    let is_missing = run(git().args(["cat-file", "-e", commit])).is_err();
+    is_missing.then(|| format!("needs git, and a clone with the commit {commit}"))
 }
 
 /// The programs of the last release, with the example service and the test's own programs of
@@ -42,8 +42,8 @@ pub fn programs(current: &Programs, cache: &Path) -> Result<Programs> {
     })
 }
 
-/// Builds the programs in `work`, and puts them in its directory `programs`. Continues an interrupted
-/// build.
+/// Builds the programs in `work`, and puts them in its directory `programs`. Continues an
+/// interrupted build.
 fn build(work: &Path) -> Result<()> {
     let archive = work.join("source.tar");
     let programs = work.join("programs");

@@ -28,7 +28,7 @@ impl Server {
         Ok(Self { init, log })
     }
 
-    /// All that it has printed.
+    /// All that the program has printed.
     #[must_use]
     pub fn output(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
@@ -37,7 +37,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // This closes its input first.
+        // `wait` closes the input first. That ends `read`, and with it the PID namespace.
         drop(self.init.wait());
     }
 }

@@ -59,8 +59,20 @@ pub fn lab_on(host: HostOptions, daemon_args: &[&str]) -> Option<Lab> {
 pub fn lab_with_busybox(host: HostOptions, daemon_args: &[&str]) -> Option<Lab> {
     let mut lab = has_containers().then(|| lab_on(host, daemon_args))??;
     lab.form_swarm(1, 0).expect("a swarm");
-    let loaded = lab.load_image(&ImageRecipe::busybox());
-    loaded.expect("the image is loaded");
+    lab.load_image(&ImageRecipe::busybox()).expect("the image is loaded");
+    Some(lab)
+}
+
+/// Like [`lab`], with a swarm whose nodes are ready and have the image `web:1`.
+///
+/// # Panics
+/// If the machine supports labs, but creating one fails.
+#[must_use]
+pub fn swarm(managers: usize, workers: usize) -> Option<Lab> {
+    let mut lab = lab()?;
+    lab.form_swarm(managers, workers).expect("a swarm");
+    lab.wait_nodes_ready(managers + workers);
+    lab.load_example("1").expect("the image is loaded");
     Some(lab)
 }
 
@@ -83,8 +95,8 @@ pub fn finish(mut child: Child, time_max: Duration) -> bool {
     }
 }
 
-/// Programs whose daemon has additional environment variables, with a script in `dir`. The values are
-/// words of the shell.
+/// Programs whose daemon has additional environment variables, with a script in `dir`. The values
+/// are words of the shell.
 pub fn with_environment(
     programs: &Programs,
     dir: &Path,

@@ -6,18 +6,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Lab, wait_for};
 use anyhow::{Context, Result, ensure};
 use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use crate::docker::http::Response;
+use crate::http::{self, Response};
+use crate::{Lab, wait_for};
 
+/// Timeout of a connection, and of each read.
 const STEP_MAX: Duration = Duration::from_secs(5);
 
-/// A host. Each request has a connection of its own.
+/// The host of a route. Each request has a connection of its own.
 #[derive(Clone)]
 pub struct Site {
     host: String,
@@ -65,15 +66,13 @@ impl Site {
         body: &[u8],
         limit: Duration,
     ) -> Result<Response> {
-        let first = format!("{call} HTTP/1.1\r\nHost: {}\r\nConnection: close", self.host);
-        let request = [&[first.as_str()], headers, &["\r\n"]].concat().join("\r\n");
-        let request = [request.as_bytes(), body].concat();
+        let request = http::encode(call, &self.host, headers, body);
         if self.tls.is_none() {
-            return exchange(connect(node, 80, limit)?, &request);
+            return http::send(connect(node, 80, limit)?, &request);
         }
         let stream = self.handshake(node)?;
         stream.sock.set_read_timeout(Some(limit))?;
-        exchange(stream, &request)
+        http::send(stream, &request)
     }
 
     /// Returns the text of a successful response.
@@ -83,7 +82,7 @@ impl Site {
         Ok(response.text())
     }
 
-    /// Waits until these nodes of the lab serve it.
+    /// Waits until these nodes of the lab serve the host.
     pub fn wait(&self, lab: &Lab, nodes: impl IntoIterator<Item = usize>) -> Result<()> {
         for node in nodes.into_iter().map(|index| lab.node(index).address()) {
             lab.outside(|| wait_for(&self.host, || self.get(node, "/", &[]).map(Ok)))?;
@@ -120,11 +119,4 @@ fn connect(node: IpAddr, port: u16, limit: Duration) -> Result<TcpStream> {
     stream.set_read_timeout(Some(limit))?;
     stream.set_nodelay(true)?;
     Ok(stream)
-}
-
-fn exchange(mut stream: impl Read + Write, request: &[u8]) -> Result<Response> {
-    let mut response = vec![];
-    stream.write_all(request)?;
-    stream.read_to_end(&mut response)?;
-    Response::parse(&response)
 }

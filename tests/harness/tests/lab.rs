@@ -7,7 +7,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use swarm_harness::{HostOptions, Lab, LabOptions, Programs, eventually, ipv6, missing, wait_for};
+use anyhow::ensure;
+use swarm_harness::{
+    HostOptions, Lab, LabOptions, Programs, Signal, ipv6, missing, wait_ok, wait_until,
+};
 
 fn lab(host: HostOptions) -> Option<Lab> {
     if !host.is_testable() {
@@ -36,30 +39,30 @@ fn lab_removes_all_resources() {
     let page = |lab: &Lab, index: usize| lab.fetch(lab.node(index).address(), 8080, "/");
     for index in 0..2 {
         let name = lab.node(index).name().to_owned();
-        wait_for("a page", || {
-            let page = page(&lab, index).map_err(|error| format!("{error:#}"));
-            Ok(page.and_then(|p| if p.contains(&name) { Ok(()) } else { Err(p) }))
-        })
-        .unwrap();
+        wait_ok("a page", || {
+            let page = page(&lab, index)?;
+            ensure!(page.contains(&name), page);
+            Ok(())
+        });
     }
 
-    lab.node(0).plug(false).unwrap();
+    lab.node(0).unplug().unwrap();
     assert!(page(&lab, 0).is_err(), "a disconnected machine does not respond");
-    lab.node(0).plug(true).unwrap();
-    eventually("the machine to be reachable", || Ok(page(&lab, 0).is_ok())).unwrap();
+    lab.node(0).plug().unwrap();
+    wait_until("the machine to be reachable", || Ok(page(&lab, 0).is_ok()));
 
     let pid = lab.node(0).pids_of("web").unwrap()[0];
     assert!(lab.node(0).memory_kib(pid).unwrap() > 0);
-    lab.node(0).stop_daemon(15).unwrap();
+    lab.node(0).stop_daemon(Signal::TERM).unwrap();
     assert!(lab.node(0).pids_of("web").unwrap().is_empty());
-    assert!(lab.node(0).stop_daemon(15).is_err(), "the process no longer exists");
+    assert!(lab.node(0).stop_daemon(Signal::TERM).is_err(), "the process no longer exists");
 
     lab.node_mut(1).power_off();
     assert!(page(&lab, 1).is_err());
     assert!(lab.node(1).pids_of("web").is_err(), "it is off");
     lab.node_mut(1).power_on().unwrap();
     lab.node(1).launch_daemon().unwrap();
-    eventually("the machine to be reachable again", || Ok(page(&lab, 1).is_ok())).unwrap();
+    wait_until("the machine to be reachable again", || Ok(page(&lab, 1).is_ok()));
 
     let namespaces = lab.namespaces();
     drop(lab);
@@ -106,7 +109,7 @@ fn ipv6_autoconf_configures_address_and_default_route() {
             Ok(String::from_utf8(output.stdout)?)
         })
     };
-    eventually("a default route", || Ok(route("eth0")?.contains("proto ra"))).unwrap();
+    wait_until("a default route", || Ok(route("eth0")?.contains("proto ra")));
     let output = lab.node(0).inside(|| {
         let words = ["-6", "addr", "show", "dev", "eth0", "scope", "global"];
         Ok(Command::new("ip").args(words).output()?)
@@ -125,11 +128,10 @@ fn ipv6_autoconf_configures_address_and_default_route() {
         assert!(Command::new("ip").args(words).status().unwrap().success());
     }
     let prefix = Ipv6Addr::new(0xfd66, 0, 0, 0, 0, 0, 0, 0);
-    eventually("a route through a0", || {
+    wait_until("a route through a0", || {
         lab.node(0).inside(|| ipv6::send_router_advertisement("b0", prefix))?;
         Ok(route("a0")?.contains("proto ra"))
-    })
-    .unwrap();
+    });
 }
 
 #[test]

@@ -29,8 +29,8 @@ const FRAME_BYTES_MAX: usize = 256 << 10;
 /// Interval at which the thread checks whether to stop.
 const LOOK_EVERY_NS: i64 = 20_000_000;
 
-/// A running capture; it stops when dropped. On a hub, each frame is captured when it enters and when
-/// it leaves, so once or twice.
+/// A running capture; it stops when dropped. On a hub, each frame is captured when it enters and
+/// when it leaves, so once or twice.
 pub struct Capture {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -55,6 +55,7 @@ pub struct Frame {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Datagram<'a> {
     pub from: Ipv4Addr,
+    /// The destination port.
     pub port: u16,
     pub content: &'a [u8],
 }
@@ -65,9 +66,7 @@ impl Capture {
         // ETH_P_ALL in network byte order.
         let all = std::num::NonZeroU32::new(u32::from(3_u16.to_be())).map(Protocol::from_raw);
         let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
-        let family = AddressFamily::PACKET;
-        let kind = SocketType::RAW;
-        let socket = rustix::net::socket_with(family, kind, flags, all)
+        let socket = rustix::net::socket_with(AddressFamily::PACKET, SocketType::RAW, flags, all)
             .context("opening a packet socket")?;
         rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, BUFFER_BYTES)?;
         let shared =
@@ -166,6 +165,7 @@ impl Frame {
     /// The UDP datagram in the frame, if it uses IPv4.
     pub fn datagram(&self) -> Option<Datagram<'_>> {
         const UDP: u8 = 17;
+        // The Ethernet header has 14 bytes. It ends with the type, which is 0x0800 for IPv4.
         let packet = self.bytes.get(14..).filter(|_| self.bytes[12..14] == [0x08, 0x00])?;
         let header = usize::from(packet.first()? & 0x0f) * 4;
         let (ip, rest) = packet.split_at_checked(header).filter(|(ip, _)| ip.len() >= 20)?;

@@ -95,8 +95,8 @@ fn print_uncaptured(kind: &str, reason: &str) {
     let _ = std::io::stdout().write_all(line.as_bytes());
 }
 
-/// Selects the number of repetitions or the variants of a test. `cargo xtask test --all` asks for the
-/// long form with `SWARM_TEST_SIZE=long`.
+/// Selects the number of repetitions or the variants of a test. `cargo xtask test --all` asks for
+/// the long form with `SWARM_TEST_SIZE=long`.
 pub fn short_or_long<T>(short: T, long: T) -> T {
     if std::env::var_os("SWARM_TEST_SIZE").is_some_and(|size| size == "long") {
         long

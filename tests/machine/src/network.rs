@@ -16,8 +16,8 @@ pub const BRIDGE: &str = "br0";
 /// Last part of the address of the DNS server in [`Subnet::NODES`].
 const DNS_SERVER: u8 = 2;
 
-/// A network behind the hub of [`Subnet::NODES`], for example an office behind a VPN. Docker uses it
-/// by default.
+/// A network behind the hub of [`Subnet::NODES`], for example an office behind a VPN. Docker uses
+/// it by default.
 const REMOTE: &str = "172.17.0.0/16";
 
 /// The addresses of a network.
@@ -37,7 +37,8 @@ impl Subnet {
         format!("{}/24", self.address(0))
     }
 
-    /// The IPv4 address of a machine. The DNS server has that of the second one.
+    /// The IPv4 address of a machine. In [`Self::NODES`], the DNS server has the address that
+    /// ends in 2, so machines from number 2 on have the next higher address.
     pub fn address(self, number: u8) -> Ipv4Addr {
         let is_moved = self == Self::NODES && (DNS_SERVER..HUB).contains(&number);
         Ipv4Addr::new(10, self.0, 0, number + u8::from(is_moved))
@@ -78,7 +79,8 @@ impl Subnet {
         Ok(())
     }
 
-    /// Adds the route to a remote network through the hub. It disappears when the interface is down.
+    /// Adds the route to a remote network through the hub. It disappears when the interface is
+    /// down.
     pub fn route_remote(self, machine: &Namespace) -> Result<()> {
         if self == Self::NODES {
             machine.ip(&format!("route replace {REMOTE} via {}", self.address(HUB)))?;

@@ -8,8 +8,8 @@ use anyhow::{Result, bail};
 /// Timeout of every condition and operation. Emulated machines are slow.
 pub const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Interval between two checks. It grows with the elapsed time: a command such as `service ls` needs
-/// processor time that the condition may depend on.
+/// Interval between two checks. It grows with the elapsed time: a command such as `service ls`
+/// needs processor time that the condition may depend on.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const INTERVAL_MAX: Duration = Duration::from_millis(200);
 
@@ -17,7 +17,11 @@ fn interval(start: Instant) -> Duration {
     (start.elapsed() / 10).clamp(INTERVAL_MIN, INTERVAL_MAX)
 }
 
-/// Calls `look` until it returns a value.
+/// Calls `look` until it returns `Ok(Ok(value))`. Both kinds of error cause another call; the inner
+/// error describes a state that is not yet the expected one.
+///
+/// # Errors
+/// After [`TIMEOUT`]; contains the last error.
 pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Result<Result<T, String>>) -> Result<T> {
     let start = Instant::now();
     loop {
@@ -41,8 +45,8 @@ pub fn eventually(what: &str, mut look: impl FnMut() -> Result<bool>) -> Result<
     wait_for(what, || Ok(look()?.then_some(()).ok_or("not yet".to_owned())))
 }
 
-/// Repeats a system call that a signal interrupts. The end of any child process can interrupt a read from
-/// a socket with a timeout, even if the signal has no handler.
+/// Repeats a system call that a signal interrupts. The end of any child process can interrupt a
+/// read from a socket with a timeout, even if the signal has no handler.
 pub fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match call() {

@@ -94,7 +94,7 @@ impl Cluster {
             if !machine.is_on() {
                 machine.power_on()?;
             }
-            machine.plug(true)?;
+            machine.plug()?;
         }
         if self.members == 0 {
             return Ok(());

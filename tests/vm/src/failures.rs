@@ -20,12 +20,12 @@ fn wait_status(observer: &Machine, node: &str, status: &str) -> Result<()> {
 pub(crate) fn disconnected_node_returns(cluster: &mut Cluster) -> Result<()> {
     let last = cluster.machines.len() - 1;
     let name = cluster.machines[last].name().to_owned();
-    cluster.machines[last].plug(false)?;
+    cluster.machines[last].unplug()?;
     cluster.measure("detection of a disconnected node", |cluster| {
         wait_status(&cluster.machines[0], &name, "Down")
     })?;
     wait_served(&cluster.machines[0])?;
-    cluster.machines[last].plug(true)?;
+    cluster.machines[last].plug()?;
     cluster.measure("return of a disconnected node", |cluster| {
         wait_status(&cluster.machines[0], &name, "Ready")?;
         wait_served(&cluster.machines[last])

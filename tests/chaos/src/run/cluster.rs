@@ -1,7 +1,6 @@
 //! The lab of a run as all threads share it, and calls to its daemons that end in time.
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
 use std::net::IpAddr;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -12,9 +11,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use harness::authority::Authority;
-use harness::docker::http::Response;
 use harness::site::Site;
-use harness::{Lab, LabOptions, Namespace, Programs, words};
+use harness::{Lab, LabOptions, Namespace, Programs, docker, http, words};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use serde_json::Value;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -225,21 +223,13 @@ impl Cluster {
     fn exchange(&self, node: usize, call: &str, body: &Value) -> Result<Value> {
         let lab = self.lab();
         ensure!(lab.node(node).is_on(), "the node has no power");
-        let socket = harness::docker::socket(lab.node(node));
+        let socket = docker::socket(lab.node(node));
         drop(lab);
-        let mut stream = UnixStream::connect(socket)?;
+        let stream = UnixStream::connect(socket)?;
         let is_read = call.starts_with("GET");
         stream.set_read_timeout(Some(if is_read { READ_MAX } else { CALL_MAX }))?;
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        let request = format!(
-            "{call} HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\
-             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        stream.write_all(request.as_bytes())?;
-        let mut bytes = Vec::new();
-        stream.read_to_end(&mut bytes)?;
-        let response = Response::parse(&bytes)?;
+        let response = http::send(stream, &docker::http::encode(call, body.as_bytes()))?;
         let status = response.status;
         ensure!(status < 400, "{status} {}", response.text().trim());
         if response.body.is_empty() {

@@ -8,8 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use harness::Random;
-use signal_hook::consts::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
+use harness::{Random, Signal};
 
 use super::cluster::Cluster;
 use super::lost_disk::LostDisk;
@@ -136,17 +135,21 @@ impl<'a> Injector<'a> {
         let nodes = active.fault.nodes.clone();
         let mut each = nodes.iter().copied();
         match active.fault.kind {
-            Kind::KillDaemon => self.signal_daemons(active, SIGKILL),
-            Kind::StopDaemon => self.signal_daemons(active, SIGTERM),
+            Kind::KillDaemon => self.signal_daemons(active, Signal::KILL),
+            Kind::StopDaemon => self.signal_daemons(active, Signal::TERM),
             Kind::Upgrade => {
                 machine::install_next_release(cluster, &nodes, active.fault.step)?;
-                self.signal_daemons(active, SIGTERM);
+                self.signal_daemons(active, Signal::TERM);
             }
-            Kind::PauseDaemon => self.signal_daemons(active, SIGSTOP),
-            Kind::KillDataPath => active.signal_data_paths(cluster, SIGKILL),
-            Kind::PauseDataPath => active.signal_data_paths(cluster, SIGSTOP),
-            Kind::KillShim | Kind::KillContainer => active.signal_one(cluster, target, SIGKILL),
-            Kind::PauseShim | Kind::PauseContainer => active.signal_one(cluster, target, SIGSTOP),
+            Kind::PauseDaemon => self.signal_daemons(active, Signal::STOP),
+            Kind::KillDataPath => active.signal_data_paths(cluster, Signal::KILL),
+            Kind::PauseDataPath => active.signal_data_paths(cluster, Signal::STOP),
+            Kind::KillShim | Kind::KillContainer => {
+                active.signal_one(cluster, target, Signal::KILL)
+            }
+            Kind::PauseShim | Kind::PauseContainer => {
+                active.signal_one(cluster, target, Signal::STOP)
+            }
             Kind::PowerLoss | Kind::LostDisk => {
                 for node in each {
                     self.daemons[node] = Daemon::Stopped(Time::ZERO);
@@ -165,14 +168,14 @@ impl<'a> Injector<'a> {
         Ok(())
     }
 
-    fn signal_daemons(&mut self, active: &mut ActiveFault, signal: i32) {
+    fn signal_daemons(&mut self, active: &mut ActiveFault, signal: Signal) {
         for node in active.fault.nodes.clone() {
             if let Daemon::Running(pid) = self.daemons[node] {
                 active.signal(self.cluster, node, pid, signal);
-                if signal != SIGSTOP {
+                if signal != Signal::STOP {
                     self.daemons[node] = Daemon::Stopped(Time::ZERO);
                 }
-            } else if signal == SIGSTOP {
+            } else if signal == Signal::STOP {
                 active.fault.nodes.retain(|other| *other != node);
             }
         }
@@ -253,7 +256,7 @@ impl<'a> Injector<'a> {
             }
             Daemon::Stopped(until) if now >= until => {
                 // The last daemon may still be stopping. After a power loss, there is none.
-                drop(node.stop_daemon(SIGKILL));
+                drop(node.stop_daemon(Signal::KILL));
                 self.daemons[index] = Daemon::Running(node.launch_daemon()?);
                 self.starting.entry(index).or_insert(now);
             }
@@ -271,15 +274,15 @@ impl<'a> Injector<'a> {
 }
 
 impl ActiveFault {
-    fn signal(&mut self, cluster: &Cluster, node: usize, pid: u32, signal: i32) {
+    fn signal(&mut self, cluster: &Cluster, node: usize, pid: u32, signal: Signal) {
         // The process may have exited in the meantime.
         drop(cluster.lab().node(node).signal(pid, signal));
-        if signal == SIGSTOP {
+        if signal == Signal::STOP {
             self.paused.push((node, pid));
         }
     }
 
-    fn signal_data_paths(&mut self, cluster: &Cluster, signal: i32) {
+    fn signal_data_paths(&mut self, cluster: &Cluster, signal: Signal) {
         for node in std::mem::take(&mut self.fault.nodes) {
             let pids = ["swarm-datapath", "swarm-proxy"]
                 .map(|name| cluster.lab().node(node).pids_of(name));
@@ -292,7 +295,7 @@ impl ActiveFault {
     }
 
     /// Sends a signal to one container of the nodes, or to its shim.
-    fn signal_one(&mut self, cluster: &Cluster, target: Target, signal: i32) {
+    fn signal_one(&mut self, cluster: &Cluster, target: Target, signal: Signal) {
         let nodes = std::mem::take(&mut self.fault.nodes);
         let mut victims = cluster.witness.running();
         victims.retain(|victim| {
@@ -351,7 +354,7 @@ impl ActiveFault {
     fn revert(&self, cluster: &Cluster) -> Result<()> {
         for &(node, pid) in &self.paused {
             // Another fault may have ended the process.
-            drop(cluster.lab().node(node).signal(pid, SIGCONT));
+            drop(cluster.lab().node(node).signal(pid, Signal::CONT));
         }
         match self.fault.kind {
             FaultKind::Partition

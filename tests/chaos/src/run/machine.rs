@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use harness::{Node, leftovers};
+use harness::{Node, Signal, leftovers};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
-use signal_hook::consts::SIGSTOP;
 
 use super::cluster::{Cluster, DISK_MIB};
 
@@ -67,7 +66,7 @@ pub(super) fn cut_power(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
         result = result.and(unplugged.map(drop));
         // The daemon must not see its disk fail.
         for pid in lab.node(node).pids_of("swarmd").unwrap_or_default() {
-            drop(lab.node(node).signal(pid, SIGSTOP));
+            drop(lab.node(node).signal(pid, Signal::STOP));
         }
     }
     for &node in &nodes {

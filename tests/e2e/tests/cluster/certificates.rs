@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
-use harness::{Lab, Node, number_from_env, short_or_long, wait_for, words};
+use harness::demo::{MANAGERS, WORKERS};
+use harness::{Lab, Node, number_from_env, short_or_long, wait_ok, words};
 
 const NODES: usize = MANAGERS + WORKERS;
 
@@ -15,11 +15,6 @@ const NODES: usize = MANAGERS + WORKERS;
 const LIFE_DEFAULT_S: u64 = 4;
 /// Interval between writes of the client.
 const WRITE_PAUSE: Duration = Duration::from_millis(20);
-
-/// Waits until a check succeeds.
-fn until(what: &str, mut check: impl FnMut() -> Result<()>) {
-    wait_for(what, || Ok(check().map_err(|error| format!("{error:#}")))).unwrap();
-}
 
 /// The root certificates on a node's disk.
 fn roots(node: &Node) -> Result<Vec<String>> {
@@ -55,67 +50,64 @@ mod slow {
             return;
         };
         lab.form_swarm(MANAGERS, WORKERS).unwrap();
-        let mut silent = Silent;
-        let mut demo = Demo::new(&mut lab, &mut silent, None);
-        demo.wait_nodes_ready(NODES).unwrap();
-        demo.load_images().unwrap();
-        let first = roots(demo.lab.node(0)).unwrap();
+        lab.wait_nodes_ready(NODES);
+        lab.load_examples().unwrap();
+        let first = roots(lab.node(0)).unwrap();
         assert_eq!(first.len(), 1);
 
         // These tasks must not restart. They run on all nodes except the one that goes down.
         let keep = "service create -d --name keep --replicas 4 --replicas-max-per-node 1 \
                 --constraint node.hostname!=n5 web:1";
-        demo.lab.node(0).run(keep);
-        demo.wait_replicas("keep", "4/4").unwrap();
-        let before = pids(demo.lab, 4);
+        lab.node(0).run(keep);
+        lab.wait_running("keep", 4);
+        let before = pids(&lab, 4);
         let grace = words("update --disconnect-grace 1500ms");
-        demo.lab.node(0).ctl(&grace).unwrap();
-        demo.lab.node_mut(4).power_off();
-        until("the managers to notice", || {
+        lab.node(0).ctl(&grace).unwrap();
+        lab.node_mut(4).power_off();
+        wait_ok("the managers to notice", || {
             let states =
-                demo.lab.node(0).ctl(&["node", "ls", "--format", "{{.Hostname}} {{.Status}}"])?;
+                lab.node(0).ctl(&["node", "ls", "--format", "{{.Hostname}} {{.Status}}"])?;
             ensure!(states.lines().any(|line| line == "n5 Down"), "{states}");
             Ok(())
         });
-        secret(demo.lab.node(0), "create", "one");
+        secret(lab.node(0), "create", "one");
         let roll = "service create -d --name roll --replicas 2 --secret pass --update-monitor 200ms \
                 --constraint node.hostname!=n5 web:1";
-        demo.lab.node(0).run(roll);
-        demo.wait_replicas("roll", "2/2").unwrap();
+        lab.node(0).run(roll);
+        lab.wait_running("roll", 2);
 
         for round in 1..=2 {
-            // The first rotation waits for the node that is down, until it is skipped. The second one
-            // skips it immediately.
+            // The first rotation waits for the node that is down, until it is skipped. The second
+            // one skips it immediately.
             let detach = ["swarm", "ca", "--rotate", "--detach"];
-            demo.lab.node(round).ctl(&detach).unwrap();
-            demo.lab
-                .node(0)
+            lab.node(round).ctl(&detach).unwrap();
+            lab.node(0)
                 .ctl(&["service", "update", "-d", "--image", &format!("web:{}", 3 - round), "roll"])
                 .unwrap();
-            secret(demo.lab.node(0), "update", &format!("version {round}"));
-            let root = demo.lab.node(0).ctl(&["swarm", "ca", "--skip-unreachable", "-q"]).unwrap();
-            until("one root CA on all ready nodes", || {
+            secret(lab.node(0), "update", &format!("version {round}"));
+            let root = lab.node(0).ctl(&["swarm", "ca", "--skip-unreachable", "-q"]).unwrap();
+            wait_ok("one root CA on all ready nodes", || {
                 for index in 0..4 {
-                    let roots = roots(demo.lab.node(index))?;
+                    let roots = roots(lab.node(index))?;
                     ensure!(roots == [root.trim()], "node {index} has {} roots", roots.len());
                 }
                 Ok(())
             });
         }
-        let last = roots(demo.lab.node(0)).unwrap();
+        let last = roots(lab.node(0)).unwrap();
         assert_ne!(last, first);
 
         // The node only trusts a root that was replaced twice.
-        demo.lab.node_mut(4).power_on().unwrap();
-        demo.lab.node(4).start_daemon().unwrap();
-        demo.wait_nodes_ready(NODES).unwrap();
-        until("the offline node to have the current root CA", || {
-            let roots = roots(demo.lab.node(4))?;
+        lab.node_mut(4).power_on().unwrap();
+        lab.node(4).start_daemon().unwrap();
+        lab.wait_nodes_ready(NODES);
+        wait_ok("the offline node to have the current root CA", || {
+            let roots = roots(lab.node(4))?;
             ensure!(roots == last, "it has {} roots", roots.len());
             Ok(())
         });
-        demo.wait_replicas("roll", "2/2").unwrap();
-        let kept: BTreeMap<_, BTreeSet<_>> = pids(demo.lab, 4)
+        lab.wait_running("roll", 2);
+        let kept: BTreeMap<_, BTreeSet<_>> = pids(&lab, 4)
             .into_iter()
             .map(|(name, pids)| (name, pids.into_iter().collect()))
             .collect();
@@ -126,18 +118,14 @@ mod slow {
             );
         }
         let history = ["service", "ps", "keep", "--format", "{{.Name}}"];
-        assert_eq!(
-            demo.lab.node(0).ctl(&history).unwrap().lines().count(),
-            4,
-            "no task was replaced"
-        );
+        assert_eq!(lab.node(0).ctl(&history).unwrap().lines().count(), 4, "no task was replaced");
         // Joining works with the new token. The old token contains the digest of a removed root.
-        let token = demo.lab.node(0).ctl(&["join-token", "-q", "worker"]).unwrap();
-        let index = demo.lab.add_node().unwrap();
-        demo.lab.node(index).start_daemon().unwrap();
-        let remote = format!("{}:2377", demo.lab.node(0).address());
-        demo.lab.node(index).ctl(&["join", "--token", token.trim(), &remote]).unwrap();
-        demo.wait_nodes_ready(NODES + 1).unwrap();
+        let token = lab.node(0).ctl(&["join-token", "-q", "worker"]).unwrap();
+        let index = lab.add_node().unwrap();
+        lab.node(index).start_daemon().unwrap();
+        let remote = format!("{}:2377", lab.node(0).address());
+        lab.node(index).ctl(&["join", "--token", token.trim(), &remote]).unwrap();
+        lab.wait_nodes_ready(NODES + 1);
     }
 }
 
@@ -149,15 +137,13 @@ fn certificate_renewal_interrupts_no_write() {
         return;
     };
     lab.form_swarm(MANAGERS, WORKERS).unwrap();
-    let mut silent = Silent;
-    let demo = Demo::new(&mut lab, &mut silent, None);
-    demo.wait_nodes_ready(NODES).unwrap();
+    lab.wait_nodes_ready(NODES);
     // A root rotation renews all certificates, with the new short validity.
     let life = format!("{life_s}s");
-    demo.lab.node(0).ctl(&["swarm", "ca", "--rotate", "-q", "--cert-expiry", &life]).unwrap();
-    demo.lab.node(0).run("service create -d --name web --replicas 0 --no-resolve-image web:1");
+    lab.node(0).ctl(&["swarm", "ca", "--rotate", "-q", "--cert-expiry", &life]).unwrap();
+    lab.node(0).run("service create -d --name web --replicas 0 --no-resolve-image web:1");
 
-    let lab = &*demo.lab;
+    let lab = &lab;
     let stop = AtomicBool::new(false);
     let (writes, seen) = std::thread::scope(|scope| {
         let writer = scope.spawn(|| write_until(lab, &stop));
@@ -188,7 +174,7 @@ fn certificate_renewal_interrupts_no_write() {
     let counts: Vec<_> = seen.iter().map(|of_node| of_node.len() - 1).collect();
     println!("validity {life_s} s: {writes} writes, renewals per node {counts:?}");
     assert!(counts.iter().all(|count| *count as u64 >= renewals), "{counts:?}");
-    demo.wait_nodes_ready(NODES).unwrap();
+    lab.wait_nodes_ready(NODES);
 }
 
 /// Writes until `stop` is set, and sets it if a write fails. Returns the number of writes.

@@ -3,7 +3,7 @@
 mod slow {
     use std::time::Duration;
 
-    use harness::{Lab, Node, eventually};
+    use harness::{Lab, Node, wait_until};
 
     const MANAGERS: usize = 3;
     const WRITES: usize = 15;
@@ -31,7 +31,7 @@ mod slow {
                 node.ctl(&["node", "update", "--label-add", "link=slow", "self"])?;
                 Ok(factor(node)? >= 8)
             };
-            eventually("longer timeouts", is_adapted).unwrap();
+            wait_until("longer timeouts", is_adapted);
         }
         let before = elections(&lab);
         for number in 0..WRITES {
@@ -49,6 +49,6 @@ mod slow {
         assert_eq!(managers, ["Leader", "Reachable", "Reachable"]);
         // Gossip is too fast for this link, so a lost heartbeat makes a node unknown for a moment.
         let are_ready = || Ok(list("{{.Status}}")? == "Ready\n".repeat(MANAGERS));
-        eventually("all nodes to be ready", are_ready).unwrap();
+        wait_until("all nodes to be ready", are_ready);
     }
 }

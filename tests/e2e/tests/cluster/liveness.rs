@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use harness::demo::{Demo, Silent};
+use anyhow::{Result, ensure};
 use harness::image::WEB_PORT;
-use harness::{Lab, Node, Probe, wait_for};
+use harness::{Lab, Node, Probe, Signal, wait_ok};
 
 /// Number of nodes: one manager and workers.
 const NODES: usize = 4;
@@ -22,10 +22,8 @@ const ROUNDS: usize = 3 * NODES;
 /// Creates a service with one task per node, in a cluster with a long heartbeat timeout.
 fn start(lab: &mut Lab) -> Vec<Probe> {
     lab.form_swarm(1, NODES - 1).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(lab, &mut silent, None);
-    demo.load_images().unwrap();
-    let manager = demo.lab.node(0);
+    lab.load_examples().unwrap();
+    let manager = lab.node(0);
     for command in [
         "update --dispatcher-heartbeat 5s",
         "network create -d overlay net",
@@ -44,12 +42,12 @@ fn start(lab: &mut Lab) -> Vec<Probe> {
 /// peers.
 fn wait_for_gossip(node: &Node, up: usize, lost: usize) {
     let wanted = format!("up={up} lost={lost}");
-    wait_for(&wanted, || {
+    wait_ok(&wanted, || {
         let gossip_log = gossip_log(node);
         let is_logged = gossip_log.last().is_some_and(|line| line.contains(&wanted));
-        Ok(if is_logged { Ok(()) } else { Err(gossip_log.join("\n")) })
-    })
-    .unwrap();
+        ensure!(is_logged, gossip_log.join("\n"));
+        Ok(())
+    });
 }
 
 /// All gossip messages in the node's log.
@@ -71,25 +69,19 @@ fn vip(probe: &Probe) -> SocketAddr {
 }
 
 /// Opens connections and returns which tasks responded. Fails if one is not answered.
-fn responses(from: &Probe, vip: SocketAddr) -> Result<BTreeSet<String>, String> {
-    let whoami = (0..ROUNDS).map(|_| {
-        let whoami = from.whoami(vip).map_err(|error| format!("{error:#}"))?;
-        Ok(whoami["host"].clone())
-    });
-    whoami.collect()
+fn responses(from: &Probe, vip: SocketAddr) -> Result<BTreeSet<String>> {
+    (0..ROUNDS).map(|_| Ok(from.whoami(vip)?["host"].clone())).collect()
 }
 
 /// Waits until exactly these tasks respond. Returns the waiting time.
 fn wait_answers(from: &Probe, vip: SocketAddr, by: &[&Probe]) -> Duration {
-    let wanted: BTreeSet<String> = by.iter().map(|one| one.hostname()).collect();
+    let wanted: BTreeSet<String> = by.iter().map(|probe| probe.hostname()).collect();
     let start = Instant::now();
-    wait_for("responses of the expected tasks", || {
-        Ok(match responses(from, vip) {
-            Ok(hosts) if hosts == wanted => Ok(()),
-            other => Err(format!("expected {wanted:?}, got {other:?}")),
-        })
-    })
-    .unwrap();
+    wait_ok("responses of the expected tasks", || {
+        let hosts = responses(from, vip)?;
+        ensure!(hosts == wanted, "expected {wanted:?}, got {hosts:?}");
+        Ok(())
+    });
     start.elapsed()
 }
 
@@ -101,11 +93,11 @@ fn status(lab: &Lab, name: &str) -> String {
 }
 
 fn ids(probes: &[Probe]) -> BTreeSet<String> {
-    probes.iter().map(|one| one.task.clone()).collect()
+    probes.iter().map(|probe| probe.task.clone()).collect()
 }
 
 fn on(probes: &[Probe], node: usize) -> &Probe {
-    probes.iter().find(|one| one.node == node).unwrap()
+    probes.iter().find(|probe| probe.node == node).unwrap()
 }
 
 #[test]
@@ -123,30 +115,30 @@ fn unresponsive_node_gets_no_connections_until_it_returns() {
     lab.node(0).ctl(&["update", "--replace-after", "10s"]).unwrap();
     let lost = lab.node(NODES - 1);
     let cut = Instant::now();
-    lost.plug(false).unwrap();
-    let others: Vec<&Probe> = probes.iter().filter(|one| one.node != NODES - 1).collect();
+    lost.unplug().unwrap();
+    let others: Vec<&Probe> = probes.iter().filter(|probe| probe.node != NODES - 1).collect();
     let took = wait_answers(client, web, &others);
     println!("no connections to the unresponsive node after {took:?}");
 
     // A link failure within the grace period causes no replacement.
     std::thread::sleep(LINK_FAILURE.saturating_sub(cut.elapsed()));
-    lost.plug(true).unwrap();
+    lost.plug().unwrap();
     wait_answers(client, web, &all);
     let same = Probe::of_service(&lab, 0, "web", NODES).unwrap();
     assert_eq!(ids(&same), ids(&probes), "tasks were replaced");
 
     let grace = ["update", "--disconnect-grace", "2s"];
     lab.node(0).ctl(&grace).unwrap();
-    lost.plug(false).unwrap();
-    wait_for("the managers to mark the node as down", || {
+    lost.unplug().unwrap();
+    wait_ok("the managers to mark the node as down", || {
         let status = status(&lab, lost.name());
-        Ok(if status.starts_with("down") { Ok(()) } else { Err(status) })
-    })
-    .unwrap();
+        ensure!(status.starts_with("down"), status);
+        Ok(())
+    });
     let reason = status(&lab, lost.name());
     assert!(reason.contains("peers"), "reported before the heartbeats expired: {reason}");
 
-    lost.plug(true).unwrap();
+    lost.plug().unwrap();
     let back = Probe::of_service(&lab, 0, "web", NODES).unwrap();
     let all: Vec<&Probe> = back.iter().collect();
     wait_answers(on(&back, 1), web, &all);
@@ -154,7 +146,7 @@ fn unresponsive_node_gets_no_connections_until_it_returns() {
 
     // Power off: the tasks of the node are gone.
     lab.node_mut(NODES - 1).power_off();
-    let others: Vec<&Probe> = back.iter().filter(|one| one.node != NODES - 1).collect();
+    let others: Vec<&Probe> = back.iter().filter(|probe| probe.node != NODES - 1).collect();
     wait_answers(on(&back, 1), web, &others);
     lab.node_mut(NODES - 1).power_on().unwrap();
     lab.node(NODES - 1).start_daemon().unwrap();
@@ -163,13 +155,12 @@ fn unresponsive_node_gets_no_connections_until_it_returns() {
     wait_answers(on(&back, 1), web, &all);
 }
 
-/// Drops incoming gossip of a node, or stops doing so.
-fn drop_gossip(node: &Node, is_blocked: bool) {
-    let rules = if is_blocked {
-        "table inet mute { chain in { type filter hook input priority 0; udp dport 7946 drop; }; }"
-    } else {
-        "delete table inet mute"
-    };
+/// Commands of `nft` that drop the incoming gossip of a node, and accept it again.
+const DROP_GOSSIP: &str =
+    "table inet mute { chain in { type filter hook input priority 0; udp dport 7946 drop; }; }";
+const ACCEPT_GOSSIP: &str = "delete table inet mute";
+
+fn nft(node: &Node, rules: &str) {
     let status = Command::new("ip")
         .args(["netns", "exec", node.namespace(), "nft", rules])
         .status()
@@ -179,8 +170,7 @@ fn drop_gossip(node: &Node, is_blocked: bool) {
 
 #[test]
 fn node_without_gossip_keeps_its_tasks() {
-    if Command::new("nft").arg("--version").output().is_err() {
-        println!("missing: needs the nft program (package nftables)");
+    if !harness::has_package("nft", "nftables") {
         return;
     }
     let Some(mut lab) = harness::lab() else {
@@ -197,20 +187,20 @@ fn node_without_gossip_keeps_its_tasks() {
 
     // Gossip continues while the daemon is replaced.
     let last = lab.node(NODES - 1);
-    for signal in [9, 15] {
+    for signal in [Signal::KILL, Signal::TERM] {
         last.stop_daemon(signal).unwrap();
         last.start_daemon().unwrap();
         wait_for_gossip(last, NODES - 1, 0);
         wait_answers(far, web, &all);
         let missed: Vec<String> =
             gossip_log(lab.node(1)).into_iter().filter(|line| !line.contains("lost=0")).collect();
-        assert!(missed.is_empty(), "after signal {signal}: {missed:?}");
+        assert!(missed.is_empty(), "after {signal:?}: {missed:?}");
     }
 
-    drop_gossip(lab.node(NODES - 1), true);
+    nft(lab.node(NODES - 1), DROP_GOSSIP);
     wait_for_gossip(lab.node(1), NODES - 2, 1);
     wait_for_gossip(lab.node(NODES - 1), 0, NODES - 1);
-    let others: Vec<&Probe> = probes.iter().filter(|one| one.node != NODES - 1).collect();
+    let others: Vec<&Probe> = probes.iter().filter(|probe| probe.node != NODES - 1).collect();
     wait_answers(client, web, &others);
     // It uses its local task, and remote ones for services without a local task.
     wait_answers(far, web, &[far]);
@@ -219,7 +209,7 @@ fn node_without_gossip_keeps_its_tasks() {
     responses(client, SocketAddr::new(only[0], WEB_PORT)).unwrap();
     assert!(status(&lab, "n4").starts_with("ready"), "it responds to managers");
 
-    drop_gossip(lab.node(NODES - 1), false);
+    nft(lab.node(NODES - 1), ACCEPT_GOSSIP);
     let took = wait_answers(client, web, &all);
     println!("all nodes alive {took:?} after gossip was restored");
     wait_answers(far, web, &all);

@@ -5,8 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use harness::image::ImageRecipe;
-use harness::lab;
-use harness::{Lab, Node, wait_for};
+use harness::{Lab, Node, Signal, lab, wait_ok, wait_until};
 
 fn unlock(node: &Node, key: &str) -> (bool, String) {
     let mut child = node
@@ -28,10 +27,6 @@ fn unlock(node: &Node, key: &str) -> (bool, String) {
 fn unlock_key(node: &Node) -> String {
     let key = node.ctl(&["swarm", "unlock-key", "-q"]).unwrap();
     key.trim().to_owned()
-}
-
-fn wait(what: &str, mut is_so: impl FnMut() -> bool) {
-    wait_for(what, || Ok(if is_so() { Ok(()) } else { Err("not yet".to_owned()) })).unwrap();
 }
 
 fn key_file(node: &Node) -> String {
@@ -146,7 +141,9 @@ fn run_service(lab: &Lab) {
     ];
     lab.node(0).ctl(&create).unwrap();
     for node in lab.nodes() {
-        wait("the service runs", || node.pids_of("web").is_ok_and(|pids| pids.len() == 1));
+        wait_until("the service runs", || {
+            Ok(node.pids_of("web").is_ok_and(|pids| pids.len() == 1))
+        });
     }
 }
 
@@ -168,12 +165,12 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
     let is_locked = |node: &Node| key_file(node).contains("ENCRYPTED PRIVATE KEY");
     for index in 0..3 {
         let node = lab.node(index);
-        wait("the key file is locked, its private key and data key replaced", || {
+        wait_until("the key file is locked, its private key and data key replaced", || {
             let file = key_file(node);
-            is_locked(node)
+            Ok(is_locked(node)
                 && !file.contains("renew-key")
                 && !file.contains("raft-dek-pending")
-                && file.contains("raft-dek-epoch: 1")
+                && file.contains("raft-dek-epoch: 1"))
         });
     }
     assert!(!is_locked(lab.node(3)), "a worker is not locked");
@@ -181,7 +178,7 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
     // After a restart the manager is locked and rejects requests. The others continue.
     let second = lab.node(1);
     let running = second.pids_of("web").unwrap();
-    second.stop_daemon(15).unwrap();
+    second.stop_daemon(Signal::TERM).unwrap();
     second.start_daemon().unwrap();
     assert_eq!(second.pids_of("web").unwrap(), running, "containers keep running");
     let info = second.ctl(&["info"]).unwrap();
@@ -202,17 +199,19 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
     assert!(!done && text.contains("invalid key"), "{text}");
     let (done, text) = unlock(second, &key);
     assert!(done, "{text}");
-    wait("the unlocked manager responds", || second.ctl(&["node", "ls"]).is_ok());
+    wait_ok("the unlocked manager responds", || second.ctl(&["node", "ls"]));
     for index in 0..3 {
-        wait("the rotated key is used", || key_file(lab.node(index)).contains("kek-version: 2"));
+        wait_until("the rotated key is used", || {
+            Ok(key_file(lab.node(index)).contains("kek-version: 2"))
+        });
     }
-    second.stop_daemon(9).unwrap();
+    second.stop_daemon(Signal::KILL).unwrap();
     second.start_daemon().unwrap();
     let (done, text) = unlock(second, &key);
     assert!(!done, "the previous key still works: {text}");
     let (done, text) = unlock(second, &rotated);
     assert!(done, "{text}");
-    wait("the unlocked manager responds", || second.ctl(&["node", "ls"]).is_ok());
+    wait_ok("the unlocked manager responds", || second.ctl(&["node", "ls"]));
 
     let tokens = ["worker", "manager"].map(|role| {
         let token = first.ctl(&["join-token", "-q", role]).unwrap();
@@ -221,11 +220,11 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
     // The daemon of a worker finds its tasks, although its disk contains no data about them.
     let worker = lab.node(3);
     let before = worker.pids_of("web").unwrap();
-    worker.stop_daemon(9).unwrap();
+    worker.stop_daemon(Signal::KILL).unwrap();
     worker.start_daemon().unwrap();
-    wait("the worker is ready again", || {
+    wait_until("the worker is ready again", || {
         let nodes = first.ctl(&["node", "ls"]).unwrap_or_default();
-        nodes.matches("Ready").count() == 4
+        Ok(nodes.matches("Ready").count() == 4)
     });
     assert_eq!(worker.pids_of("web").unwrap(), before, "the task was replaced");
 
@@ -245,10 +244,10 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
 
     // Without autolock, a manager restarts without intervention.
     first.ctl(&["swarm", "update", "--autolock=false"]).unwrap();
-    wait("the key file is no longer locked", || !is_locked(second));
-    second.stop_daemon(15).unwrap();
+    wait_until("the key file is no longer locked", || Ok(!is_locked(second)));
+    second.stop_daemon(Signal::TERM).unwrap();
     second.start_daemon().unwrap();
-    wait("the manager responds", || second.ctl(&["node", "ls"]).is_ok());
+    wait_ok("the manager responds", || second.ctl(&["node", "ls"]));
 }
 
 #[test]

@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
-use harness::Random;
-use harness::{Lab, number_from_env, short_or_long, wait_for, words};
+use anyhow::{Context as _, Result, bail, ensure};
+use harness::{Lab, Random, Signal, number_from_env, short_or_long, wait_ok, words};
 use serde_json::Value;
 
 const MACHINES: usize = 5;
@@ -169,7 +168,7 @@ impl Sequence<'_> {
             self.lab.node_mut(machine).power_off();
         } else {
             self.report(&format!("kill the daemon of n{}", machine + 1));
-            self.lab.node(machine).stop_daemon(9).unwrap();
+            self.lab.node(machine).stop_daemon(Signal::KILL).unwrap();
         }
     }
 
@@ -220,8 +219,7 @@ impl Sequence<'_> {
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let what = format!("`{text}` on n{} to end", machine + 1);
-        wait_for(&what, || Ok(child.try_wait()?.ok_or_else(|| "it still runs".to_owned())))
-            .unwrap();
+        wait_ok(&what, || child.try_wait()?.context("it still runs"));
         let output = child.wait_with_output().unwrap();
         let errors = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         let result = if output.status.success() { "done" } else { &errors };
@@ -274,18 +272,17 @@ impl Sequence<'_> {
 
     fn manager(&mut self) -> usize {
         let number = self.random.below(60);
-        let manager = wait_for("a manager", || {
+        wait_ok("a manager", || {
             let managers = self.managers();
             let manager = managers.get(number % managers.len().max(1));
-            Ok(manager.copied().ok_or_else(|| "none is active".to_owned()))
-        });
-        manager.unwrap()
+            manager.copied().context("none is active")
+        })
     }
 
-    /// Waits until the running managers have a leader that accepts changes. Returns the managers and
-    /// all node objects.
+    /// Waits until the running managers have a leader that accepts changes. Returns the managers
+    /// and all node objects.
     fn leader(&self) -> (Vec<usize>, Vec<Object>) {
-        let found = wait_for("a leader that accepts changes", || {
+        wait_ok("a leader that accepts changes", || {
             let managers = self.managers();
             for manager in &managers {
                 let objects = self.objects(*manager)?;
@@ -296,12 +293,11 @@ impl Sequence<'_> {
                     let update = ["node", "update", "--label-add", &label, "self"];
                     self.lab.node(*manager).ctl(&update)?;
                     let objects = self.objects(*manager)?;
-                    return Ok(Ok((managers, objects)));
+                    return Ok((managers, objects));
                 }
             }
-            Ok(Err(format!("managers {managers:?} have none")))
-        });
-        found.unwrap()
+            bail!("managers {managers:?} have none")
+        })
     }
 
     fn objects(&self, manager: usize) -> Result<Vec<Object>> {
@@ -330,15 +326,15 @@ impl Sequence<'_> {
         remaining.count() > dead.len()
     }
 
-    /// Starts all machines and lets them join. Waits until every manager reports the same state: one
-    /// node for each machine, and the declared managers as Raft members.
+    /// Starts all machines and lets them join. Waits until every manager reports the same state:
+    /// one node for each machine, and the declared managers as Raft members.
     fn settle(&mut self) {
         for machine in 0..MACHINES {
             if !self.is_running[machine] {
                 self.start(machine);
             }
         }
-        let settled = wait_for("the declared members", || {
+        wait_ok("the declared members", || {
             let (managers, objects) = self.leader();
             for machine in 0..MACHINES {
                 if self.id(machine).is_none() {
@@ -360,9 +356,8 @@ impl Sequence<'_> {
             for manager in managers {
                 self.check(manager)?;
             }
-            Ok(Ok(()))
+            Ok(())
         });
-        settled.unwrap();
     }
 
     /// Whether all managers that a machine knows were replaced while it was off. It cannot find the
@@ -403,10 +398,10 @@ impl Sequence<'_> {
         }
         let running = vec![format!("{MACHINES}/{MACHINES}"); managers.len()];
         let list = ["service", "ls", "--format", "{{.Replicas}}"];
-        let run = wait_for("all tasks to run", || {
+        wait_ok("all tasks to run", || {
             let list = self.lab.node(managers[0]).ctl(&list)?;
-            Ok(if words(&list) == running { Ok(()) } else { Err(list) })
+            ensure!(words(&list) == running, list);
+            Ok(())
         });
-        run.unwrap();
     }
 }

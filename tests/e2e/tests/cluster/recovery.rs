@@ -8,9 +8,11 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use anyhow::ensure;
 use harness::demo::{MANAGERS, WORKERS};
-use harness::{Lab, Node, number_from_env, short_or_long, wait_for, words};
-use harness::{Random, finish};
+use harness::{
+    Lab, Node, Random, Signal, finish, number_from_env, short_or_long, wait_ok, wait_until, words,
+};
 
 const NODES: usize = MANAGERS + WORKERS;
 /// Moment of a loss after the start of the write load.
@@ -32,7 +34,7 @@ fn run_web(lab: &Lab, node: usize) {
 /// Waits until these nodes are ready, with the manager status of each.
 fn wait_nodes(lab: &Lab, asked: usize, expected: &[(usize, bool)]) {
     let list = "node ls --format {{.Status}}:{{.Hostname}}:{{.ManagerStatus}}";
-    wait_for("the nodes to be ready", || {
+    wait_ok("the nodes to be ready", || {
         let nodes = lab.node(asked).ctl(&words(list))?;
         let is_ready = |(node, is_manager): &(usize, bool)| {
             let start = format!("Ready:{}:", lab.node(*node).name());
@@ -45,24 +47,19 @@ fn wait_nodes(lab: &Lab, asked: usize, expected: &[(usize, bool)]) {
                 }
             })
         };
-        Ok(if expected.iter().all(is_ready) { Ok(()) } else { Err(nodes) })
-    })
-    .unwrap();
+        ensure!(expected.iter().all(is_ready), nodes);
+        Ok(())
+    });
 }
 
 /// Waits until all managers have joined the Raft group, and it has no other members.
 fn wait_joined(lab: &Lab) {
     for manager in &lab.nodes()[..MANAGERS] {
-        wait_for("the managers to join the Raft group", || {
-            let nodes = manager.ctl(&["node", "ls"]).map_err(|error| error.to_string());
-            Ok(nodes.and_then(|nodes| {
-                if nodes.contains("raft-member-") {
-                    return Err(nodes);
-                }
-                Ok(())
-            }))
-        })
-        .unwrap();
+        wait_ok("the managers to join the Raft group", || {
+            let nodes = manager.ctl(&["node", "ls"])?;
+            ensure!(!nodes.contains("raft-member-"), nodes);
+            Ok(())
+        });
     }
 }
 
@@ -103,7 +100,9 @@ fn lose_managers(lab: &Lab, loss: &Loss) -> Vec<String> {
         let kills: Vec<_> = loss
             .lost
             .iter()
-            .map(|manager| scope.spawn(move || lab.node(*manager).stop_daemon(9).unwrap()))
+            .map(|manager| {
+                scope.spawn(move || lab.node(*manager).stop_daemon(Signal::KILL).unwrap())
+            })
             .collect();
         kills.into_iter().for_each(|kill| kill.join().unwrap());
         is_over.store(true, Ordering::Relaxed);
@@ -178,7 +177,7 @@ mod slow {
         assert_eq!(lab.node(1).container_pids().unwrap(), running);
 
         // The workers also follow the new manager after a restart.
-        lab.node(2).stop_daemon(9).unwrap();
+        lab.node(2).stop_daemon(Signal::KILL).unwrap();
         lab.node(2).start_daemon().unwrap();
         wait_nodes(&lab, new, &[(2, false)]);
         // The previous manager returns, and becomes a worker.
@@ -272,8 +271,8 @@ impl Loss {
         nodes.map(|node| node.container_pids().unwrap()).collect()
     }
 
-    /// Loses the managers, and recovers the swarm with everything that the survivor has acknowledged.
-    /// Returns the containers, none of which has stopped.
+    /// Loses the managers, and recovers the swarm with everything that the survivor has
+    /// acknowledged. Returns the containers, none of which has stopped.
     fn recover(&self, lab: &mut Lab, acknowledged: &mut BTreeSet<String>) -> Vec<Vec<u32>> {
         let before = identity(lab.node(self.survivor));
         let running = self.containers(lab);
@@ -310,14 +309,10 @@ impl Loss {
     /// Another manager leads while the daemon of the survivor restarts. Returns the service that it
     /// has created.
     fn let_another_lead(&self, lab: &Lab) -> String {
-        lab.node(self.survivor).stop_daemon(15).unwrap();
+        lab.node(self.survivor).stop_daemon(Signal::TERM).unwrap();
         let name = format!("led-{}", self.round);
         let line = format!("service create -d --replicas 0 --name {name} web:1");
-        wait_for("a new leader", || {
-            let created = lab.node(self.lost[0]).ctl(&words(&line));
-            Ok(created.map_err(|error| error.to_string()))
-        })
-        .unwrap();
+        wait_ok("a new leader", || lab.node(self.lost[0]).ctl(&words(&line)));
         lab.node(self.survivor).start_daemon().unwrap();
         name
     }
@@ -380,20 +375,15 @@ fn damaged_log_is_repaired_while_there_is_a_quorum() {
     wait_nodes(&lab, 0, &[(0, true), (1, true), (2, true)]);
     let log = lab.node(1).dir().join("state/raft/snapshot");
     let damage = |lab: &Lab| {
-        lab.node(1).stop_daemon(15).unwrap();
+        lab.node(1).stop_daemon(Signal::TERM).unwrap();
         // The log is read after the snapshot.
         std::fs::write(&log, "damaged").unwrap();
     };
     damage(&lab);
     // Without a quorum, this could be the only copy.
-    lab.node(2).stop_daemon(15).unwrap();
+    lab.node(2).stop_daemon(Signal::TERM).unwrap();
     lab.node(1).start_daemon().unwrap();
-    wait_for("the damage to be reported", || {
-        let info = lab.node(1).ctl(&["info"])?;
-        let is_reported = info.contains("the Raft log is damaged");
-        Ok(if is_reported { Ok(()) } else { Err(info) })
-    })
-    .unwrap();
+    lab.node(1).wait_output("info", "the Raft log is damaged");
     assert_eq!(std::fs::read(&log).unwrap(), b"damaged");
 
     lab.node(2).start_daemon().unwrap();
@@ -402,21 +392,16 @@ fn damaged_log_is_repaired_while_there_is_a_quorum() {
     assert_eq!(std::fs::read(copy).unwrap(), b"damaged");
     // The repaired manager votes again.
     wait_joined(&lab);
-    lab.node(0).stop_daemon(9).unwrap();
-    wait_for("a new leader", || {
+    lab.node(0).stop_daemon(Signal::KILL).unwrap();
+    wait_ok("a new leader", || {
         let update = ["node", "update", "--label-add", "a=b", "self"];
-        Ok(lab.node(1).ctl(&update).map_err(|error| error.to_string()))
-    })
-    .unwrap();
+        lab.node(1).ctl(&update)
+    });
 }
 
 /// Alone, it has a quorum of its old group, and would accept writes that are lost.
 fn wait_until_worker(node: &Node) {
-    let stopped = wait_for("the old manager to stop", || {
-        let text = node.finish("node ls", "").text();
-        Ok(text.contains("not a swarm manager").then_some(()).ok_or(text))
-    });
-    stopped.unwrap();
+    node.wait_printed("node ls", "not a swarm manager");
 }
 
 /// The daemon is killed at several moments after the machine has received its identity.
@@ -434,24 +419,19 @@ fn interrupted_creation_of_a_swarm_is_completed_or_undone() {
         node.start_daemon().unwrap();
         let client =
             node.ctl_command(&init).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        wait_for("the identity", || {
-            let found = key.exists().then_some(());
-            Ok(found.ok_or_else(|| "there is none".to_owned()))
-        })
-        .unwrap();
+        wait_until("the identity", || Ok(key.exists()));
         std::thread::sleep(delay);
-        node.stop_daemon(9).unwrap();
+        node.stop_daemon(Signal::KILL).unwrap();
         finish(client, COMMAND_MAX);
         node.start_daemon().unwrap();
-        wait_for("a state that is not pending", || {
+        wait_ok("a state that is not pending", || {
             let state = node.ctl(&["info", "--format", "{{.Swarm.LocalNodeState}}"])?;
-            let is_settled = ["active\n", "inactive\n"].contains(&&*state);
-            Ok(if is_settled { Ok(()) } else { Err(state) })
-        })
-        .unwrap();
+            ensure!(["active\n", "inactive\n"].contains(&&*state), state);
+            Ok(())
+        });
         if key.exists() {
             node.run("leave --force");
         }
-        node.stop_daemon(15).unwrap();
+        node.stop_daemon(Signal::TERM).unwrap();
     }
 }

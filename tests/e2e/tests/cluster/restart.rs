@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
 use harness::image::WEB_PORT;
-use harness::{HostOptions, Lab, Node, wait_for};
+use harness::{HostOptions, Lab, Node, Signal, wait_ok};
 
 use crate::cluster::rolling::disturbed_nodes;
 
@@ -28,26 +28,23 @@ fn containers_survive_daemon_restarts() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.form().unwrap();
-    demo.load_images().unwrap();
-    demo.create_web().unwrap();
-    let before = containers(demo.lab).unwrap();
+    Demo::new(&mut lab, &mut Silent, None).form().unwrap();
+    lab.load_examples().unwrap();
+    Demo::new(&mut lab, &mut Silent, None).create_web().unwrap();
+    let before = containers(&lab).unwrap();
     assert!(before.values().all(|pids| pids.len() == 1), "{before:?}");
 
-    // Test SIGKILL and SIGTERM.
-    for signal in [9, 15] {
+    for signal in [Signal::KILL, Signal::TERM] {
         for index in disturbed_nodes() {
-            demo.lab.node(index).stop_daemon(signal).unwrap();
-            demo.lab.node(index).start_daemon().unwrap();
-            demo.wait_nodes_ready(MANAGERS + WORKERS).unwrap();
+            lab.node(index).stop_daemon(signal).unwrap();
+            lab.node(index).start_daemon().unwrap();
+            lab.wait_nodes_ready(MANAGERS + WORKERS);
         }
-        demo.wait_replicas("web", "5/5").unwrap();
-        assert_eq!(containers(demo.lab).unwrap(), before, "after signal {signal}");
+        lab.wait_running("web", 5);
+        assert_eq!(containers(&lab).unwrap(), before, "after {signal:?}");
     }
     let history = ["service", "ps", "web", "--format", "{{.Name}} {{.CurrentState}}"];
-    let tasks = demo.manager().unwrap().ctl(&history).unwrap();
+    let tasks = lab.node(0).ctl(&history).unwrap();
     assert_eq!(tasks.lines().count(), 5, "no task was replaced:\n{tasks}");
 }
 
@@ -75,29 +72,27 @@ mod slow {
         let Some(mut lab) = harness::lab() else {
             return;
         };
-        let mut silent = Silent;
-        let mut demo = Demo::new(&mut lab, &mut silent, None);
-        demo.form().unwrap();
-        demo.load_images().unwrap();
+        Demo::new(&mut lab, &mut Silent, None).form().unwrap();
+        lab.load_examples().unwrap();
         for command in [
             "update --dispatcher-heartbeat 500ms --disconnect-grace 1500ms",
             "service create -d --name web --mode global --publish 8080:8080 web:1",
             "service create -d --name db --mode global --mount source=db,target=/data web:1",
         ] {
-            demo.lab.node(0).run(command);
+            lab.node(0).run(command);
         }
         for service in ["web", "db"] {
-            demo.wait_replicas(service, "5/5").unwrap();
+            lab.wait_running(service, 5);
         }
-        let lab = &*demo.lab;
-        let before = containers(demo.lab).unwrap();
+        let lab = &lab;
+        let before = containers(lab).unwrap();
         let is_over = AtomicBool::new(false);
         let (requests, errors) = std::thread::scope(|scope| {
             let client = scope.spawn(|| request_pages(lab, &is_over));
             // A worker, and then two of three managers.
             for (lost, observer) in [(&[4][..], Some(0)), (&[1, 2], None)] {
                 for node in lost {
-                    lab.node(*node).stop_daemon(9).unwrap();
+                    lab.node(*node).stop_daemon(Signal::KILL).unwrap();
                 }
                 std::thread::sleep(OUTAGE);
                 if let Some(observer) = observer {
@@ -119,12 +114,12 @@ mod slow {
 
 /// Waits until exactly these states are listed besides `Ready`.
 fn wait_states(manager: &Node, states: &[&str]) {
-    wait_for(&format!("the states {states:?}"), || {
+    wait_ok(&format!("the states {states:?}"), || {
         let list = manager.ctl(&["node", "ls", "--format", "{{.Status}}"])?;
         let others: Vec<&str> = list.lines().filter(|state| *state != "Ready").collect();
-        Ok(if others == states { Ok(()) } else { Err(list) })
-    })
-    .unwrap();
+        ensure!(others == states, list);
+        Ok(())
+    });
 }
 
 #[test]
@@ -134,21 +129,19 @@ fn container_exit_during_daemon_restart_is_detected() {
         return;
     };
     lab.form_swarm(1, 0).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.load_images().unwrap();
+    lab.load_examples().unwrap();
     let create = "service create -d --name one --restart-delay 0s web:1";
-    demo.lab.node(0).run(create);
-    demo.wait_replicas("one", "1/1").unwrap();
+    lab.node(0).run(create);
+    lab.wait_running("one", 1);
 
-    let node = demo.lab.node(0);
+    let node = lab.node(0);
     let old = node.pids_of("web").unwrap();
-    node.stop_daemon(9).unwrap();
-    node.signal(old[0], 9).unwrap();
+    node.stop_daemon(Signal::KILL).unwrap();
+    node.signal(old[0], Signal::KILL).unwrap();
     node.start_daemon().unwrap();
-    wait_for("the replacement", || {
+    wait_ok("the replacement", || {
         let now = node.pids_of("web")?;
-        Ok(if now.len() == 1 && now != old { Ok(()) } else { Err(format!("{now:?}")) })
-    })
-    .unwrap();
+        ensure!(now.len() == 1 && now != old, "{now:?}");
+        Ok(())
+    });
 }

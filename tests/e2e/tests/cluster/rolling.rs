@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 
-use harness::calls;
+use anyhow::ensure;
 use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
 use harness::image::ImageRecipe;
 use harness::load::{Load, Outcome};
-use harness::{Lab, eventually, short_or_long, wait_for, words};
+use harness::{Lab, Signal, calls, short_or_long, wait_ok, wait_until, words};
 
 const NODES: usize = MANAGERS + WORKERS;
 const REPLICAS: usize = 5;
@@ -39,26 +39,24 @@ fn load_images(lab: &Lab) {
 
 /// Creates five nodes and a service with five replicas. Returns all its addresses.
 fn serve(lab: &mut Lab) -> Vec<SocketAddr> {
-    let mut silent = Silent;
-    let mut demo = Demo::new(lab, &mut silent, None);
-    demo.form().unwrap();
-    load_images(demo.lab);
+    Demo::new(lab, &mut Silent, None).form().unwrap();
+    load_images(lab);
     let create = "service create -d --name web --replicas 5 --publish 8080:8080 \
                   --update-order start-first --update-monitor 500ms --restart-delay 0s checked:1";
-    demo.lab.node(0).run(create);
-    demo.wait_replicas("web", "5/5").unwrap();
+    lab.node(0).run(create);
+    lab.wait_running("web", 5);
     let nodes = lab.nodes().iter();
     let addresses = nodes.flat_map(|node| [node.address(), node.address_v6()]);
-    let at: Vec<_> = addresses.map(|one| SocketAddr::new(one, PORT)).collect();
+    let at: Vec<_> = addresses.map(|address| SocketAddr::new(address, PORT)).collect();
     for at in &at {
-        wait_for("an answer", || lab.outside(|| calls::whoami(*at)).map(Ok)).unwrap();
+        wait_ok("an answer", || lab.outside(|| calls::whoami(*at)));
     }
     at
 }
 
 fn breathe(load: &Load) {
     let enough = load.responses() + ANSWERS_BETWEEN;
-    eventually("more responses", || Ok(load.responses() >= enough)).unwrap();
+    wait_until("more responses", || Ok(load.responses() >= enough));
 }
 
 fn nothing_lost(what: &str, outcome: &Outcome) {
@@ -76,14 +74,12 @@ fn rolling_updates_lose_no_request() {
 
     let load = Load::start(&lab, &at);
     breathe(&load);
-    for signal in [15, 9] {
+    for signal in [Signal::TERM, Signal::KILL] {
         for index in disturbed_nodes() {
             lab.node(index).stop_daemon(signal).unwrap();
             breathe(&load);
             lab.node(index).start_daemon().unwrap();
-            let mut silent = Silent;
-            let demo = Demo::new(&mut lab, &mut silent, None);
-            demo.wait_nodes_ready(NODES).unwrap();
+            lab.wait_nodes_ready(NODES);
             breathe(&load);
         }
     }
@@ -95,24 +91,22 @@ fn rolling_updates_lose_no_request() {
         breathe(&load);
         let update = format!("service update -d --image checked:{version} web");
         lab.node(0).run(&update);
-        wait_for("the update", || {
+        wait_ok("the update", || {
             let service = lab.node(0).ctl_json(&["service", "inspect", "web"])?;
             let image = &service[0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"];
             let state = &service[0]["UpdateStatus"]["State"];
             let name = format!("checked:{version}");
             let is_new = image.as_str().is_some_and(|image| image.starts_with(&name));
-            let is_done = is_new && state == "completed";
-            Ok(if is_done { Ok(()) } else { Err(format!("{image}: {state}")) })
-        })
-        .unwrap();
+            ensure!(is_new && state == "completed", "{image}: {state}");
+            Ok(())
+        });
         // An update is complete before the last of the old tasks have stopped.
-        eventually("the end of the old tasks", || {
+        wait_until("the end of the old tasks", || {
             let nodes = lab.nodes().iter();
             let counts = nodes.map(|node| Ok(node.container_pids()?.len()));
             Ok(counts.sum::<anyhow::Result<usize>>()? == REPLICAS)
-        })
-        .unwrap();
-        eventually("closed connections", || Ok(load.reconnects() > 0)).unwrap();
+        });
+        wait_until("closed connections", || Ok(load.reconnects() > 0));
         breathe(&load);
         nothing_lost(&format!("update to version {version}"), &load.stop().unwrap());
         for at in &at {
@@ -162,14 +156,14 @@ mod slow {
         let lost = lab.node(NODES - 1);
         let tasks = running().unwrap();
         let containers = lost.container_pids().unwrap();
-        lost.plug(false).unwrap();
-        eventually("a replacement", || Ok(running()?.len() == tasks.len() + 1)).unwrap();
+        lost.unplug().unwrap();
+        wait_until("a replacement", || Ok(running()?.len() == tasks.len() + 1));
 
         // Both addresses of each other node.
         let load = Load::start(&lab, &at[..at.len() - 2]);
         breathe(&load);
-        lost.plug(true).unwrap();
-        eventually("the end of the replacement", || Ok(running()? == tasks)).unwrap();
+        lost.plug().unwrap();
+        wait_until("the end of the replacement", || Ok(running()? == tasks));
         breathe(&load);
         nothing_lost("return of a node", &load.stop().unwrap());
         assert!(lost.container_pids().unwrap().contains(&containers[0]));

@@ -1,7 +1,8 @@
 //! A manager that was partitioned decides nothing about nodes that it does not know.
 
-use harness::demo::{Demo, MANAGERS, Silent};
-use harness::{Lab, Node, wait_for};
+use anyhow::ensure;
+use harness::demo::MANAGERS;
+use harness::{Lab, Node, wait_ok};
 
 /// Validity of certificates: long enough for a join, short enough to wait for a renewal.
 const LIFE: &str = "10s";
@@ -12,14 +13,17 @@ fn status(node: &Node) -> String {
     node.ctl(&["info", "--format", format]).unwrap()
 }
 
-/// Cuts all connections between a node and others, or restores them.
-fn partition(lab: &Lab, node: usize, others: &[usize], is_cut: bool) {
-    for other in others {
-        for (from, to) in [(node, *other), (*other, node)] {
-            let changed = if is_cut { lab.cut(from, to) } else { lab.mend(from, to) };
-            changed.unwrap();
-        }
-    }
+/// The links between a node and others, in both directions.
+fn links(node: usize, others: &[usize]) -> impl Iterator<Item = (usize, usize)> {
+    others.iter().flat_map(move |other| [(node, *other), (*other, node)])
+}
+
+fn partition(lab: &Lab, node: usize, others: &[usize]) {
+    links(node, others).for_each(|(from, to)| lab.cut(from, to).unwrap());
+}
+
+fn reconnect(lab: &Lab, node: usize, others: &[usize]) {
+    links(node, others).for_each(|(from, to)| lab.mend(from, to).unwrap());
 }
 
 mod slow {
@@ -33,23 +37,21 @@ mod slow {
         lab.form_swarm(MANAGERS, 0).unwrap();
         let worker = lab.add_node().unwrap();
         lab.node(worker).start_daemon().unwrap();
-        let mut silent = Silent;
-        let mut demo = Demo::new(&mut lab, &mut silent, None);
-        demo.wait_nodes_ready(MANAGERS).unwrap();
-        demo.load_images().unwrap();
+        lab.wait_nodes_ready(MANAGERS);
+        lab.load_examples().unwrap();
         // Its task must not be replaced while the worker is partitioned.
         let update = format!("update --cert-expiry {LIFE} --disconnect-grace 10m");
-        demo.lab.node(0).run(&update);
-        let leader = demo.leader().unwrap();
+        lab.node(0).run(&update);
+        let leader = lab.leader();
         let lagging = (leader + 1) % MANAGERS;
         let healthy: Vec<usize> = (0..MANAGERS).filter(|index| *index != lagging).collect();
-        partition(demo.lab, lagging, &healthy, true);
+        partition(&lab, lagging, &healthy);
 
         // The partitioned manager misses this join.
-        let manager = demo.lab.node(leader);
+        let manager = lab.node(leader);
         let token = manager.ctl(&["join-token", "-q", "worker"]).unwrap();
         let remote = format!("{}:2377", manager.address());
-        let node = demo.lab.node(worker);
+        let node = lab.node(worker);
         node.ctl(&["join", "--token", token.trim(), &remote]).unwrap();
         let hostname = node.name();
         let create =
@@ -59,25 +61,23 @@ mod slow {
         assert_eq!(containers.len(), 1);
 
         // It is the only one that the worker reaches when its certificate must be renewed.
-        partition(demo.lab, worker, &healthy, true);
-        wait_for("the partitioned manager to respond", || {
+        partition(&lab, worker, &healthy);
+        wait_ok("the partitioned manager to respond", || {
             let status = status(node);
             assert!(!status.starts_with("inactive"), "the node has left");
-            let has_response = status.contains("cannot verify its copy");
-            Ok(if has_response { Ok(()) } else { Err(status) })
-        })
-        .unwrap();
+            ensure!(status.contains("cannot verify its copy"), status);
+            Ok(())
+        });
         assert_eq!(node.container_pids().unwrap(), containers);
 
-        partition(demo.lab, worker, &healthy, false);
-        partition(demo.lab, lagging, &healthy, false);
-        wait_for("the worker to renew its certificate", || {
+        reconnect(&lab, worker, &healthy);
+        reconnect(&lab, lagging, &healthy);
+        wait_ok("the worker to renew its certificate", || {
             let status = status(node);
-            let is_active = status.starts_with("active");
-            Ok(if is_active { Ok(()) } else { Err(status) })
-        })
-        .unwrap();
-        demo.wait_nodes_ready(MANAGERS + 1).unwrap();
+            ensure!(status.starts_with("active"), status);
+            Ok(())
+        });
+        lab.wait_nodes_ready(MANAGERS + 1);
         assert_eq!(node.container_pids().unwrap(), containers);
     }
 }

@@ -1,10 +1,8 @@
 //! The audit log has the calls of Docker's clients, which receive no old answers without a quorum.
 
 use harness::docker::http::request;
-use harness::{Node, eventually, has_containers};
+use harness::{Node, Signal, has_containers, wait_until};
 use serde_json::Value;
-
-const TERMINATE: i32 = 15;
 
 fn check_statuses(node: &Node, calls: &[(&str, &str, u16)]) {
     for (call, body, status) in calls {
@@ -38,12 +36,11 @@ fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
     check_statuses(first, &[("POST /networks/create", overlay, 201)]);
     check_statuses(second, &[("GET /networks/net", "", 200)]);
 
-    first.stop_daemon(TERMINATE).unwrap();
-    eventually(
+    first.stop_daemon(Signal::TERM).unwrap();
+    wait_until(
         "the loss of the quorum",
         || Ok(request(second, "GET /services", "")?.status == 503),
-    )
-    .unwrap();
+    );
     check_statuses(
         second,
         &[
@@ -65,15 +62,14 @@ fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
     assert!(info["Swarm"]["Nodes"].is_null(), "{info}");
     second.ctl(&["volume", "rm", "data"]).unwrap();
 
-    second.stop_daemon(TERMINATE).unwrap();
+    second.stop_daemon(Signal::TERM).unwrap();
     second.launch_daemon().unwrap();
     first.start_daemon().unwrap();
     let mut events = String::new();
-    eventually("the last audit event", || {
+    wait_until("the last audit event", || {
         events = audit_log(first);
         Ok(events.contains("request,Remove,data"))
-    })
-    .unwrap();
+    });
     for expected in [
         "request,Init,",
         "request,Join,",

@@ -1,11 +1,10 @@
 //! `swarmctl` and Docker's API answer the same questions about one machine in the same way.
 
+use Kind::{Container, Image, Network, Volume};
 use harness::docker::http::request;
 use harness::image::ImageRecipe;
 use harness::{Node, has_containers};
 use serde_json::{Map, Value};
-
-use Kind::{Container, Image, Network, Volume};
 
 /// An answer without its wording, or `None` for a refusal.
 type Answer = Option<String>;

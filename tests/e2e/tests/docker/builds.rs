@@ -8,7 +8,7 @@ use std::io::{Read as _, Write as _};
 use harness::clients::Client;
 use harness::docker::{Docker, http};
 use harness::registry::{Auth, LabRegistry, Settings};
-use harness::{Lab, Node, eventually, has_containers};
+use harness::{Lab, Node, has_containers, wait_until};
 
 use crate::docker::images::refuses;
 
@@ -217,7 +217,7 @@ fn invalid_requests(node: &Node) {
         let text = "FROM busybox\nRUN sleep 1000";
         let head = "POST /build?buildid=a HTTP/1.1\r\nConnection: close\r\nContent-Length";
         write!(stream, "{head}: {}\r\n\r\n{text}", text.len()).unwrap();
-        eventually("the step", || Ok(count()? > before)).unwrap();
+        wait_until("the step", || Ok(count()? > before));
         if is_requested {
             assert_eq!(http::request(node, "POST /build/cancel?id=a", "").unwrap().status, 200);
             let mut answer = String::new();
@@ -225,7 +225,7 @@ fn invalid_requests(node: &Node) {
             assert!(answer.contains("build canceled"), "{answer}");
         }
         drop(stream);
-        eventually("the end of the step", || Ok(count()? == before)).unwrap();
+        wait_until("the end of the step", || Ok(count()? == before));
     }
 }
 

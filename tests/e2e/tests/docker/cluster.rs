@@ -2,7 +2,7 @@
 
 use harness::docker::{Docker, http};
 use harness::image::ImageRecipe;
-use harness::{eventually, has_containers};
+use harness::{has_containers, wait_until};
 
 #[test]
 fn docker_cli_creates_a_swarm_and_runs_a_service() {
@@ -26,10 +26,9 @@ fn docker_cli_creates_a_swarm_and_runs_a_service() {
         docker service create -d --no-resolve-image --name web --secret word busybox:1 \
             /bin/busybox sh -c 'cat /run/secrets/word; echo; sleep 1000'";
     docker.sh(create).unwrap();
-    eventually("the output of the service", || {
+    wait_until("the output of the service", || {
         Ok(docker.sh("docker service logs --raw web")? == "hidden\n")
-    })
-    .unwrap();
+    });
     let nodes = docker.json("docker node ls --format json").unwrap();
     assert_eq!(nodes[0]["ManagerStatus"], "Leader");
     // The CLI waits for tasks that an update keeps.

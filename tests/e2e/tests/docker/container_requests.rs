@@ -5,8 +5,9 @@ use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 
 use harness::docker::Docker;
-use harness::docker::http::{Response, connect, request};
-use harness::{Node, eventually};
+use harness::docker::http::{connect, request};
+use harness::http::Response;
+use harness::{Node, wait_until};
 use serde_json::json;
 
 use crate::docker::containers::{check, machine};
@@ -145,7 +146,8 @@ fn input_needs_no_upgrade(node: &Node, docker: &Docker) {
 }
 
 fn clients_that_leave_release_their_connections(node: &Node, docker: &Docker) {
-    // The daemon's side has the name of its listener, and is in the network namespace of the client.
+    // The daemon's side has the name of its listener, and is in the network namespace of the
+    // client.
     let connections = || {
         let sockets = docker.sh("grep -c 'swarm/docker.sock' /proc/net/unix");
         sockets.map(|count| count.trim().parse::<u32>().unwrap())
@@ -173,7 +175,7 @@ fn clients_that_leave_release_their_connections(node: &Node, docker: &Docker) {
     assert!(exit_code(node, &unread).is_null());
     let with_clients = connections().unwrap();
     drop(streams);
-    eventually("the program continues", || Ok(exit_code(node, &unread) == 7)).unwrap();
-    eventually("only the listener remains", || Ok(connections()? == 1)).unwrap();
+    wait_until("the program continues", || Ok(exit_code(node, &unread) == 7));
+    wait_until("only the listener remains", || Ok(connections()? == 1));
     assert!(with_clients > 7, "{with_clients}");
 }

@@ -5,8 +5,8 @@ use harness::docker::Docker;
 use harness::image::ImageRecipe;
 use harness::{Lab, TIMEOUT, has_containers};
 
-/// Runs the sessions of a transcript. Each begins with `$ `, continues in lines with `> `, and is followed by
-/// its output. `until_true COMMAND` repeats a command.
+/// Runs the sessions of a transcript. Each begins with `$ `, continues in lines with `> `, and is
+/// followed by its output. `until_true COMMAND` repeats a command.
 pub(crate) fn check(docker: &Docker, transcript: &str) {
     let prelude =
         "exec 2>&1; until_true() { until eval \"$1\" >/dev/null 2>&1; do sleep 0.1; done; }";

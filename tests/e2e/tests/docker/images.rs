@@ -6,7 +6,7 @@ use std::net::Shutdown;
 use harness::docker::{Docker, http};
 use harness::image::ImageRecipe;
 use harness::registry::{Auth, LabRegistry, Settings};
-use harness::{Node, eventually, has_containers};
+use harness::{Node, has_containers, wait_until};
 use serde_json::json;
 
 #[test]
@@ -192,7 +192,7 @@ fn invalid_requests_change_nothing(docker: &Docker, node: &Node) {
     stream.shutdown(Shutdown::Write).unwrap();
     stream.read_to_end(&mut vec![]).unwrap();
     let work = node.state_dir().join("images/tmp");
-    eventually("the end of the import", || Ok(std::fs::read_dir(&work)?.count() == 0)).unwrap();
+    wait_until("the end of the import", || Ok(std::fs::read_dir(&work)?.count() == 0));
     assert_eq!(state(), before);
 }
 

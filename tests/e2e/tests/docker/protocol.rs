@@ -5,9 +5,10 @@ use std::net::Shutdown;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 
-use harness::docker::http::{Response, connect, exchange, request};
+use harness::docker::http::{connect, exchange, request};
 use harness::docker::{Docker, unlisted_calls};
-use harness::{Node, has_containers};
+use harness::http::Response;
+use harness::{Node, Signal, has_containers};
 use serde_json::json;
 
 const SERVICE: &str = r#"{"Name":"web","Mode":{"Replicated":{"Replicas":0}},"TaskTemplate":{"ContainerSpec":{"Image":"web:1"}}}"#;
@@ -191,11 +192,11 @@ fn only_permitted_users_reach_dockers_sockets() {
     };
     // The second daemon has not taken the socket, and leaves it when it stops.
     assert!(lab.node(1).log_tail(100).contains("another daemon serves"));
-    lab.node(1).stop_daemon(15).unwrap();
+    lab.node(1).stop_daemon(Signal::TERM).unwrap();
     assert_eq!(name_for(4242), "n1\n");
     assert!(name_for(4000).contains("permission denied"));
     std::fs::set_permissions(&socket, everyone()).unwrap();
     assert!(name_for(4000).contains("may not use the local socket"));
-    lab.node(0).stop_daemon(15).unwrap();
+    lab.node(0).stop_daemon(Signal::TERM).unwrap();
     assert!(!socket.exists());
 }

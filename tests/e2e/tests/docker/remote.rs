@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use harness::docker::Docker;
 use harness::image::ImageRecipe;
-use harness::{Node, TIMEOUT, eventually, has_containers};
+use harness::{Node, TIMEOUT, has_containers, wait_until};
 
 /// The start of a command that uses the certificates in a directory.
 fn remote(node: &Node, certificates: &str) -> String {
@@ -68,7 +68,7 @@ fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     let on_worker = format!("{} node ls", remote(worker, "reader"));
     docker.fails(&on_worker).unwrap();
     docker.sh("docker node promote n2").unwrap();
-    eventually("the new manager", || Ok(docker.sh(&on_worker).is_ok())).unwrap();
+    wait_until("the new manager", || Ok(docker.sh(&on_worker).is_ok()));
 }
 
 fn refusals(node: &Node, docker: &Docker) {
@@ -98,11 +98,10 @@ fn refusals(node: &Node, docker: &Docker) {
         let (_, error) = docker.fails(&format!("{client} {command}")).unwrap();
         assert!(error.contains(words), "{command}: {error}");
     }
-    eventually("the refusal in the audit log", || {
+    wait_until("the refusal in the audit log", || {
         let events = node.ctl(&["events", "-f", "type=audit", "--since=1h", "--until=0s"])?;
         Ok(events.contains("DELETE /services/{id}"))
-    })
-    .unwrap();
+    });
 }
 
 /// Only operators reach containers without a service.

@@ -1,14 +1,13 @@
-//! Address allocation: several subnets, exhaustion, release, a leader change, and conflicts with the
-//! addresses of machines.
+//! Address allocation: several subnets, exhaustion, release, a leader change, and conflicts with
+//! the addresses of machines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use harness::calls;
-use harness::demo::{Demo, Silent};
+use anyhow::ensure;
 use harness::image::WEB_PORT;
-use harness::{Lab, Probe, TIMEOUT, eventually, wait_for};
+use harness::{Lab, Probe, TIMEOUT, Task, calls, wait_for, wait_ok, wait_until};
 
 /// Two subnets with five free addresses each.
 const SUBNETS: [&str; 2] = ["10.61.0.0/29", "10.62.0.0/29"];
@@ -17,14 +16,14 @@ const SUBNETS: [&str; 2] = ["10.61.0.0/29", "10.62.0.0/29"];
 fn free(lab: &Lab, node: usize) -> Vec<u64> {
     let object = lab.node(node).ctl_json(&["network", "inspect", "tight"]).unwrap();
     let subnets = object[0]["IPAM"]["Config"].as_array().unwrap();
-    let free = subnets.iter().map(|one| one["Free"].as_u64().unwrap());
+    let free = subnets.iter().map(|subnet| subnet["Free"].as_u64().unwrap());
     free.collect()
 }
 
 /// Address of each task on the network.
 fn addresses(tasks: &[Probe]) -> BTreeMap<String, IpAddr> {
     let address = |task: &Probe| {
-        let found = SUBNETS.iter().find_map(|one| task.address_in(one).ok());
+        let found = SUBNETS.iter().find_map(|subnet| task.address_in(subnet).ok());
         found.unwrap_or_else(|| panic!("{} is on the network", task.name))
     };
     tasks.iter().map(|task| (task.task.clone(), address(task))).collect()
@@ -36,11 +35,9 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
         return;
     };
     lab.form_swarm(3, 0).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.wait_nodes_ready(3).unwrap();
-    demo.load_images().unwrap();
-    let leader = demo.leader().unwrap();
+    lab.wait_nodes_ready(3);
+    lab.load_examples().unwrap();
+    let leader = lab.leader();
     let create =
         format!("network create -d overlay --subnet {} --subnet {} tight", SUBNETS[0], SUBNETS[1]);
     lab.node(0).run(&create);
@@ -84,10 +81,9 @@ fn all_are_connected(tasks: &[Probe], placed: &BTreeMap<String, IpAddr>) {
     for task in tasks {
         for (other, address) in placed {
             let at = SocketAddr::new(*address, WEB_PORT);
-            eventually("all tasks to reach each other", || {
+            wait_until("all tasks to reach each other", || {
                 Ok(task.whoami(at)?["host"] == harness::probe::hostname(other))
-            })
-            .unwrap();
+            });
         }
     }
 }
@@ -95,40 +91,32 @@ fn all_are_connected(tasks: &[Probe], placed: &BTreeMap<String, IpAddr>) {
 /// The tasks and the network show the reason.
 fn reports_exhaustion(lab: &Lab) {
     let node = lab.node(0);
-    wait_for("the exhausted network to be reported", || {
-        let format = "{{.CurrentState}} {{.Error}}";
-        let seen = node.ctl(&["service", "ps", "--no-trunc", "--format", format, "late"])?;
-        let reports = |line: &str| {
-            !line.starts_with("Running") && line.contains("network tight has no free address")
+    wait_ok("the exhausted network to be reported", || {
+        let tasks = node.tasks("late")?;
+        let reports = |task: &Task| {
+            !task.is_running() && task.error.contains("network tight has no free address")
         };
-        let lines: Vec<&str> = seen.lines().collect();
-        Ok(if lines.len() == 2 && lines.iter().all(|line| reports(line)) {
-            Ok(())
-        } else {
-            Err(seen)
-        })
-    })
-    .unwrap();
+        ensure!(tasks.len() == 2 && tasks.iter().all(reports), "{tasks:#?}");
+        Ok(())
+    });
     let network = node.ctl_json(&["network", "inspect", "tight"]).unwrap();
     let problem = network[0]["Problem"].to_string();
     assert!(problem.contains("no free address"), "{problem}");
 }
 
 fn wait_for_new_leader(lab: &Lab, manager: usize, previous: &str) {
-    eventually("another leader", || {
+    wait_until("another leader", || {
         let format = "{{.Hostname}} {{.ManagerStatus}}";
         let list = lab.node(manager).ctl(&["node", "ls", "--format", format])?;
         let mut leaders = list.lines().filter(|line| line.ends_with(" Leader"));
         Ok(leaders.any(|line| !line.starts_with(previous)))
-    })
-    .unwrap();
+    });
 }
 
 /// Creates a swarm with one manager, and loads the example image.
 fn start(lab: &mut Lab, nodes: usize, init: &[&str]) {
     lab.form_swarm_with(1, nodes - 1, init).unwrap();
-    let mut silent = Silent;
-    Demo::new(lab, &mut silent, None).wait_nodes_ready(nodes).unwrap();
+    lab.wait_nodes_ready(nodes);
     lab.load_example("1").unwrap();
 }
 
@@ -136,15 +124,13 @@ fn start(lab: &mut Lab, nodes: usize, init: &[&str]) {
 fn all_reach(lab: &Lab, port: u16) {
     for node in lab.nodes() {
         let at = SocketAddr::new(node.address(), port);
-        eventually("the published port to respond to a client", || {
+        wait_until("the published port to respond to a client", || {
             Ok(lab.outside(|| calls::whoami(at)).is_ok())
-        })
-        .unwrap();
+        });
         for caller in lab.nodes() {
-            eventually("the published port to respond to nodes", || {
+            wait_until("the published port to respond to nodes", || {
                 Ok(caller.inside(|| calls::whoami(at)).is_ok())
-            })
-            .unwrap();
+            });
         }
     }
 }
@@ -220,6 +206,7 @@ fn ingress_network_moves_away_from_addresses_of_nodes() {
         });
         let mut ip = lab.node(2).command("ip").unwrap();
         harness::run(ip.args(["address", "add", "10.50.0.77/24", "dev", "eth0"])).unwrap();
+        // A panic would leave the client running, so the result is checked after its end.
         let moved = wait_for("the ingress network to move", || {
             let found = subnets();
             Ok(if found.contains("10.50.0.0/24") { Err(found) } else { Ok(()) })

@@ -1,8 +1,9 @@
 //! Containers without a service on attachable networks of the swarm, also on workers.
 
+use anyhow::ensure;
 use harness::docker::http;
 use harness::image::ImageRecipe;
-use harness::{Lab, Node, has_containers, wait_for};
+use harness::{Lab, Node, Signal, has_containers, wait_ok};
 
 const BUSYBOX: &str = "/bin/busybox";
 
@@ -18,23 +19,23 @@ fn swarm() -> Option<Lab> {
 fn reaches(node: &Node, container: &str, name: &str, address: &str) {
     let ping = ["exec", container, BUSYBOX, "ping", "-c1", "-w2", name];
     let found = format!("PING {name} ({address})");
-    wait_for(&format!("{container} to reach {name}"), || {
+    wait_ok(&format!("{container} to reach {name}"), || {
         let output = node.ctl(&ping)?;
-        Ok(output.contains(&found).then_some(()).ok_or(output))
-    })
-    .unwrap();
+        ensure!(output.contains(&found), output);
+        Ok(())
+    });
 }
 
 /// Waits until a container no longer finds a name.
 #[track_caller]
 fn misses(node: &Node, container: &str, name: &str) {
     let look_up = ["exec", container, BUSYBOX, "ping", "-c1", "-w2", name];
-    wait_for(&format!("{name} to be unknown"), || {
+    wait_ok(&format!("{name} to be unknown"), || {
         let unknown =
             node.ctl(&look_up).is_err_and(|error| error.to_string().contains("bad address"));
-        Ok(unknown.then_some(()).ok_or("it is known".to_owned()))
-    })
-    .unwrap();
+        ensure!(unknown, "it is known");
+        Ok(())
+    });
 }
 
 #[test]
@@ -73,7 +74,7 @@ fn local_containers_use_attachable_networks() {
 
     // Addresses remain when daemons restart, the leader included.
     for node in [worker, manager] {
-        node.stop_daemon(9).unwrap();
+        node.stop_daemon(Signal::KILL).unwrap();
         node.start_daemon().unwrap();
     }
     reaches(manager, "web.1", "probe", "10.60.0.77");
@@ -86,9 +87,5 @@ fn local_containers_use_attachable_networks() {
     let notes = String::from_utf8_lossy(&left.stderr);
     assert!(notes.contains("disconnected from its networks: tool"), "{notes}");
     assert!(worker.run("ps --format {{.Names}}").contains("tool"));
-    wait_for("a network without containers", || {
-        let removed = manager.ctl(&["network", "rm", "front"]);
-        Ok(removed.map_err(|error| error.to_string()))
-    })
-    .unwrap();
+    wait_ok("a network without containers", || manager.ctl(&["network", "rm", "front"]));
 }

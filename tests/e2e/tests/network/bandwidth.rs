@@ -1,26 +1,23 @@
-//! Limits for the bandwidth of containers. A slow machine only makes transfers longer, so the least duration
-//! is certain.
+//! Limits for the bandwidth of containers. A slow machine only makes transfers longer, so the least
+//! duration is certain.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
-use harness::{HostOptions, Probe, wait_for};
+use harness::{HostOptions, Probe, wait_ok};
 
 const SUBNETS: [&str; 2] = ["10.61.0.0/24", "10.62.0.0/24"];
 
 /// Sends this many bytes on each network at the same time.
 fn transfer(from: &Probe, to: &Probe, bytes: usize) -> Duration {
     let pairs = SUBNETS.map(|subnet| {
-        let address =
-            wait_for("an address", || Ok(to.address_in(subnet).map_err(|error| error.to_string())));
-        let address = SocketAddr::new(address.unwrap(), 0);
+        let address = wait_ok("an address", || to.address_in(subnet));
+        let address = SocketAddr::new(address, 0);
         let listener = to.within(|| Ok(TcpListener::bind(address)?)).unwrap();
         let address = listener.local_addr().unwrap();
-        let sender = wait_for("a connection", || {
-            Ok(from.connect(address).map_err(|error| error.to_string()))
-        });
-        (sender.unwrap(), listener.accept().unwrap().0)
+        let sender = wait_ok("a connection", || from.connect(address));
+        (sender, listener.accept().unwrap().0)
     });
     let start = Instant::now();
     std::thread::scope(|scope| {
@@ -56,10 +53,7 @@ fn bandwidth_is_limited_on_all_networks_together() {
         let duration = transfer(from, to, bytes);
         assert!(duration > Duration::from_millis(900), "{bytes}: {duration:?}");
     }
-    wait_for("the published port", || {
-        Ok(lab.fetch(node.address(), 8000, "/").map_err(|error| error.to_string()))
-    })
-    .unwrap();
+    wait_ok("the published port", || lab.fetch(node.address(), 8000, "/"));
 
     let links = node
         .run("run --rm --label swarm.network-send-bps=1m busybox:1 /bin/busybox ls /sys/class/net");

@@ -2,10 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
-use anyhow::Context as _;
-use harness::demo::{Demo, Silent};
+use anyhow::{Context as _, ensure};
 use harness::image::WEB_PORT;
-use harness::{Lab, Probe, wait_for};
+use harness::{Lab, Probe, Signal, wait_ok, wait_until};
 
 /// Subnet of the network that tasks are connected to.
 const SIDE: &str = "10.60.0.0/24";
@@ -13,10 +12,8 @@ const SIDE: &str = "10.60.0.0/24";
 fn swarm() -> Option<Lab> {
     let mut lab = harness::lab()?;
     lab.form_swarm(1, 1).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.wait_nodes_ready(2).unwrap();
-    demo.load_images().unwrap();
+    lab.wait_nodes_ready(2);
+    lab.load_examples().unwrap();
     Some(lab)
 }
 
@@ -32,31 +29,23 @@ fn task(lab: &Lab, service: &str) -> Probe {
 
 /// Waits until the task has an address in the subnet.
 fn address_in(task: &Probe, subnet: &str) -> IpAddr {
-    wait_for("an address on the network", || {
-        Ok(task.address_in(subnet).map_err(|error| format!("{error:#}")))
-    })
-    .unwrap()
+    wait_ok("an address on the network", || task.address_in(subnet))
 }
 
 /// Waits until the address leads to this task.
 fn reaches(task: &Probe, address: IpAddr, other: &Probe) {
     let at = SocketAddr::new(address, WEB_PORT);
-    let whoami = wait_for("a response over the network", || {
-        Ok(task.whoami(at).map_err(|error| format!("{error:#}")))
-    });
-    assert_eq!(whoami.unwrap()["host"], other.hostname());
+    let whoami = wait_ok("a response over the network", || task.whoami(at));
+    assert_eq!(whoami["host"], other.hostname());
 }
 
 /// Waits until a name resolves to these addresses.
 fn means(task: &Probe, name: &str, wanted: &[IpAddr]) {
-    wait_for(&format!("{name} to resolve to {wanted:?}"), || {
-        let found = task.addresses_of(name);
-        Ok(match found {
-            Ok(found) if found == wanted => Ok(()),
-            other => Err(format!("{other:?}")),
-        })
-    })
-    .unwrap();
+    wait_ok(&format!("{name} to resolve to {wanted:?}"), || {
+        let found = task.addresses_of(name)?;
+        ensure!(found == wanted, "{found:?}");
+        Ok(())
+    });
 }
 
 fn refusals(lab: &Lab) {
@@ -108,7 +97,7 @@ fn running_tasks_are_connected_and_disconnected() {
 
     // Attachments and names survive the kill of the daemons.
     for node in [0, 1] {
-        lab.node(node).stop_daemon(9).unwrap();
+        lab.node(node).stop_daemon(Signal::KILL).unwrap();
         lab.node(node).start_daemon().unwrap();
     }
     reaches(&on, own, &bare);
@@ -116,19 +105,11 @@ fn running_tasks_are_connected_and_disconnected() {
     assert_eq!((bare.pid, on.pid), (task(&lab, "bare").pid, task(&lab, "on").pid));
 
     lab.node(0).run("network disconnect side bare.1");
-    wait_for("the interface to be removed", || {
-        let left = bare.address_in(SIDE);
-        Ok(left.map_or(Ok(()), |address| Err(address.to_string())))
-    })
-    .unwrap();
+    wait_until("the interface to be removed", || Ok(bare.address_in(SIDE).is_err()));
     means(&on, "probe", &[]);
     // The network's devices are removed with the last task.
     lab.node(0).run("service rm on");
-    wait_for("the network to be unused", || {
-        let removed = lab.node(0).ctl(&["network", "rm", "side"]);
-        Ok(removed.map_err(|error| format!("{error:#}")))
-    })
-    .unwrap();
+    wait_ok("the network to be unused", || lab.node(0).ctl(&["network", "rm", "side"]));
 }
 
 /// A DNS server outside the cluster that returns the same IPv4 address for every name.
@@ -193,7 +174,7 @@ fn service_dns_settings_are_used() {
     lab.node(0).run(&format!("{create} inside --dns {inner} web:1"));
     means(&task(&lab, "inside"), "near.example", &[found]);
     // The restarted daemon uses the same DNS servers.
-    lab.node(1).stop_daemon(9).unwrap();
+    lab.node(1).stop_daemon(Signal::KILL).unwrap();
     lab.node(1).start_daemon().unwrap();
     means(&asking, "farther.example", &[found]);
     let update = format!("service update -d --dns-rm {server} --host-rm db:192.0.2.9 asking");
@@ -206,12 +187,11 @@ fn service_dns_settings_are_used() {
 /// Waits until `service ps` shows a task with these columns.
 fn listed(lab: &Lab, service: &str, columns: &str, wanted: &str) -> String {
     let list = ["service", "ps", "--no-trunc", "--format", columns, service];
-    wait_for(&format!("{service}: {wanted}"), || {
+    wait_ok(&format!("{service}: {wanted}"), || {
         let tasks = lab.node(0).ctl(&list)?;
         let found = tasks.lines().find(|line| line.contains(wanted));
-        Ok(found.map(str::to_owned).ok_or(tasks.clone()))
+        found.map(str::to_owned).with_context(|| tasks.clone())
     })
-    .unwrap()
 }
 
 #[test]
@@ -225,11 +205,8 @@ fn host_ports_are_allocated_and_conflicts_rejected() {
     let shown = listed(&lab, "chosen", "{{.CurrentState}} {{.Ports}}", "->8080/tcp");
     let port: u16 =
         shown.split("*:").nth(1).and_then(|rest| rest.split("->").next()).unwrap().parse().unwrap();
-    let page = wait_for("a page at the port", || {
-        let page = lab.fetch(lab.node(0).address(), port, "/");
-        Ok(page.map_err(|error| format!("{error:#}")))
-    });
-    assert!(page.unwrap().contains("version 1"));
+    let page = wait_ok("a page at the port", || lab.fetch(lab.node(0).address(), port, "/"));
+    assert!(page.contains("version 1"));
 
     let program = "--network host --env PORT=9999 web:1";
     lab.node(0).run(&format!("{create} program {program}"));

@@ -4,9 +4,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
-use harness::demo::{Demo, Silent};
+use anyhow::{Result, ensure};
 use harness::image::WEB_PORT;
-use harness::{HostOptions, Lab, Node, Probe, wait_for};
+use harness::{HostOptions, Lab, Node, Probe, Signal, wait_ok, wait_until};
 
 /// Timeout after which a destination counts as unreachable.
 const SILENCE: Duration = Duration::from_secs(1);
@@ -16,10 +16,7 @@ const PORT: u16 = 8099;
 
 #[track_caller]
 fn ip(node: &Node, args: &[&str]) -> String {
-    let output = Command::new("ip").args(["-n", node.namespace()]).args(args).output().unwrap();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "ip {args:?}: {stderr}");
-    String::from_utf8(output.stdout).unwrap()
+    harness::run(Command::new("ip").args(["-n", node.namespace()]).args(args)).unwrap()
 }
 
 /// Adds a second network between two nodes, with IPv4 and IPv6.
@@ -69,9 +66,8 @@ fn data_path_of(lab: &Lab, name: &str) -> String {
 }
 
 /// Fetches the service's page from outside, through a node without a task.
-fn fetch_through_first(lab: &Lab) -> Result<String, String> {
-    let page = lab.fetch(lab.node(0).address(), PORT, "/");
-    page.map_err(|error| format!("{error:#}"))
+fn fetch_through_first(lab: &Lab) -> Result<String> {
+    lab.fetch(lab.node(0).address(), PORT, "/")
 }
 
 #[test]
@@ -85,18 +81,16 @@ fn container_traffic_uses_the_data_path_address() {
     }
     lay_wire(&lab);
     form(&lab);
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.load_images().unwrap();
-    demo.wait_nodes_ready(2).unwrap();
+    lab.load_examples().unwrap();
+    lab.wait_nodes_ready(2);
     let create = "service create -d --name web --constraint node.hostname==n2 \
                   --publish 8099:8080 web:1";
-    demo.lab.node(0).run(create);
-    demo.wait_replicas("web", "1/1").unwrap();
+    lab.node(0).run(create);
+    lab.wait_running("web", 1);
 
     assert_eq!(data_path_of(&lab, "n1"), r#"["10.88.0.1","fd88::1"]"#);
     assert_eq!(data_path_of(&lab, "n2"), r#"["10.88.0.2"]"#);
-    let page = wait_for("a page", || Ok(fetch_through_first(&lab))).unwrap();
+    let page = wait_ok("a page", || fetch_through_first(&lab));
     assert!(page.contains("version 1"), "{page}");
     for (number, node) in [(1, lab.node(0)), (2, lab.node(1))] {
         let tunnels = ip(node, &["-d", "link", "show", "type", "vxlan"]);
@@ -107,19 +101,17 @@ fn container_traffic_uses_the_data_path_address() {
 
     // Managers and agents still communicate over the other network.
     ip(lab.node(0), &["link", "set", "data0", "down"]);
-    wait_for("the page to be unreachable", || Ok(fetch_through_first(&lab).map_or(Ok(()), Err)))
-        .unwrap();
+    wait_until("the page to be unreachable", || Ok(fetch_through_first(&lab).is_err()));
     let nodes = lab.node(0).ctl(&["node", "ls"]).unwrap();
     assert_eq!(nodes.matches("Ready").count(), 2, "{nodes}");
     ip(lab.node(0), &["link", "set", "data0", "up"]);
-    wait_for("the page to be available again", || Ok(fetch_through_first(&lab))).unwrap();
+    wait_ok("the page to be available again", || fetch_through_first(&lab));
 
     // The setting survives a restart of the daemon.
-    lab.node(1).stop_daemon(15).unwrap();
+    lab.node(1).stop_daemon(Signal::TERM).unwrap();
     lab.node(1).start_daemon().unwrap();
-    let demo = Demo::new(&mut lab, &mut silent, None);
-    demo.wait_nodes_ready(2).unwrap();
-    wait_for("the page to be available again", || Ok(fetch_through_first(&lab))).unwrap();
+    lab.wait_nodes_ready(2);
+    wait_ok("the page to be available again", || fetch_through_first(&lab));
     assert_eq!(data_path_of(&lab, "n2"), r#"["10.88.0.2"]"#);
 }
 
@@ -133,10 +125,8 @@ fn nodes_do_not_route_and_ignore_router_advertisements() {
         return;
     };
     lab.form_swarm(1, 0).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.wait_nodes_ready(1).unwrap();
-    demo.load_images().unwrap();
+    lab.wait_nodes_ready(1);
+    lab.load_examples().unwrap();
     let node = lab.node(0);
     let create = "network create -d overlay --subnet 10.50.0.0/24 --subnet fd50::/64 --ipv6 front";
     node.run(create);
@@ -164,11 +154,10 @@ fn nodes_do_not_route_and_ignore_router_advertisements() {
             task.within(send).unwrap();
         }
     }
-    wait_for("the router", || {
+    wait_ok("the router", || {
         let routes = ip(node, &["-6", "route", "show", "default"]);
         assert!(!routes.contains("sw-"), "{routes}");
-        let is_there = routes.contains("dev eth0 proto ra");
-        Ok(if is_there { Ok(()) } else { Err(routes) })
-    })
-    .unwrap();
+        ensure!(routes.contains("dev eth0 proto ra"), routes);
+        Ok(())
+    });
 }

@@ -6,19 +6,16 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use harness::calls::{self, Conversation};
-use harness::demo::{Demo, Silent};
 use harness::image::ImageRecipe;
-use harness::{Lab, wait_for};
+use harness::{Lab, wait_ok};
 
 const NODES: usize = 3;
 
 /// Creates a swarm with one manager and two workers, and an image with a health check.
 fn form(lab: &mut Lab) {
     lab.form_swarm(1, NODES - 1).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(lab, &mut silent, None);
-    demo.wait_nodes_ready(NODES).unwrap();
-    demo.load_images().unwrap();
+    lab.wait_nodes_ready(NODES);
+    lab.load_examples().unwrap();
     let recipe = ImageRecipe {
         name: "checked:1",
         program: &lab.programs().web,
@@ -27,11 +24,6 @@ fn form(lab: &mut Lab) {
         check: &["/bin/web", "check"],
     };
     lab.load_image(&recipe).unwrap();
-}
-
-#[track_caller]
-fn settled(what: &str, call: impl Fn() -> Result<()>) {
-    wait_for(what, || call().map(Ok)).unwrap();
 }
 
 fn at(lab: &Lab, port: u16) -> Vec<SocketAddr> {
@@ -57,7 +49,7 @@ fn answering(lab: &Lab, port: u16) -> Result<BTreeSet<String>> {
 fn settled_on(lab: &Lab, port: u16, nodes: &[usize]) {
     let expected: BTreeSet<String> =
         nodes.iter().map(|node| lab.node(*node).name().to_owned()).collect();
-    settled(&format!("responses of {expected:?}"), || {
+    wait_ok(&format!("responses of {expected:?}"), || {
         for _ in 0..2 {
             let found = answering(lab, port)?;
             ensure!(found == expected, "{found:?}");
@@ -68,7 +60,7 @@ fn settled_on(lab: &Lab, port: u16, nodes: &[usize]) {
 
 #[track_caller]
 fn settled_closed(lab: &Lab, port: u16) {
-    settled("the port to be closed on every node", || {
+    wait_ok("the port to be closed on every node", || {
         for at in at(lab, port) {
             ensure!(lab.outside(|| calls::is_refused(at))?, "{at} is open");
         }
@@ -93,13 +85,12 @@ fn only_healthy_tasks_receive_requests() {
         dir.display()
     );
     lab.node(0).run(&create);
-    wait_for("all containers to run", || {
+    wait_ok("all containers to run", || {
         for node in lab.nodes() {
             ensure!(node.pids_of("web")?.len() == 1, "{} has none", node.name());
         }
-        Ok(Ok(()))
-    })
-    .unwrap();
+        Ok(())
+    });
     // The containers run, but none is healthy.
     settled_closed(&lab, 8080);
     std::fs::write(file(0), "").unwrap();
@@ -142,7 +133,7 @@ fn stopping_tasks_complete_their_requests() {
             }
         }
         lab.node(0).run(command);
-        settled("requests to reach only the remaining task", || {
+        wait_ok("requests to reach only the remaining task", || {
             for at in at(&lab, 8080) {
                 if left == 0 {
                     ensure!(lab.outside(|| calls::is_refused(at))?, "{at} is open");
@@ -157,7 +148,7 @@ fn stopping_tasks_complete_their_requests() {
             assert!(response.starts_with("hello from"), "{response}");
         }
     }
-    settled("the nodes to have no tasks", || {
+    wait_ok("the nodes to have no tasks", || {
         for node in lab.nodes() {
             let pids = node.pids_of("web")?;
             ensure!(pids.is_empty(), "{} runs {pids:?}", node.name());

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use harness::capture::{Capture, VXLAN_PORT, WIREGUARD_PORT};
 use harness::image::WEB_PORT;
-use harness::{Lab, Node, Probe, TIMEOUT, uninterrupted, wait_for};
+use harness::{Lab, Node, Probe, Signal, TIMEOUT, uninterrupted, wait_ok, wait_until};
 
 const NODES: usize = 3;
 /// Timeout of an exchange.
@@ -118,10 +118,7 @@ fn all_exchange(probes: &[Probe], subnet: &str, text: &str) -> Result<()> {
 
 /// Waits until all tasks reach each other.
 fn eventually_exchange(probes: &[Probe], subnet: &str, text: &str) {
-    wait_for("all tasks to reach each other", || {
-        Ok(all_exchange(probes, subnet, text).map_err(|error| format!("{error:#}")))
-    })
-    .unwrap();
+    wait_ok("all tasks to reach each other", || all_exchange(probes, subnet, text));
 }
 
 /// The node's public keys as other nodes receive them, starting with the current one.
@@ -135,7 +132,7 @@ fn keys(lab: &Lab, node: &Node) -> Result<Vec<String>> {
 fn kill_datapath(node: &Node) -> Result<()> {
     let pids = node.pids_of("swarm-datapath")?;
     ensure!(pids.len() == 1, "datapath processes on {}: {pids:?}", node.name());
-    node.signal(pids[0], 9)
+    node.signal(pids[0], Signal::KILL)
 }
 
 /// Fields of a capture file from `tshark`; `None` with a message if it is not installed.
@@ -197,7 +194,7 @@ fn encrypted_networks_never_send_plaintext() {
     // Traffic continues without the daemon and after its restart.
     let worker = sealed.iter().position(|probe| probe.node != 0).unwrap();
     let node = lab.node(sealed[worker].node);
-    node.stop_daemon(9).unwrap();
+    node.stop_daemon(Signal::KILL).unwrap();
     all_exchange(&sealed, SEALED, &secret).unwrap();
     stream.echo(&secret).unwrap();
     node.start_daemon().unwrap();
@@ -211,37 +208,30 @@ fn encrypted_networks_never_send_plaintext() {
 
     // Key rotations lose no packets, whatever the order in which nodes receive the new keys.
     let previous = keys(&lab, lab.node(2)).unwrap();
-    wait_for("another active key", || {
+    wait_ok("another active key", || {
         all_exchange(&sealed, SEALED, &secret).expect("no datagram is lost during key rotation");
         let keys = keys(&lab, lab.node(2))?;
-        Ok(if keys[0] == previous[0] { Err(format!("{keys:?}")) } else { Ok(()) })
-    })
-    .unwrap();
+        ensure!(keys[0] != previous[0], "{keys:?}");
+        Ok(())
+    });
     all_exchange(&sealed, SEALED, &secret).unwrap();
     stream.echo(&secret).unwrap();
 
     // Without both processes, no packet leaves the node.
-    node.stop_daemon(9).unwrap();
+    node.stop_daemon(Signal::KILL).unwrap();
     kill_datapath(node).unwrap();
-    wait_for("the tunnel to stop", || {
-        let exchanged =
-            exchange(&sealed[worker], &sealed[usize::from(worker == 0)], SEALED, &secret);
-        Ok(exchanged.map_or(Ok(()), |()| Err("the tunnel still works".to_owned())))
-    })
-    .unwrap();
+    wait_until("the tunnel to stop", || {
+        let other = usize::from(worker == 0);
+        Ok(exchange(&sealed[worker], &sealed[other], SEALED, &secret).is_err())
+    });
     node.start_daemon().unwrap();
     // The node may have been marked as down, and its task replaced.
-    wait_for("all tasks to reach each other again", || {
+    wait_ok("all tasks to reach each other again", || {
         let sealed = Probe::of_service(&lab, 0, "sealed", NODES)?;
-        Ok(all_exchange(&sealed, SEALED, &secret).map_err(|error| format!("{error:#}")))
-    })
-    .unwrap();
+        all_exchange(&sealed, SEALED, &secret)
+    });
 
-    wait_for("the nodes to match the endpoint table", || {
-        let verified = lab.node(0).ctl(&["network", "verify"]);
-        Ok(verified.map(drop).map_err(|error| format!("{error:#}")))
-    })
-    .unwrap();
+    wait_ok("the nodes to match the endpoint table", || lab.node(0).ctl(&["network", "verify"]));
 
     shows_nothing_sealed(&lab, &capture, (&secret, &known));
 }
@@ -294,21 +284,17 @@ fn encrypt_all_applies_to_every_network() {
     let create = ["service", "create", "-d", "--name", "public", "--publish", &publish, "web:1"];
     lab.node(0).ctl(&create).unwrap();
     for node in lab.nodes() {
-        wait_for("a response from every node", || {
-            Ok(lab.fetch(node.address(), 8081, "/").map_err(|error| format!("{error:#}")))
-        })
-        .unwrap();
+        wait_ok("a response from every node", || lab.fetch(node.address(), 8081, "/"));
     }
     // A node that was powered off has new keys.
     let previous = keys(&lab, lab.node(2)).unwrap();
     lab.node_mut(2).power_off();
     lab.node_mut(2).power_on().unwrap();
     lab.node(2).start_daemon().unwrap();
-    wait_for("all tasks to reach each other again", || {
+    wait_ok("all tasks to reach each other again", || {
         let probes = Probe::of_service(&lab, 0, "plain", NODES)?;
-        Ok(all_exchange(&probes, SEALED, &secret).map_err(|error| format!("{error:#}")))
-    })
-    .unwrap();
+        all_exchange(&probes, SEALED, &secret)
+    });
     assert_ne!(keys(&lab, lab.node(2)).unwrap()[0], previous[0]);
 
     let nodes: Vec<IpAddr> = lab.nodes().iter().map(Node::address).collect();
@@ -320,12 +306,12 @@ fn encrypt_all_applies_to_every_network() {
     // The tunnels are removed with the network's last task.
     lab.node(0).ctl(&["service", "rm", "plain", "public"]).unwrap();
     for node in lab.nodes() {
-        wait_for("all tunnels to be removed", || {
+        wait_ok("all tunnels to be removed", || {
             let links = ["-n", node.namespace(), "-o", "link"];
             let links = Command::new("ip").args(links).output()?.stdout;
             let links = String::from_utf8_lossy(&links).into_owned();
-            Ok(if links.contains(" sw-t") { Err(links) } else { Ok(()) })
-        })
-        .unwrap();
+            ensure!(!links.contains(" sw-t"), links);
+            Ok(())
+        });
     }
 }

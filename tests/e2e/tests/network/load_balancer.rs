@@ -3,9 +3,10 @@
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 
 use harness::image::ImageRecipe;
-use harness::{Lab, has_containers, wait_for};
+use harness::{Lab, has_containers, wait_ok};
 
-/// Forwards connections from its own address. Like many gateways, it does not serve the machine behind it.
+/// Forwards connections from its own address. Like many gateways, it does not serve the machine
+/// behind it.
 fn forward(lab: &Lab, from: SocketAddr, to: SocketAddr) {
     let listener = lab.outside(|| Ok(TcpListener::bind(from)?)).unwrap();
     lab.stay_outside(move || {
@@ -61,11 +62,9 @@ fn manager_advertises_a_load_balancer() {
              --stop-signal KILL --wait-timeout 60s busybox:1"
         ));
     }
-    wait_for("the other task", || {
-        let pinged = manager.try_run("exec on-n2.1 /bin/busybox ping -c 1 -W 1 tasks.on-n1");
-        Ok(pinged.map_err(|error| format!("{error:#}")))
-    })
-    .unwrap();
+    wait_ok("the other task", || {
+        manager.try_run("exec on-n2.1 /bin/busybox ping -c 1 -W 1 tasks.on-n1")
+    });
 
     // Both nodes renew their certificates.
     manager.run("swarm ca --rotate --quiet --wait-timeout 60s");

@@ -5,8 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::{Context as _, ensure};
 use harness::image::ImageRecipe;
-use harness::{Lab, Node, Probe, has_containers, wait_for};
+use harness::{Lab, Node, Probe, Signal, has_containers, wait_ok};
 
 mod options;
 mod removal;
@@ -52,25 +53,20 @@ fn probe(lab: &Lab, name: &str) -> Probe {
 
 /// Waits until a name leads to the server `web`.
 fn finds(from: &Probe, host: &str) {
-    let page = wait_for(&format!("a page of {host}"), || {
+    let page = wait_ok(&format!("a page of {host}"), || {
         let addresses = from.addresses_of(host)?;
-        let Some(address) = addresses.first() else {
-            return Ok(Err("the name is unknown".to_owned()));
-        };
-        let page = from.get(SocketAddr::new(*address, 80), "/");
-        Ok(page.map_err(|error| format!("{error:#}")))
+        let address = addresses.first().context("the name is unknown")?;
+        from.get(SocketAddr::new(*address, 80), "/")
     });
-    assert_eq!(page.unwrap().trim(), "hello");
+    assert_eq!(page.trim(), "hello");
 }
 
 /// Connects to a port that is published on 127.0.0.1 only.
 fn connect(node: &Node, port: u16) -> TcpStream {
     let at = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let stream = wait_for("a connection to the published port", || {
-        let connected = node.inside(|| Ok(TcpStream::connect_timeout(&at, PAUSE_MAX)));
-        Ok(connected?.map_err(|error| error.to_string()))
-    })
-    .unwrap();
+    let stream = wait_ok("a connection to the published port", || {
+        node.inside(|| Ok(TcpStream::connect_timeout(&at, PAUSE_MAX)?))
+    });
     stream.set_read_timeout(Some(PAUSE_MAX)).unwrap();
     stream
 }
@@ -127,22 +123,15 @@ fn keeps_port(lab: &Lab) {
     let created = node.ctl_command(&create).output().unwrap();
     let warning = String::from_utf8_lossy(&created.stderr);
     assert!(warning.contains("8090/tcp reach container shop"), "{warning}");
-    let findings = wait_for("the finding", || {
+    wait_ok("the finding", || {
         let output = node.ctl_command(&["doctor"]).output()?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        Ok(if text.contains("reach container shop on this node, and not service mesh") {
-            Ok(())
-        } else {
-            Err(text)
-        })
+        ensure!(text.contains("reach container shop on this node, and not service mesh"), text);
+        Ok(())
     });
-    findings.unwrap();
     node.run("restart -t 0 shop");
-    let page = wait_for("the page of the container", || {
-        let page = lab.fetch(node.address(), 8090, "/");
-        Ok(page.map_err(|error| format!("{error:#}")))
-    });
-    assert_eq!(page.unwrap().trim(), "shop");
+    let page = wait_ok("the page of the container", || lab.fetch(node.address(), 8090, "/"));
+    assert_eq!(page.trim(), "shop");
     node.run("stop -t 0 shop");
     node.refuses("start shop", "is in use by service mesh");
     node.run("service rm mesh");
@@ -179,7 +168,7 @@ fn local_networks_survive_restart_init_and_leave() {
     node.run("network disconnect back stranger");
     finds(&stranger, "web");
 
-    node.stop_daemon(9).unwrap();
+    node.stop_daemon(Signal::KILL).unwrap();
     node.start_daemon().unwrap();
     echoes(&mut stream);
     finds(&client, "web");

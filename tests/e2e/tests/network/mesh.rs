@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use harness::calls::{self, Caller};
 use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
-use harness::{Lab, Node, wait_for, words};
+use harness::{Lab, Node, wait_ok, words};
 
 const NODES: usize = MANAGERS + WORKERS;
 const REPLICAS: usize = 5;
@@ -18,20 +18,17 @@ const CALLS: usize = 40;
 
 /// Creates a swarm and loads the example images.
 fn form(lab: &mut Lab) {
-    let mut silent = Silent;
-    let mut demo = Demo::new(lab, &mut silent, None);
-    demo.form().unwrap();
-    demo.load_images().unwrap();
+    Demo::new(lab, &mut Silent, None).form().unwrap();
+    lab.load_examples().unwrap();
 }
 
-fn create(lab: &mut Lab, name: &str, replicas: &str, flags: &str) {
+fn create(lab: &Lab, name: &str, replicas: usize, flags: &str) {
     let line = format!(
         "service create -d --name {name} --env NAME={{{{.Node.Hostname}}}}/{{{{.Task.ID}}}} \
          {flags} web:1"
     );
     lab.node(0).run(&line);
-    let mut silent = Silent;
-    Demo::new(lab, &mut silent, None).wait_replicas(name, replicas).unwrap();
+    lab.wait_running(name, replicas);
 }
 
 fn remove(lab: &Lab, names: &[&str]) {
@@ -44,17 +41,11 @@ fn both(node: &Node) -> [IpAddr; 2] {
     [node.address(), node.address_v6()]
 }
 
-/// Waits until a request succeeds, and returns the result.
-#[track_caller]
-fn settled<T>(what: &str, call: impl Fn() -> Result<T>) -> T {
-    wait_for(what, || call().map(Ok)).unwrap()
-}
-
 /// Waits until `count` tasks respond at an address, as seen from outside.
 #[track_caller]
 fn settled_at(lab: &Lab, at: SocketAddr, tasks: usize) {
     let what = format!("{tasks} tasks to respond at {at}");
-    settled(&what, || {
+    wait_ok(&what, || {
         let responses: Vec<Caller> =
             lab.outside(|| (0..tasks * 4).map(|_| calls::whoami(at)).collect())?;
         let hosts: BTreeSet<_> = responses.iter().map(|whoami| &whoami.host).collect();
@@ -103,9 +94,9 @@ fn published_ports_work_on_every_node_and_keep_client_addresses() {
     // The last node has no task.
     let idle = lab.node(NODES - 1).name().to_owned();
     create(
-        &mut lab,
+        &lab,
         "web",
-        "5/5",
+        5,
         &format!(
             "--replicas 5 --constraint node.hostname!={idle} --publish 8080:8080 \
              --publish 8080:8080/udp --publish 8080:8080/sctp"
@@ -124,10 +115,10 @@ fn published_ports_work_on_every_node_and_keep_client_addresses() {
         println!("skipped: sctp: this kernel does not have it");
     }
     from_nodes_themselves(&lab);
-    from_containers_of_other_networks(&mut lab);
+    from_containers_of_other_networks(&lab);
     remove(&lab, &["web", "caller"]);
     let gone = SocketAddr::new(lab.node(0).address(), 8080);
-    settled("the port to be closed", || {
+    wait_ok("the port to be closed", || {
         ensure!(lab.outside(|| calls::is_refused(gone))?, "it is open");
         Ok(())
     });
@@ -161,12 +152,12 @@ fn from_nodes_themselves(lab: &Lab) {
 }
 
 /// A container on another network connects to published ports of all nodes.
-fn from_containers_of_other_networks(lab: &mut Lab) {
+fn from_containers_of_other_networks(lab: &Lab) {
     lab.node(0).run("network create -d overlay --ipv6 apart");
     let hostname = lab.node(1).name().to_owned();
     let flags = format!("--network apart --constraint node.hostname=={hostname}");
     let before = lab.node(1).pids_of("web").unwrap();
-    create(lab, "caller", "1/1", &flags);
+    create(lab, "caller", 1, &flags);
     let node = lab.node(1);
     let now = node.pids_of("web").unwrap();
     let pid = *now.iter().find(|pid| !before.contains(pid)).unwrap();
@@ -189,14 +180,12 @@ fn published_ports_respect_their_options() {
         return;
     };
     lab.form_swarm(1, 2).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.wait_nodes_ready(3).unwrap();
-    demo.load_images().unwrap();
-    a_range_and_refusals(&mut lab);
-    addresses_and_interfaces(&mut lab);
-    ports_of_one_node(&mut lab);
-    nearest_and_faithful(&mut lab);
+    lab.wait_nodes_ready(3);
+    lab.load_examples().unwrap();
+    a_range_and_refusals(&lab);
+    addresses_and_interfaces(&lab);
+    ports_of_one_node(&lab);
+    nearest_and_faithful(&lab);
 }
 
 /// A socket address of a node.
@@ -219,8 +208,8 @@ fn refused(node: &Node, line: &str, expected: &[&str]) {
     }
 }
 
-fn a_range_and_refusals(lab: &mut Lab) {
-    create(lab, "range", "1/1", "--publish 8100-8101:8080-8081");
+fn a_range_and_refusals(lab: &Lab) {
+    create(lab, "range", 1, "--publish 8100-8101:8080-8081");
     settled_at(lab, at(lab, 2, 8100), 1);
     // No program listens on the second port of the task.
     assert!(lab.outside(|| calls::is_refused(at(lab, 2, 8101))).unwrap());
@@ -237,16 +226,16 @@ fn a_range_and_refusals(lab: &mut Lab) {
     remove(lab, &["range"]);
 }
 
-fn addresses_and_interfaces(lab: &mut Lab) {
+fn addresses_and_interfaces(lab: &Lab) {
     let address = lab.node(0).address();
     let bound = format!("--publish published=8110,target=8080,host-ip={address}");
-    create(lab, "bound", "1/1", &bound);
+    create(lab, "bound", 1, &bound);
     let by = |interface: &str, port: u16| {
         format!("--publish published={port},target=8080,interface={interface}")
     };
-    create(lab, "limited", "1/1", &by("eth0", 8111));
-    create(lab, "elsewhere", "1/1", &by("eth7", 8112));
-    create(lab, "local", "1/1", "--publish 127.0.0.1:8113:8080");
+    create(lab, "limited", 1, &by("eth0", 8111));
+    create(lab, "elsewhere", 1, &by("eth7", 8112));
+    create(lab, "local", 1, "--publish 127.0.0.1:8113:8080");
     settled_at(lab, at(lab, 0, 8110), 1);
     for node in 0..3 {
         settled_at(lab, at(lab, node, 8111), 1);
@@ -270,7 +259,7 @@ fn addresses_and_interfaces(lab: &mut Lab) {
         assert!(is_closed.unwrap(), "{port}");
     }
     for node in 0..3 {
-        settled("the port on the loopback address of each node", || {
+        wait_ok("the port on the loopback address of each node", || {
             lab.node(node).inside(|| calls::whoami(loopback(8113)))
         });
     }
@@ -280,10 +269,10 @@ fn addresses_and_interfaces(lab: &mut Lab) {
 }
 
 /// `mode=host`: ports on the nodes of the tasks.
-fn ports_of_one_node(lab: &mut Lab) {
+fn ports_of_one_node(lab: &Lab) {
     let flags = "--mode global --constraint node.hostname!=n1 --publish mode=host,published=8120,\
                  target=8080 --publish mode=host,published=8120,target=8080,protocol=udp";
-    create(lab, "hosted", "2/2", flags);
+    create(lab, "hosted", 2, flags);
     let [client, client_v6] = lab.outside_addresses();
     for node in [1, 2] {
         let name = lab.node(node).name().to_owned();
@@ -308,7 +297,7 @@ fn ports_of_one_node(lab: &mut Lab) {
     let flags = "--constraint node.hostname==n2 --publish mode=host,published=8120,target=8080";
     let line = format!("service create -d --name second {flags} web:1");
     lab.node(0).run(&line);
-    settled("the second service to report the port conflict", || {
+    wait_ok("the second service to report the port conflict", || {
         let tasks = ["service", "ps", "--no-trunc", "second"];
         let text = lab.node(0).ctl(&tasks)?;
         ensure!(text.contains("Pending") && text.contains("port"), "{text}");
@@ -316,22 +305,16 @@ fn ports_of_one_node(lab: &mut Lab) {
     });
     // Neither can it use a port of a program on the node, here in a container on the host network.
     let flags = "--network host --constraint node.hostname==n3 --env PORT=8122";
-    create(lab, "program", "1/1", flags);
+    create(lab, "program", 1, flags);
     let flags = "--constraint node.hostname==n3 --publish mode=host,published=8122,target=8080";
     let line = format!("service create -d --name third --restart-condition none {flags} web:1");
     lab.node(0).run(&line);
-    settled("the third service to be rejected", || {
-        let tasks = ["service", "ps", "--no-trunc", "third"];
-        let text = lab.node(0).ctl(&tasks)?;
-        let expected = "port 8122/tcp of this node is in use by web (pid";
-        ensure!(text.contains(expected), "{text}");
-        Ok(())
-    });
+    lab.node(0).wait_task_error("third", "port 8122/tcp of this node is in use by web (pid");
     remove(lab, &["program", "third"]);
     // Another container on the node reaches the port at the node's address only.
     let flags = "--constraint node.hostname==n2 --publish mode=host,published=8121,target=8080";
     let pid = only_container(lab, 1);
-    create(lab, "neighbour", "1/1", flags);
+    create(lab, "neighbour", 1, flags);
     let node = lab.node(1);
     for at in [at(lab, 1, 8121), at_v6(lab, 1, 8121)] {
         let whoami = node.inside_of(pid, || calls::whoami(at));
@@ -346,7 +329,7 @@ fn ports_of_one_node(lab: &mut Lab) {
     });
     assert!(!reached.unwrap(), "{direct} is open to neighbors");
     remove(lab, &["hosted", "second", "neighbour"]);
-    settled("the port to be closed", || {
+    wait_ok("the port to be closed", || {
         ensure!(lab.outside(|| calls::is_refused(at(lab, 1, 8120)))?, "open");
         Ok(())
     });
@@ -355,7 +338,7 @@ fn ports_of_one_node(lab: &mut Lab) {
 /// The process of the only container on a node. Waits for those of removed services, which serve
 /// until clients no longer use their address.
 fn only_container(lab: &Lab, node: usize) -> u32 {
-    settled("the containers of removed services to end", || {
+    wait_ok("the containers of removed services to end", || {
         let pids = lab.node(node).pids_of("web")?;
         ensure!(pids.len() == 1, "{pids:?}");
         Ok(pids[0])
@@ -374,10 +357,10 @@ fn outer_address(node: &Node, pid: u32) -> IpAddr {
 }
 
 /// Affinity: tasks on the same node first, and sticky sessions.
-fn nearest_and_faithful(lab: &mut Lab) {
+fn nearest_and_faithful(lab: &Lab) {
     let flags = "--mode global --publish published=8130,target=8080,prefer-local";
-    create(lab, "near", "3/3", flags);
-    create(lab, "faithful", "4/4", "--replicas 4 --affinity source-ip --publish 8131:8080");
+    create(lab, "near", 3, flags);
+    create(lab, "faithful", 4, "--replicas 4 --affinity source-ip --publish 8131:8080");
     for node in 0..3 {
         let name = format!("{}/", lab.node(node).name());
         for at in [at(lab, node, 8130), at_v6(lab, node, 8130)] {
@@ -390,7 +373,7 @@ fn nearest_and_faithful(lab: &mut Lab) {
     let mut tasks = BTreeSet::new();
     for client in clients {
         // A node that does not know all tasks yet may select another one.
-        let task = settled("one client uses one task", || {
+        let task = wait_ok("one client uses one task", || {
             let mut hosts = BTreeSet::new();
             for at in (0..3).map(|node| at(lab, node, 8131)) {
                 for _ in 0..2 {
@@ -416,13 +399,11 @@ fn large_transfers_work_across_different_mtus() {
     };
     lab.form_swarm(1, 2).unwrap();
     lab.node(1).set_mtu(1400).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.wait_nodes_ready(3).unwrap();
-    demo.load_images().unwrap();
+    lab.wait_nodes_ready(3);
+    lab.load_examples().unwrap();
     lab.node(0).run("network create -d overlay --ipv6 inner");
     let flags = "--mode global --network inner --publish 8080:8080";
-    create(&mut lab, "web", "3/3", flags);
+    create(&lab, "web", 3, flags);
     let get = format!("GET /bytes/{BULK_BYTES}");
     let both_ways = |at: SocketAddr| -> Result<()> {
         // One connection per task, because they are selected in turn.

@@ -7,18 +7,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use harness::Random;
-use harness::demo::{Demo, Silent};
 use harness::image::WEB_PORT;
-use harness::{Lab, Node, Probe, eventually, short_or_long, wait_for};
+use harness::{Lab, Node, Probe, Random, Signal, short_or_long, wait_ok, wait_until};
 
 fn swarm(managers: usize, workers: usize) -> Option<Lab> {
     let mut lab = harness::lab()?;
     lab.form_swarm(managers, workers).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.wait_nodes_ready(managers + workers).unwrap();
-    demo.load_images().unwrap();
+    lab.wait_nodes_ready(managers + workers);
+    lab.load_examples().unwrap();
     Some(lab)
 }
 
@@ -40,15 +36,11 @@ fn addresses(tasks: &[Probe], subnet: &str) -> Vec<IpAddr> {
 
 /// Waits until a name resolves to these addresses.
 fn leads_to(task: &Probe, name: &str, wanted: &[IpAddr]) {
-    wait_for(&format!("{name} to resolve to {wanted:?}"), || {
+    wait_ok(&format!("{name} to resolve to {wanted:?}"), || {
         let found = task.addresses_of(name)?;
-        Ok(if found == wanted {
-            Ok(())
-        } else {
-            Err(format!("{} resolves it to {found:?}", task.name))
-        })
-    })
-    .unwrap();
+        ensure!(found == wanted, "{} resolves it to {found:?}", task.name);
+        Ok(())
+    });
 }
 
 /// Sends HTTP and UDP requests to an address until all `wanted` tasks have responded.
@@ -56,15 +48,14 @@ fn all_answer(task: &Probe, address: IpAddr, wanted: &[Probe]) {
     let wanted: BTreeSet<String> = wanted.iter().map(Probe::hostname).collect();
     for by_datagram in [false, true] {
         let mut answered = BTreeSet::new();
-        wait_for("all tasks to respond", || {
+        wait_ok("all tasks to respond", || {
             let whoami =
                 if by_datagram { task.whoami_udp(at(address))? } else { task.whoami(at(address))? };
             answered.insert(whoami["host"].clone());
-            let all = answered.clone();
-            ensure!(all.is_subset(&wanted), "{all:?} respond instead of {wanted:?}");
-            Ok(if all == wanted { Ok(()) } else { Err(format!("{all:?} responded of {wanted:?}")) })
-        })
-        .unwrap();
+            ensure!(answered.is_subset(&wanted), "{answered:?} respond instead of {wanted:?}");
+            ensure!(answered == wanted, "{answered:?} responded of {wanted:?}");
+            Ok(())
+        });
     }
 }
 
@@ -166,7 +157,7 @@ fn networks_are_apart(a: &Probe, other: &Probe, vip_b: IpAddr) {
 /// Checks that DNS and connections work while no daemon runs.
 fn without_a_daemon(lab: &Lab, a: &[Probe], b: &[Probe], vip: IpAddr) {
     for node in lab.nodes() {
-        node.stop_daemon(9).unwrap();
+        node.stop_daemon(Signal::KILL).unwrap();
     }
     for task in a {
         assert_eq!(task.addresses_of("b").unwrap(), [vip]);
@@ -228,12 +219,12 @@ fn killed_daemons_leave_no_network_resources() {
         let victim = lab.node(random.below(2));
         // Restart at any point between assignment and running task.
         std::thread::sleep(Duration::from_millis(random.below(400) as u64));
-        victim.stop_daemon(9).unwrap();
+        victim.stop_daemon(Signal::KILL).unwrap();
         victim.start_daemon().unwrap();
         tasks(&lab, "web", 4);
         lab.node(0).run("service rm web");
         std::thread::sleep(Duration::from_millis(random.below(400) as u64));
-        victim.stop_daemon(9).unwrap();
+        victim.stop_daemon(Signal::KILL).unwrap();
         victim.start_daemon().unwrap();
         println!("round {round}");
         remove_network(&lab, "net");
@@ -250,11 +241,7 @@ fn killed_daemons_leave_no_network_resources() {
 
 /// Removes a network once its tasks are gone.
 fn remove_network(lab: &Lab, name: &str) {
-    wait_for("the network to be removed", || {
-        let removed = lab.node(0).ctl(&["network", "rm", name]);
-        Ok(removed.map(drop).map_err(|error| format!("{error:#}")))
-    })
-    .unwrap();
+    wait_ok("the network to be removed", || lab.node(0).ctl(&["network", "rm", name]));
 }
 
 /// Waits until no node has any devices, rules, containers or namespaces left.
@@ -263,12 +250,11 @@ fn nothing_is_left(lab: &Lab) {
 }
 
 fn is_clean(node: &Node) {
-    eventually(&format!("{} to have no network resources", node.name()), || {
+    wait_until(&format!("{} to have no network resources", node.name()), || {
         let left = left(node)?;
         ensure!(left.is_empty(), "{left:?}");
         Ok(true)
-    })
-    .unwrap();
+    });
 }
 
 /// Interfaces, nftables tables, containers and network namespaces of a node.

@@ -13,8 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
 use harness::image::WEB_PORT;
-use harness::{Lab, Probe, number_from_env, short_or_long, wait_for};
-use harness::{Random, finish};
+use harness::{Lab, Probe, Random, Signal, finish, number_from_env, short_or_long, wait_for};
 use serde_json::Value;
 
 const NODES: usize = MANAGERS + WORKERS;
@@ -42,10 +41,8 @@ mod slow {
         let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
         let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(2, ROUNDS));
         let minutes: Option<u64> = number_from_env("SWARM_TEST_MINUTES");
-        let mut silent = Silent;
-        let mut demo = Demo::new(&mut lab, &mut silent, None);
-        demo.form().unwrap();
-        demo.load_images().unwrap();
+        Demo::new(&mut lab, &mut Silent, None).form().unwrap();
+        lab.load_examples().unwrap();
         begin(&lab);
         let mut random = Random::new(seed);
         let splits = splits();
@@ -165,7 +162,7 @@ fn cut_and_churn(lab: &Lab, random: &mut Random, pairs: &Pairs) -> usize {
             })
             .collect();
         if let Some(victim) = victim {
-            victim.stop_daemon(9).unwrap();
+            victim.stop_daemon(Signal::KILL).unwrap();
         }
         // The duration of the partition, not a wait for a condition.
         std::thread::sleep(duration);
@@ -176,7 +173,7 @@ fn cut_and_churn(lab: &Lab, random: &mut Random, pairs: &Pairs) -> usize {
             lab.mend(*from, *to).unwrap();
         }
         is_over.store(true, Ordering::Relaxed);
-        churning.into_iter().map(|one| one.join().unwrap()).sum()
+        churning.into_iter().map(|thread| thread.join().unwrap()).sum()
     })
 }
 
@@ -303,7 +300,7 @@ fn check_connections(
         }
     }
     let on_network = probes.values().flatten();
-    for one in on_network.filter(|one| one.address_in(subnet).is_ok()) {
+    for one in on_network.filter(|probe| probe.address_in(subnet).is_ok()) {
         for service in &services {
             check_service(one, network, service)
                 .with_context(|| format!("{} on {network} resolves {}", one.name, service.name))?;

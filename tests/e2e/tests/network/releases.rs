@@ -7,21 +7,12 @@ use std::net::SocketAddr;
 
 use anyhow::Result;
 use harness::calls::whoami;
-use harness::demo::{Demo, Silent};
 use harness::docker::Docker;
 use harness::load::Load;
-use harness::{Lab, Probe, eventually};
+use harness::{Lab, Probe, swarm, wait_until};
 
 const CREATE: &str = "service create -q --name web --publish 8080:8080 --update-order start-first \
                       --update-monitor 0s --rollback-monitor 0s --no-resolve-image";
-
-fn swarm(managers: usize, workers: usize) -> Option<Lab> {
-    let mut lab = harness::lab()?;
-    lab.form_swarm(managers, workers).unwrap();
-    Demo::new(&mut lab, &mut Silent, None).wait_nodes_ready(managers + workers).unwrap();
-    lab.load_example("1").unwrap();
-    Some(lab)
-}
 
 fn ports(lab: &Lab) -> Vec<SocketAddr> {
     lab.nodes().iter().map(|node| SocketAddr::new(node.address(), 8080)).collect()
@@ -35,11 +26,10 @@ fn new_answers(at: SocketAddr, count: usize) -> Result<usize> {
 /// Waits until each node sends none, some or all of the connections to the new version.
 fn wait_share(lab: &Lab, percent: usize) {
     for at in ports(lab) {
-        eventually(&format!("{percent} % at {at}"), || {
+        wait_until(&format!("{percent} % at {at}"), || {
             let new = lab.outside(|| new_answers(at, 100))?;
             Ok((new == 0, new == 100) == (percent == 0, percent == 100))
-        })
-        .unwrap();
+        });
     }
 }
 
@@ -66,10 +56,9 @@ fn check_canary(lab: &Lab, clients: &[Probe]) {
     let virtual_ip = SocketAddr::new(clients[0].addresses_of("web").unwrap()[0], 8080);
     let count = harness::short_or_long(600, 10_000);
     for (at, client) in ports(lab).into_iter().zip(clients) {
-        eventually("the share of the virtual IP", || {
+        wait_until("the share of the virtual IP", || {
             Ok(client.within(|| new_answers(virtual_ip, 60))? > 0)
-        })
-        .unwrap();
+        });
         let published = lab.outside(|| new_answers(at, count)).unwrap();
         let inside = client.within(|| new_answers(virtual_ip, count)).unwrap();
         println!("{at}: {published} and {inside} of {count}");
@@ -103,10 +92,9 @@ fn third_node_receives_four_of_twelve_tasks_without_a_lost_request() {
     manager.run("service rebalance");
     assert_eq!(tasks(&lab, "web").difference(&before).count(), 4);
     Probe::of_service(&lab, 0, "web", 12).unwrap();
-    eventually("the end of the old tasks", || {
+    wait_until("the end of the old tasks", || {
         Ok(manager.run("service ps web").matches(" Running ").count() == 24)
-    })
-    .unwrap();
+    });
     assert!(!manager.run("service rebalance --plan").contains("->"));
     assert_no_loss(load);
 }
@@ -152,7 +140,7 @@ services:
     deploy(1, "50%").unwrap();
     // It only shrinks with reports of the node.
     let inspect = || lab.node(0).run("service inspect --pretty shop_web");
-    eventually("fewer replicas", || Ok(inspect().contains("CPUs in use"))).unwrap();
+    wait_until("fewer replicas", || Ok(inspect().contains("CPUs in use")));
     lab.node(0).refuses("service scale shop_web=3", "scales automatically");
     for _ in 0..2 {
         deploy(2, "50%").unwrap();
@@ -162,7 +150,7 @@ services:
     docker.run(&["service", "rollback", "--detach", "shop_web"]).unwrap();
     wait_share(&lab, 0);
     // Docker's CLI does not repeat an update if the status changes meanwhile.
-    eventually("the end of the rollback", || Ok(inspect().contains("rollback completed"))).unwrap();
+    wait_until("the end of the rollback", || Ok(inspect().contains("rollback completed")));
     deploy(2, "50%").unwrap();
     wait_share(&lab, 50);
     deploy(2, "").unwrap();

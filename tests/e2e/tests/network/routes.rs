@@ -8,10 +8,9 @@ use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 
 use harness::calls::{Conversation, is_refused};
-use harness::demo::{Demo, Silent};
 use harness::load::Load;
 use harness::site::Site;
-use harness::{Lab, Node, Probe, Programs, eventually, wait_for};
+use harness::{Lab, Node, Probe, Programs, Signal, swarm, wait_until};
 
 const CREATE: &str = "service create -q --update-order start-first --update-monitor 0s --rollback-monitor 0s \
     --update-parallelism 0 --no-resolve-image";
@@ -20,14 +19,6 @@ const CREATE: &str = "service create -q --update-order start-first --update-moni
 const PLAIN: &str = "--route service,port=8080,tls=off";
 
 const ON_ALL_NODES: &str = "update --route-constraint node.platform.os==linux";
-
-fn swarm(managers: usize, workers: usize) -> Option<Lab> {
-    let mut lab = harness::lab()?;
-    lab.form_swarm(managers, workers).unwrap();
-    Demo::new(&mut lab, &mut Silent, None).wait_nodes_ready(managers + workers).unwrap();
-    lab.load_example("1").unwrap();
-    Some(lab)
-}
 
 fn addresses(lab: &Lab) -> Vec<IpAddr> {
     lab.nodes().iter().map(Node::address).collect()
@@ -42,17 +33,7 @@ fn start_load(lab: &Lab, nodes: usize) -> Load {
 
 fn wait_responses(load: &Load) {
     let before = load.responses();
-    eventually("responses", || Ok(load.responses() > before + 100)).unwrap();
-}
-
-/// Waits until a command prints a text, with any exit code.
-#[track_caller]
-fn wait_output(node: &Node, line: &str, expected: &str) {
-    wait_for(expected, || {
-        let text = node.finish(line, "").text();
-        Ok(text.contains(expected).then_some(()).ok_or(text))
-    })
-    .unwrap();
+    wait_until("responses", || Ok(load.responses() > before + 100));
 }
 
 /// Programs with a proxy of another release.
@@ -75,26 +56,26 @@ fn update_drain_restart_upgrade_and_lost_node_fail_no_request() {
     let load = start_load(&lab, 2);
     lab.node(0).run("service update -q --env-add VERSION=2 web");
     lab.node(0).run("node update --availability drain n2");
-    eventually("the drain", || Ok(lab.node(1).pids_of("web")?.is_empty())).unwrap();
+    wait_until("the drain", || Ok(lab.node(1).pids_of("web")?.is_empty()));
 
     let proxies = |lab: &Lab| lab.node(0).pids_of("swarm-proxy").unwrap();
     let first = proxies(&lab);
-    lab.node(0).stop_daemon(9).unwrap();
+    lab.node(0).stop_daemon(Signal::KILL).unwrap();
     wait_responses(&load);
     lab.node(0).start_daemon().unwrap();
-    wait_output(lab.node(0), "route ls", "3/3");
+    lab.node(0).wait_printed("route ls", "3/3");
     assert_eq!(proxies(&lab), first);
 
     lab.node_mut(0).install(programs);
-    lab.node(0).stop_daemon(15).unwrap();
+    lab.node(0).stop_daemon(Signal::TERM).unwrap();
     lab.node(0).start_daemon().unwrap();
-    eventually("the end of the old proxy", || Ok(!proxies(&lab).contains(&first[0]))).unwrap();
+    wait_until("the end of the old proxy", || Ok(!proxies(&lab).contains(&first[0])));
     wait_responses(&load);
 
     let tasks = Probe::of_service(&lab, 0, "web", 3).unwrap();
     assert!(tasks.iter().any(|task| task.node == 2));
-    lab.node(2).plug(false).unwrap();
-    wait_output(lab.node(0), "node ls", "Down");
+    lab.node(2).unplug().unwrap();
+    lab.node(0).wait_printed("node ls", "Down");
     wait_responses(&load);
     assert_eq!(load.stop().unwrap().lost, [""; 0]);
 }
@@ -133,7 +114,7 @@ fn proxy_runs_only_for_routes_and_keeps_services_apart() {
     assert_eq!(manager.pids_of("swarm-proxy").unwrap(), [0; 0]);
     manager.run(&format!("{CREATE} --name web --env NAME=web {PLAIN} web:1"));
     for line in ["route ls", "doctor"] {
-        wait_output(manager, line, "port 80/tcp is in use by");
+        manager.wait_printed(line, "port 80/tcp is in use by");
     }
     drop(taken);
     site.wait(&lab, [0]).unwrap();
@@ -141,7 +122,7 @@ fn proxy_runs_only_for_routes_and_keeps_services_apart() {
 
     manager.run(&format!("{CREATE} --name api --mode global --env NAME=api --route service/api,port=8080,tls=off,strip web:1"));
     let get = |path| lab.outside(|| site.get(manager.address_v6(), path, &[]));
-    eventually("the path", || Ok(get("/api/whoami")?.contains("host=api"))).unwrap();
+    wait_until("the path", || Ok(get("/api/whoami")?.contains("host=api")));
     let whoami = get("/whoami").unwrap();
     assert!(whoami.contains("host=web") && whoami.contains("client=192.168.255.254"), "{whoami}");
 
@@ -159,14 +140,13 @@ fn proxy_runs_only_for_routes_and_keeps_services_apart() {
     manager.run("service update -q --route-add other,port=8080,tls=off --route-rm service web");
     Site::http("other").wait(&lab, [0]).unwrap();
     assert_eq!(Probe::of_service(&lab, 0, "web", 1).unwrap()[0].task, web.task);
-    wait_output(manager, "update --route-constraint node.labels.edge==true", "no route is served");
+    manager.wait_printed("update --route-constraint node.labels.edge==true", "no route is served");
     manager.run("node update --label-add edge=true n1");
-    wait_output(manager, "info", "node.labels.edge==true");
+    manager.wait_printed("info", "node.labels.edge==true");
     Site::http("other").wait(&lab, [0]).unwrap();
     manager.run("service rm web api");
-    eventually("the end of the proxy", || {
+    wait_until("the end of the proxy", || {
         Ok(manager.pids_of("swarm-proxy")?.is_empty()
             && lab.outside(|| is_refused((manager.address(), 80).into()))?)
-    })
-    .unwrap();
+    });
 }

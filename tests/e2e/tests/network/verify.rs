@@ -4,8 +4,7 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use harness::demo::{Demo, Silent};
-use harness::{Lab, Probe, wait_for};
+use harness::{Lab, Probe, wait_ok};
 use serde_json::Value;
 
 /// Output per node, and whether the command succeeded.
@@ -19,12 +18,12 @@ fn verify(lab: &Lab, manager: usize, words: &[&str]) -> (Vec<Value>, bool) {
 
 /// Waits until no node reports differences.
 fn is_good(lab: &Lab) {
-    wait_for("all nodes to match the endpoint table", || {
+    wait_ok("all nodes to match the endpoint table", || {
         let (nodes, good) = verify(lab, 0, &[]);
         ensure!(nodes.len() == lab.nodes().len(), "{nodes:?}");
-        Ok(if good { Ok(()) } else { Err(format!("{nodes:?}")) })
-    })
-    .unwrap();
+        ensure!(good, "{nodes:?}");
+        Ok(())
+    });
 }
 
 fn shell(lab: &Lab, node: usize, words: &str) -> Result<()> {
@@ -44,10 +43,8 @@ fn network_verify_reports_and_repairs_differences() {
         return;
     };
     lab.form_swarm(2, 1).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.wait_nodes_ready(3).unwrap();
-    demo.load_images().unwrap();
+    lab.wait_nodes_ready(3);
+    lab.load_examples().unwrap();
     lab.node(0).run("network create -d overlay --subnet 10.70.0.0/24 front");
     lab.node(0).run("network create -d overlay back");
     let create = "service create -d --replicas 3 --replicas-max-per-node 1 --network front";
@@ -87,13 +84,13 @@ fn network_verify_reports_and_repairs_differences() {
 
     lab.node(0).run("update --disconnect-grace 1500ms");
     lab.node_mut(2).power_off();
-    wait_for("the node to be down", || {
+    wait_ok("the node to be down", || {
         let (nodes, good) = verify(&lab, 0, &[]);
         ensure!(!good, "{nodes:?}");
         let problem = nodes[2]["Problem"].as_str().unwrap_or("");
-        Ok(if problem == "the node is down" { Ok(()) } else { Err(format!("{nodes:?}")) })
-    })
-    .unwrap();
+        ensure!(problem == "the node is down", "{nodes:?}");
+        Ok(())
+    });
     let summary = "1 of 3 nodes had differences: n3";
     lab.node(0).refuses("network verify", summary);
 }

@@ -1,6 +1,6 @@
 //! Users who are connected to the program of a container, wait for it and inspect it.
 
-use harness::{HostOptions, Node, cases, eventually, words};
+use harness::{HostOptions, Node, cases, wait_until, words};
 
 use super::terminal::{Terminal, has_terminals};
 
@@ -31,8 +31,7 @@ fn start_job(node: &Node, name: &str) {
     );
     let script = "echo ready; read line; echo got $line; echo error >&2; exit 7";
     node.ctl(&[words(&create), vec![script]].concat()).unwrap();
-    eventually("the start of the program", || Ok(node.ctl(&["logs", name])?.contains("ready")))
-        .unwrap();
+    wait_until("the start of the program", || Ok(node.ctl(&["logs", name])?.contains("ready")));
 }
 
 /// Lets the program end, and returns the output of `wait`.
@@ -62,11 +61,9 @@ fn ended_container_refuses_attach(node: &Node) {
     start_job(node, "ended");
     end_job(node, "ended");
     // The manager learns of the end after the clients of the container.
-    eventually("the end of the task", || {
-        let state = node.try_run("service ps --format {{.CurrentState}} ended")?;
-        Ok(state.starts_with("Failed"))
-    })
-    .unwrap();
+    wait_until("the end of the task", || {
+        Ok(node.tasks("ended")?.first().is_some_and(|task| task.state == "Failed"))
+    });
     assert_eq!(node.refuses("attach ended", "no running task").code, 1);
 }
 

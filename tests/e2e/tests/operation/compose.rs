@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use harness::image::ImageRecipe;
-use harness::{HostOptions, Node, has_containers};
+use harness::{HostOptions, Node, Signal, has_containers};
 
 /// A web server that depends on a job and on a healthy database, with data, a secret and a port.
 const FILE: &str = r#"
@@ -128,7 +128,7 @@ fn applications_run_without_a_swarm() {
     let mut lines = BufReader::new(up.stdout.take().unwrap()).lines().map_while(Result::ok);
     assert!(lines.any(|line| line.starts_with("shop-web-1") && line.ends_with("| hidden")));
     let interrupt = rustix::process::Pid::from_child(&up);
-    rustix::process::kill_process(interrupt, rustix::process::Signal::INT).unwrap();
+    rustix::process::kill_process(interrupt, Signal::INT).unwrap();
     assert_eq!(lines.filter(|line| line.contains("error")).count(), 0);
     assert_eq!(up.wait().unwrap().code(), Some(130));
     assert_eq!(succeeds("ps --format {{.Names}}"), "");

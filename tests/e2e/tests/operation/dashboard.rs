@@ -5,7 +5,7 @@ use std::process::Command;
 use harness::browser::Browser;
 use harness::dashboard::Dashboard;
 use harness::image::ImageRecipe;
-use harness::{Lab, Node, eventually, run, words};
+use harness::{Lab, Node, Signal, run, wait_until, words};
 use serde_json::json;
 
 const MARKUP: &str = "<img/src=x/onerror=alert(1)>";
@@ -82,7 +82,7 @@ fn act(browser: &Browser, manager: &Node, form: Form<'_>, (line, effect): (&str,
     assert!(!manager.finish(line, "").output.contains(effect), "{form:?}");
     browser.click("#confirm:enabled").unwrap();
     browser.wait("!document.querySelector('dialog form')").unwrap();
-    eventually(effect, || Ok(manager.try_run(line)?.contains(effect))).unwrap();
+    manager.wait_output(line, effect);
 }
 
 mod slow {
@@ -129,10 +129,9 @@ mod slow {
             })
         };
         let charts = "[...document.querySelectorAll('figure p')].filter(it => parseFloat(it.innerText.slice(5)) > 0).length";
-        eventually("processor, memory and requests", || {
+        wait_until("processor, memory and requests", || {
             Ok(request("/busy/50").is_ok() && browser.evaluate(charts)? == 3)
-        })
-        .unwrap();
+        });
         inspect(&browser, "charts", "Requests");
         browser.click("[href$=logs]").unwrap();
         browser.wait_text("GET /busy").unwrap();
@@ -144,7 +143,7 @@ mod slow {
         lab.node_mut(1).power_off();
         browser.wait("document.querySelector('.down .tiles .bad') && document.querySelectorAll('.tiles .good').length == 3").unwrap();
         inspect(&browser, "lost-node", "that the machine is on");
-        lab.node(0).stop_daemon(9).unwrap();
+        lab.node(0).stop_daemon(Signal::KILL).unwrap();
         inspect(&browser, "lost-daemon", "The connection is lost");
         lab.node(0).start_daemon().unwrap();
         browser.wait("!document.querySelector('.banner:not(:empty)') && totals").unwrap();

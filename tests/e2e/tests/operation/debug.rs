@@ -6,8 +6,8 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::Duration;
 
-use harness::demo::{Demo, Silent};
-use harness::{Lab, Node, TIMEOUT, uninterrupted, wait_for};
+use anyhow::ensure;
+use harness::{Lab, Node, Signal, TIMEOUT, uninterrupted, wait_ok};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::Value;
 
@@ -50,10 +50,8 @@ fn bundle_contains_the_state_but_no_secrets() {
         return;
     };
     lab.form_swarm(1, 1).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.wait_nodes_ready(2).unwrap();
-    demo.load_images().unwrap();
+    lab.wait_nodes_ready(2);
+    lab.load_examples().unwrap();
     ctl_with(&lab, "secret create key -", SECRETS[0]);
     ctl_with(&lab, "config create settings -", SECRETS[1]);
     let environment = format!("PASSWORD={}", SECRETS[2]);
@@ -132,12 +130,11 @@ fn topics_are_shown_and_the_log_level_changes() {
 
     assert_eq!(ctl(0, "debug log").unwrap(), "info\n");
     ctl(0, "debug log trace").unwrap();
-    wait_for("detailed log lines", || {
+    wait_ok("detailed log lines", || {
         let log = lab.node(0).log_tail(1000);
-        let has_level = log.lines().any(|line| line.contains("\"level\":\"TRACE\""));
-        Ok(if has_level { Ok(()) } else { Err(log) })
-    })
-    .unwrap();
+        ensure!(log.lines().any(|line| line.contains("\"level\":\"TRACE\"")), log);
+        Ok(())
+    });
     let error = ctl(0, "debug log loud=yes").unwrap_err().to_string();
     assert!(error.contains("invalid log filter"), "{error}");
     assert_eq!(ctl(0, "debug log").unwrap(), "trace\n");
@@ -201,7 +198,7 @@ fn systemd_is_notified() {
     assert_eq!(next(), "READY=1");
     // Repeatedly, not only after the start.
     assert_eq!([next(), next(), next()], ["WATCHDOG=1"; 3]);
-    notified.lab.node(0).stop_daemon(15).unwrap();
+    notified.lab.node(0).stop_daemon(Signal::TERM).unwrap();
     while next() != "STOPPING=1" {}
 }
 
@@ -216,8 +213,8 @@ fn systemd_is_not_notified_while_the_node_hangs() {
     notified.during(|node| {
         let address = node.address().to_string();
         node.ctl(&["init", "--advertise-addr", &address]).unwrap();
-        // The main loop of the node waits until it has saved its next certificate. That needs the key
-        // file, here a pipe without a writer.
+        // The main loop of the node waits until it has saved its next certificate. That needs the
+        // key file, here a pipe without a writer.
         std::fs::remove_file(&key).unwrap();
         mknodat(CWD, &key, FileType::Fifo, Mode::RUSR, 0).unwrap();
         node.ctl(&["swarm", "ca", "--rotate", "--detach"]).unwrap();

@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use anyhow::ensure;
 use harness::applications::{self, Packages};
 use harness::image::write_example_image;
-use harness::{Lab, run, short_or_long, wait_for};
+use harness::{Lab, run, short_or_long, wait_ok};
 
 const STACKS: [&str; 4] = ["wiki", "voting", "reverse-proxy", "monitoring"];
 /// Images of the examples, and the variables that select them.
@@ -81,14 +82,14 @@ impl<'l> Examples<'l> {
     fn wait_page(&self, curl: &[&str], port: u16, path: &str, text: &str) {
         let node = self.lab.nodes().last().unwrap();
         let url = format!("http://{}:{port}{path}", node.address());
-        wait_for(text, || {
+        wait_ok(text, || {
             let mut command = Command::new("curl");
             command.args(["-gs", "--max-time", "5"]).args(curl).arg(&url);
             let page =
                 self.lab.outside(|| run(&mut command)).unwrap_or_else(|error| format!("{error:#}"));
-            Ok(if page.contains(text) { Ok(()) } else { Err(page) })
-        })
-        .unwrap();
+            ensure!(page.contains(text), page);
+            Ok(())
+        });
     }
 }
 
@@ -240,11 +241,11 @@ mod slow {
             assert_eq!(lab.node(0).ctl(list).unwrap().trim(), "", "{list:?}");
         }
         for node in lab.nodes() {
-            wait_for("containers to disappear", || {
+            wait_ok("containers to disappear", || {
                 let left = node.ctl(&["ps", "-aq"])?;
-                Ok(if left.trim().is_empty() { Ok(()) } else { Err(left) })
-            })
-            .unwrap();
+                ensure!(left.trim().is_empty(), left);
+                Ok(())
+            });
             // Only the data remains.
             let volumes = node.ctl(&["volume", "ls", "-q"]).unwrap();
             let kept = ["wiki_pages", "voting_votes", "monitoring_metrics"];

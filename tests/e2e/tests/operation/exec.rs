@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::process::{Child, Command};
 
+use anyhow::Context as _;
 use harness::image::ImageRecipe;
-use harness::{Finished, HostOptions, Lab, Node, eventually, has_containers, wait_for};
+use harness::{Finished, HostOptions, Lab, Node, Signal, has_containers, wait_ok, wait_until};
 
 use super::terminal::{Terminal, has_terminals};
 
@@ -80,10 +81,9 @@ fn check_starting_task(node: &Node) {
     let create =
         "service create -d --name sick --health-cmd false --health-start-period 1h busybox:1";
     node.run(create);
-    eventually("a command in a task that is not healthy", || {
+    wait_until("a command in a task that is not healthy", || {
         Ok(exec(node, &["sick.1", BUSYBOX, "true"], "").0 == 0)
-    })
-    .unwrap();
+    });
     for (args, expected) in [
         (&["service", "ps", "sick"][..], "Starting"),
         (&["top", "sick.1"], "sleep 1000"),
@@ -97,11 +97,10 @@ fn check_starting_task(node: &Node) {
 
 /// Waits until the container has a process whose arguments end with this text.
 fn wait_process(node: &Node, arguments: &str) {
-    eventually(arguments, || {
+    wait_until(arguments, || {
         let (_, processes, _) = exec(node, &["web.1", BUSYBOX, "ps"], "");
         Ok(processes.lines().any(|line| line.ends_with(arguments)))
-    })
-    .unwrap();
+    });
 }
 
 /// Opens a shell in the container of `web.1`.
@@ -154,28 +153,27 @@ fn check_changes_of_a_task(node: &Node) {
         assert!(code == 1 && errors.contains(problem), "{args:?}: {errors}");
     }
     for command in [&["stop", "-t", "0"][..], &["kill"]] {
-        let id = wait_for("a running task", || {
+        let id = wait_ok("a running task", || {
             let format =
                 r#"{{.State.Running}} {{index .Config.Labels "com.docker.swarm.task.id"}}"#;
             let (_, found, _) = run(node, &["container", "inspect", "-f", format, "db.1"], "");
             let id = found.trim().strip_prefix("true ").map(str::to_owned);
             let runs = |id: &String| exec(node, &[id, BUSYBOX, "true"], "").0 == 0;
-            Ok(id.filter(runs).ok_or(found))
+            id.filter(runs).context(found)
         });
         assert_eq!(node.ctl(&[command, &["db.1"]].concat()).unwrap(), "db.1\n");
-        assert_eq!(node.ctl(&["wait", &id.unwrap()]).unwrap(), "137\n");
+        assert_eq!(node.ctl(&["wait", &id]).unwrap(), "137\n");
     }
 }
 
 /// Waits until the events that match a filter contain a line with all of these texts.
 pub(super) fn wait_event(manager: &Node, filter: &str, texts: &[&str]) {
     let events = ["events", "--since", "1h", "--until", "0s", "--filter", filter];
-    eventually(&texts.join(" "), || {
+    wait_until(&texts.join(" "), || {
         let events = manager.ctl(&events)?;
         let mut lines = events.lines();
         Ok(lines.any(|line| texts.iter().all(|text| line.contains(text))))
-    })
-    .unwrap();
+    });
 }
 
 /// A command of a remote client with this name and role, which uses the manager `node`.
@@ -239,7 +237,7 @@ fn command_reaches_every_node_through_every_manager() {
 
     // The session continues while another manager becomes the leader.
     let mut terminal = shell(follower);
-    lab.node(0).stop_daemon(15).unwrap();
+    lab.node(0).stop_daemon(Signal::TERM).unwrap();
     terminal.resize("20", "100");
     assert_eq!(exec(follower, &fails, ""), expected);
     lab.node(0).start_daemon().unwrap();
@@ -248,13 +246,12 @@ fn command_reaches_every_node_through_every_manager() {
 
     // A restart of the daemon ends the session, but not the container.
     let container = worker.container_pids().unwrap()[0];
-    worker.stop_daemon(15).unwrap();
+    worker.stop_daemon(Signal::TERM).unwrap();
     terminal.until("containers keep running");
     assert_eq!(terminal.exit_code(), Some(1));
     worker.start_daemon().unwrap();
     assert!(worker.container_pids().unwrap().contains(&container));
-    eventually("a command after the restart", || Ok(exec(follower, &fails, "") == expected))
-        .unwrap();
+    wait_until("a command after the restart", || Ok(exec(follower, &fails, "") == expected));
     super::other_nodes::check(&lab);
     check_remote_clients(&lab, &expected);
     super::other_nodes::check_lost_node(&mut lab);
@@ -279,18 +276,17 @@ fn check_killed_clients(follower: &Node, worker: &Node) {
     let sleep = ["exec", "web.1", BUSYBOX, "sleep", "997"];
     let spawn = |_| follower.ctl_command(&sleep).spawn().unwrap();
     let clients: Vec<Child> = (0..CLIENTS).map(spawn).collect();
-    eventually("all commands", || Ok(sleeping() == CLIENTS)).unwrap();
+    wait_until("all commands", || Ok(sleeping() == CLIENTS));
     for mut client in clients {
         client.kill().unwrap();
         client.wait().unwrap();
     }
-    eventually("the end of all commands", || Ok(sleeping() == 0)).unwrap();
-    eventually("closed connections", || {
+    wait_until("the end of all commands", || Ok(sleeping() == 0));
+    wait_until("closed connections", || {
         let after = [follower, worker].map(open_files);
         // Connections between the nodes come and go.
         Ok((0..2).all(|node| after[node] < before[node] + CLIENTS / 3))
-    })
-    .unwrap();
+    });
 }
 
 /// Operators may execute commands, readers may not.

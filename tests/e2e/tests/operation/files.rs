@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::Path;
 use std::process::Stdio;
 
-use harness::{HostOptions, Node, eventually};
+use harness::{HostOptions, Node, wait_until};
 
 const BUSYBOX: &str = "/bin/busybox";
 
@@ -81,7 +81,8 @@ fn problems_are_those_of_docker(node: &Node) {
     }
 }
 
-/// Links of a container do not lead out of the destination, nor those of a copy out of the container.
+/// Links of a container do not lead out of the destination, nor those of a copy out of the
+/// container.
 fn links_stay_in_the_destination(node: &Node, dir: &Path) {
     let local = |name: &str| dir.join(name).to_str().unwrap().to_owned();
     let outside = local("outside");
@@ -110,8 +111,8 @@ fn killed_client_leaves_the_previous_file(node: &Node) {
     input.write_all(header.as_bytes()).unwrap();
     input.write_all(&vec![0; 4 << 20]).unwrap();
     let files = "busybox ls -A /srv | busybox grep -c copy; busybox cat /srv/renamed";
-    eventually("the copy", || Ok(sh(node, files) == "1\nbelow")).unwrap();
+    wait_until("the copy", || Ok(sh(node, files) == "1\nbelow"));
     killed.kill().unwrap();
     killed.wait().unwrap();
-    eventually("the incomplete file is removed", || Ok(sh(node, files) == "0\nbelow")).unwrap();
+    wait_until("the incomplete file is removed", || Ok(sh(node, files) == "0\nbelow"));
 }

@@ -1,6 +1,6 @@
 //! A node whose firewall closes all ports and drops forwarded packets, as ufw does.
 
-use harness::{Node, eventually, run};
+use harness::{Node, run, wait_until};
 
 fn shell(node: &Node, script: &str) {
     run(node.command("sh").unwrap().args(["-euc", script])).unwrap();
@@ -53,7 +53,7 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     manager.run("update --route-constraint node.role==worker");
     manager.run("service create --name web --publish 8080:8080 --route web.test,tls=off web:1");
     let answers = |port| lab.fetch(worker.address(), port, "/").is_ok();
-    eventually("the published port", || Ok(answers(8080))).unwrap();
+    wait_until("the published port", || Ok(answers(8080)));
     let expected = [
         "iptables -I INPUT -p tcp --dport 80 -j ACCEPT",
         "iptables -I INPUT -s 10.0.0.1 -p udp --dport 51820 -j ACCEPT",
@@ -66,6 +66,6 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     let warnings = || worker.log_tail(1000).matches("repairing").count();
     let before = warnings();
     shell(worker, "nft flush ruleset");
-    eventually("the repair", || Ok(warnings() > before && answers(8080))).unwrap();
+    wait_until("the repair", || Ok(warnings() > before && answers(8080)));
     assert_eq!(warnings(), before + 1, "{}", worker.log_tail(20));
 }

@@ -5,7 +5,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream,
 use std::process::{Child, ChildStdout, Stdio};
 use std::time::Duration;
 
-use harness::{HostOptions, Lab, Node, TIMEOUT, uninterrupted, wait_for};
+use anyhow::Context as _;
+use harness::{HostOptions, Lab, Node, Signal, TIMEOUT, uninterrupted, wait_ok};
 
 /// A lab whose only node runs the service `web`.
 fn lab() -> Option<Lab> {
@@ -63,8 +64,7 @@ impl Forwarding {
 
 /// Waits until a command has failed, and returns its errors.
 fn failure(mut child: Child) -> String {
-    let ended = || Ok(child.try_wait()?.ok_or_else(|| "it continues".to_owned()));
-    let status = wait_for("the end of a command", ended).unwrap();
+    let status = wait_ok("the end of a command", || child.try_wait()?.context("it continues"));
     let mut errors = String::new();
     let mut stderr = child.stderr.take().unwrap();
     stderr.read_to_string(&mut errors).unwrap();
@@ -96,7 +96,7 @@ fn local_ports_lead_to_programs_in_a_container() {
     let error = node.ctl(&["port-forward", "web.2", ":80"]).unwrap_err();
     assert!(error.to_string().contains("No such container"), "{error}");
     // The command ends with the container.
-    node.signal(node.container_pids().unwrap()[0], 9).unwrap();
+    node.signal(node.container_pids().unwrap()[0], Signal::KILL).unwrap();
     let errors = forwarding.end();
     let refused = "no program in the container listens on port 82/tcp";
     assert!(errors.contains(refused), "{errors}");
@@ -132,7 +132,7 @@ fn commands_end_with_their_daemon() {
     for (child, command) in running.iter_mut().zip(commands) {
         assert!(child.try_wait().unwrap().is_none(), "{command}");
     }
-    node.stop_daemon(9).unwrap();
+    node.stop_daemon(Signal::KILL).unwrap();
     for (child, command) in running.into_iter().zip(commands) {
         let errors = failure(child);
         assert!(errors.contains("daemon") || errors.contains("swarmd"), "{command}: {errors}");

@@ -4,20 +4,15 @@ use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use harness::demo::{Demo, Silent};
+use anyhow::ensure;
 use harness::image::WEB_PORT;
-use harness::{Lab, Node, Probe, eventually, run, wait_for};
-
-const SIGCONT: i32 = 18;
-const SIGSTOP: i32 = 19;
+use harness::{Lab, Node, Probe, Signal, run, wait_ok, wait_until};
 
 /// Creates a swarm with the image of the example service.
 fn start(lab: &mut Lab, managers: usize, workers: usize) {
     lab.form_swarm(managers, workers).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(lab, &mut silent, None);
-    demo.wait_nodes_ready(managers + workers).unwrap();
-    demo.load_images().unwrap();
+    lab.wait_nodes_ready(managers + workers);
+    lab.load_examples().unwrap();
 }
 
 /// Runs `ip` in the namespace of a node.
@@ -46,20 +41,19 @@ fn changed_addresses_are_used_by_all_nodes() {
     change_address(lab.node(2), 103);
     change_address(lab.node(3), 104);
     let format = "{{.Status.State}} {{with .ManagerStatus}}{{.Reachability}} {{.Addr}}{{end}}";
-    wait_for("the new address of the manager", || {
+    wait_ok("the new address of the manager", || {
         let status = lab.node(0).ctl(&["node", "inspect", "--format", format, "n3"])?;
         let expected = "ready reachable 10.0.0.103:2377";
-        Ok(if status.trim() == expected { Ok(()) } else { Err(status) })
-    })
-    .unwrap();
+        ensure!(status.trim() == expected, status);
+        Ok(())
+    });
     for from in &tasks {
         for to in &tasks {
             let address = to.address_in("10.50.0.0/24").unwrap();
             let at = SocketAddr::new(address, WEB_PORT);
-            eventually("all tasks to reach each other", || {
+            wait_until("all tasks to reach each other", || {
                 Ok(from.whoami(at).is_ok_and(|answer| answer["host"] == to.hostname()))
-            })
-            .unwrap();
+            });
         }
     }
     let after = Probe::of_service(&lab, 0, "web", 4).unwrap();
@@ -103,15 +97,11 @@ mod slow {
         let create =
             "service create -d --name web --network net --constraint node.hostname==n2 web:1";
         lab.node(0).run(create);
-        wait_for("the reason in the task's status", || {
+        wait_ok("the reason in the task's status", || {
             let tasks = lab.node(0).run("service ps --no-trunc --format {{.Error}} web");
-            Ok(if tasks.contains("encrypted network") && tasks.contains("modprobe tun") {
-                Ok(())
-            } else {
-                Err(tasks)
-            })
-        })
-        .unwrap();
+            ensure!(tasks.contains("encrypted network") && tasks.contains("modprobe tun"), tasks);
+            Ok(())
+        });
         let states = lab.node(0).run("service ps --format {{.CurrentState}} web");
         assert!(!states.contains("Running"), "{states}");
         lab.node(0).run("service update -d --constraint-rm node.hostname==n2 --constraint-add node.hostname==n1 web");
@@ -136,7 +126,7 @@ mod slow {
         );
         let mut nft = lab.node(1).command("nft").unwrap();
         run(nft.arg(rules)).unwrap();
-        lab.node_mut(2).stop_daemon(15).unwrap();
+        lab.node_mut(2).stop_daemon(Signal::TERM).unwrap();
         let found = doctor(&lab);
         let bind = || Ok(TcpListener::bind("0.0.0.0:7946")?);
         let _program = lab.node(2).inside(bind).unwrap();
@@ -152,13 +142,13 @@ mod slow {
         let large = "n2 mtu packets of 1500 bytes from n3 do not arrive, but smaller ones do";
         let is_of_program =
             |line: &String| line.starts_with("n3 ports ") && line.contains(" uses 7946/tcp");
-        wait_for("the lost large packets and the used port", || {
+        wait_ok("the lost large packets and the used port", || {
             let found = doctor(&lab);
             let is_complete =
                 found.iter().any(|line| line == large) && found.iter().any(is_of_program);
-            Ok(if is_complete { Ok(()) } else { Err(found.join("\n")) })
-        })
-        .unwrap();
+            ensure!(is_complete, found.join("\n"));
+            Ok(())
+        });
     }
 }
 
@@ -180,7 +170,7 @@ fn overloaded_node_keeps_its_tasks() {
     let daemon = node.pids_of("swarmd").unwrap()[0];
     let start = Instant::now();
     while start.elapsed() < OVERLOAD {
-        for (signal, time) in [(SIGSTOP, STOPPED), (SIGCONT, RUNNING)] {
+        for (signal, time) in [(Signal::STOP, STOPPED), (Signal::CONT, RUNNING)] {
             node.signal(daemon, signal).unwrap();
             std::thread::sleep(time);
         }
@@ -202,7 +192,7 @@ fn copied_node_does_not_start() {
     };
     start(&mut lab, 1, 1);
     let node = lab.node(1);
-    node.stop_daemon(15).unwrap();
+    node.stop_daemon(Signal::TERM).unwrap();
     let path = node.state_dir().join("swarm.json");
     let text = std::fs::read_to_string(&path).unwrap();
     let mut settings: serde_json::Value = serde_json::from_str(&text).unwrap();

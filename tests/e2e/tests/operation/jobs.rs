@@ -1,6 +1,7 @@
 //! Jobs and plans as a user sees them: output and exit codes.
 
-use harness::{HostOptions, Node, cases, wait_for};
+use anyhow::ensure;
+use harness::{HostOptions, Node, cases, wait_ok};
 
 #[test]
 fn jobs_and_plans_report_their_results() {
@@ -27,11 +28,11 @@ fn complete_job(node: &Node, name: &str) {
 }
 
 fn wait_lines(node: &Node, job: &str, count: usize) {
-    wait_for("the output of all runs", || {
+    wait_ok("the output of all runs", || {
         let logs = node.run(&format!("job logs --raw {job}"));
-        Ok((logs.lines().count() == count).then_some(()).ok_or(logs))
-    })
-    .unwrap();
+        ensure!(logs.lines().count() == count, logs);
+        Ok(())
+    });
 }
 
 #[track_caller]

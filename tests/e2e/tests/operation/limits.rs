@@ -3,16 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use anyhow::ensure;
 use harness::image::{ImageRecipe, write_archive};
-use harness::lab_with_busybox;
-use harness::{HostOptions, Lab, Node, busybox, eventually, wait_for};
+use harness::{HostOptions, Lab, Node, Signal, busybox, lab_with_busybox, wait_ok, wait_until};
 
 /// Timeout of a write during an attack. Other managers would elect a new leader soon after.
 const WRITE_MAX: Duration = Duration::from_secs(3);
 
 /// Free space on a full disk: ext4 reserves 2 %.
 const FULL_BYTES: u64 = 6 << 20;
-const KILL: i32 = 9;
 
 /// Limits the containers of the first node to a part of the machine. Their cgroup exists while a
 /// container runs.
@@ -43,14 +42,14 @@ fn tasks(node: &Node, service: &str) -> String {
 }
 
 fn wait_running(node: &Node, service: &str) {
-    eventually(service, || Ok(tasks(node, service).starts_with("Running"))).unwrap();
+    wait_until(service, || Ok(tasks(node, service).starts_with("Running")));
 }
 
 /// Writes through Raft for a while. Every write must be fast, and the node must stay ready.
 fn write_for(node: &Node, time: Duration) {
     let status = || node.ctl(&["node", "ls", "--format", "{{.Status}}"]);
     // After a restart of the daemon, its state is unknown for a moment.
-    eventually("the node", || Ok(status()?.trim() == "Ready")).unwrap();
+    wait_until("the node", || Ok(status()?.trim() == "Ready"));
     let start = Instant::now();
     let mut number = 0;
     while start.elapsed() < time {
@@ -78,31 +77,29 @@ fn full_disk_is_recovered_by_removing_the_service() {
     let before = free_bytes(node);
     // The script also takes blocks that become free later.
     run(node, "filler", "while :; do busybox cat /dev/zero >> /fill; done 2>/dev/null");
-    wait_for("a full disk", || {
+    wait_ok("a full disk", || {
         let free = free_bytes(node);
         let tasks = tasks(node, "filler");
-        Ok((free < FULL_BYTES).then_some(()).ok_or(format!("{free} bytes left; {tasks}")))
-    })
-    .unwrap();
+        ensure!(free < FULL_BYTES, "{free} bytes left; {tasks}");
+        Ok(())
+    });
     write_for(node, Duration::from_secs(2));
     run(node, "late", "busybox sleep 1000");
-    eventually("a refusal", || {
+    wait_until("a refusal", || {
         let tasks = tasks(node, "late");
         Ok(tasks.contains("Rejected") && tasks.contains("disk is nearly full"))
-    })
-    .unwrap();
+    });
 
-    node.stop_daemon(KILL).unwrap();
+    node.stop_daemon(Signal::KILL).unwrap();
     node.start_daemon().unwrap();
-    eventually("a ready node", || {
+    wait_until("a ready node", || {
         let status = node.ctl(&["node", "ls", "--format", "{{.Status}}"]);
         Ok(status.is_ok_and(|status| status.trim() == "Ready"))
-    })
-    .unwrap();
+    });
     write_for(node, Duration::from_secs(1));
 
     node.ctl(&["service", "rm", "filler", "late"]).unwrap();
-    eventually("free space", || Ok(free_bytes(node) + (8 << 20) > before)).unwrap();
+    wait_until("free space", || Ok(free_bytes(node) + (8 << 20) > before));
     run(node, "next", "busybox sleep 1000");
     wait_running(node, "next");
 }
@@ -129,7 +126,7 @@ mod slow {
         run(node, "next", "busybox sleep 1000");
         wait_running(node, "next");
         node.ctl(&["service", "rm", "forks", "memory", "output"]).unwrap();
-        eventually("the end of the attack", || Ok(node.container_pids()?.len() == 2)).unwrap();
+        wait_until("the end of the attack", || Ok(node.container_pids()?.len() == 2));
         let log = std::fs::read_to_string(node.dir().join("swarmd.log")).unwrap();
         let sessions = log.matches("node registered").count();
         assert_eq!(sessions, 1, "heartbeats were missed: {log}");
@@ -145,7 +142,8 @@ fn health_check_cannot_leave_its_container() {
         return;
     };
     let node = lab.node(0);
-    // The working directory becomes a link to a descriptor of the process that enters the container.
+    // The working directory becomes a link to a descriptor of the process that enters the
+    // container.
     let replace = "mkdir /work; while :; do for fd in 3 4 5 6 7 8 9 10 11 12 13 14 15; do \
                    rm -rf /work; ln -s /proc/self/fd/$fd /work; done; done";
     let up = "../".repeat(12);
@@ -180,12 +178,11 @@ fn health_check_cannot_leave_its_container() {
     ];
     node.ctl(&command).unwrap();
     // A task runs once its check has found the file, which only exists on the node.
-    let ended = wait_for("the checks to fail", || {
+    let ended = wait_ok("the checks to fail", || {
         let tasks = tasks(node, "escape");
-        let is_over = tasks.starts_with("Failed") || tasks.starts_with("Running");
-        Ok(if is_over { Ok(tasks) } else { Err(tasks) })
-    })
-    .unwrap();
+        ensure!(tasks.starts_with("Failed") || tasks.starts_with("Running"), tasks);
+        Ok(tasks)
+    });
     assert!(ended.starts_with("Failed"), "{ended}");
     let refused = "unhealthy container: exit code 125: change working directory /work";
     assert!(ended.contains(refused), "{ended}");

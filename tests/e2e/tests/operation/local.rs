@@ -6,16 +6,17 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use anyhow::bail;
 use harness::image::ImageRecipe;
 use harness::{
-    HostOptions, Lab, Node, developer_day, eventually, has_containers, short_or_long, wait_for,
+    HostOptions, Lab, Node, Signal, developer_day, has_containers, short_or_long, wait_ok,
+    wait_until,
 };
 use serde_json::Value;
 
 use super::terminal::has_terminals;
 
 const BUSYBOX: &str = "/bin/busybox";
-const KILL: i32 = 9;
 
 /// A machine that is in no swarm.
 fn lab(host: HostOptions) -> Option<Lab> {
@@ -62,7 +63,7 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
         assert_eq!(state(node, "job"), ended, "{what}");
     };
 
-    for signal in [KILL, 15] {
+    for signal in [Signal::KILL, Signal::TERM] {
         node.stop_daemon(signal).unwrap();
         node.start_daemon().unwrap();
         is_same(node, "the next daemon");
@@ -81,11 +82,10 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
     lab.node_mut(0).power_on().unwrap();
     let node = lab.node(0);
     node.start_daemon().unwrap();
-    eventually("the start of the container", || {
+    wait_until("the start of the container", || {
         let state = state(node, "db");
         Ok(state["Status"] == "running" && state["StartedAt"] != running["StartedAt"])
-    })
-    .unwrap();
+    });
     assert_eq!(state(node, "stopped")["Status"], "exited");
     assert_eq!(node.container_pids().unwrap().len(), 1);
     let again = node.ctl_command(&["start", "-a", "job"]).output().unwrap();
@@ -129,7 +129,7 @@ fn clients_that_compete_or_disappear_leave_a_working_container() {
     while state(node, "db")["Status"] != "paused" && commit.try_wait().unwrap().is_none() {}
     drop(commit.kill());
     commit.wait().unwrap();
-    eventually("the end of the commit", || Ok(state(node, "db")["Status"] == "running")).unwrap();
+    wait_until("the end of the commit", || Ok(state(node, "db")["Status"] == "running"));
 
     // Each request ends, also if another one prevents it.
     std::thread::scope(|scope| {
@@ -142,7 +142,7 @@ fn clients_that_compete_or_disappear_leave_a_working_container() {
                         .stderr(Stdio::null())
                         .spawn()
                         .unwrap();
-                    eventually(command, || Ok(client.try_wait()?.is_some())).unwrap();
+                    wait_until(command, || Ok(client.try_wait()?.is_some()));
                 }
             });
         }
@@ -153,14 +153,13 @@ fn clients_that_compete_or_disappear_leave_a_working_container() {
 /// Checks that nothing is left of removed containers.
 fn check_clean(node: &Node) {
     assert!(names(node).is_empty());
-    eventually("the end of all containers", || Ok(node.container_pids()?.is_empty())).unwrap();
+    wait_until("the end of all containers", || Ok(node.container_pids()?.is_empty()));
     for dir in ["worker/local", "worker/containers"] {
         let dir = node.state_dir().join(dir);
-        eventually(&format!("nothing in {}", dir.display()), || {
-            let names = dir.read_dir()?.flatten().map(|entry| entry.file_name());
-            Ok({ names }.all(|name| name.as_encoded_bytes().starts_with(b".")))
-        })
-        .unwrap();
+        wait_until(&format!("nothing in {}", dir.display()), || {
+            let mut names = dir.read_dir()?.flatten().map(|entry| entry.file_name());
+            Ok(names.all(|name| name.as_encoded_bytes().starts_with(b".")))
+        });
     }
 }
 
@@ -175,19 +174,19 @@ fn live(node: &Node) -> bool {
 /// Checks that the container of [`live`] exists once or not at all, that it works, and removes it.
 fn check_exists_once(node: &Node) {
     let list = ["ps", "--all", "--format", "{{.State}} {{.Ports}}"];
-    let exists = wait_for("a known state", || {
+    let exists = wait_ok("a known state", || {
         let states = node.ctl(&list)?;
         let running = node.container_pids()?.len();
-        Ok(match (states.trim(), running) {
+        match (states.trim(), running) {
             ("", 0) => Ok(false),
             ("created" | "exited", 0) => Ok(true),
             (state, 1) if state.starts_with("running 0.0.0.0:8080") && !state.contains('\n') => {
                 Ok(true)
             }
-            other => Err(format!("{other:?}")),
-        })
+            other => bail!("{other:?}"),
+        }
     });
-    if exists.unwrap() {
+    if exists {
         // The daemon may still continue with an interrupted stop.
         node.run("stop -t 0 db");
         node.run("start db");
@@ -214,7 +213,7 @@ mod slow {
         lab.node_mut(0).install(programs.unwrap());
         let node = lab.node(0);
         for step in 0.. {
-            node.stop_daemon(KILL).unwrap();
+            node.stop_daemon(Signal::KILL).unwrap();
             std::fs::write(&file, step.to_string()).unwrap();
             node.start_daemon().unwrap();
             if live(node) {
@@ -222,7 +221,7 @@ mod slow {
                 break;
             }
             let is_killed = || Ok(node.pids_of("swarmd")?.is_empty());
-            eventually(&format!("the end at step {step}"), is_killed).unwrap();
+            wait_until(&format!("the end at step {step}"), is_killed);
             node.start_daemon().unwrap();
             check_exists_once(node);
         }
@@ -242,7 +241,7 @@ fn containers_exist_once_after_a_kill_at_any_time() {
         std::thread::scope(|scope| {
             scope.spawn(|| live(node));
             std::thread::sleep(delay);
-            node.stop_daemon(KILL).unwrap();
+            node.stop_daemon(Signal::KILL).unwrap();
         });
         node.start_daemon().unwrap();
         check_exists_once(node);
@@ -271,7 +270,7 @@ fn full_disk_does_not_prevent_the_end_of_containers() {
     node.run("pause running");
     // Last, because it frees space.
     node.run("rm -f removed");
-    node.stop_daemon(KILL).unwrap();
+    node.stop_daemon(Signal::KILL).unwrap();
 
     std::fs::remove_file(&filler).unwrap();
     node.start_daemon().unwrap();

@@ -10,14 +10,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use harness::{HostOptions, Node, leftovers, short_or_long, wait_for};
+use anyhow::ensure;
+use harness::{HostOptions, Node, leftovers, short_or_long, wait_ok};
 
 /// Sessions before the first measurement, after which caches are full.
 const FIRST_SESSIONS: usize = 40;
 /// Sessions at the same time.
 const PARALLEL: usize = 4;
-/// Additional resident memory, in KiB: the latest events and Raft entries use to 29 MiB after thousands of
-/// sessions.
+/// Additional resident memory, in KiB: the latest events and Raft entries use to 29 MiB after
+/// thousands of sessions.
 const MEMORY_KIB_MAX: u64 = 32 << 10;
 
 #[test]
@@ -46,7 +47,7 @@ fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
         .map(|(node, name)| (node, node.pids_of(name).unwrap()[0]));
     let memory = || programs.map(|(node, pid)| node.memory_kib(pid).unwrap());
     let settled = |before: Option<&Traces>| {
-        let compare = || {
+        wait_ok("the end of all sessions", || {
             let one = traces(node, &programs);
             let two = traces(node, &programs);
             // Less than before is fine: something else may have ended in the meantime.
@@ -54,13 +55,9 @@ fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
                 let number_before = |name| before.get(name).copied().unwrap_or_default();
                 two.iter().all(|(name, number)| *number <= number_before(name))
             });
-            if one == two && is_clean {
-                Ok(two)
-            } else {
-                Err(format!("{one:?}, {two:?}, before {before:?}"))
-            }
-        };
-        wait_for("the end of all sessions", || Ok(compare())).unwrap()
+            ensure!(one == two && is_clean, "{one:?}, {two:?}, before {before:?}");
+            Ok(two)
+        })
     };
     let before = settled(None);
     let memory_before = memory();

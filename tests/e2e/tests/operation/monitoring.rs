@@ -6,12 +6,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context as _, Result};
-use harness::applications;
+use anyhow::{Context as _, Result, ensure};
 use harness::authority::self_signed;
-use harness::demo::{Demo, Silent};
 use harness::site::Site;
-use harness::{Lab, TIMEOUT, run, wait_for};
+use harness::{Lab, Signal, TIMEOUT, applications, run, wait_ok};
 use serde_json::Value;
 
 const PORT: u16 = 9323;
@@ -23,10 +21,8 @@ fn root() -> &'static Path {
 /// Creates a manager and a worker with a service that runs, and one that fails repeatedly.
 fn start(lab: &mut Lab) {
     lab.form_swarm(1, 1).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(lab, &mut silent, None);
-    demo.wait_nodes_ready(2).unwrap();
-    demo.load_images().unwrap();
+    lab.wait_nodes_ready(2);
+    lab.load_examples().unwrap();
     for line in [
         "network create -d overlay net",
         "service create -d --name web --replicas 2 --network net --publish 8080:8080 web:1",
@@ -87,7 +83,7 @@ fn leader_has_every_metric_and_health_follows_the_connection() {
     use_route(&lab);
     lab.node(0).run("service update -d --env-add VERSION=2 --update-steps 5% web");
     let documented = documented();
-    let metrics = wait_for("all metrics", || {
+    let metrics = wait_ok("all metrics", || {
         let (_, metrics) = page(&lab, 0, "/metrics")?;
         let found = samples(&metrics);
         let missing: Vec<_> = documented.symmetric_difference(&found).collect();
@@ -99,12 +95,9 @@ fn leader_has_every_metric_and_health_follows_the_connection() {
             "swarm_service_trial_share_ratio{service=\"web\"} 0.05",
         ];
         let wrong = expected.iter().find(|line| !metrics.contains(**line));
-        Ok(match (missing.is_empty(), wrong) {
-            (true, None) => Ok(metrics),
-            other => Err(format!("{other:?} {missing:?}")),
-        })
-    })
-    .unwrap();
+        ensure!(missing.is_empty() && wrong.is_none(), "{wrong:?} {missing:?}");
+        Ok(metrics)
+    });
     assert!(!metrics.contains("SWMTKN"), "{metrics}");
     let (_, worker) = page(&lab, 1, "/metrics").unwrap();
     assert!(worker.contains("swarm_container_memory_bytes{service=\"web\""));
@@ -115,14 +108,13 @@ fn leader_has_every_metric_and_health_follows_the_connection() {
         assert_eq!(page(&lab, node, "/healthz").unwrap(), ok);
         assert_eq!(page(&lab, node, "/readyz").unwrap(), ok);
     }
-    lab.node(0).stop_daemon(9).unwrap();
+    lab.node(0).stop_daemon(Signal::KILL).unwrap();
     let problem = "no connection to the leader";
-    wait_for("the worker to notice", || {
+    wait_ok("the worker to notice", || {
         let (status, body) = page(&lab, 1, "/readyz")?;
-        let is_noticed = status == "503" && body.contains(problem);
-        Ok(if is_noticed { Ok(()) } else { Err(body) })
-    })
-    .unwrap();
+        ensure!(status == "503" && body.contains(problem), body);
+        Ok(())
+    });
     let info = lab.node(1).ctl(&["info"]).unwrap();
     assert!(info.contains(problem), "{info}");
     assert_eq!(page(&lab, 1, "/healthz").unwrap().0, "200");
@@ -177,25 +169,25 @@ mod slow {
         let _prometheus = start_prometheus(&lab, &programs);
 
         for query in dashboard() {
-            wait_for(&query, || {
+            wait_ok(&query, || {
                 let data = api(&lab, "query", &query)?;
                 let has_data = data["result"].as_array().is_some_and(|rows| !rows.is_empty());
-                Ok(if has_data { Ok(()) } else { Err(data.to_string()) })
-            })
-            .unwrap();
+                ensure!(has_data, data.to_string());
+                Ok(())
+            });
         }
         let data = api(&lab, "rules", "").unwrap();
         let rules = data["groups"][0]["rules"].as_array().unwrap();
         assert_eq!(rules.len(), alerts.matches("- alert:").count());
         let broken: Vec<_> = rules.iter().filter(|rule| rule["health"] != "ok").collect();
         assert!(broken.is_empty(), "{broken:#?}");
-        wait_for("an alert for the failing service", || {
+        wait_ok("an alert for the failing service", || {
             let query = "ALERTS{alertname=\"SwarmServiceRestarting\", service=\"broken\"}";
             let data = api(&lab, "query", query)?;
             let is_firing = data["result"][0]["metric"]["alertstate"] == "firing";
-            Ok(if is_firing { Ok(()) } else { Err(data.to_string()) })
-        })
-        .unwrap();
+            ensure!(is_firing, data.to_string());
+            Ok(())
+        });
     }
 
     #[test]

@@ -5,7 +5,8 @@ use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use harness::{HostOptions, Lab, TIMEOUT, uninterrupted, wait_for};
+use anyhow::{Context as _, bail, ensure};
+use harness::{HostOptions, Lab, Signal, TIMEOUT, uninterrupted, wait_ok};
 
 fn lab(daemon_args: &[&str]) -> Option<Lab> {
     harness::lab_with_busybox(HostOptions::default(), daemon_args)
@@ -22,16 +23,13 @@ fn create(lab: &Lab, name: &str, flags: &str, script: &str) {
 
 /// Waits until the script of a service has ended, and returns its output.
 fn output(lab: &Lab, name: &str) -> String {
-    wait_for(name, || {
+    wait_ok(name, || {
         let logs = lab.node(0).ctl(&["service", "logs", "--raw", name])?;
         let tasks = lab.node(0).ctl(&["service", "ps", "--no-trunc", name])?;
         let logs = logs.replace('\r', "");
-        Ok(match logs.strip_suffix("done\n") {
-            Some(output) => Ok(output.to_owned()),
-            None => Err(format!("{logs}\n{tasks}")),
-        })
+        let output = logs.strip_suffix("done\n").with_context(|| format!("{logs}\n{tasks}"))?;
+        Ok(output.to_owned())
     })
-    .unwrap()
 }
 
 #[test]
@@ -56,12 +54,7 @@ fn service_has_the_options_of_its_flags() {
     create(&lab, "second", "--generic-resource gpu=1", script);
     assert_eq!(output(&lab, "second"), "b\n");
     create(&lab, "third", "--generic-resource gpu=1", script);
-    let state = ["service", "ps", "--no-trunc", "--format", "{{.Error}}", "third"];
-    wait_for("a missing resource", || {
-        let error = lab.node(0).ctl(&state)?;
-        Ok(if error.contains("insufficient resources on 1 node") { Ok(()) } else { Err(error) })
-    })
-    .unwrap();
+    lab.node(0).wait_task_error("third", "insufficient resources on 1 node");
     lab.node(0).ctl(&["service", "rm", "first"]).unwrap();
     assert_eq!(output(&lab, "third"), "a\n");
 }
@@ -109,11 +102,10 @@ fn default_log_driver_without_logs_is_reported_once() {
     };
     create(&lab, "silent", "--replicas 2", "echo hello");
     // Until its tasks have a node, the service has no logs.
-    let error = wait_for("an error", || {
-        let logs = lab.node(0).ctl(&["service", "logs", "silent"]);
-        Ok(logs.map_or_else(|error| Ok(error.to_string()), Err))
-    })
-    .unwrap();
+    let error = wait_ok("an error", || match lab.node(0).try_run("service logs silent") {
+        Ok(logs) => bail!("the command printed {logs:?}"),
+        Err(error) => Ok(error.to_string()),
+    });
     let expected = "the default log driver of the nodes of silent does not support reading";
     assert_eq!(error.matches("does not support reading").count(), 1, "{error}");
     assert!(error.contains(expected), "{error}");
@@ -169,10 +161,12 @@ fn daemon_reads_dockers_settings() {
     };
     lab.form_swarm(1, 1).unwrap();
     let node = lab.node(0);
-    node.signal(node.pids_of("swarmd").unwrap()[0], 1).unwrap();
-    let logged =
-        || Ok(node.log_tail(9).contains("ignored SIGHUP").then_some(()).ok_or(node.log_tail(9)));
-    harness::wait_for("the advice to restart", logged).unwrap();
+    node.signal(node.pids_of("swarmd").unwrap()[0], Signal::HUP).unwrap();
+    wait_ok("the advice to restart", || {
+        let log = node.log_tail(9);
+        ensure!(log.contains("ignored SIGHUP"), log);
+        Ok(())
+    });
     let labels = node.run("node inspect --format {{.Description.Engine.Labels.disk}} self");
     assert_eq!(labels.trim(), "ssd");
     let log = node.log_tail(1000);

@@ -1,11 +1,15 @@
-//! Hosts that differ from the one that built the programs: other NSS modules, unprivileged containers.
+//! Hosts that differ from the one that built the programs: other NSS modules, unprivileged
+//! containers.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use harness::{Programs, busybox, eventually, has_containers, leftovers, missing, run, wait_for};
+use anyhow::ensure;
+use harness::{
+    Programs, busybox, eventually, has_containers, leftovers, missing, run, wait_ok, wait_until,
+};
 use rustix::fs::inotify;
 
 /// A single node in namespaces without a connection to any network.
@@ -20,8 +24,8 @@ struct Host {
 }
 
 impl Host {
-    /// Creates the namespaces. The programs are in `bin` of the working directory, because other users may
-    /// not reach their usual place.
+    /// Creates the namespaces. The programs are in `bin` of the working directory, because other
+    /// users may not reach their usual place.
     fn new(namespaces: &'static [&'static str]) -> Option<Self> {
         let programs = programs()?;
         let dir = tempfile::Builder::new().prefix("swarm-host-").tempdir().unwrap();
@@ -37,12 +41,13 @@ impl Host {
             .spawn()
             .unwrap();
         let children = format!("/proc/{0}/task/{0}/children", holder.id());
-        let init = wait_for("the namespaces", || {
+        let init = wait_ok("the namespaces", || {
             let pid = fs::read_to_string(&children)?.trim().to_owned();
             let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-            Ok(if name == "cat\n" { Ok(pid) } else { Err(name) })
+            ensure!(name == "cat\n", name);
+            Ok(pid)
         });
-        Some(Self { dir, holder, init: init.unwrap(), namespaces, daemon: None })
+        Some(Self { dir, holder, init, namespaces, daemon: None })
     }
 
     fn cgroup(&self) -> &str {
@@ -128,7 +133,7 @@ fn programs_load_no_name_service_of_the_host() {
         has_read_hosts();
         // The command would try for several seconds.
         host.sh(&format!("{command} >/dev/null 2>&1 &"));
-        eventually("the lookup", || Ok(has_read_hosts())).unwrap();
+        wait_until("the lookup", || Ok(has_read_hosts()));
         assert!(!has_loaded_module(), "{command}");
         host.sh("getent hosts registry.test");
         assert!(has_loaded_module(), "other programs use the module");
@@ -161,7 +166,7 @@ fn node_shows_the_version_of_its_program() {
         swarmctl init --advertise-addr 10.0.0.1",
     );
     let is_listed = || Ok(host.sh("swarmctl node ls --format {{.EngineVersion}}") == version);
-    eventually("the version of the node", is_listed).unwrap();
+    wait_until("the version of the node", is_listed);
 }
 
 /// Creates a node with 65536 IDs and cgroups of its own, as LXC does.

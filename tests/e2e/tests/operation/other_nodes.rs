@@ -1,9 +1,10 @@
 //! Commands for the containers, images and volumes of other nodes.
 //!
-//! These checks share the swarm of [`super::exec`]: three managers, and the worker `n4` with the service `web`.
+//! These checks share the swarm of [`super::exec`]: three managers, and the worker `n4` with the
+//! service `web`.
 
 use harness::image::{ImageRecipe, write_archive};
-use harness::{Lab, Node, eventually};
+use harness::{Lab, Node, Signal, wait_until};
 
 use super::exec::{remote, result, wait_event};
 
@@ -56,7 +57,8 @@ fn check_files_of_a_task(lab: &Lab) {
     assert!(String::from_utf8_lossy(&archive).contains("changed-file"));
 }
 
-/// Operators ship images and manage nodes, but reach no files of local containers. Readers do neither.
+/// Operators ship images and manage nodes, but reach no files of local containers. Readers do
+/// neither.
 fn check_remote_clients(lab: &Lab) {
     let manager = lab.node(1);
     let archive = lab.dir().join("shipped.tar");
@@ -98,20 +100,16 @@ pub(super) fn check_lost_node(lab: &mut Lab) {
         "service create --name lost --constraint node.hostname==n4 --volume data:/data busybox:1",
     );
     // A new session starts with a description that contains the volume.
-    lab.node(3).stop_daemon(15).unwrap();
+    lab.node(3).stop_daemon(Signal::TERM).unwrap();
     lab.node(3).start_daemon().unwrap();
-    eventually("the new session", || {
-        Ok(lab.node(1).try_run("volume ls --node n4")?.contains("data"))
-    })
-    .unwrap();
+    lab.node(1).wait_output("volume ls --node n4", "data");
     lab.node_mut(3).power_off();
     let manager = lab.node(1);
     let listed = manager.refuses("volume ls --all-nodes", "the list lacks n4");
     assert!(listed.output.contains("twin"), "{listed:#?}");
-    eventually("the findings about the service", || {
+    wait_until("the findings about the service", || {
         let found = manager.finish("doctor", "").output;
         Ok(found.contains("tasks: 0 of 1 tasks run")
             && found.contains("n4: error: volumes: volume data of service lost"))
-    })
-    .unwrap();
+    });
 }

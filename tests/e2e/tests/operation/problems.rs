@@ -5,11 +5,10 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
-use harness::demo::{Demo, Silent};
 use harness::image::write_image;
 use harness::layer::LayerFiles;
 use harness::pages::{Step, steps};
-use harness::{HostOptions, Lab, Node, Probe, eventually, run, wait_for};
+use harness::{HostOptions, Lab, Node, Probe, Signal, run, wait_until};
 use serde_json::json;
 
 /// Creates a manager and a worker with the names in the pages.
@@ -17,25 +16,12 @@ fn start(lab: &mut Lab) {
     lab.form_swarm(1, 1).unwrap();
     for (node, name) in lab.nodes().iter().zip(["machine-1", "machine-2"]) {
         run(node.command("hostname").unwrap().arg(name)).unwrap();
-        node.stop_daemon(15).unwrap();
+        node.stop_daemon(Signal::TERM).unwrap();
         node.start_daemon().unwrap();
     }
-    let mut silent = Silent;
-    let mut demo = Demo::new(lab, &mut silent, None);
-    demo.load_images().unwrap();
-    demo.wait_nodes_ready(2).unwrap();
-    wait_until(lab, "node ls --format {{.Hostname}}", "machine-2");
-}
-
-/// Waits until the output of `swarmctl` contains a text.
-fn wait_until(lab: &Lab, line: &str, text: &str) {
-    let words: Vec<&str> = line.split(' ').collect();
-    wait_for(text, || {
-        let output = lab.node(0).ctl(&words)?;
-        let is_found = output.contains(text);
-        Ok(if is_found { Ok(()) } else { Err(output) })
-    })
-    .unwrap();
+    lab.load_examples().unwrap();
+    lab.wait_nodes_ready(2);
+    lab.node(0).wait_output("node ls --format {{.Hostname}}", "machine-2");
 }
 
 /// Runs a shell command on a node, with `swarmctl`.
@@ -90,10 +76,10 @@ fn full_disk() {
     let create =
         "service create -d --name web --restart-delay 1s --constraint node.role==worker web:1";
     lab.node(0).run(create);
-    wait_until(&lab, "service ps --no-trunc web", "the node's disk is nearly full");
+    lab.node(0).wait_output("service ps --no-trunc web", "the node's disk is nearly full");
     let transcript = follow(&lab, "troubleshooting.md#Full disk");
     assert!(transcript.contains("the node accepts no new tasks"), "{transcript}");
-    wait_until(&lab, "service ls", "1/1");
+    lab.node(0).wait_output("service ls", "1/1");
 }
 
 #[test]
@@ -105,10 +91,10 @@ fn stuck_update() {
     lab.node(0)
         .run("service create --name web --replicas 2 --update-monitor 1s --restart-delay 1s web:1");
     lab.node(0).run("service update -d --env-add PORT=none web");
-    wait_until(&lab, "service inspect --pretty web", "paused");
+    lab.node(0).wait_output("service inspect --pretty web", "paused");
     let transcript = follow(&lab, "troubleshooting.md#Stuck update");
     assert!(transcript.contains("Failed"), "{transcript}");
-    wait_until(&lab, "service ls", "2/2");
+    lab.node(0).wait_output("service ls", "2/2");
     let spec = lab.node(0).run("service inspect --format {{.Spec}} web");
     assert!(!spec.contains("PORT=none"), "{spec}");
 }
@@ -121,22 +107,22 @@ fn flapping_node() {
     start(&mut lab);
     lab.node(0).run("service create --name web --mode global web:1");
     lab.node(0).run("update --disconnect-grace 1s");
-    for state in ["Down", "Ready"] {
-        lab.node(1).plug(state == "Ready").unwrap();
-        let nodes = "node ls --format {{.Hostname}}={{.Status}}";
-        wait_until(&lab, nodes, &format!("machine-2={state}"));
-    }
+    let nodes = "node ls --format {{.Hostname}}={{.Status}}";
+    lab.node(1).unplug().unwrap();
+    lab.node(0).wait_output(nodes, "machine-2=Down");
+    lab.node(1).plug().unwrap();
+    lab.node(0).wait_output(nodes, "machine-2=Ready");
     follow(&lab, "troubleshooting.md#Flapping node");
-    wait_until(&lab, "node ls --format {{.Hostname}}={{.Availability}}", "machine-2=Active");
-    wait_until(&lab, "service ls", "2/2");
+    lab.node(0).wait_output("node ls --format {{.Hostname}}={{.Availability}}", "machine-2=Active");
+    lab.node(0).wait_output("service ls", "2/2");
     // A short interruption no longer replaces tasks.
     let tasks = lab.node(0).run("service ps -q web");
     let losses = || lab.node(1).log_tail(1000).matches("session lost").count();
     let before = losses();
-    lab.node(1).plug(false).unwrap();
-    eventually("the interruption", || Ok(losses() > before)).unwrap();
-    lab.node(1).plug(true).unwrap();
-    wait_until(&lab, "node ls --format {{.Hostname}}={{.Status}}", "machine-2=Ready");
+    lab.node(1).unplug().unwrap();
+    wait_until("the interruption", || Ok(losses() > before));
+    lab.node(1).plug().unwrap();
+    lab.node(0).wait_output("node ls --format {{.Hostname}}={{.Status}}", "machine-2=Ready");
     assert_eq!(lab.node(0).run("service ps -q web"), tasks);
 }
 

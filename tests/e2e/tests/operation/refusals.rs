@@ -2,8 +2,8 @@
 
 use std::process::Output;
 
-use harness::demo::{Demo, Silent};
-use harness::{Lab, Node, eventually, wait_for, words};
+use anyhow::ensure;
+use harness::{Lab, Node, Task, wait_ok, wait_until, words};
 
 /// Runs swarmctl, and expects this exit code and one of these words.
 #[track_caller]
@@ -20,10 +20,8 @@ fn refused(node: &Node, args: &[&str], code: i32, words: &str) {
 
 fn one_manager(lab: &mut Lab) {
     lab.form_swarm(1, 0).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(lab, &mut silent, None);
-    demo.load_images().unwrap();
-    demo.wait_nodes_ready(1).unwrap();
+    lab.load_examples().unwrap();
+    lab.wait_nodes_ready(1);
 }
 
 #[test]
@@ -174,11 +172,11 @@ fn networks() {
     ] {
         node.run(line);
     }
-    wait_for("the task to run", || {
-        let tasks = node.ctl(&["service", "ps", "user", "--format", "{{.CurrentState}}"])?;
-        Ok(if tasks.starts_with("Running") { Ok(()) } else { Err(tasks) })
-    })
-    .unwrap();
+    wait_ok("the task to run", || {
+        let tasks = node.tasks("user")?;
+        ensure!(tasks.first().is_some_and(Task::is_running), "{tasks:#?}");
+        Ok(())
+    });
     let names = |kind| node.ctl(&[kind, "ls", "--format", "{{.Name}}"]).unwrap();
     let before = (names("network"), names("service"));
     let mut wrong = vec![];
@@ -214,13 +212,13 @@ fn missing_image_rejects_the_task() {
             scope.spawn(move || refused(node, &words(line), 1, "no such image: nowhere:9"));
         }
     });
-    wait_for("the task to be rejected", || {
-        let tasks = ["service", "ps", "--no-trunc", "ghost", "--format"];
-        let tasks = node.ctl(&[&tasks[..], &["{{.CurrentState}} {{.Error}}"]].concat())?;
-        let rejected = tasks.starts_with("Rejected") && tasks.contains("nowhere:9");
-        Ok(if rejected { Ok(()) } else { Err(tasks) })
-    })
-    .unwrap();
+    wait_ok("the task to be rejected", || {
+        let tasks = node.tasks("ghost")?;
+        let is_rejected = tasks.first().is_some_and(|task| task.state == "Rejected");
+        let names_image = tasks.iter().any(|task| task.error.contains("nowhere:9"));
+        ensure!(is_rejected && names_image, "{tasks:#?}");
+        Ok(())
+    });
 }
 
 #[test]
@@ -249,7 +247,7 @@ fn images() {
     refused(node, &["image", "inspect", "nowhere"], 1, "nowhere");
     let create = words("service create -d --name user web:1");
     node.ctl(&create).unwrap();
-    eventually("a container of the image", || Ok(!node.pids_of("web")?.is_empty())).unwrap();
+    wait_until("a container of the image", || Ok(!node.pids_of("web")?.is_empty()));
     refused(node, &["image", "rm", "web:1"], 1, "use");
     assert_eq!(node.ctl(&["image", "ls", "-q", "--no-trunc"]).unwrap(), before);
 }

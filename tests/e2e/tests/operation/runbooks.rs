@@ -1,15 +1,16 @@
-//! Executes the commands of the pages in `docs/howto` as written, after causing the failure that the
-//! page describes.
+//! Executes the commands of the pages in `docs/howto` as written, after causing the failure that
+//! the page describes.
 //!
-//! `machine-N` is node N, and `192.0.2.N` its address. Paths are mapped to directories of the lab. A
-//! token `SWMTKN-1-...` is the last one that a command has printed.
+//! `machine-N` is node N, and `192.0.2.N` its address. Paths are mapped to directories of the lab.
+//! A token `SWMTKN-1-...` is the last one that a command has printed.
 
 use std::path::PathBuf;
 use std::process::Command;
 
+use anyhow::ensure;
 use harness::image::ImageRecipe;
 use harness::pages::{Step, steps};
-use harness::{Lab, Node, eventually, has_containers, wait_for};
+use harness::{Lab, Node, Signal, has_containers, wait_for, wait_ok, wait_until};
 
 /// Runs the commands of a page.
 struct Runner<'a> {
@@ -42,10 +43,10 @@ impl<'a> Runner<'a> {
         let node = self.lab.node(step.machine);
         if let Some(action) = step.command.strip_prefix("systemctl ") {
             match action {
-                "stop swarmd" => node.stop_daemon(15).unwrap(),
+                "stop swarmd" => node.stop_daemon(Signal::TERM).unwrap(),
                 "start swarmd" => drop(node.start_daemon().unwrap()),
                 "restart swarmd" => {
-                    node.stop_daemon(15).unwrap();
+                    node.stop_daemon(Signal::TERM).unwrap();
                     node.start_daemon().unwrap();
                 }
                 other => panic!("{other}"),
@@ -112,10 +113,10 @@ fn shell(node: &Node, lab: &Lab, command: &str) -> String {
     output
 }
 
-/// Waits until this many nodes are ready, and this many managers reachable, without other members of
-/// the Raft group.
+/// Waits until this many nodes are ready, and this many managers reachable, without other members
+/// of the Raft group.
 fn wait_nodes(node: &Node, ready: usize, managers: usize) {
-    wait_for("the nodes", || {
+    wait_ok("the nodes", || {
         let format = "{{.Status}} {{.ManagerStatus}} {{.Hostname}}";
         let list = ["node", "ls", "--format", format];
         let nodes = node.ctl(&list)?;
@@ -126,18 +127,17 @@ fn wait_nodes(node: &Node, ready: usize, managers: usize) {
         let is_done = count(&["Ready"]) == ready
             && count(&["Leader", "Reachable"]) == managers
             && !nodes.contains("raft-member-");
-        Ok(if is_done { Ok(()) } else { Err(nodes) })
-    })
-    .unwrap();
+        ensure!(is_done, nodes);
+        Ok(())
+    });
 }
 
 fn wait_down(node: &Node) {
-    wait_for("a node to be down", || {
+    wait_ok("a node to be down", || {
         let nodes = node.ctl(&["node", "ls"])?;
-        let is_down = nodes.contains("Down") || nodes.contains("Disconnected");
-        Ok(if is_down { Ok(()) } else { Err(nodes) })
-    })
-    .unwrap();
+        ensure!(nodes.contains("Down") || nodes.contains("Disconnected"), nodes);
+        Ok(())
+    });
 }
 
 fn lose_disk(lab: &mut Lab, node: usize) {
@@ -163,17 +163,16 @@ mod slow {
         wait_nodes(lab.node(0), 5, 3);
 
         // A damaged log, which is repaired, and then a lost disk.
-        lab.node(1).stop_daemon(15).unwrap();
+        lab.node(1).stop_daemon(Signal::TERM).unwrap();
         let snapshot = lab.node(1).dir().join("state/raft/snapshot");
         std::fs::write(snapshot, "damaged").unwrap();
         lab.node(1).start_daemon().unwrap();
         // The node keeps a copy of the log that it replaces.
         let copy = lab.node(1).dir().join("state/removed");
-        eventually("the log to be replaced", || {
+        wait_until("the log to be replaced", || {
             let info = ["info", "--format", "{{.Swarm.ControlAvailable}}"];
             Ok(copy.exists() && lab.node(1).ctl(&info)?.trim() == "true")
-        })
-        .unwrap();
+        });
         wait_nodes(lab.node(0), 5, 3);
         execute(&lab, "troubleshooting.md#Damaged Raft log");
         lose_disk(&mut lab, 1);
@@ -184,7 +183,7 @@ mod slow {
         // A certificate that expires while the node is off.
         lab.node(0).ctl(&["update", "--cert-expiry", "10s"]).unwrap();
         lab.node(0).ctl(&["swarm", "ca", "--rotate"]).unwrap();
-        lab.node(1).stop_daemon(15).unwrap();
+        lab.node(1).stop_daemon(Signal::TERM).unwrap();
         // This takes longer than the validity of the certificate.
         wait_down(lab.node(0));
         lab.node(1).start_daemon().unwrap();
@@ -248,11 +247,10 @@ fn application_returns_after_the_loss_of_all_machines() {
     for step in &restore {
         runner.run(step);
     }
-    let files = wait_for("the service", || {
-        let read = lab.node(new).try_run("exec db.1 /bin/busybox cat /built /data/rows");
-        Ok(read.map_err(|error| error.to_string()))
+    let files = wait_ok("the service", || {
+        lab.node(new).try_run("exec db.1 /bin/busybox cat /built /data/rows")
     });
-    assert_eq!(files.unwrap(), "image\nrow\n");
+    assert_eq!(files, "image\nrow\n");
 }
 
 fn execute(lab: &Lab, page: &str) {
@@ -263,8 +261,8 @@ fn execute(lab: &Lab, page: &str) {
     }
 }
 
-/// The page creates backups on the first machine, and restores them on the last two after all others
-/// were lost.
+/// The page creates backups on the first machine, and restores them on the last two after all
+/// others were lost.
 fn execute_backup(lab: &mut Lab) {
     let page = "backup.md";
     let sections = ["Create backups", "Restore a swarm", "Copy the state directory"];

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
 
-use harness::{Node, TIMEOUT, eventually, has_program, missing};
+use harness::{Node, TIMEOUT, has_program, missing, wait_until};
 
 /// Whether this machine can run programs in a terminal. Prints the reason if not.
 pub(super) fn has_terminals() -> bool {
@@ -63,12 +63,11 @@ impl Terminal {
     pub(super) fn resize(&mut self, rows: &str, columns: &str) {
         let stty = ["-F", &self.device, "rows", rows, "cols", columns];
         harness::run(Command::new("stty").args(stty)).unwrap();
-        eventually("the new size", || {
+        wait_until("the new size", || {
             // The echo of this line does not end like its output.
             self.press("echo \"<$(busybox stty size)>\"'!'\n");
             Ok(self.until(">!").ends_with(&format!("<{rows} {columns}>!")))
-        })
-        .unwrap();
+        });
     }
 
     /// Waits for the end of `swarmctl`.

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use anyhow::Result;
-use harness::demo::{Demo, Silent};
-use harness::{TIMEOUT, run, wait_for};
+use anyhow::{Result, ensure};
+use harness::{TIMEOUT, run, wait_ok};
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
@@ -138,10 +137,8 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
     let programs = harness::with_environment(lab.programs(), lab.dir(), &environment).unwrap();
     lab.install(programs);
     lab.form_swarm(2, 1).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.wait_nodes_ready(3).unwrap();
-    demo.load_images().unwrap();
+    lab.wait_nodes_ready(3);
+    lab.load_examples().unwrap();
 
     // A manager that is not the leader receives the requests.
     let command = |line: &str| lab.node(1).ctl_command(&line.split(' ').collect::<Vec<_>>());
@@ -210,10 +207,9 @@ fn daemon_starts_without_a_supported_collector() {
             "create a swarm with `{client} init`, or add this node to one with `{client} join`"
         ),
     ];
-    wait_for("the log", || {
+    wait_ok("the log", || {
         let log = lab.node(node).log_tail(20);
-        let is_complete = expected.iter().all(|text| log.contains(text));
-        Ok(if is_complete { Ok(()) } else { Err(log) })
-    })
-    .unwrap();
+        ensure!(expected.iter().all(|text| log.contains(text)), log);
+        Ok(())
+    });
 }

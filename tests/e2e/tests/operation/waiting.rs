@@ -3,12 +3,12 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, ensure};
 use harness::busybox::PROGRAM;
 use harness::image::{ImageRecipe, write_archive};
 use harness::registry::{LabRegistry, Settings};
-use harness::{Lab, Node, has_containers, wait_for};
+use harness::{Lab, Node, Signal, has_containers, wait_ok};
 
-const KILL: i32 = 9;
 /// Failures of health checks do not end a task.
 const CHECKED: &str = "--health-start-period 1h --health-start-interval 200ms";
 
@@ -21,35 +21,34 @@ fn waiting() -> Vec<String> {
 /// Waits until the tasks of all services are in one of these states.
 fn wait_states(node: &Node, services: &[String], states: &[&str]) {
     let ps = "service ps --no-trunc --filter desired-state=running --format {{.CurrentState}}:{{.Error}}";
-    wait_for(&format!("{states:?}"), || {
+    wait_ok(&format!("{states:?}"), || {
         let tasks = node.run(&format!("{ps} {}", services.join(" ")));
         let is_there = |task: &str| states.iter().any(|state| task.starts_with(state));
         let count = tasks.lines().filter(|task| is_there(task)).count();
-        Ok((count == services.len()).then_some(()).ok_or(tasks))
-    })
-    .unwrap();
+        ensure!(count == services.len(), tasks);
+        Ok(())
+    });
 }
 
 /// Starts a service, kills its container and removes it.
 fn check_others(node: &Node) {
     node.run("service create -d --name web --restart-delay 0s web:1");
     let running = |what: &str, before: Option<u32>| {
-        wait_for(what, || {
+        wait_ok(what, || {
             let pids = node.pids_of("web")?;
             let new = pids.iter().find(|pid| Some(**pid) != before);
-            Ok(new.copied().ok_or_else(|| node.run("service ps web")))
+            new.copied().with_context(|| node.run("service ps web"))
         })
-        .unwrap()
     };
     let first = running("a new service", None);
-    node.signal(first, KILL).unwrap();
+    node.signal(first, Signal::KILL).unwrap();
     running("the replacement of a killed container", Some(first));
     node.run("service rm web");
-    wait_for("the removal", || {
+    wait_ok("the removal", || {
         let pids = node.pids_of("web")?;
-        Ok(pids.is_empty().then_some(()).ok_or(format!("{pids:?}")))
-    })
-    .unwrap();
+        ensure!(pids.is_empty(), "{pids:?}");
+        Ok(())
+    });
 }
 
 /// Writes an image of a program with a health check.
@@ -143,12 +142,11 @@ fn applications_start_before_their_database() {
     wait_states(node, &waiting, &["Starting"]);
     // The reason is visible while the containers run.
     let ps = "service ps --no-trunc --format {{.Error}}";
-    wait_for("the output of a check", || {
+    wait_ok("the output of a check", || {
         let error = node.run(&format!("{ps} {}", waiting[0]));
-        let is_shown = error.contains("health check failed: exit code 1: wget:");
-        Ok(is_shown.then_some(()).ok_or(error))
-    })
-    .unwrap();
+        ensure!(error.contains("health check failed: exit code 1: wget:"), error);
+        Ok(())
+    });
     node.run("service create -d --name database --network back web:1");
     wait_states(node, &waiting, &["Running"]);
 }

@@ -7,12 +7,11 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Result;
-use harness::applications;
+use anyhow::{Context as _, Result};
 use harness::debian::Debian;
 use harness::docker_registry::{DockerRegistry, HOST};
 use harness::image::{WEB_PORT, write_example_image};
-use harness::{Lab, run, wait_for};
+use harness::{Lab, applications, run, wait_ok};
 
 /// Downloads packages, or prints why the test is skipped.
 fn download<T>(packages: impl FnOnce(&Debian) -> Result<T>) -> Option<T> {
@@ -49,14 +48,11 @@ fn start_registry(lab: &mut Lab, package: &Path) -> DockerRegistry {
 /// Waits until a page has a text, and returns what follows it.
 fn wait_page(lab: &Lab, url: (IpAddr, u16, &str), text: &str) -> String {
     let (address, port, path) = url;
-    let found = wait_for(text, || {
+    wait_ok(text, || {
         let page = lab.fetch(address, port, path)?;
-        Ok(match page.split_once(text) {
-            Some((_, rest)) => Ok(rest.to_owned()),
-            None => Err(page),
-        })
-    });
-    found.unwrap()
+        let (_, rest) = page.split_once(text).with_context(|| page.clone())?;
+        Ok(rest.to_owned())
+    })
 }
 
 /// The digests of the manifest, the configuration and the layers in an OCI layout archive. Skopeo

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use anyhow::ensure;
 use harness::registry::{LabRegistry, Settings};
-use harness::{HostOptions, Lab, cases, wait_for};
+use harness::{HostOptions, Lab, cases, wait_ok};
 
 /// `ctl` is `swarmctl`. `fails` replaces `!`, whose result `sh -e` ignores.
 const FUNCTIONS: &str = r#"
@@ -104,7 +105,7 @@ fn builds_do_not_fill_the_disk() {
     };
     let error = build("cat /dev/zero >/large; sleep 1000").unwrap_err();
     assert!(format!("{error:#}").contains("disk is nearly full"), "{error:#}");
-    wait_for("the next build", || Ok(build("true").map_err(|error| error.to_string()))).unwrap();
+    wait_ok("the next build", || build("true"));
 }
 
 fn archive_is_a_context(user: &User) {
@@ -239,11 +240,11 @@ secrets:
             &format!("echo {version} >app/f; ctl stack deploy --detach"),
             &["Building shop-web"],
         );
-        let runs = || {
+        wait_ok("the new image runs", || {
             let (_, output) = user.try_run("ctl exec shop_web cat /f");
-            Ok(if output.trim() == version { Ok(()) } else { Err(output) })
-        };
-        wait_for("the new image runs", runs).unwrap();
+            ensure!(output.trim() == version, output);
+            Ok(())
+        });
     }
     let plan = user.run("ctl stack plan", &["shop_web: updated", "(new build)", "1 start"]);
     assert!(!plan.contains("Labels"), "{plan}");

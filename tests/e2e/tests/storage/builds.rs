@@ -1,7 +1,8 @@
 //! Images that a node builds run on all nodes.
 
+use anyhow::bail;
 use harness::image::WEB_PORT;
-use harness::wait_for;
+use harness::wait_ok;
 
 #[test]
 fn built_image_runs_on_every_node() {
@@ -39,17 +40,16 @@ fn built_image_runs_on_every_node() {
     let create = ["service", "create", "--detach", "--network", "host", "--mode", "global"];
     lab.node(0).ctl(&[&create[..], &["--name", "web", "web:1"]].concat()).unwrap();
     let answers = |version: &str| {
-        wait_for(&format!("version {version} on all nodes"), || {
+        wait_ok(&format!("version {version} on all nodes"), || {
             for node in [0, 1] {
                 let page = lab.fetch(lab.node(node).address(), WEB_PORT, "/");
                 match page {
                     Ok(page) if page.contains(&format!("version {version}")) => {}
-                    other => return Ok(Err(format!("{other:?}"))),
+                    other => bail!("{other:?}"),
                 }
             }
-            Ok(Ok(()))
-        })
-        .unwrap();
+            Ok(())
+        });
     };
     answers("1");
     assert_ne!(build("2"), first);

@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use harness::{Lab, Node, uninterrupted, wait_for};
+use anyhow::{Context as _, Result, ensure};
+use harness::{Lab, Node, Signal, uninterrupted, wait_ok};
 
 /// How to look into the task of a service.
 struct Application {
@@ -59,10 +59,10 @@ const APPLICATIONS: [Application; 4] = [
     },
 ];
 
-/// Debugs Redis, PostgreSQL, nginx and a Python application on workers. Kills the leader after the first
-/// sessions have begun, and starts it again at the end.
+/// Debugs Redis, PostgreSQL, nginx and a Python application on workers. Kills the leader after the
+/// first sessions have begun, and starts it again at the end.
 pub(super) fn debug_applications(lab: &Lab) {
-    let leader = leader(lab);
+    let leader = lab.leader();
     let follower = lab.node((leader + 1) % 3);
     let tasks = APPLICATIONS.map(|application| task_on_a_worker(lab, application.service));
     let forwards: Vec<_> = APPLICATIONS
@@ -75,18 +75,18 @@ pub(super) fn debug_applications(lab: &Lab) {
     let mut console = Console::open(follower, &["exec", "-i", "redis", "redis-cli"]);
     assert_eq!(console.request("PING"), "PONG");
 
-    lab.node(leader).stop_daemon(9).unwrap();
+    lab.node(leader).stop_daemon(Signal::KILL).unwrap();
     assert_eq!(console.request("PING"), "PONG");
     exchange(&mut connection, APPLICATIONS[0].exchange).unwrap();
     for ((application, task), forward) in APPLICATIONS.iter().zip(&tasks).zip(&forwards) {
         // New sessions need the permission of the new leader.
         let expect = |args: &[&str], text: &str| {
             let what = format!("{text:?} from {args:?}");
-            wait_for(&what, || {
-                let output = follower.ctl(args).map_err(|error| format!("{error:#}"));
-                Ok(output.and_then(|printed| printed.contains(text).then_some(()).ok_or(printed)))
-            })
-            .unwrap();
+            wait_ok(&what, || {
+                let output = follower.ctl(args)?;
+                ensure!(output.contains(text), output);
+                Ok(())
+            });
         };
         let (script, output) = application.script;
         expect(&["exec", task, "sh", "-c", script], output);
@@ -99,50 +99,27 @@ pub(super) fn debug_applications(lab: &Lab) {
         expect(&["cp", sent.to_str().unwrap(), &copy], "");
         expect(&["cp", &copy, received.to_str().unwrap()], "");
         assert_eq!(std::fs::read_to_string(received).unwrap(), *task);
-        wait_for("a forwarded response", || {
+        wait_ok("a forwarded response", || {
             let mut connection = TcpStream::connect(forward.address)?;
-            let response = exchange(&mut connection, application.exchange);
-            Ok(response.map_err(|error| format!("{error:#}")))
-        })
-        .unwrap();
+            exchange(&mut connection, application.exchange)
+        });
     }
     assert_eq!(console.request("PING"), "PONG");
     console.end();
 
     lab.node(leader).start_daemon().unwrap();
     let nginx = ["service", "exec", "--all", "nginx", "--", "nginx", "-t"];
-    wait_for("a command on every node", || {
-        let output = follower.ctl(&nginx);
-        Ok(output.map_err(|error| error.to_string()))
-    })
-    .unwrap();
-}
-
-/// The index of the manager that leads.
-fn leader(lab: &Lab) -> usize {
-    let list = ["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"];
-    let found = wait_for("a leader", || {
-        let nodes = lab.node(0).ctl(&list)?;
-        let leads = |index: &usize| nodes.contains(&format!("{} Leader", lab.node(*index).name()));
-        Ok((0..3).find(leads).ok_or_else(|| nodes.clone()))
-    });
-    found.unwrap()
+    wait_ok("a command on every node", || follower.ctl(&nginx));
 }
 
 /// The ID of a running task of a service.
 fn task_on_a_worker(lab: &Lab, service: &str) -> String {
-    let format = "{{.ID}} {{.Node}} {{.CurrentState}}";
-    let list = ["service", "ps", "--no-trunc", "--format", format, service];
-    let found = wait_for("a running task", || {
-        let tasks = lab.node(0).ctl(&list)?;
-        let id = tasks.lines().find_map(|line| {
-            let (id, rest) = line.split_once(' ')?;
-            let runs_on = |node: &Node| rest.starts_with(&format!("{} Running", node.name()));
-            lab.nodes()[3..].iter().any(runs_on).then(|| id.to_owned())
-        });
-        Ok(id.ok_or(tasks))
-    });
-    found.unwrap()
+    let is_worker = |name: &str| lab.nodes()[3..].iter().any(|node| node.name() == name);
+    wait_ok("a running task", || {
+        let tasks = lab.node(0).tasks(service)?;
+        let task = tasks.iter().find(|task| task.is_running() && is_worker(&task.node));
+        Ok(task.with_context(|| format!("{tasks:#?}"))?.id.clone())
+    })
 }
 
 fn exchange(connection: &mut TcpStream, (request, expected): (&[u8], &str)) -> Result<()> {

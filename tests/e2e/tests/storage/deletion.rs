@@ -1,7 +1,7 @@
 //! Commands that delete something keep everything else, in `swarmctl` and in Docker's API.
 
 use harness::docker::http;
-use harness::{HostOptions, Node, eventually};
+use harness::{HostOptions, Node, wait_until};
 
 const BUSYBOX: &str = "busybox:1 /bin/busybox";
 const CREATE: &str = "create --network none";
@@ -98,7 +98,7 @@ fn deletions_keep_everything_else() {
 fn container_removal_keeps_named_and_shared_volumes(node: &Node) {
     let mounts = "-v named:/named -v /bin";
     ctl(node, &format!("run --rm --network none {mounts} {BUSYBOX} true"));
-    eventually("the removal", || Ok(list(node, CONTAINERS) == "web")).unwrap();
+    wait_until("the removal", || Ok(list(node, CONTAINERS) == "web"));
     assert_eq!(list(node, VOLUMES), "data named");
     for front in FrontEnd::ALL {
         ctl(node, &format!("{CREATE} --name one {mounts} busybox:1"));
@@ -138,12 +138,11 @@ fn container_prune_keeps_what_runs_or_is_protected(node: &Node) {
     ctl(node, "container prune -f --filter label=keep");
     for (label, expected) in [("keep", "create destroy"), ("app", "create start")] {
         let events = format!("events --since 1h --until 0s --format json --filter label={label}");
-        eventually(&events, || {
+        wait_until(&events, || {
             let events = node.try_run(&events)?;
             let is_reported = |action| events.contains(&format!(r#""Action":"{action}""#));
             Ok(expected.split(' ').all(is_reported))
-        })
-        .unwrap();
+        });
     }
 }
 
@@ -209,7 +208,7 @@ fn system_prune_keeps_named_volumes_and_what_is_used(node: &Node) {
 fn service_removal_keeps_what_the_service_used(node: &Node) {
     ctl(node, "service create -d --replicas 0 --no-resolve-image --name web2 app");
     ctl(node, "service rm web");
-    eventually("the removal", || Ok(list(node, CONTAINERS) == "runs")).unwrap();
+    wait_until("the removal", || Ok(list(node, CONTAINERS) == "runs"));
     // The name is now the start of another one.
     for front in FrontEnd::ALL {
         assert!(!front.attempt(node, "service rm web", "DELETE /services/web"));

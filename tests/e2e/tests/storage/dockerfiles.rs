@@ -4,10 +4,11 @@ mod slow;
 
 use std::net::SocketAddr;
 
+use anyhow::ensure;
 use harness::calls::whoami;
 use harness::image::{ImageRecipe, WEB_PORT};
 use harness::load::Load;
-use harness::{Node, eventually, short_or_long, wait_for};
+use harness::{Node, short_or_long, wait_ok, wait_until};
 
 const DOCKERFILE: &str = r#"
 FROM busybox:1
@@ -38,16 +39,16 @@ fn edits_builds_and_updates_lose_no_request() {
     let addresses = lab.nodes().iter().map(Node::address);
     let at: Vec<_> = addresses.map(|address| SocketAddr::new(address, WEB_PORT)).collect();
     let serves = |version: u32| {
-        let served = wait_for(&format!("version {version}"), || {
+        wait_ok(&format!("version {version}"), || {
             let mut answers = Vec::new();
             // Each node forwards to the tasks in turn.
             for at in at.iter().chain(&at) {
                 answers.push(lab.outside(|| whoami(*at))?.version);
             }
             let is_new = answers.iter().all(|answer| *answer == version.to_string());
-            Ok(is_new.then_some(()).ok_or(format!("{answers:?}")))
+            ensure!(is_new, "{answers:?}");
+            Ok(())
         });
-        served.unwrap();
     };
     edit_and_build(0);
     let create = "service create --name shop --replicas 2 --publish 8080:8080 --update-order \
@@ -61,7 +62,7 @@ fn edits_builds_and_updates_lose_no_request() {
         edit_and_build(version);
         manager.run("service update -d --image shop:dev shop");
         serves(version);
-        eventually("more responses", || Ok(load.responses() > before)).unwrap();
+        wait_until("more responses", || Ok(load.responses() > before));
     }
     let outcome = load.stop().unwrap();
     println!("{} responses in {:.1?}", outcome.responses, outcome.lasted);

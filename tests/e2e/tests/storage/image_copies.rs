@@ -2,8 +2,9 @@
 
 mod slow;
 
+use anyhow::ensure;
 use harness::image::WEB_PORT;
-use harness::{Lab, Node, eventually, wait_for};
+use harness::{Lab, Node, wait_ok, wait_until};
 
 /// Builds `localhost/web:1`, and returns its ID. No registry listens at this name.
 fn build(lab: &Lab, node: usize, version: &str) -> String {
@@ -35,28 +36,28 @@ fn has_image(node: &Node, id: &str) -> bool {
 
 /// Waits until this number of running nodes have an image.
 fn wait_copies(lab: &Lab, id: &str, count: usize) {
-    wait_for(&format!("{count} copies of {id}"), || {
+    wait_ok(&format!("{count} copies of {id}"), || {
         let holders: Vec<&str> = lab
             .nodes()
             .iter()
             .filter(|node| node.is_on() && has_image(node, id))
             .map(Node::name)
             .collect();
-        Ok((holders.len() >= count).then_some(()).ok_or_else(|| holders.join(", ")))
-    })
-    .unwrap();
+        ensure!(holders.len() >= count, holders.join(", "));
+        Ok(())
+    });
 }
 
 /// Waits until a running node serves this version.
 fn wait_version(lab: &Lab, version: &str) {
     let expected = format!("version {version}");
-    wait_for(&expected, || {
+    wait_ok(&expected, || {
         let running = lab.nodes().iter().filter(|node| node.is_on());
         let pages: String =
             running.filter_map(|node| lab.fetch(node.address(), WEB_PORT, "/").ok()).collect();
-        Ok(pages.contains(&expected).then_some(()).ok_or(pages))
-    })
-    .unwrap();
+        ensure!(pages.contains(&expected), pages);
+        Ok(())
+    });
 }
 
 #[test]
@@ -77,11 +78,10 @@ fn built_service_runs_again_after_its_node_loses_power() {
 
     // The copy on the manager has no tag, so the name means the new image.
     let second = build(&lab, 3, "2");
-    eventually("the new image to be reported and copied", || {
+    wait_until("the new image to be reported and copied", || {
         lab.node(0).try_run("service update --image localhost/web:1 web")?;
         Ok(has_image(lab.node(0), &second))
-    })
-    .unwrap();
+    });
     wait_version(&lab, "2");
     lab.node(0).run(&format!("service update --detach --constraint-rm {constraint} web"));
     lab.node_mut(3).power_off();

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use anyhow::ensure;
 use harness::image::{WEB_PORT, write_example_image};
 use harness::registry::{Auth, Endpoint, LabRegistry, Request, Settings};
-use harness::{Lab, wait_for};
+use harness::{Lab, wait_ok};
 
 fn example(lab: &Lab, version: &str) -> PathBuf {
     let archive = lab.dir().join(format!("web-{version}.tar"));
@@ -15,18 +16,6 @@ fn example(lab: &Lab, version: &str) -> PathBuf {
 fn create(lab: &Lab, options: &str, image: &str) -> String {
     let create = format!("service create --detach --network host {options} {image}");
     lab.node(0).run(&create).trim().to_owned()
-}
-
-fn wait_replicas(lab: &Lab, service: &str, replicas: &str) {
-    let expected = format!("{service} {replicas}");
-    wait_for(&expected, || {
-        let list = ["service", "ls", "--format", "{{.Name}} {{.Replicas}}"];
-        let list = lab.node(0).ctl(&list)?;
-        let tasks = lab.node(0).ctl(&["service", "ps", "--no-trunc", service])?;
-        let is_there = list.lines().any(|line| line.starts_with(&expected));
-        Ok(if is_there { Ok(()) } else { Err(list + &tasks) })
-    })
-    .unwrap();
 }
 
 /// Number of blobs that the registry has sent.
@@ -46,7 +35,7 @@ fn image_is_downloaded_once_per_cluster() {
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
     let image = registry.add("team/web:1", &example(&lab, "1")).unwrap();
     create(&lab, "--name web --mode global", &image);
-    wait_replicas(&lab, "web", "3/3");
+    lab.wait_running("web", 3);
     // The manager reads the configuration. One node downloads the configuration and the layer.
     assert_eq!(downloads(&registry), 3);
     let pinned =
@@ -58,10 +47,10 @@ fn image_is_downloaded_once_per_cluster() {
     let new = lab.add_node().unwrap();
     lab.node(new).start_daemon().unwrap();
     lab.join(new, "worker").unwrap();
-    wait_replicas(&lab, "web", "4/4");
+    lab.wait_running("web", 4);
     // Published ports follow a moment after the task.
     let address = lab.node(new).address();
-    let page = wait_for("a response", || lab.fetch(address, WEB_PORT, "/").map(Ok)).unwrap();
+    let page = wait_ok("a response", || lab.fetch(address, WEB_PORT, "/"));
     assert!(page.contains("version 1"), "{page}");
 }
 
@@ -75,7 +64,7 @@ fn image_of_one_node_runs_on_every_node() {
     let load = ["image", "load", &archive.to_string_lossy()];
     lab.node(2).ctl(&load).unwrap();
     create(&lab, "--name web --mode global", "web:1");
-    wait_replicas(&lab, "web", "3/3");
+    lab.wait_running("web", 3);
 }
 
 #[test]
@@ -138,7 +127,7 @@ fn nodes_use_the_credentials_of_the_cluster_and_of_services() {
         .unwrap();
     assert!(login.status.success(), "{login:?}");
     create(&lab, "--name web --mode global", &image);
-    wait_replicas(&lab, "web", "2/2");
+    lab.wait_running("web", 2);
     lab.node(0).ctl(&["registry", "logout", &registry.host()]).unwrap();
 
     let docker = lab.dir().join("docker");
@@ -150,10 +139,10 @@ fn nodes_use_the_credentials_of_the_cluster_and_of_services() {
     let update = lab.node(0).ctl_command(&words).env("DOCKER_CONFIG", &docker).output().unwrap();
     assert!(update.status.success(), "{update:?}");
     for node in lab.nodes() {
-        wait_for("version 2", || {
+        wait_ok("version 2", || {
             let page = lab.fetch(node.address(), WEB_PORT, "/").unwrap_or_default();
-            Ok(if page.contains("version 2") { Ok(()) } else { Err(page) })
-        })
-        .unwrap();
+            ensure!(page.contains("version 2"), page);
+            Ok(())
+        });
     }
 }

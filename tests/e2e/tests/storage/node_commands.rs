@@ -1,6 +1,7 @@
 //! Commands reach the task that moved to another node, and those for nodes keep its data.
 
-use harness::{HostOptions, Node, wait_for};
+use anyhow::ensure;
+use harness::{HostOptions, Node, wait_ok};
 
 /// Returns whether `swarmctl` succeeds, and its output and errors.
 fn run(node: &Node, command: &str) -> (bool, String) {
@@ -10,11 +11,11 @@ fn run(node: &Node, command: &str) -> (bool, String) {
 
 /// Repeats a command until it succeeds with this text.
 fn until(node: &Node, command: &str, expected: &str) -> String {
-    let attempt = || match run(node, command) {
-        (true, text) if text.contains(expected) => Ok(Ok(text)),
-        (_, text) => Ok(Err(text)),
-    };
-    wait_for(command, attempt).unwrap()
+    wait_ok(command, || {
+        let (is_success, text) = run(node, command);
+        ensure!(is_success && text.contains(expected), text);
+        Ok(text)
+    })
 }
 
 fn succeeds(node: &Node, command: &str, expected: &str) {

@@ -4,11 +4,10 @@ mod slow;
 
 use std::path::{Path, PathBuf};
 
-use harness::applications;
 use harness::image::ImageRecipe;
 use harness::layer::{Layer, LayerFiles};
 use harness::registry::{LabRegistry, Settings, TestImage};
-use harness::{Lab, Node, eventually, has_containers, skip, words};
+use harness::{Lab, Node, Signal, applications, has_containers, skip, wait_until, words};
 use serde_json::{Value, json};
 
 const MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
@@ -90,11 +89,10 @@ impl Publisher {
 
     /// Waits until the file `log` has arrived behind the plugin, with this number of lines.
     fn wait_for_lines(&self, count: usize) {
-        eventually("the lines of the file", || {
+        wait_until("the lines of the file", || {
             let text = std::fs::read_to_string(self.remote.join("log")).unwrap_or_default();
             Ok(text.lines().count() == count)
-        })
-        .unwrap();
+        });
     }
 }
 
@@ -144,18 +142,17 @@ fn managed_plugin_serves_volumes_across_restarts() {
 
     let read = "exec web /bin/busybox cat /data/log";
     let before = node.pids_of("rclone").unwrap();
-    node.stop_daemon(9).unwrap();
+    node.stop_daemon(Signal::KILL).unwrap();
     node.start_daemon().unwrap();
     node.run("run --rm -v media:/data busybox:1 /bin/busybox test -s /data/log");
     assert_eq!(node.run(read), "started\n");
     assert_eq!(node.pids_of("rclone").unwrap(), before);
 
-    node.signal(before[0], 9).unwrap();
-    eventually("a new process of the plugin", || {
+    node.signal(before[0], Signal::KILL).unwrap();
+    wait_until("a new process of the plugin", || {
         let pids = node.pids_of("rclone")?;
         Ok(!pids.is_empty() && pids != before)
-    })
-    .unwrap();
+    });
     node.run("restart web");
     publisher.wait_for_lines(2);
 

@@ -1,16 +1,16 @@
-//! Downloads of images continue after killed managers, lost nodes and full disks, and leave no files.
+//! Downloads of images continue after killed managers, lost nodes and full disks, and leave no
+//! files.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::{Context as _, ensure};
 use harness::image::write_image;
 use harness::layer::LayerFiles;
 use harness::registry::{Endpoint, LabRegistry, Settings};
-use harness::{HostOptions, Lab, Node, eventually, wait_for};
+use harness::{HostOptions, Lab, Node, Signal, wait_ok, wait_until};
 use serde_json::{Value, json};
-
-const KILL: i32 = 9;
 
 /// Adds an image with a program and a layer that cannot be compressed. Returns its name and the
 /// digest of this layer.
@@ -36,7 +36,7 @@ fn add_image(lab: &Lab, registry: &LabRegistry, bytes: usize) -> (String, String
 
 /// Waits until another node than `previous` downloads a layer from the registry. Returns its index.
 fn downloading(lab: &Lab, registry: &LabRegistry, layer: &str, previous: Option<usize>) -> usize {
-    wait_for("a download from the registry", || {
+    wait_ok("a download from the registry", || {
         let requests = registry.inner().requests().into_iter();
         let mut downloads = requests
             .filter(|request| request.endpoint == Endpoint::Blob && request.reference == layer);
@@ -45,9 +45,8 @@ fn downloading(lab: &Lab, registry: &LabRegistry, layer: &str, previous: Option<
             let index = lab.nodes().iter().position(is_client);
             index.filter(|index| Some(*index) != previous)
         });
-        Ok(found.ok_or_else(|| "no node has started".to_owned()))
+        found.context("no node has started")
     })
-    .unwrap()
 }
 
 fn create(node: &Node, options: &str, image: &str) {
@@ -55,29 +54,19 @@ fn create(node: &Node, options: &str, image: &str) {
     node.run(&line);
 }
 
-fn wait_replicas(node: &Node, replicas: &str) {
-    wait_for("running tasks", || {
-        let list = node.ctl(&["service", "ls", "--format", "{{.Replicas}}"])?;
-        let tasks = node.ctl(&["service", "ps", "--no-trunc", "large"])?;
-        let is_there = list.starts_with(replicas);
-        Ok(if is_there { Ok(()) } else { Err(list + &tasks) })
-    })
-    .unwrap();
-}
-
 /// Waits until a node has these numbers of layers and documents, and no other files of images.
 pub(super) fn wait_files(node: &Node, layers: usize, documents: usize) {
     let images = node.state_dir().join("images");
     let count = |dir: &Path| std::fs::read_dir(dir).map(Iterator::count);
     let expected = [("tmp", 0), ("partial", 0), ("layers", layers), ("blobs", documents)];
-    wait_for("no other files", || {
+    wait_ok("no other files", || {
         let mut found = Vec::new();
         for (dir, _) in expected {
             found.push((dir, count(&images.join(dir))?));
         }
-        Ok((found == expected).then_some(()).ok_or(format!("{found:?}")))
-    })
-    .unwrap();
+        ensure!(found == expected, "{found:?}");
+        Ok(())
+    });
 }
 
 fn free_bytes(node: &Node) -> u64 {
@@ -110,22 +99,17 @@ mod slow {
         let node = lab.node(0);
         let filler = fill(node, FREE_BYTES);
         create(node, "--name large", &image);
-        eventually("an error", || {
-            let tasks = node.ctl(&["service", "ps", "--no-trunc", "large"])?;
-            Ok(tasks.contains("no space left for images"))
-        })
-        .unwrap();
+        node.wait_task_error("large", "no space left for images");
         // Between two attempts, nothing is left.
-        eventually("free space", || {
+        wait_until("free space", || {
             let images = node.state_dir().join("images");
             let is_empty =
                 |dir: &str| images.join(dir).read_dir().is_ok_and(|entries| entries.count() == 0);
             let is_empty = ["tmp", "partial", "layers", "blobs"].into_iter().all(is_empty);
             Ok(is_empty && free_bytes(node) + (8 << 20) > FREE_BYTES)
-        })
-        .unwrap();
+        });
         std::fs::remove_file(filler).unwrap();
-        wait_replicas(node, "1/1");
+        node.wait_running("large", 1);
         wait_files(node, 2, 2);
     }
 
@@ -142,18 +126,18 @@ mod slow {
         create(lab.node(0), "--name large --mode global", &image);
 
         let killed = downloading(&lab, &registry, &layer, None);
-        lab.node(killed).stop_daemon(KILL).unwrap();
+        lab.node(killed).stop_daemon(Signal::KILL).unwrap();
         // The others continue with another node, which then disappears from the network.
         let lost = downloading(&lab, &registry, &layer, Some(killed));
         lab.node(killed).start_daemon().unwrap();
-        lab.node(lost).plug(false).unwrap();
+        lab.node(lost).unplug().unwrap();
         registry.inner().clear_faults();
         let other = (0..3).find(|index| ![killed, lost].contains(index)).unwrap();
         for index in [killed, other] {
             wait_files(lab.node(index), 2, 2);
         }
-        lab.node(lost).plug(true).unwrap();
-        wait_replicas(lab.node(other), "3/3");
+        lab.node(lost).plug().unwrap();
+        lab.node(other).wait_running("large", 3);
         for node in lab.nodes() {
             wait_files(node, 2, 2);
         }
@@ -174,7 +158,7 @@ fn full_disk_costs_no_image_of_a_rollback() {
         lab.load_example(version).unwrap();
     }
     create(node, "--name large", "web:1");
-    wait_replicas(node, "1/1");
+    node.wait_running("large", 1);
     node.ctl(&["service", "update", "--image", "web:2", "large"]).unwrap();
     // No container has used the images for two hours.
     let documents = node.state_dir().join("images/blobs");
@@ -185,14 +169,13 @@ fn full_disk_costs_no_image_of_a_rollback() {
     }
     let filler = fill(node, FREE_BYTES);
     create(node, "--name other", "web:2");
-    wait_for("one image less", || {
+    wait_ok("one image less", || {
         let images = node.ctl(&["image", "ls", "--format", "{{.Repository}}:{{.Tag}}"])?;
         let mut images: Vec<&str> = images.lines().collect();
         images.sort_unstable();
-        let is_expected = images == ["web:1", "web:2"];
-        Ok(is_expected.then_some(()).ok_or(format!("{images:?}")))
-    })
-    .unwrap();
+        ensure!(images == ["web:1", "web:2"], "{images:?}");
+        Ok(())
+    });
     std::fs::remove_file(filler).unwrap();
     node.ctl(&["service", "rollback", "large"]).unwrap();
 }

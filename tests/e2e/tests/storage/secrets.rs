@@ -7,8 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use harness::demo::{Demo, Silent};
-use harness::{Finished, Lab, wait_for};
+use harness::{Finished, Lab, Signal, wait_ok};
 
 const MANAGERS: usize = 3;
 const WORKERS: usize = 1;
@@ -135,24 +134,22 @@ fn secrets_are_only_on_nodes_that_use_them() {
         return;
     };
     lab.form_swarm(MANAGERS, WORKERS).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.load_images().unwrap();
+    lab.load_examples().unwrap();
     let first = marker("first");
     let second = marker("second");
     assert!(memory_holds(std::process::id(), first.as_bytes()).unwrap(), "the search works");
 
-    ctl_with(demo.lab, &["secret", "create", "db", "-"], &first).unwrap();
+    ctl_with(&lab, &["secret", "create", "db", "-"], &first).unwrap();
     let template = "user={{.Service.Name}} password={{secret \"db\"}}\n";
     let create = ["config", "create", "--template-driver", "golang", "app.conf", "-"];
-    ctl_with(demo.lab, &create, template).unwrap();
+    ctl_with(&lab, &create, template).unwrap();
     let create = "service create -d --name one --secret db \
                   --secret source=db,target=/etc/app/pw,uid=33,gid=34,mode=0400 \
                   --config source=app.conf,target=/etc/app/app.conf --update-monitor 1s \
                   --rollback-monitor 1s web:1";
-    demo.lab.node(0).run(create);
-    demo.wait_replicas("one", "1/1").unwrap();
-    let lab = &*demo.lab;
+    lab.node(0).run(create);
+    lab.wait_running("one", 1);
+    let lab = &lab;
 
     let read = |path: &str| fs::read_to_string(seen(lab, path).unwrap()).unwrap();
     assert_eq!(read("/run/secrets/db"), first);
@@ -187,20 +184,20 @@ fn secrets_are_only_on_nodes_that_use_them() {
 
     // A replaced daemon finds the container and its files.
     for index in 0..MANAGERS + WORKERS {
-        lab.node(index).stop_daemon(15).unwrap();
+        lab.node(index).stop_daemon(Signal::TERM).unwrap();
         lab.node(index).start_daemon().unwrap();
-        demo.wait_nodes_ready(MANAGERS + WORKERS).unwrap();
+        lab.wait_nodes_ready(MANAGERS + WORKERS);
     }
     assert_eq!(read("/run/secrets/db"), first);
 
     let refused = lab.node(0).ctl(&["secret", "rm", "db"]).unwrap_err().to_string();
     assert!(refused.contains("in use by the following service: one"), "{refused}");
     lab.node(0).ctl(&["service", "rm", "one"]).unwrap();
-    wait_for("the container to be gone", || {
+    wait_ok("the container to be gone", || {
         let left = named(lab, "web");
-        Ok(if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) })
-    })
-    .unwrap();
+        ensure!(left.is_empty(), "{left:?}");
+        Ok(())
+    });
     for text in [&first, &second] {
         assert_eq!(copies(lab, text), Vec::<String>::new(), "after it ended");
     }

@@ -6,10 +6,10 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use harness::image::write_example_image;
 use harness::registry::{Auth, LabRegistry, Settings};
-use harness::{Lab, run, wait_for};
+use harness::{Lab, Signal, run, wait_ok};
 
 /// Two pairs of keys, `cosign` and `openssl`, with the password `secret`.
 pub(super) const KEYS: &str = "../../base/image/signature/src/tests";
@@ -55,15 +55,15 @@ fn create(lab: &Lab, name: &str, arguments: &str) {
 fn wait_tasks(lab: &Lab, service: &str, text: &str) -> String {
     let ps =
         format!("service ps --no-trunc --format {{{{.CurrentState}}}}:{{{{.Error}}}} {service}");
-    let tasks = wait_for(&format!("{text:?} for {service}"), || {
+    wait_ok(&format!("{text:?} for {service}"), || {
         let tasks = ctl(lab, 0, &ps)?;
-        Ok(if tasks.contains(text) { Ok(tasks) } else { Err(tasks) })
-    });
-    tasks.unwrap()
+        ensure!(tasks.contains(text), tasks);
+        Ok(tasks)
+    })
 }
 
 #[track_caller]
-fn is_refused(lab: &Lab, service: &str, reason: &str) {
+fn expect_refusal(lab: &Lab, service: &str, reason: &str) {
     let tasks = wait_tasks(lab, service, reason);
     assert!(tasks.contains("Rejected") && !tasks.contains("Running"), "{tasks}");
 }
@@ -114,7 +114,7 @@ fn nodes_run_only_signed_images() {
     ctl(&lab, 1, &format!("image pull {unsigned}")).unwrap();
     let mount = format!("--mount type=image,source={unsigned},target=/data {free}");
     create(&lab, "mounting", &mount);
-    is_refused(&lab, "mounting", &format!("image is not signed: {unsigned}"));
+    expect_refusal(&lab, "mounting", &format!("image is not signed: {unsigned}"));
     ctl(&lab, 0, &format!("update --trusted-key-rm {id}")).unwrap();
     wait_tasks(&lab, "mounting", "Running");
 
@@ -122,7 +122,7 @@ fn nodes_run_only_signed_images() {
     ctl(&lab, 0, "update --trusted-key cosign.pub").unwrap();
     let image = ctl(&lab, 1, &format!("image inspect --format {{{{.Id}}}} {unsigned}")).unwrap();
     create(&lab, "nameless", &format!("--no-resolve-image {image}"));
-    is_refused(&lab, "nameless", "image is not signed: sha256:");
+    expect_refusal(&lab, "nameless", "image is not signed: sha256:");
     wait_tasks(&lab, "free", "Running");
 }
 
@@ -145,10 +145,10 @@ fn signatures_come_from_registries(lab: &Lab, registry: &LabRegistry, key: &str)
     ctl(lab, 0, &format!("image push {image}")).unwrap();
     fails(lab, &format!("image verify {image}"), "is not signed");
     create(lab, "pushed", &image);
-    is_refused(lab, "pushed", &format!("image is not signed: {image}@sha256:"));
-    is_refused(lab, "pushed", &format!("needs a signature of key {key}"));
+    expect_refusal(lab, "pushed", &format!("image is not signed: {image}@sha256:"));
+    expect_refusal(lab, "pushed", &format!("needs a signature of key {key}"));
     ctl(lab, 0, &format!("image push --sign-by openssl.key {image}")).unwrap();
-    is_refused(lab, "pushed", "image is not signed by a trusted key");
+    expect_refusal(lab, "pushed", "image is not signed by a trusted key");
     ctl(lab, 0, "service rm pushed").unwrap();
 
     let push = format!("image push --quiet --sign-by cosign.key {image}");
@@ -176,7 +176,7 @@ fn signatures_come_from_other_nodes(lab: &Lab, host: &str) {
     let image = format!("{host}/team/never-pushed:2");
     load(lab, "2", &image);
     create(lab, "loaded", &image);
-    is_refused(lab, "loaded", "image is not signed: ");
+    expect_refusal(lab, "loaded", "image is not signed: ");
     ctl(lab, 0, &format!("image sign --key cosign.key {image}")).unwrap();
     wait_tasks(lab, "loaded", "Running");
     fails(lab, &format!("image verify --remote {image}"), "not found");
@@ -204,9 +204,10 @@ fn keys_can_apply_to_local_containers_and_builds() {
         ctl(&lab, 1, &format!("build {}", context.display()))
     };
     let create = |options: &str| ctl(&lab, 1, &format!("create {options}"));
-    let is_refused = |result: Result<String>| {
+    let expect_refusal = |result: Result<String>| {
         let error = result.map_or_else(|error| format!("{error:#}"), |_| String::new());
-        Ok::<_, anyhow::Error>(error.contains("image is not signed").then_some(()).ok_or(error))
+        ensure!(error.contains("image is not signed"), error);
+        Ok(())
     };
     ctl(&lab, 0, &format!("update --trusted-key {host}/team=cosign.pub")).unwrap();
     create(&unsigned).unwrap();
@@ -214,7 +215,7 @@ fn keys_can_apply_to_local_containers_and_builds() {
     ctl(&lab, 0, "update --verify-local-images").unwrap();
     ctl(&lab, 0, "update --task-history-limit 4").unwrap();
     assert!(ctl(&lab, 0, "info").unwrap().contains("Verify Local Images: true"));
-    wait_for("the setting", || is_refused(create(&unsigned))).unwrap();
+    wait_ok("the setting", || expect_refusal(create(&unsigned)));
     create(&run).unwrap();
     build(format!("FROM {base}")).unwrap();
     for result in [
@@ -222,15 +223,15 @@ fn keys_can_apply_to_local_containers_and_builds() {
         build(format!("FROM {unsigned}")),
         build(format!("FROM {base}\nCOPY --from={unsigned} / /copy")),
     ] {
-        is_refused(result).unwrap().unwrap();
+        expect_refusal(result).unwrap();
     }
 
     // The node needs no manager for it, and forgets it with the swarm.
     for node in lab.nodes() {
-        node.stop_daemon(15).unwrap();
+        node.stop_daemon(Signal::TERM).unwrap();
     }
     lab.node(1).start_daemon().unwrap();
-    is_refused(create(&unsigned)).unwrap().unwrap();
+    expect_refusal(create(&unsigned)).unwrap();
     create(&run).unwrap();
     ctl(&lab, 1, "leave").unwrap();
     create(&unsigned).unwrap();

@@ -1,5 +1,5 @@
-//! Stored state of earlier versions opens completely: archives of a small swarm, one per format version
-//! (`tests/e2e/stored`).
+//! Stored state of earlier versions opens completely: archives of a small swarm, one per format
+//! version (`tests/e2e/stored`).
 
 mod level4;
 mod level5;
@@ -10,8 +10,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result, bail};
-use harness::{Lab, run, short_or_long, wait_for};
+use anyhow::{Context as _, Result, bail, ensure};
+use harness::{Lab, run, short_or_long, wait_ok};
 use serde_json::Value;
 
 /// The image of all services. No registry has this address.
@@ -119,29 +119,25 @@ impl Stored {
 }
 
 fn wait_for_text(what: &str, expected: &str, get: impl Fn() -> Result<String>) {
-    wait_for(what, || {
+    wait_ok(what, || {
         let found = get()?;
-        Ok(if found == expected { Ok(()) } else { Err(found) })
-    })
-    .unwrap();
+        ensure!(found == expected, found);
+        Ok(())
+    });
 }
 
 /// The swarm continues with all objects, and the containers with their files.
 fn swarm_continues(stored: &Stored, manager: usize, worker: usize) {
-    wait_for("both nodes and all tasks", || {
+    wait_ok("both nodes and all tasks", || {
         let nodes = stored.ctl(manager, "node ls --format {{.Status}}")?;
         let services = stored.ctl(manager, "service ls --format {{.Name}}:{{.Replicas}}")?;
         let is_ready = nodes.lines().eq(["Ready"; 2]);
         let runs = |line: &str| {
             line.contains(":1/1") || line.contains(":2/2") || line.starts_with("nightly:")
         };
-        Ok(if is_ready && services.lines().all(runs) {
-            Ok(())
-        } else {
-            Err(format!("{nodes}{services}"))
-        })
-    })
-    .unwrap();
+        ensure!(is_ready && services.lines().all(runs), "{nodes}{services}");
+        Ok(())
+    });
     for (kind, file) in [
         ("service", "services.json"),
         ("network", "networks.json"),
@@ -210,12 +206,7 @@ fn clients_continue(stored: &mut Stored, manager: usize) {
     stored.lab.node_mut(manager).power_off();
     let restored = stored.add(5, "").unwrap();
     stored.ctl(restored, &format!("restore {file}")).unwrap();
-    wait_for("the services of the backup", || {
-        Ok(stored
-            .compare(restored, "service", "services.json")
-            .map_err(|error| format!("{error:#}")))
-    })
-    .unwrap();
+    wait_ok("the services of the backup", || stored.compare(restored, "service", "services.json"));
 }
 
 fn locked_manager_continues(stored: &mut Stored) {
@@ -227,11 +218,7 @@ fn locked_manager_continues(stored: &mut Stored) {
     let mut unlock = stored.lab.node(locked).ctl_command(&["unlock"]);
     let key = File::open(stored.expected("unlock-key")).unwrap();
     run(unlock.stdin(key)).unwrap();
-    wait_for("the unlocked manager", || {
-        let compared = stored.compare(locked, "service", "locked-services.json");
-        Ok(compared.map_err(|error| format!("{error:#}")))
-    })
-    .unwrap();
+    wait_ok("the unlocked manager", || stored.compare(locked, "service", "locked-services.json"));
     if let Ok(routes) = std::fs::read_to_string(stored.expected("routes")) {
         wait_for_text("the certificate", &routes, || {
             stored.ctl(locked, "route ls --format {{.Route}}={{.Expires}}")

@@ -3,40 +3,35 @@
 mod moves;
 mod slow;
 
+use anyhow::{Context as _, ensure};
 use harness::image::ImageRecipe;
-use harness::{Lab, has_containers, wait_for, words};
+use harness::{Lab, Signal, has_containers, wait_ok, words};
 
 /// The node that runs the task of a service.
 fn node_of(lab: &Lab, service: &str) -> usize {
     let list = "service ps --filter desired-state=running --format {{.Node}}:{{.CurrentState}}";
-    wait_for("a running task", || {
+    wait_ok("a running task", || {
         let tasks = lab.node(0).run(&format!("{list} {service}"));
         let mut nodes = lab.nodes().iter();
         let running = |name: &str| tasks.starts_with(&format!("{name}:Running"));
-        Ok(nodes.position(|node| running(node.name())).ok_or(tasks))
+        nodes.position(|node| running(node.name())).context(tasks)
     })
-    .unwrap()
 }
 
 /// Waits until a service reports that the node with its volume `db` is down.
 fn wait_for_volume(lab: &Lab, service: &str, home: usize) {
     let name = lab.node(home).name();
     let expected = format!("waiting for volume db on node {name}, which is down");
-    let list = "service ps --no-trunc --format {{.Error}}";
-    wait_for("the reason", || {
-        let errors = lab.node(0).try_run(&format!("{list} {service}"))?;
-        Ok(errors.contains(&expected).then_some(()).ok_or(errors))
-    })
-    .unwrap();
+    lab.node(0).wait_task_error(service, &expected);
 }
 
 /// Waits until the volume has a line from this number of tasks.
 fn wait_for_starts(lab: &Lab, count: usize) {
-    wait_for("the lines of all tasks", || {
+    wait_ok("the lines of all tasks", || {
         let log = lab.node(0).try_run("exec db.1 /bin/busybox cat /data/log")?;
-        Ok((log.lines().count() >= count).then_some(()).ok_or(log))
-    })
-    .unwrap();
+        ensure!(log.lines().count() >= count, log);
+        Ok(())
+    });
 }
 
 /// Restarts a node without its volumes, and waits until the task of `db` and `doctor` say so.
@@ -50,11 +45,7 @@ fn lose_disk(lab: &mut Lab, node: usize) {
         ("service ps --no-trunc db", format!("node {name} no longer has")),
         ("doctor", "without volume db".to_owned()),
     ] {
-        wait_for(&expected, || {
-            let text = lab.node(0).finish(command, "").text();
-            Ok(text.contains(&expected).then_some(()).ok_or(text))
-        })
-        .unwrap();
+        lab.node(0).wait_printed(command, &expected);
     }
     assert_eq!(lab.node(node).run("volume ls -q"), "");
 }
@@ -76,7 +67,7 @@ fn task_returns_to_its_volume() {
 
     let node = lab.node(home);
     node.refuses("volume rm db", "volume db is in use by task db.1");
-    node.signal(node.container_pids().unwrap()[0], 9).unwrap();
+    node.signal(node.container_pids().unwrap()[0], Signal::KILL).unwrap();
     wait_for_starts(&lab, 2);
     assert_eq!(node_of(&lab, "db"), home, "after a kill");
 

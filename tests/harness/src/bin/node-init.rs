@@ -3,7 +3,16 @@
 //! `outer NAMESPACE NAME CGROUP` enters the network namespace and creates the PID namespace. `inner
 //! NAME` is PID 1 in it. Both accept mounts to create: `cgroups`, and `disk` with an image and a
 //! directory. Commands arrive line by line on standard input. When it closes, the node powers off,
-//! and the kernel kills all its processes.
+//! and the kernel kills all its processes. After the command `stay`, the node continues instead.
+//!
+//! Each command gets one line as its response. Tabs separate the fields:
+//!
+//! ```text
+//! start  LOG  PROGRAM  ARGUMENT...   ->  ok  7
+//! pids   swarmd                      ->  ok  7
+//! stop   15                          ->  ok
+//! stop   15                          ->  error  no daemon was started
+//! ```
 
 use std::collections::HashMap;
 use std::fs::OpenOptions;
@@ -55,7 +64,7 @@ fn outer(namespace: &str, name: &str, cgroup: &str, mounts: &[&str]) -> Result<(
     }
     .context("making namespaces")?;
     // The first child of a process that unshared its pid namespace is pid 1 there.
-    // Not by its name, which differs in the new namespace if the caller is in a chroot.
+    // The path of this program would differ in the new namespace if the caller is in a chroot.
     let status = Command::new("/proc/self/exe")
         .args(["inner", name])
         .args(mounts)
@@ -94,7 +103,7 @@ fn inner(name: &str, mounts: &[&str]) -> Result<()> {
     init.serve()
 }
 
-/// Exit statuses by PID. `None` for running processes that were started here.
+/// The PID of each process that was started here, and whether it has ended.
 type Reaped = Arc<Mutex<HashMap<u32, bool>>>;
 
 fn reap(reaped: &Reaped) {
@@ -159,12 +168,14 @@ impl Init {
                     .filter(|(_, program)| program == name)
                     .map(|(pid, _)| pid)
                     .collect();
-                let ours = processes()
+                let children = processes()
                     .map(|(pid, _)| pid)
                     .filter(|pid| parent(*pid).is_ok_and(|parent| parents.contains(&parent)));
-                Ok(ours.map(|pid| pid.to_string()).collect::<Vec<_>>().join(" "))
+                Ok(children.map(|pid| pid.to_string()).collect::<Vec<_>>().join(" "))
             }
-            ["rss", pid] => kib(&format!("/proc/{pid}/status"), "VmRSS:").map(|k| k.to_string()),
+            ["rss", pid] => {
+                kib(&format!("/proc/{pid}/status"), "VmRSS:").map(|size| size.to_string())
+            }
             ["pss"] => Ok(processes()
                 .filter_map(|(pid, name)| {
                     let kib = kib(&format!("/proc/{pid}/smaps_rollup"), "Pss:").ok()?;

@@ -3,59 +3,10 @@
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 
-use crate::{Node, TIMEOUT};
 use anyhow::{Context, Result};
-use serde_json::Value;
 
-/// A complete response.
-#[derive(Debug)]
-pub struct Response {
-    pub status: u16,
-    /// The status line and the headers.
-    pub head: String,
-    pub body: Vec<u8>,
-}
-
-impl Response {
-    /// Parses the first response in `bytes`.
-    pub fn parse(bytes: &[u8]) -> Result<Self> {
-        let text = || format!("not a response: {:?}", String::from_utf8_lossy(bytes));
-        let (head, mut rest) = split(bytes, b"\r\n\r\n").with_context(text)?;
-        let head = String::from_utf8(head.to_vec())?;
-        let status = head.split(' ').nth(1).with_context(text)?.parse()?;
-        let mut body = vec![];
-        if head.to_lowercase().contains("transfer-encoding: chunked") {
-            while let Some((size, chunk)) = split(rest, b"\r\n") {
-                let size = usize::from_str_radix(str::from_utf8(size)?, 16)?;
-                body.extend(chunk.get(..size).with_context(text)?);
-                rest = chunk.get(size + 2..).with_context(text)?;
-            }
-        } else {
-            body.extend(rest);
-        }
-        Ok(Self { status, head, body })
-    }
-
-    /// The values of all headers with this name.
-    pub fn headers(&self, name: &str) -> impl Iterator<Item = &str> {
-        let fields = self.head.lines().filter_map(|line| line.split_once(": "));
-        fields.filter_map(move |(key, value)| key.eq_ignore_ascii_case(name).then_some(value))
-    }
-
-    #[must_use]
-    pub fn text(&self) -> String {
-        String::from_utf8_lossy(&self.body).into_owned()
-    }
-
-    pub fn json(&self) -> Result<Value> {
-        serde_json::from_slice(&self.body).with_context(|| self.text())
-    }
-}
-
-fn split<'a>(bytes: &'a [u8], at: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
-    let index = bytes.windows(at.len()).position(|window| window == at)?;
-    Some((&bytes[..index], &bytes[index + at.len()..]))
-}
+use crate::http::Response;
+use crate::{Node, TIMEOUT};
 
 pub fn connect(node: &Node) -> Result<UnixStream> {
     let stream = UnixStream::connect(super::socket(node))?;
@@ -77,15 +28,15 @@ pub fn exchange(node: &Node, request: &[u8]) -> Result<Vec<u8>> {
     Ok(response)
 }
 
+/// The bytes of a request with a body of JSON, which may be empty.
+pub fn encode(call: &str, body: &[u8]) -> Vec<u8> {
+    let length = format!("Content-Length: {}", body.len());
+    crate::http::encode(call, "docker", &["Content-Type: application/json", &length], body)
+}
+
 /// Sends a request such as `POST /services/create` with a body of JSON, which may be empty.
 pub fn request(node: &Node, call: &str, body: impl AsRef<[u8]>) -> Result<Response> {
-    let body = body.as_ref();
-    let head = format!(
-        "{call} HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\
-         Content-Type: application/json\r\nContent-Length: {}\r\n\r\n",
-        body.len()
-    );
-    let response = exchange(node, &[head.as_bytes(), body].concat())?;
+    let response = exchange(node, &encode(call, body.as_ref()))?;
     if response.is_empty() {
         return Err(io::Error::from(io::ErrorKind::UnexpectedEof)).context(call.to_owned());
     }

@@ -1,5 +1,5 @@
-//! The internet of virtual machines: a DNS server, a registry and a web server on the hub. They need
-//! the namespaces of [`super::isolate`].
+//! The internet of virtual machines: a DNS server, a registry and a web server on the hub. They
+//! need the namespaces of [`super::isolate`].
 
 use std::fs;
 use std::net::{IpAddr, TcpStream, UdpSocket};
@@ -65,7 +65,8 @@ impl Hub {
         Ok(Self { files, registry, _web: web, _runtime: runtime })
     }
 
-    /// Adds the image `busybox:TAG` from pairs of an architecture and its program. Returns its name.
+    /// Adds the image `busybox:TAG` from pairs of an architecture and its program. Returns its
+    /// name.
     pub fn push_busybox(&self, tag: &str, programs: &[(&str, PathBuf)]) -> Result<String> {
         let mut images = vec![];
         for (architecture, program) in programs {

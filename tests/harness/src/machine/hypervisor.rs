@@ -1,5 +1,6 @@
-//! A computer with Vagrant and libvirt. It is a Debian system of its own, so that this host gets neither
-//! libvirt's services nor its networks. It needs the namespaces of [`super::isolate`], and ends with them.
+//! A computer with Vagrant and libvirt. It is a Debian system of its own, so that this host gets
+//! neither libvirt's services nor its networks. It needs the namespaces of [`super::isolate`], and
+//! ends with them.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -37,7 +38,8 @@ pub struct Hypervisor {
 }
 
 impl Hypervisor {
-    /// Starts a copy of a system from [`download`] in `dir`, and makes a box from the disk of `guest`.
+    /// Starts a copy of a system from [`download`] in `dir`, and makes a box from the disk of
+    /// `guest`.
     pub fn start(system: &Path, guest: &System, dir: &Path) -> Result<Self> {
         let root = dir.join("hypervisor");
         let mut prepare = Command::new("sh");
@@ -46,10 +48,7 @@ impl Hypervisor {
         let hypervisor = Self { root };
         // libvirt waits until a stopped QEMU has been reaped, which the test does not do as PID 1.
         hypervisor.run("setsid -f tini -s libvirtd > /libvirtd.log 2>&1")?;
-        wait_for("libvirt", || {
-            let answer = hypervisor.run("virsh uri");
-            Ok(answer.map_err(|error| error.to_string()))
-        })?;
+        wait_for("libvirt", || hypervisor.run("virsh uri").map(Ok))?;
         hypervisor.run(&format!("vagrant box add {BOX} /debian.box; rm /debian.box"))?;
         Ok(hypervisor)
     }

@@ -1,6 +1,7 @@
 //! The disk of virtual machines: a Debian system in which the swarm package is installed.
 //!
-//! Everything consists of Debian packages. The results are kept and used again until an input changes.
+//! Everything consists of Debian packages. The results are kept and used again until an input
+//! changes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -51,7 +52,8 @@ const PACKAGES: &str = "tiny-initramfs,systemd-sysv,udev,kmod,iproute2,nftables,
 
 const KERNEL_PACKAGE: &str = "linux-image-cloud-amd64";
 
-/// Packages of the Arm machine. They are only unpacked, because emulating their scripts takes minutes.
+/// Packages of the Arm machine. They are only unpacked, because emulating their scripts takes
+/// minutes.
 const ARM_PACKAGES: &str = "mawk,systemd-sysv,udev,kmod,iproute2,procps,qemu-guest-agent,\
                             busybox-static,curl,linux-image-arm64-16k";
 
@@ -159,7 +161,8 @@ impl Base {
         })
     }
 
-    /// Creates a disk with `files` in `/root`. The result of `change` depends on them and on `settings`.
+    /// Creates a disk with `files` in `/root`. The result of `change` depends on them and on
+    /// `settings`.
     fn system(
         &self,
         name: &str,
@@ -284,7 +287,8 @@ fn unpack_emulator(dir: &Path) -> Result<PathBuf> {
     })
 }
 
-/// Creates a file or directory from these inputs unless it exists. Removes the one from other inputs.
+/// Creates a file or directory from these inputs unless it exists. Removes the one from other
+/// inputs.
 pub(super) fn keep(
     dir: &Path,
     name: &str,

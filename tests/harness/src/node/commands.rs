@@ -3,9 +3,10 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::Node;
+use crate::wait_ok;
 
 /// The arguments in a line. None of them can contain a space.
 pub fn words(line: &str) -> Vec<&str> {
@@ -75,6 +76,26 @@ impl Node {
     #[track_caller]
     pub fn finish(&self, line: &str, input: &str) -> Finished {
         Finished::run(&mut self.ctl_command(&words(line)), input)
+    }
+
+    /// Repeats a command until it succeeds with this text in its output. Returns the output.
+    #[track_caller]
+    pub fn wait_output(&self, line: &str, expected: &str) -> String {
+        wait_ok(&format!("{expected:?} from `{line}`"), || {
+            let output = self.try_run(line)?;
+            ensure!(output.contains(expected), output);
+            Ok(output)
+        })
+    }
+
+    /// Repeats a command until its output or its errors contain this text, with any exit code.
+    #[track_caller]
+    pub fn wait_printed(&self, line: &str, expected: &str) {
+        wait_ok(&format!("{expected:?} from `{line}`"), || {
+            let text = self.finish(line, "").text();
+            ensure!(text.contains(expected), text);
+            Ok(())
+        });
     }
 
     /// Runs a command that must fail with this text in its errors.

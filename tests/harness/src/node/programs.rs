@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use test_machine::run;
 
 use super::Node;
-use test_machine::run;
 
 impl Node {
     /// Starts a program as the daemon of this node, and returns its PID in the node.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use harness::clients::Client;
-use harness::{Lab, run, wait_for, words};
+use harness::{Lab, run, wait_ok, words};
 use serde_json::{Value, json};
 
 const PORT: u16 = 8888;
@@ -19,7 +19,8 @@ impl Drop for Server {
     }
 }
 
-/// Creates `ca.pem`, and serves it outside of the nodes. The profile `server` lacks a usage that nodes need.
+/// Creates `ca.pem`, and serves it outside of the nodes. The profile `server` lacks a usage that
+/// nodes need.
 fn serve(lab: &Lab, program: &Path) -> Server {
     let dir = lab.dir();
     let address = lab.outside_addresses()[0];
@@ -50,11 +51,7 @@ fn serve(lab: &Lab, program: &Path) -> Server {
         "serve {authority} -address {address} -port {PORT} -tls-cert tls.pem -tls-key tls-key.pem"
     ));
     let server = Server(lab.outside(|| Ok(serve.stderr(Stdio::null()).spawn()?)).unwrap());
-    wait_for("cfssl", || {
-        let connected = lab.outside(|| Ok(TcpStream::connect((address, PORT))?));
-        Ok(connected.map_err(|error| error.to_string()))
-    })
-    .unwrap();
+    wait_ok("cfssl", || lab.outside(|| Ok(TcpStream::connect((address, PORT))?)));
     server
 }
 
@@ -89,10 +86,7 @@ fn init_uses_the_external_ca() {
     let join = format!("join {}", join.unwrap());
     lab.node(1).run(&join);
     first.run("node promote n2");
-    wait_for("the second manager", || {
-        Ok(lab.node(1).try_run("node ls").map_err(|error| error.to_string()))
-    })
-    .unwrap();
+    wait_ok("the second manager", || lab.node(1).try_run("node ls"));
 
     // The managers cannot sign themselves.
     drop(server);

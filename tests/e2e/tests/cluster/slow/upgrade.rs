@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use anyhow::ensure;
 use harness::image::ImageRecipe;
 use harness::load::Load;
-use harness::{Lab, Probe, Programs, busybox, skip, wait_for};
-use harness::{calls, released};
+use harness::{Lab, Probe, Programs, Signal, busybox, calls, released, skip, wait_ok};
 
 const MANAGERS: usize = 3;
 const WORKERS: usize = 1;
@@ -15,36 +15,35 @@ const PORT: u16 = 8080;
 
 /// Replaces the programs of a node and restarts its daemon.
 fn install(lab: &mut Lab, node: usize, programs: &Programs) {
-    lab.node(node).stop_daemon(15).unwrap();
+    lab.node(node).stop_daemon(Signal::TERM).unwrap();
     lab.node_mut(node).install(programs.clone());
     lab.node(node).start_daemon().unwrap();
     let ready = ["Ready"; MANAGERS + WORKERS];
-    wait_for("all nodes to be ready", || {
+    wait_ok("all nodes to be ready", || {
         // The daemon of this node may still have no connection to the leader.
         let other = (node + 1) % MANAGERS;
         let list = lab.node(other).try_run("node ls --format {{.Status}}")?;
-        let is_ready = list.lines().eq(ready.iter().copied());
-        Ok(if is_ready { Ok(()) } else { Err(list) })
-    })
-    .unwrap();
+        ensure!(list.lines().eq(ready.iter().copied()), list);
+        Ok(())
+    });
 }
 
-/// Replaces the programs of a worker while all managers are off. Its containers still find services by
-/// name.
+/// Replaces the programs of a worker while all managers are off. Its containers still find services
+/// by name.
 fn install_without_managers(lab: &mut Lab, node: usize, programs: &Programs) {
     let tasks = Probe::of_service(lab, 0, "web", MANAGERS + WORKERS).unwrap();
     let task = tasks.into_iter().find(|task| task.node == node).unwrap();
     for manager in 0..MANAGERS {
-        lab.node(manager).stop_daemon(15).unwrap();
+        lab.node(manager).stop_daemon(Signal::TERM).unwrap();
     }
-    lab.node(node).stop_daemon(15).unwrap();
+    lab.node(node).stop_daemon(Signal::TERM).unwrap();
     lab.node_mut(node).install(programs.clone());
     lab.node(node).start_daemon().unwrap();
-    wait_for("the name of the service", || {
+    wait_ok("the name of the service", || {
         let addresses = task.addresses_of("web")?;
-        Ok(if addresses.is_empty() { Err("no address".to_owned()) } else { Ok(()) })
-    })
-    .unwrap();
+        ensure!(!addresses.is_empty(), "no address");
+        Ok(())
+    });
     for manager in 0..MANAGERS {
         lab.node(manager).start_daemon().unwrap();
     }
@@ -58,16 +57,17 @@ fn containers(lab: &Lab) -> BTreeMap<String, Vec<u32>> {
     lab.nodes().iter().map(pids).collect()
 }
 
-/// Runs a command in the task and in the local container of the worker, the first one through a manager.
+/// Runs a command in the task and in the local container of the worker, the first one through a
+/// manager.
 fn enter_containers(lab: &Lab, manager: usize) {
     let program = busybox::PROGRAM;
     for (node, container) in [(manager, "db.1"), (MANAGERS, "local")] {
-        wait_for("a command in a container", || {
+        wait_ok("a command in a container", || {
             let output =
                 lab.node(node).try_run(&format!("exec {container} {program} echo here"))?;
-            Ok(if output == "here\n" { Ok(()) } else { Err(output) })
-        })
-        .unwrap();
+            ensure!(output == "here\n", output);
+            Ok(())
+        });
     }
 }
 
@@ -117,7 +117,7 @@ fn running_swarm_is_upgraded_and_downgraded() {
     let nodes = lab.nodes().iter();
     let at: Vec<_> = nodes.map(|node| SocketAddr::new(node.address(), PORT)).collect();
     for at in &at {
-        wait_for("an answer", || lab.outside(|| calls::whoami(*at)).map(Ok)).unwrap();
+        wait_ok("an answer", || lab.outside(|| calls::whoami(*at)));
     }
     let before = containers(&lab);
     let load = Load::start(&lab, &at);
@@ -151,11 +151,11 @@ fn running_swarm_is_upgraded_and_downgraded() {
 
 fn wait_status(lab: &Lab, name: &str, expected: &str) {
     let inspect = format!("service inspect --format {{{{.UpdateStatus.State}}}} {name}");
-    wait_for(expected, || {
+    wait_ok(expected, || {
         let state = lab.node(0).try_run(&inspect)?;
-        Ok((state.trim() == expected).then_some(()).ok_or(state))
-    })
-    .unwrap();
+        ensure!(state.trim() == expected, state);
+        Ok(())
+    });
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Runs a build of `tests/builds` with `docker build`.
 //!
-//! The tests of the builder compare its results with the recordings. So it is enough that `docker build` has
-//! the result of `swarmctl build`: the same image, which requires the same content in all steps, or the same
-//! error. What only Docker's client prints is compared with the recording.
+//! The tests of the builder compare its results with the recordings. So it is enough that
+//! `docker build` has the result of `swarmctl build`: the same image, which requires the same
+//! content in all steps, or the same error. What only Docker's client prints is compared with the
+//! recording.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -63,8 +64,8 @@ pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<Strin
     problems.into_iter().map(describe).collect()
 }
 
-/// The parts of a recording that the client must print. The tests of the builder list the errors that differ on
-/// purpose.
+/// The parts of a recording that the client must print. The tests of the builder list the errors
+/// that differ on purpose.
 fn required<'a>(expected: &'a Value, error: &str) -> Vec<&'a str> {
     let mut parts = Vec::from_iter(expected["output"].as_str());
     match expected["error"].as_str().and_then(|text| text.rsplit_once("ERROR: ")) {

@@ -1,15 +1,13 @@
 //! Prometheus and Traefik find the services of a swarm through Docker's API.
 
 use std::collections::BTreeSet;
-use std::io::Write as _;
-use std::net::TcpStream;
 use std::path::Path;
 
+use anyhow::ensure;
 use harness::clients::Client;
 use harness::docker::Docker;
-use harness::docker::http::Response;
 use harness::image::ImageRecipe;
-use harness::{Lab, has_containers, wait_for};
+use harness::{Lab, has_containers, http, wait_for, wait_ok};
 use serde_json::{Value, json};
 
 /// A swarm of two nodes with a service `web`, and a service of the client that has the socket.
@@ -91,15 +89,10 @@ fn prometheus_discovers_nodes_services_and_tasks() {
         ("tasks", "service_name", "web", "node_hostname", "n2"),
         ("tasks", "task_state", "running", "network_name", "front"),
     ];
-    wait_for("the targets", || {
-        let page = lab.outside(|| {
-            // Without chunks.
-            let mut stream = TcpStream::connect((lab.node(0).address(), 8000))?;
-            stream.set_read_timeout(Some(harness::TIMEOUT))?;
-            stream.write_all(b"GET /api/v1/targets HTTP/1.0\r\n\r\n")?;
-            Ok(std::io::read_to_string(stream)?)
-        })?;
-        let answer: Value = Response::parse(page.as_bytes())?.json()?;
+    wait_ok("the targets", || {
+        let address = (lab.node(0).address(), 8000).into();
+        let page = lab.outside(|| http::get(address, "/api/v1/targets", harness::TIMEOUT))?;
+        let answer: Value = serde_json::from_str(&page)?;
         let targets = answer["data"]["droppedTargets"].as_array().cloned().unwrap_or_default();
         let is_found = expected.iter().all(|(job, first, a, second, b)| {
             targets.iter().any(|target| {
@@ -109,7 +102,7 @@ fn prometheus_discovers_nodes_services_and_tasks() {
                 labels["job"] == *job && has(first, a) && has(second, b)
             })
         });
-        Ok(is_found.then_some(()).ok_or(page))
-    })
-    .unwrap();
+        ensure!(is_found, page);
+        Ok(())
+    });
 }

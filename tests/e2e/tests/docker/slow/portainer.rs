@@ -1,7 +1,7 @@
 //! The calls of Portainer's server and of its pages, with the fixed version that it used for years.
 
 use harness::docker::{http, unlisted_calls};
-use harness::{HostOptions, Node, eventually};
+use harness::{HostOptions, Node, wait_until};
 use serde_json::{Value, json};
 
 /// Makes a call, which must succeed. Returns `null` for other answers than JSON.
@@ -54,10 +54,9 @@ fn create(node: &Node) {
         let answer = call(node, &format!("POST /{name}"), &body);
         assert!(answer[key].is_string(), "{name}: {answer}");
     }
-    eventually("the task", || {
+    wait_until("the task", || {
         Ok(call(node, "GET /tasks", &Value::Null)[0]["Status"]["State"] == "running")
-    })
-    .unwrap();
+    });
 }
 
 fn snapshot_and_pages(node: &Node) {

@@ -1,4 +1,5 @@
-//! Trivy and Syft read images through Docker's socket. Lists of packages need none of their databases.
+//! Trivy and Syft read images through Docker's socket. Lists of packages need none of their
+//! databases.
 
 use harness::clients::Client;
 use harness::docker::Docker;

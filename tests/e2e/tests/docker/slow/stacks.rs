@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use harness::docker::Docker;
 use harness::image::ImageRecipe;
-use harness::{HostOptions, busybox, wait_for};
+use harness::{HostOptions, busybox, wait_ok};
 use serde_json::Value;
 
 /// `wide` is refused, because it has an unknown driver option for the attachment of a network.
@@ -52,8 +52,7 @@ fn docker_stack_deploys_the_samples() {
             assert_contains(&stored.unwrap()[0], spec, name);
         }
         for list in ["ls", "services demo", "ps demo"] {
-            wait_for(list, || docker.json(&format!("docker stack {list} --format json")).map(Ok))
-                .unwrap();
+            wait_ok(list, || docker.json(&format!("docker stack {list} --format json")));
         }
         if sample == "edge" {
             runs_and_stays(&docker, &deploy);
@@ -76,8 +75,8 @@ fn runs_and_stays(docker: &Docker, deploy: &str) {
     assert_eq!(docker.sh(tasks).unwrap(), before);
 }
 
-/// Asserts that a stored value has all settings that were sent, except for empty ones and those that the
-/// daemon or the directory of the files determines.
+/// Asserts that a stored value has all settings that were sent, except for empty ones and those
+/// that the daemon or the directory of the files determines.
 fn assert_contains(stored: &Value, sent: &Value, path: &str) {
     match sent {
         Value::Object(fields) => {

@@ -1,9 +1,10 @@
 //! Five nodes become a swarm, run services and leave it, with the docker CLI alone.
 
+use anyhow::ensure;
 use harness::clients::Client;
 use harness::docker::Docker;
 use harness::image::write_example_image;
-use harness::{Lab, has_containers, wait_for};
+use harness::{Lab, Signal, has_containers, wait_ok};
 
 #[test]
 fn docker_28_builds_uses_and_removes_a_swarm() {
@@ -44,13 +45,13 @@ fn life_of_a_swarm(cli: Client) {
 /// Waits until the sorted lines of a command are these.
 #[track_caller]
 fn until(docker: &Docker, line: &str, expected: &[&str]) {
-    wait_for(line, || {
+    wait_ok(line, || {
         let text = docker.sh(line)?;
         let mut lines: Vec<&str> = text.lines().map(str::trim).collect();
         lines.sort_unstable();
-        Ok((lines == expected).then_some(()).ok_or(text))
-    })
-    .unwrap();
+        ensure!(lines == expected, text);
+        Ok(())
+    });
 }
 
 #[track_caller]
@@ -112,12 +113,11 @@ fn create_services(lab: &Lab, nodes: &[Docker], manager: &Docker) {
         "docker service ls -f name=web -f name=agent --format '{{.Name}} {{.Replicas}} {{.Ports}}'";
     until(manager, list, &["agent 2/2", "web 5/5 *:8000->8080/tcp"]);
     until_version(lab, "1");
-    wait_for("the request in the log", || {
+    wait_ok("the request in the log", || {
         let logs = manager.sh("docker service logs -t web")?;
-        let is_logged = logs.contains(" web.") && logs.contains("GET / ");
-        Ok(is_logged.then_some(()).ok_or(logs))
-    })
-    .unwrap();
+        ensure!(logs.contains(" web.") && logs.contains("GET / "), logs);
+        Ok(())
+    });
     until(
         manager,
         "docker config inspect -f '{{printf \"%s\" .Spec.Data}}' site | grep .",
@@ -130,12 +130,11 @@ fn create_services(lab: &Lab, nodes: &[Docker], manager: &Docker) {
 }
 
 fn until_version(lab: &Lab, version: &str) {
-    wait_for("the published port", || {
+    wait_ok("the published port", || {
         let page = lab.fetch(lab.node(4).address(), 8000, "/")?;
-        let is_current = page.ends_with(&format!("version {version}\n"));
-        Ok(is_current.then_some(()).ok_or(page))
-    })
-    .unwrap();
+        ensure!(page.ends_with(&format!("version {version}\n")), page);
+        Ok(())
+    });
 }
 
 fn every_format_is_json(docker: &Docker) {
@@ -217,17 +216,16 @@ fn change_keys(lab: &Lab, nodes: &[Docker]) {
     let key = docker.sh("docker swarm unlock-key -q").unwrap();
     let state = "docker info -f {{.Swarm.LocalNodeState}}";
     // Each manager encrypts its files a moment after the change.
-    wait_for("a locked manager", || {
-        lab.node(2).stop_daemon(15)?;
+    wait_ok("a locked manager", || {
+        lab.node(2).stop_daemon(Signal::TERM)?;
         lab.node(2).start_daemon()?;
         lab.node(2).ctl(&["info"])?;
         let unlock = format!("echo {} | docker swarm unlock", key.trim());
         if nodes[2].sh(state)? == "locked\n" {
             refused(&nodes[2], "docker node ls", "needs to be unlocked");
         }
-        Ok(nodes[2].sh(&unlock).map_err(|error| error.to_string()))
-    })
-    .unwrap();
+        nodes[2].sh(&unlock)
+    });
     until(&nodes[2], "docker config ls --format {{.Name}}", &["site"]);
     // Last, because a manager that stops right after it still needs the previous key.
     change("swarm unlock-key -q", "swarm unlock-key --rotate");

@@ -1,5 +1,7 @@
 //! Options that restrict the networks and ports of a container.
 
+use harness::wait_ok;
+
 use super::*;
 
 const SERVE: &str = "echo hello > index.html; exec busybox httpd -f -p 80";
@@ -30,8 +32,7 @@ pub(super) fn unspecified_address_publishes_one_family(lab: &Lab) {
         (ipv4, 8204),
         (ipv6, 8206),
     ] {
-        let page = || lab.fetch(address, port, "/").map(Ok);
-        wait_for(&format!("port {port} of {address}"), page).unwrap();
+        wait_ok(&format!("port {port} of {address}"), || lab.fetch(address, port, "/"));
     }
     for (address, port) in [(ipv6, 8004), (ipv4, 8006), (ipv6, 8104), (ipv6, 8204), (ipv4, 8206)] {
         let page = lab.fetch(address, port, "/");

@@ -91,7 +91,8 @@ pub(super) fn network_rm_keeps_other_and_used_networks(node: &Node) {
     });
 }
 
-/// The node has predefined networks, the ingress network, and one each that a container and a service use.
+/// The node has predefined networks, the ingress network, and one each that a container and a
+/// service use.
 pub(super) fn network_prune_keeps_used_and_unselected_networks(node: &Node) {
     let prune = |filters: &str| {
         let filters = filters.replace('"', "%22");

@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use harness::applications::{Packages, download};
-use harness::demo::{Demo, Silent};
 use harness::load::Load;
-use harness::{Lab, eventually};
+use harness::{Lab, Signal, wait_until};
 
 use super::*;
 
@@ -18,7 +17,7 @@ fn trials_divide_connections_and_lose_no_request() {
     let clients = Probe::of_service(&lab, 0, "web", 3).unwrap();
     let addresses =
         |name: &str| BTreeSet::from_iter(clients[0].addresses_of(name).unwrap_or_default());
-    eventually("the names", || Ok(addresses("tasks.web").len() == 3)).unwrap();
+    wait_until("the names", || Ok(addresses("tasks.web").len() == 3));
     let stable = tasks(&lab, "web");
     let stable_addresses = addresses("tasks.web");
     wait_share(&lab, 0);
@@ -26,13 +25,12 @@ fn trials_divide_connections_and_lose_no_request() {
     let load = Load::start(&lab, &ports(&lab));
     for version in [2, 3] {
         manager.run(&format!("service update --env-add VERSION={version} --update-steps 0% web"));
-        eventually("the name of the candidate", || {
+        wait_until("the name of the candidate", || {
             let next = addresses("next.web").first().map(|address| SocketAddr::new(*address, 8080));
             Ok(next.is_some_and(|at| {
                 clients[0].whoami(at).is_ok_and(|answer| answer["version"] == version.to_string())
             }))
-        })
-        .unwrap();
+        });
         assert_eq!(addresses("tasks.web"), stable_addresses);
     }
     manager.refuses("service update --network-rm back web", "need all their networks");
@@ -43,8 +41,7 @@ fn trials_divide_connections_and_lose_no_request() {
     manager.run("service update --env-add VERSION=2 --update-steps 0%,100% web");
     manager.run("service promote web");
     wait_share(&lab, 100);
-    eventually("the switch of the names", || Ok(addresses("tasks.web") == addresses("next.web")))
-        .unwrap();
+    wait_until("the switch of the names", || Ok(addresses("tasks.web") == addresses("next.web")));
     manager.run("service rollback web");
     wait_share(&lab, 0);
     assert_eq!(tasks(&lab, "web"), stable);
@@ -52,16 +49,17 @@ fn trials_divide_connections_and_lose_no_request() {
     check_canary(&lab, &clients);
 }
 
-/// Kills the daemon of the leader, and starts it again two seconds after another one has been elected.
+/// Kills the daemon of the leader, and starts it again two seconds after another one has been
+/// elected.
 fn replace_leader(lab: &mut Lab) {
-    let leader = Demo::new(lab, &mut Silent, None).leader().unwrap();
-    lab.node(leader).stop_daemon(9).unwrap();
+    let leader = lab.leader();
+    lab.node(leader).stop_daemon(Signal::KILL).unwrap();
     let other = lab.node((leader + 1) % 3);
-    eventually("a write", || Ok(other.try_run("node update --label-add a=b n1").is_ok())).unwrap();
+    wait_until("a write", || Ok(other.try_run("node update --label-add a=b n1").is_ok()));
     // The length of the outage. It exceeds the time for which tasks serve after their stop.
     std::thread::sleep(std::time::Duration::from_secs(2));
     lab.node(leader).start_daemon().unwrap();
-    Demo::new(lab, &mut Silent, None).wait_nodes_ready(3).unwrap();
+    lab.wait_nodes_ready(3);
 }
 
 #[test]
@@ -76,7 +74,8 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
         node.run(&format!("image load -i {}", archive.display()));
     }
     for version in [1, 2] {
-        // nginx closes idle connections without a notice, after which only a browser repeats its request.
+        // nginx closes idle connections without a notice, after which only a browser repeats its
+        // request.
         let text = format!(
             "server {{ listen 8080; keepalive_timeout 0; location / {{ \
              return 200 'host=$hostname version={version} client=$remote_addr'; }} }}"
@@ -89,7 +88,8 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
     lab.node(0).run(&format!("{CREATE} --replicas 3 --config source=v1,{target} nginx:1"));
     wait_share(&lab, 0);
     let load = Load::start(&lab, &ports(&lab));
-    // The old and the new version, the steps, the last command, and the share of version 2 after each command.
+    // The old and the new version, the steps, the last command, and the share of version 2 after
+    // each command.
     for (old, new, steps, last, shares) in [
         (1, 2, "5%,50%", "rollback", [5, 50, 0]),
         (1, 2, "0%,100%", "rollback", [0, 100, 0]),
@@ -103,13 +103,12 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
         for (command, share) in [&update, "promote", last].into_iter().zip(shares) {
             lab.node(0).run(&format!("service {command} --detach web"));
             replace_leader(&mut lab);
-            eventually(command, || {
+            wait_until(command, || {
                 let message = lab
                     .node(0)
                     .try_run("service inspect --format {{.UpdateStatus.Message}} web")?;
                 Ok(message.trim().ends_with("promote web`") || message.contains("completed"))
-            })
-            .unwrap();
+            });
             wait_share(&lab, share);
         }
         let kept = tasks(&lab, "web").intersection(&stable).count();

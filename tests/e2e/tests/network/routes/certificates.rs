@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use harness::authority::{Authority, self_signed};
-use harness::{TIMEOUT, short_or_long};
+use harness::{Signal, TIMEOUT, short_or_long, wait_ok};
 
 use super::*;
 
 const HOST: &str = "shop.example.com";
 
-fn leader(lab: &Lab) -> usize {
-    wait_for("a leader with two followers", || {
+fn leader_of_all_managers(lab: &Lab) -> usize {
+    wait_ok("a leader with two followers", || {
         let list =
             lab.node(0).try_run("node ls --format {{.Hostname}}:{{.Status}}:{{.ManagerStatus}}")?;
         let leads = |node: &Node| list.contains(&format!("{}:Ready:Leader", node.name()));
         let leader = lab.nodes().iter().position(leads);
-        Ok(leader.filter(|_| list.matches("Ready:Reachable").count() == 2).ok_or(list))
+        leader.filter(|_| list.matches("Ready:Reachable").count() == 2).context(list)
     })
-    .unwrap()
 }
 
 mod slow {
@@ -36,7 +36,7 @@ mod slow {
         let phases = ["/order-plz", "/authZ/", "/chalZ/", "/finalize-order/", "/certZ/"];
         for (number, phase) in phases.map(|phase| format!("POST {phase}")).iter().enumerate() {
             let host = format!("{number}.example.com");
-            let leader = lab.node(leader(&lab));
+            let leader = lab.node(leader_of_all_managers(&lab));
             Authority::point(&lab, &host, lab.node(number % 3).address()).unwrap();
             let before = authority.count(phase);
             let start = Instant::now();
@@ -49,7 +49,7 @@ mod slow {
                     assert!(start.elapsed() < TIMEOUT, "no {phase}");
                     std::thread::sleep(Duration::from_millis(1));
                 }
-                leader.stop_daemon(9).unwrap();
+                leader.stop_daemon(Signal::KILL).unwrap();
             });
             leader.start_daemon().unwrap();
             let site = Site::https(&host, &authority.root).unwrap();
@@ -64,7 +64,7 @@ mod slow {
                 "{phase}"
             );
         }
-        let manager = lab.node(leader(&lab));
+        let manager = lab.node(leader_of_all_managers(&lab));
         Authority::point(&lab, HOST, manager.address()).unwrap();
         manager.run(&format!("{} --wait", deploy_command(&lab)));
         let states = manager.run("route ls --format {{.Service}}={{.Certificate}}");
@@ -94,8 +94,8 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     manager.refuses(&deploy, "swarmctl update --acme");
     assert_eq!(authority.count("POST"), 0);
     manager.run(&authority.consent);
-    wait_output(manager, &deploy.replace("deploy", "plan"), HOST);
-    wait_output(manager, &deploy, "plaintext");
+    manager.wait_printed(&deploy.replace("deploy", "plan"), HOST);
+    manager.wait_printed(&deploy, "plaintext");
 
     let status = || {
         lab.outside(|| Site::http(HOST).request(manager.address(), "GET /", &[])).unwrap().status
@@ -103,10 +103,10 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     manager.refuses(&format!("{deploy} --wait"), "has no certificate");
     let history = manager.finish("stack history shop", "").errors;
     assert!(history.contains("has no certificate (failed"), "{history}");
-    wait_output(manager, "route ls", "failed: ");
-    wait_output(manager, "route ls", "Behind NAT");
-    wait_output(manager, "doctor", "point its records to 10.0.0.1");
-    wait_output(manager, "events --since 1h --until 0s", "service certificate");
+    manager.wait_printed("route ls", "failed: ");
+    manager.wait_printed("route ls", "Behind NAT");
+    manager.wait_printed("doctor", "point its records to 10.0.0.1");
+    manager.wait_printed("events --since 1h --until 0s", "service certificate");
     assert_eq!(status(), 503);
     Authority::point(&lab, HOST, manager.address()).unwrap();
     manager.run(&format!("route retry {HOST}"));
@@ -115,7 +115,7 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     assert!(unchanged.contains(" services run") && !unchanged.contains("0 of "), "{unchanged}");
     let site = Site::https(HOST, &authority.root).unwrap();
     site.wait(&lab, [0]).unwrap();
-    wait_output(manager, "route ls", "valid, renewal in");
+    manager.wait_printed("route ls", "valid, renewal in");
     assert_eq!(status(), 308);
 
     let requests = authority.count("POST");
@@ -134,7 +134,7 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
         lab.node(new).address()
     ));
     let served = || lab.outside(|| site.certificate(lab.node(new).address()));
-    wait_for("the certificate", || served().map(Ok)).unwrap();
+    wait_ok("the certificate", served);
     assert_eq!((authority.count("POST"), authority.issued()), (requests, 1));
 }
 
@@ -175,7 +175,7 @@ fn own_key_stays_in_memory_and_a_flood_disturbs_nobody() {
     assert_eq!(manager.run("service ps -q web"), tasks);
 
     // A daemon that starts without a manager leaves the proxy its keys.
-    lab.nodes().iter().for_each(|node| node.stop_daemon(9).unwrap());
+    lab.nodes().iter().for_each(|node| node.stop_daemon(Signal::KILL).unwrap());
     lab.node(1).start_daemon().unwrap();
     new.wait(&lab, 0..2).unwrap();
     let key = std::fs::read_to_string(format!("{dir}/new.key")).unwrap();

@@ -1,8 +1,11 @@
-//! Real applications behind a route with HTTPS: login, upload, redirects, and the visitor's address in their logs.
+//! Real applications behind a route with HTTPS: login, upload, redirects, and the visitor's address
+//! in their logs.
 
+use anyhow::ensure;
 use harness::applications::{Packages, download};
 use harness::authority::self_signed;
-use harness::docker::http::Response;
+use harness::http::Response;
+use harness::{eventually, wait_ok};
 
 use super::*;
 
@@ -51,13 +54,13 @@ impl Visit {
     #[track_caller]
     fn wait_logged(&self, files: &str, text: &str) {
         let visitor = self.lab.outside_addresses()[0].to_string();
-        wait_for("the visitor in the log", || {
+        wait_ok("the visitor in the log", || {
             let log =
                 self.lab.node(0).ctl(&["exec", "app", "sh", "-c", &format!("cat {files}")])?;
             let is_logged = log.lines().any(|line| line.contains(&visitor) && line.contains(text));
-            Ok(is_logged.then_some(()).ok_or(log))
-        })
-        .unwrap();
+            ensure!(is_logged, log);
+            Ok(())
+        });
     }
 }
 

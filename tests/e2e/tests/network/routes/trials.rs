@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::ensure;
 use harness::authority::Authority;
 use harness::browser::Browser;
-use harness::short_or_long;
+use harness::{short_or_long, wait_ok, wait_until};
 
 use super::*;
 
@@ -21,8 +22,7 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
     let is_new = |node: usize, header: &str| {
         lab.outside(|| site.get(nodes[node % 3], "/", &[header])).unwrap().contains("version 2")
     };
-    let wait_new =
-        |header| eventually(header, || Ok((0..3).all(|node| is_new(node, header)))).unwrap();
+    let wait_new = |header| wait_until(header, || Ok((0..3).all(|node| is_new(node, header))));
 
     let load = start_load(&lab, 3);
     for version in [3, 2] {
@@ -31,7 +31,7 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
         ));
         let tasks = manager.run("service ps --filter desired-state=running web");
         let candidate = tasks.lines().find(|line| line.contains("candidate")).unwrap();
-        wait_output(manager, &format!("service logs --tail 1 {}", &candidate[..12]), "GET /whoami");
+        manager.wait_printed(&format!("service logs --tail 1 {}", &candidate[..12]), "GET /whoami");
     }
     manager.run("service promote web");
     wait_new("X-Beta: 1");
@@ -73,14 +73,14 @@ fn only_errors_above_the_stable_rate_roll_back() {
     manager.run(&format!("{CREATE} --name web {PLAIN} --update-failure-action rollback web:1"));
     let trial = "service update -d --update-steps 50%:1s --update-max-error-rate 2%";
     manager.run(&format!("{trial} --env-add FAULT=error web"));
-    wait_output(manager, INSPECT, "waiting for 100 requests");
+    manager.wait_printed(INSPECT, "waiting for 100 requests");
     let load = Load::start(&lab, &port);
-    wait_output(manager, INSPECT, "rollback_completed");
-    wait_output(manager, INSPECT, "errors in 100.0%");
+    manager.wait_printed(INSPECT, "rollback_completed");
+    manager.wait_printed(INSPECT, "errors in 100.0%");
 
     manager.run("service update -q --env-add FAULT=error web");
     manager.run(&format!("{trial} --env-add VERSION=2 web"));
-    wait_output(manager, INSPECT, "update completed");
+    manager.wait_printed(INSPECT, "update completed");
     assert!(manager.run(INSPECT).contains("VERSION=2"));
     load.stop().unwrap();
 }
@@ -97,14 +97,14 @@ fn late_failures_of_a_withdrawn_shadow_do_not_count_against_the_next_trial() {
     wait_responses(&load);
     load.stop().unwrap();
     manager.run("service update -q --env-add FAULT=error --update-steps 50% web");
-    eventually("the end of the shadow", || Ok(manager.pids_of("web")?.len() == 2)).unwrap();
+    wait_until("the end of the shadow", || Ok(manager.pids_of("web")?.len() == 2));
     for _ in 0..100 {
         let response = lab.outside(|| {
             Site::http("service").request(manager.address(), "GET /", &["Cookie: swarm-trial=0"])
         });
         assert_eq!(response.unwrap().status, 500);
     }
-    wait_output(manager, INSPECT, "of 100 requests");
+    manager.wait_printed(INSPECT, "of 100 requests");
 }
 
 #[test]
@@ -114,9 +114,9 @@ fn replicas_follow_the_requests() {
     lab.node(0)
         .run(&format!("{CREATE} --name web {PLAIN} --autoscale max=3,rps=5,cooldown=0s web:1"));
     let load = start_load(&lab, 2);
-    wait_output(lab.node(0), "route ls", "3/3");
+    lab.node(0).wait_printed("route ls", "3/3");
     assert_eq!(load.stop().unwrap().lost, [""; 0]);
-    wait_output(lab.node(0), "route ls", "1/1");
+    lab.node(0).wait_printed("route ls", "1/1");
 }
 
 #[test]
@@ -154,12 +154,12 @@ fn chromium_uses_http2_and_keeps_its_websocket_and_side() {
 
     let visit = "fetch('/', {cache: 'no-store'}).then(it => it.text())";
     for version in ["version 3", "version 2"] {
-        let page = wait_for(version, || {
+        let page = wait_ok(version, || {
             browser.devtools("Network.clearBrowserCookies", &serde_json::json!({}))?;
             let page = evaluate(visit).to_string();
-            Ok(if page.contains(version) { Ok(page) } else { Err(page) })
-        })
-        .unwrap();
+            ensure!(page.contains(version), page);
+            Ok(page)
+        });
         for _ in 0..12 {
             assert_eq!(evaluate(visit).to_string(), page);
         }

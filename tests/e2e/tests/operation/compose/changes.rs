@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::Stdio;
 
-use harness::{Node, eventually};
+use harness::{Node, wait_until};
 use rustix::process::{Pid, Signal};
 
 /// The user of the project `app`.
@@ -183,7 +183,7 @@ fn up_completes_its_step_despite_signals_and_other_commands(user: &User) {
         command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
     };
     let mut up = start("up -d");
-    eventually("the stop", || Ok(user.names().contains(".replaced"))).unwrap();
+    wait_until("the stop", || Ok(user.names().contains(".replaced")));
     rustix::process::kill_process(Pid::from_child(&up), Signal::TERM).unwrap();
     let mut run = start("run --rm job true");
     let mut notes = BufReader::new(run.stderr.take().unwrap()).lines();

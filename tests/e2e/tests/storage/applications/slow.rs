@@ -4,11 +4,11 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{IpAddr, TcpStream};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use harness::applications::Packages;
 use harness::debian::Debian;
 use harness::docker_registry::{DockerRegistry, HOST};
-use harness::{Lab, Node, wait_for};
+use harness::{Lab, Node, wait_ok};
 
 use super::{download, skopeo, start_registry, wait_page};
 use crate::storage::debugging::debug_applications;
@@ -53,12 +53,11 @@ fn redis(lab: &Lab, address: IpAddr, commands: &[&str]) -> Result<Vec<String>> {
 fn use_applications(lab: &Lab, node: &Node) {
     let address = node.address();
     wait_page(lab, (address, 8080, "/"), "Welcome to nginx!");
-    wait_for("Redis", || {
+    wait_ok("Redis", || {
         let responses = redis(lab, address, &["PING", "SET color blue", "GET color"])?;
-        let is_right = responses == ["+PONG", "+OK", "$4", "blue"];
-        Ok(if is_right { Ok(()) } else { Err(format!("{responses:?}")) })
-    })
-    .unwrap();
+        ensure!(responses == ["+PONG", "+OK", "$4", "blue"], "{responses:?}");
+        Ok(())
+    });
     // nginx forwards this request to the Python application, which uses Redis and PostgreSQL.
     let visits = || -> u64 {
         let rest = wait_page(lab, (address, 8080, "/visits"), "visits: ");
@@ -72,16 +71,12 @@ fn use_applications(lab: &Lab, node: &Node) {
 fn wait_moved(lab: &Lab, node: &Node) {
     let list = "service ps --filter desired-state=running --format {{.Node}}:{{.CurrentState}}";
     let expected = format!("{}:Running", node.name());
-    wait_for(&expected, || {
+    wait_ok(&expected, || {
         let tasks = lab.node(0).run(&format!("{list} {}", APPLICATIONS.join(" ")));
         let here = tasks.lines().filter(|task| task.starts_with(&expected));
-        Ok(if (here.count(), tasks.lines().count()) == (TASKS, TASKS) {
-            Ok(())
-        } else {
-            Err(tasks)
-        })
-    })
-    .unwrap();
+        ensure!((here.count(), tasks.lines().count()) == (TASKS, TASKS), tasks);
+        Ok(())
+    });
 }
 
 #[test]

@@ -1,16 +1,16 @@
-//! The projects in `tests/e2e/projects` are built, run and answer. Their base images are made of Debian
-//! packages: `NAME-runtime:1` runs programs of a language, and `NAME-sdk:1` also has its tools.
+//! The projects in `tests/e2e/projects` are built, run and answer. Their base images are made of
+//! Debian packages: `NAME-runtime:1` runs programs of a language, and `NAME-sdk:1` also has its
+//! tools.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Result;
-use harness::applications;
+use anyhow::{Context as _, Result};
 use harness::image::{WEB_PORT, write_image};
 use harness::layer::{Layer, LayerFiles};
-use harness::{Lab, run, wait_for};
+use harness::{Lab, applications, run, wait_ok};
 use serde_json::json;
 
 const PATH: &str = "PATH=/usr/local/bin:/usr/bin:/usr/sbin:/usr/lib/jvm/default-java/bin";
@@ -72,11 +72,11 @@ impl Swarm {
         let create = "service create --detach --name shop --mode global --network host";
         lab.node(0).run(&format!("{create} {language}-shop:1"));
         for node in lab.nodes() {
-            let page = wait_for("an answer", || {
+            let page = wait_ok("an answer", || {
                 let page = lab.fetch(node.address(), WEB_PORT, "/");
-                Ok(page.map_err(|_| lab.node(0).run("service ps --no-trunc shop")))
+                page.with_context(|| lab.node(0).run("service ps --no-trunc shop"))
             });
-            assert_eq!(page.unwrap().trim(), format!("hello from {language}"));
+            assert_eq!(page.trim(), format!("hello from {language}"));
         }
     }
 

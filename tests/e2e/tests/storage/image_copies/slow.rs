@@ -5,15 +5,12 @@ use std::path::Path;
 
 use harness::image::write_image;
 use harness::layer::LayerFiles;
-use harness::{HostOptions, Lab, Node, eventually, wait_for};
+use harness::{HostOptions, Lab, Node, Signal, wait_ok, wait_until};
 use serde_json::json;
 
 use super::{build, create, has_image, wait_copies, wait_version};
 use crate::storage::pulls::{fill, wait_files};
 
-const KILL: i32 = 9;
-const CONTINUE: i32 = 18;
-const STOP: i32 = 19;
 /// The size of a layer that does not fit into the buffers of a connection.
 const LARGE_BYTES: usize = 48 << 20;
 
@@ -49,12 +46,10 @@ fn backup_restores_built_images_and_lost_ones_are_named() {
     assert!(verified.contains(" 1 image, "), "{verified}");
 
     let new = restore(&mut lab, &format!("--no-images {arguments}"));
-    let error = wait_for("the image to be reported as lost", || {
-        let tasks = lab.node(new).try_run("service ps --no-trunc --format {{.Error}} web")?;
-        let is_reported = tasks.contains("no node can provide image localhost/web:1");
-        Ok(if is_reported { Ok(tasks) } else { Err(tasks) })
-    })
-    .unwrap();
+    let error = lab.node(new).wait_output(
+        "service ps --no-trunc --format {{.Error}} web",
+        "no node can provide image localhost/web:1",
+    );
     assert!(error.contains(lab.node(1).name()), "{error}");
 
     let incomplete = format!("{arguments}.incomplete");
@@ -97,20 +92,10 @@ fn is_receiving(node: &Node) -> bool {
     contains_data(&node.state_dir().join("images/tmp"))
 }
 
-fn signal(node: &Node, signal: i32) {
+fn signal(node: &Node, signal: Signal) {
     for pid in node.pids_of("swarmd").unwrap() {
         node.signal(pid, signal).unwrap();
     }
-}
-
-fn leader(lab: &Lab) -> usize {
-    wait_for("a leader", || {
-        let list = "node ls --format {{.Hostname}}={{.ManagerStatus}}";
-        let nodes = lab.node(0).try_run(list)?;
-        let is_leader = |node: &Node| nodes.contains(&format!("{}=Leader", node.name()));
-        Ok(lab.nodes().iter().position(is_leader).ok_or(nodes))
-    })
-    .unwrap()
 }
 
 #[test]
@@ -123,12 +108,12 @@ fn copy_continues_after_a_kill_of_each_party() {
     for (earlier, party) in ["source", "target", "leader"].into_iter().enumerate() {
         let name = format!("localhost/large:{party}");
         let id = load_large(&lab, source, &name);
-        let leader = leader(&lab);
+        let leader = lab.leader();
         let target = lab.node((leader + 1) % 3);
         let leader = lab.node(leader);
         leader.run(&format!("service create --detach --name {party} --replicas 0 {name}"));
-        eventually("the start of the copy", || Ok(is_receiving(target))).unwrap();
-        signal(target, STOP);
+        wait_until("the start of the copy", || Ok(is_receiving(target)));
+        signal(target, Signal::STOP);
         assert_eq!(entries(target, "layers"), earlier, "the copy has ended");
 
         let killed = match party {
@@ -136,10 +121,10 @@ fn copy_continues_after_a_kill_of_each_party() {
             "target" => target,
             _ => leader,
         };
-        killed.stop_daemon(KILL).unwrap();
-        signal(target, CONTINUE);
+        killed.stop_daemon(Signal::KILL).unwrap();
+        signal(target, Signal::CONT);
         if party == "leader" {
-            eventually("a copy without that leader", || Ok(has_image(target, &id))).unwrap();
+            wait_until("a copy without that leader", || Ok(has_image(target, &id)));
         }
         killed.start_daemon().unwrap();
         wait_copies(&lab, &id, 4);
@@ -197,7 +182,7 @@ fn signatures_and_images_without_a_name_survive_their_node() {
     let image =
         manager.run("service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Image}} new");
     let verify = format!("image verify --key {keys}/cosign.pub {}", image.trim());
-    eventually("the signature", || manager.try_run(&verify).map(|_| true)).unwrap();
+    wait_ok("the signature", || manager.try_run(&verify));
 
     lab.node_mut(1).power_off();
     let manager = lab.node(0);

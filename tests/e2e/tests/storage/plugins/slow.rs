@@ -4,7 +4,7 @@ use std::process::Command;
 
 use harness::docker::Docker;
 use harness::docker::http::request;
-use harness::{Finished, Node, eventually, has_program, missing};
+use harness::{Finished, Node, Signal, has_program, missing, wait_until};
 use serde_json::json;
 
 use super::{Publisher, has_leftovers, start_writer};
@@ -88,11 +88,10 @@ fn service_uses_the_plugin_of_another_node() {
          --constraint node.role==worker --mount source=media,target=/data,volume-driver={name},{options}"
         ),
     );
-    eventually("the reason", || {
+    wait_until("the reason", || {
         let errors = manager.run("service ps --no-trunc --format {{.Error}} web");
         Ok(errors.contains("it is not installed on this node"))
-    })
-    .unwrap();
+    });
     let install = format!("plugin install --node n2 --grant-all-permissions {name}");
     manager.run(&install);
     publisher.wait_for_lines(1);
@@ -108,7 +107,7 @@ fn service_uses_the_plugin_of_another_node() {
 
     lab.node(0).run("service rm web");
     let worker = lab.node(1);
-    eventually("an unused volume", || Ok(worker.try_run("volume rm media").is_ok())).unwrap();
+    wait_until("an unused volume", || Ok(worker.try_run("volume rm media").is_ok()));
     worker.run("leave");
     assert_eq!(worker.run("plugin ls --format {{.Enabled}}"), "true\n");
 }
@@ -137,9 +136,9 @@ fn failures_of_a_plugin_are_reported_until_it_recovers() {
     let remote = &publisher.remote;
     let away = lab.dir().join("away");
     std::fs::rename(remote, &away).unwrap();
-    node.signal(node.pids_of("rclone").unwrap()[0], 9).unwrap();
+    node.signal(node.pids_of("rclone").unwrap()[0], Signal::KILL).unwrap();
     let error = || node.run("plugin ls --no-trunc --format {{.Error}}");
-    eventually("the missing path", || Ok(error().contains(remote.to_str().unwrap()))).unwrap();
+    wait_until("the missing path", || Ok(error().contains(remote.to_str().unwrap())));
     std::fs::rename(away, remote).unwrap();
     // It waits for the next start.
     node.run("volume create -d nas -o remote=/remote media");

@@ -1,5 +1,5 @@
-//! The additions of feature level 4 in archives: local containers, stacks, jobs, signatures, the build
-//! cache and events.
+//! The additions of feature level 4 in archives: local containers, stacks, jobs, signatures, the
+//! build cache and events.
 
 use std::time::Duration;
 

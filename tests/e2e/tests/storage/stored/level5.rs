@@ -12,7 +12,8 @@ pub(super) fn histories_remain(stored: &Stored, manager: usize) {
         };
         let old = stored.expected_text(&format!("{kind}-history.jsonl"));
         let list = format!("{kind} history --format json {name}");
-        // The result of the present deployment is not stored. It follows from tasks, which have just restarted.
+        // The result of the present deployment is not stored. It follows from tasks, which have
+        // just restarted.
         super::wait_for_text(&list, "", || {
             let new = stored.ctl(manager, &list)?;
             let lost = stored::lost_fields(&parse(&old), &parse(&new), &["CreatedSince"]);

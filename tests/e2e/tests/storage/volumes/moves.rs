@@ -4,15 +4,13 @@ mod slow;
 
 use std::path::PathBuf;
 
-use harness::{Lab, Node, eventually, wait_for, words};
+use anyhow::{Context as _, ensure};
+use harness::{Lab, Node, Signal, wait_ok, wait_until, words};
 
 use super::node_of;
 
-const SIGCONT: i32 = 18;
-const SIGSTOP: i32 = 19;
-
-/// Appends the name of its container to two volumes. After its stop signal, it writes once more, and waits while
-/// the file `hold` exists.
+/// Appends the name of its container to two volumes. After its stop signal, it writes once more,
+/// and waits while the file `hold` exists.
 const SCRIPT: &str = "write() { echo $HOSTNAME >>/rows/log; echo $HOSTNAME >>/wal/log; }
 stop() { : >/rows/stopping; while [ -e /rows/hold ]; do /bin/busybox sleep 0.1; done; write; exit; }
 trap stop TERM
@@ -46,42 +44,39 @@ impl<'a> Writer<'a> {
         (lab.node(home), lab.node(if home == last { last - 1 } else { last }))
     }
 
-    /// Checks that the task continues on the target exactly what it has written on the source. Removes the old copies.
+    /// Checks that the task continues on the target exactly what it has written on the source.
+    /// Removes the old copies.
     fn assert_moved(&self, source: &Node, target: &Node) {
         for volume in VOLUMES {
-            let old = wait_for("the old copy", || {
+            let old = wait_ok("the old copy", || {
                 let names = source.try_run("volume ls --quiet")?;
                 let old = names.lines().find(|name| name.starts_with(&format!("{volume}.moved-")));
-                Ok(old.map(str::to_owned).ok_or_else(|| names.clone()))
-            })
-            .unwrap();
+                old.map(str::to_owned).with_context(|| names.clone())
+            });
             let before = std::fs::read_to_string(file(source, &old, "log")).unwrap();
-            let now = wait_for("a write on the target", || {
+            let now = wait_ok("a write on the target", || {
                 let now = std::fs::read_to_string(file(target, volume, "log"))?;
                 let progress = format!("{} bytes after {}", now.len(), before.len());
-                Ok((now.len() > before.len()).then_some(now).ok_or(progress))
-            })
-            .unwrap();
+                ensure!(now.len() > before.len(), progress);
+                Ok(now)
+            });
             assert!(now.starts_with(&before), "{volume}: {before:?} became {now:?}");
             assert!(!file(source, volume, "log").exists(), "{volume}");
-            wait_for("the removal of the old copy", || {
-                Ok(Ok(source.try_run(&format!("volume rm {old}"))?))
-            })
-            .unwrap();
+            wait_ok("the removal of the old copy", || source.try_run(&format!("volume rm {old}")));
         }
         assert_eq!(self.nodes().0.name(), target.name());
     }
 }
 
-/// Waits until the managers know that only this node has a volume, and that no move of it is unfinished.
+/// Waits until the managers know that only this node has a volume, and that no move of it is
+/// unfinished.
 fn wait_for_holder(lab: &Lab, volume: &str, node: &Node) {
     let line = format!("volume move {volume} --to {}", node.name());
-    wait_for("the report of the volume", || {
+    wait_ok("the report of the volume", || {
         let errors = lab.node(0).finish(&line, "").errors;
-        let is_there = errors.contains("is already on node");
-        Ok(is_there.then_some(()).ok_or(errors))
-    })
-    .unwrap();
+        ensure!(errors.contains("is already on node"), errors);
+        Ok(())
+    });
 }
 
 fn file(node: &Node, volume: &str, name: &str) -> PathBuf {
@@ -115,7 +110,8 @@ fn stalled_export(node: &Node) -> (std::process::Child, Vec<u8>) {
     (client, start)
 }
 
-/// Has the effect of a disk without room for the copy of a volume. Returns the file that must be removed.
+/// Has the effect of a disk without room for the copy of a volume. Returns the file that must be
+/// removed.
 fn prevent_copies(node: &Node) -> PathBuf {
     let path = node.state_dir().join("volumes/.imports");
     drop(std::fs::remove_dir(&path));
@@ -129,15 +125,14 @@ pub(super) fn pause_ends_by_itself(writer: &Writer<'_>) {
     std::fs::write(file(node, "rows", "ballast"), vec![1_u8; 32 << 20]).unwrap();
     prevent_copies(node);
     let daemon = node.pids_of("swarmd").unwrap()[0];
-    for signal in [SIGCONT, SIGSTOP] {
+    for signal in [Signal::CONT, Signal::STOP] {
         let (client, _) = stalled_export(node);
         let report = writer.lab.node(0).finish("doctor", "").text();
         assert!(report.contains("paused for its export"), "{report}");
         let paused = std::fs::read(file(node, "rows", "log")).unwrap();
         node.signal(daemon, signal).unwrap();
-        eventually("the next write", || Ok(std::fs::read(file(node, "rows", "log"))? != paused))
-            .unwrap();
-        node.signal(daemon, SIGCONT).unwrap();
+        wait_until("the next write", || Ok(std::fs::read(file(node, "rows", "log"))? != paused));
+        node.signal(daemon, Signal::CONT).unwrap();
         assert!(!client.wait_with_output().unwrap().status.success());
     }
 }
@@ -148,7 +143,7 @@ pub(super) fn export_has_the_files_of_one_moment(writer: &Writer<'_>) {
     let run = words("run -d --name counter -v counts:/d busybox:1 /bin/busybox sh -c");
     node.ctl(&[run, vec![count]].concat()).unwrap();
     std::fs::write(file(node, "counts", "in-between"), vec![1_u8; 1 << 20]).unwrap();
-    eventually("a count", || Ok(file(node, "counts", "last").exists())).unwrap();
+    wait_until("a count", || Ok(file(node, "counts", "last").exists()));
     let archive = writer.lab.dir().join("counts.tar");
     let lines = |name| {
         let mut tar = std::process::Command::new("tar");
@@ -175,10 +170,9 @@ pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writ
     std::fs::write(&ballast, vec![1_u8; 32 << 20]).unwrap();
     let (mut client, _) = stalled_export(node);
     let before = std::fs::read(file(node, "rows", "log")).unwrap();
-    eventually("a write beside a stalled export", || {
+    wait_until("a write beside a stalled export", || {
         Ok(std::fs::read(file(node, "rows", "log"))? != before)
-    })
-    .unwrap();
+    });
     assert_state(node, "running");
     node.refuses("volume export --pause=false rows", "it is being exported");
     node.refuses("volume export absent", "volume ls --all-nodes");
@@ -195,11 +189,9 @@ pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writ
     assert_state(node, "running");
     std::fs::remove_file(obstacle).unwrap();
     std::fs::remove_file(ballast).unwrap();
-    wait_for("the next write", || {
-        let now = std::fs::read(file(node, "rows", "log"))?;
-        Ok((now.len() > paused.len()).then_some(()).ok_or_else(String::new))
-    })
-    .unwrap();
+    wait_until("the next write", || {
+        Ok(std::fs::read(file(node, "rows", "log"))?.len() > paused.len())
+    });
 
     let path = writer.lab.dir().join("rows.tar");
     std::fs::write(&path, archive).unwrap();

@@ -2,22 +2,22 @@
 
 use std::path::Path;
 
+use anyhow::{Context as _, ensure};
 use harness::applications::{self, Packages};
-use harness::{Lab, wait_for};
+use harness::{Lab, Signal, wait_ok};
 
 use super::{node_of, wait_for_volume};
 
 /// Records a visit in both databases, and returns the numbers of visits that they have.
 fn visit(lab: &Lab) -> (u64, u64) {
-    wait_for("a recorded visit", || {
+    wait_ok("a recorded visit", || {
         let page = lab.fetch(lab.node(0).address(), 8080, "/visits")?;
         let numbers = page.split_once("visits: ").and_then(|(_, rest)| {
             let (recorded, counted) = rest.trim().split_once(' ')?;
             Some((recorded.parse().ok()?, counted.parse().ok()?))
         });
-        Ok(numbers.ok_or(page))
+        numbers.context(page)
     })
-    .unwrap()
 }
 
 fn create_services(lab: &Lab) {
@@ -71,16 +71,16 @@ fn databases_return_to_their_data() {
     for (service, program) in [("postgres", "postgres"), ("redis", "redis-server")] {
         let node = lab.node(node_of(&lab, service));
         let first = node.pids_of(program).unwrap().into_iter().min().unwrap();
-        node.signal(first, 9).unwrap();
-        wait_for("the replacement", || {
+        node.signal(first, Signal::KILL).unwrap();
+        wait_ok("the replacement", || {
             let now = node.pids_of(program)?.into_iter().min();
-            Ok(if now.is_some_and(|pid| pid != first) { Ok(()) } else { Err(format!("{now:?}")) })
-        })
-        .unwrap();
+            ensure!(now.is_some_and(|pid| pid != first), "{now:?}");
+            Ok(())
+        });
         check(&lab, &format!("after kill -9 of {service}"));
     }
 
-    lab.node(homes[0]).stop_daemon(9).unwrap();
+    lab.node(homes[0]).stop_daemon(Signal::KILL).unwrap();
     lab.node(homes[0]).start_daemon().unwrap();
     check(&lab, "after a restart of the daemon");
     let refused = lab.node(homes[0]).ctl(&["volume", "rm", "db"]).unwrap_err();

@@ -6,13 +6,12 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 
+use anyhow::{Context as _, ensure};
 use harness::image::ImageRecipe;
-use harness::{HostOptions, Lab, Node, has_containers, wait_for, words};
+use harness::{HostOptions, Lab, Node, Signal, has_containers, wait_ok, wait_until, words};
 
 use super::super::node_of;
 use super::{VOLUMES, Writer, file, wait_for_holder};
-
-const SIGKILL: i32 = 9;
 
 fn swarm(host: HostOptions, managers: usize, workers: usize) -> Option<Lab> {
     let mut lab = has_containers().then(|| harness::lab_on(host, &[]))??;
@@ -28,13 +27,11 @@ fn spawn(node: &Node, line: &str) -> Child {
 }
 
 fn wait_for_file(path: &Path) {
-    wait_for("a file", || {
-        Ok(path.exists().then_some(()).ok_or_else(|| path.display().to_string()))
-    })
-    .unwrap();
+    wait_until(&path.display().to_string(), || Ok(path.exists()));
 }
 
-/// Starts a move, and returns its client when the task has its stop signal. It runs until `hold` is removed.
+/// Starts a move, and returns its client when the task has its stop signal. It runs until `hold` is
+/// removed.
 fn held_move(lab: &Lab, source: &Node, target: &Node) -> Child {
     let stopping = hold(source);
     let client = spawn(lab.node(0), &format!("volume move rows --to {}", target.name()));
@@ -66,18 +63,17 @@ fn failure(client: Child) -> String {
 fn assert_stayed(source: &Node, target: &Node) {
     let read = || std::fs::read_to_string(file(source, "rows", "log"));
     let before = read().unwrap();
-    wait_for("a write of the next task", || {
+    wait_ok("a write of the next task", || {
         let now = read()?;
         assert!(now.starts_with(&before));
-        let is_new = now.lines().last() != before.lines().next() && now != before;
-        Ok(is_new.then_some(()).ok_or(now))
-    })
-    .unwrap();
-    wait_for("the removal of the copy", || {
+        ensure!(now.lines().last() != before.lines().next() && now != before, now);
+        Ok(())
+    });
+    wait_ok("the removal of the copy", || {
         let names = target.try_run("volume ls --quiet")?;
-        Ok((!names.contains("rows")).then_some(()).ok_or(names))
-    })
-    .unwrap();
+        ensure!(!names.contains("rows"), names);
+        Ok(())
+    });
 }
 
 /// Fills the disk of a node except for some bytes, and returns the file that does this.
@@ -91,19 +87,8 @@ fn fill(node: &Node, free_bytes: u64) -> PathBuf {
     path
 }
 
-fn leader(lab: &Lab) -> &Node {
-    wait_for("a leader", || {
-        let list = ["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"];
-        let nodes = lab.node(0).ctl(&list)?;
-        let name = nodes.lines().find_map(|line| line.strip_suffix(" Leader"));
-        let found = lab.nodes().iter().find(|node| Some(node.name()) == name);
-        Ok(found.ok_or_else(|| nodes.clone()))
-    })
-    .unwrap()
-}
-
 fn restart(node: &Node) {
-    node.stop_daemon(SIGKILL).unwrap();
+    node.stop_daemon(Signal::KILL).unwrap();
     node.start_daemon().unwrap();
 }
 
@@ -118,7 +103,7 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
         for party in ["source", "target", "leader", "client"] {
             println!("killing the {party} while {phase}");
             let (source, target) = writer.nodes();
-            let leader = leader(&lab);
+            let leader = lab.node(lab.leader());
             let stopping = hold(source);
             let line = format!("volume move rows --to {}", target.name());
             let mut client = spawn(lab.node(0), &line);
@@ -129,11 +114,7 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
             });
             if phase == "switching" {
                 release(source);
-                wait_for("the last pass", || {
-                    let is_held = file(target, "rows", "hold").exists();
-                    Ok((!is_held).then_some(()).ok_or_else(String::new))
-                })
-                .unwrap();
+                wait_until("the last pass", || Ok(!file(target, "rows", "hold").exists()));
             }
             match party {
                 "source" => restart(source),
@@ -146,13 +127,13 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
             }
             client.wait().unwrap();
             // The move has succeeded, continues or was canceled.
-            wait_for("the end of the move", || {
+            wait_ok("the end of the move", || {
                 let finished = lab.node(0).finish(&line, "");
                 let has_moved =
                     finished.code == 0 || finished.errors.contains("is already on node");
-                Ok(has_moved.then_some(()).ok_or(finished.errors))
-            })
-            .unwrap();
+                ensure!(has_moved, finished.errors);
+                Ok(())
+            });
             writer.assert_moved(source, target);
             wait_for_holder(&lab, "rows", target);
         }
@@ -222,11 +203,10 @@ fn only_one_of_two_moves_of_a_task_begins() {
     };
     let targets: Vec<&Node> = targets.collect();
     let mut clients: Vec<Child> = targets.iter().copied().zip(VOLUMES).map(start).collect();
-    let refused = wait_for("the refusal", || {
+    let refused = wait_ok("the refusal", || {
         let has_ended = |client: &mut Child| client.try_wait().unwrap().is_some();
-        Ok(clients.iter_mut().position(has_ended).ok_or_else(String::new))
-    })
-    .unwrap();
+        clients.iter_mut().position(has_ended).context("all clients still run")
+    });
     let errors = failure(clients.remove(refused));
     assert!(errors.contains("has not ended"), "{errors}");
 
@@ -253,29 +233,21 @@ fn node_that_returns_after_an_import_gives_up_its_copy() {
         source.run(&format!("volume export {volume} --output {}", path(volume)));
     }
     manager.run("update --disconnect-grace 1500ms");
-    source.plug(false).unwrap();
-    wait_for("the waiting task", || {
-        let errors = manager.try_run("service ps --no-trunc --format {{.Error}} writer")?;
-        Ok(errors.contains("which is down").then_some(()).ok_or(errors))
-    })
-    .unwrap();
+    source.unplug().unwrap();
+    manager.wait_task_error("writer", "which is down");
     for volume in VOLUMES {
         target.run(&format!("volume import {volume} {}", path(volume)));
-        restart(leader(&lab));
+        restart(lab.node(lab.leader()));
     }
-    let is_on_target = || {
-        let is_there = writer.nodes().0.name() == target.name();
-        Ok(is_there.then_some(()).ok_or_else(String::new))
-    };
-    wait_for("the task on the import", is_on_target).unwrap();
+    wait_until("the task on the import", || Ok(writer.nodes().0.name() == target.name()));
 
-    source.plug(true).unwrap();
-    wait_for("the other names of the old copies", || {
+    source.plug().unwrap();
+    wait_ok("the other names of the old copies", || {
         let names = source.try_run("volume ls --quiet")?;
         let are_old = names.lines().all(|name| name.contains(".moved-"));
-        Ok((are_old && names.lines().count() == 2).then_some(()).ok_or(names))
-    })
-    .unwrap();
+        ensure!(are_old && names.lines().count() == 2, names);
+        Ok(())
+    });
     assert!(source.container_pids().unwrap().is_empty());
     manager.run("service rm writer");
     assert_eq!(Writer::create(&lab).nodes().0.name(), target.name());
@@ -304,20 +276,14 @@ fn interrupted_export_and_import_leave_nothing() {
         std::io::Read::read_exact(client.stdout.as_mut().unwrap(), &mut [0; 512]).unwrap();
         let paused = file(node, "rows", "log").metadata().unwrap().len();
         kill(client);
-        wait_for("the next write", || {
-            let now = file(node, "rows", "log").metadata()?.len();
-            Ok((now > paused).then_some(()).ok_or_else(String::new))
-        })
-        .unwrap();
+        wait_until("the next write", || Ok(file(node, "rows", "log").metadata()?.len() > paused));
 
         let mut client = spawn(node, "volume import copy -");
         client.stdin.as_mut().unwrap().write_all(&archive[..32 << 20]).unwrap();
         kill(client);
-        wait_for("the removal of the partial import", || {
-            let is_left = node.state_dir().join("volumes/.imports/copy").exists();
-            Ok((!is_left).then_some(()).ok_or_else(String::new))
-        })
-        .unwrap();
+        wait_until("the removal of the partial import", || {
+            Ok(!node.state_dir().join("volumes/.imports/copy").exists())
+        });
         node.refuses("volume inspect copy", "no such volume");
     }
 }
@@ -354,7 +320,7 @@ fn killed_import_leaves_the_old_files_or_the_new_ones() {
             // An export is refused until the import has ended.
             let export =
                 format!("volume export {name} --output {}", lab.dir().join("now").display());
-            wait_for("the end of the import", || Ok(Ok(node.try_run(&export)?))).unwrap();
+            wait_ok("the end of the import", || node.try_run(&export));
             let new = std::fs::read(file(node, &name, "ballast")).ok();
             assert_ne!(file(node, &name, "old").exists(), new.is_some(), "{name}");
             assert!(new.is_none_or(|new| may_be_new && new == ballast), "{name}");

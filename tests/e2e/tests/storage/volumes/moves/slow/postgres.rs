@@ -1,11 +1,13 @@
-//! A real database leaves its node under load, and a built service survives the loss of another one.
+//! A real database leaves its node under load, and a built service survives the loss of another
+//! one.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
+use anyhow::{Context as _, ensure};
 use harness::applications::{self, Packages};
-use harness::{HostOptions, Lab, wait_for};
+use harness::{HostOptions, Lab, wait_ok, wait_until};
 
 use super::{node_of, swarm};
 
@@ -39,14 +41,15 @@ fn postgres(lab: &Lab, line: &str) -> (bool, String) {
 }
 
 fn query(lab: &Lab, line: &str) -> String {
-    wait_for("the database", || {
+    wait_ok("the database", || {
         let (has_succeeded, output) = postgres(lab, line);
-        Ok(if has_succeeded { Ok(output) } else { Err(output) })
+        ensure!(has_succeeded, output);
+        Ok(output)
     })
-    .unwrap()
 }
 
-/// Returns the number of transactions that the server has confirmed in a short run, also an aborted one.
+/// Returns the number of transactions that the server has confirmed in a short run, also an aborted
+/// one.
 fn pgbench(lab: &Lab) -> u64 {
     let output = postgres(lab, "pgbench --no-vacuum --client 2 --time 2").1;
     let count = output
@@ -99,7 +102,7 @@ fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
     let wait_for_commits = || {
         let before = committed.load(Ordering::Relaxed);
         let has_more = || committed.load(Ordering::Relaxed) > before;
-        wait_for("transactions", || Ok(has_more().then_some(()).ok_or_else(String::new))).unwrap();
+        wait_until("transactions", || Ok(has_more()));
     };
     std::thread::scope(|scope| {
         let _stop = Stop(&is_stopped);
@@ -112,10 +115,7 @@ fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
         lab.node(0)
             .run(&format!("node update --availability drain --move-volumes --wait {}", old.name()));
         old.run("leave");
-        wait_for("the removal", || {
-            Ok(Ok(lab.node(0).try_run(&format!("node rm {}", old.name()))?))
-        })
-        .unwrap();
+        wait_ok("the removal", || lab.node(0).try_run(&format!("node rm {}", old.name())));
         wait_for_commits();
     });
     let count = query(&lab, "psql --tuples-only --command 'select count(*) from pgbench_history'");
@@ -128,15 +128,12 @@ fn built_service_survives_its_node(lab: &mut Lab) {
     let lost = node_of(lab, "shop_web");
     let start = Instant::now();
     lab.node_mut(lost).power_off();
-    let on_lost = format!(":{}:", lab.node(lost).name());
-    let task = wait_for("the built service on another node", || {
-        let list = "service ps --no-trunc --format {{.ID}}:{{.Node}}:{{.CurrentState}} shop_web";
-        let tasks = lab.node(0).try_run(list)?;
-        let runs = |task: &&str| task.contains(":Running") && !task.contains(&on_lost);
-        let found = tasks.lines().find(runs).and_then(|task| task.split_once(':'));
-        Ok(found.map(|(id, _)| id.to_owned()).ok_or_else(|| tasks.clone()))
-    })
-    .unwrap();
+    let lost_name = lab.node(lost).name();
+    let task = wait_ok("the built service on another node", || {
+        let tasks = lab.node(0).tasks("shop_web")?;
+        let task = tasks.iter().find(|task| task.is_running() && task.node != lost_name);
+        Ok(task.with_context(|| format!("{tasks:#?}"))?.id.clone())
+    });
     let seconds = start.elapsed().as_secs_f64();
     println!("the built service runs again {seconds:.1} s after the loss of power");
     let built = lab.node(0).run(&format!("exec {task} /bin/busybox cat /stack.yaml"));

@@ -1,0 +1,41 @@
+//! Waits for tests. After [`TIMEOUT`](crate::TIMEOUT), they panic with the last observation.
+//!
+//! ```text
+//! let pid = wait_ok("the replacement", || {
+//!     let pids = node.pids_of("web")?;
+//!     ensure!(pids.len() == 1 && pids != old, "{pids:?}");
+//!     Ok(pids[0])
+//! });
+//! ```
+//!
+//! An error causes another attempt, but a panic fails the test at once. Programs that must report
+//! a timeout as an error use [`wait_for`] and [`eventually`].
+
+use anyhow::Result;
+use test_machine::{eventually, wait_for};
+
+/// Repeats `attempt` until it succeeds, and returns its value.
+///
+/// # Panics
+/// After the timeout, with the last error.
+#[track_caller]
+pub fn wait_ok<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> T {
+    or_panic(wait_for(what, || attempt().map(Ok)))
+}
+
+/// Repeats `check` until it returns true.
+///
+/// # Panics
+/// After the timeout.
+#[track_caller]
+pub fn wait_until(what: &str, check: impl FnMut() -> Result<bool>) {
+    or_panic(eventually(what, check));
+}
+
+#[track_caller]
+fn or_panic<T>(result: Result<T>) -> T {
+    match result {
+        Ok(value) => value,
+        Err(error) => panic!("{error:#}"),
+    }
+}

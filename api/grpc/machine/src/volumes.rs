@@ -32,10 +32,8 @@ async fn export(
     api: &Volumes,
     request: wire::ExportVolumeRequest,
 ) -> Reply<Responses<wire::ExportVolumeResponse>> {
-    api.get(request.name.clone()).await.map_err(|error| match error.kind {
-        worker_api::ErrorKind::NotFound => proto::Reason::NoVolume.attach(status::of(error)),
-        _ => status::of(error),
-    })?;
+    // An unknown volume fails the request itself, before any response.
+    api.get(request.name.clone()).await.map_err(status::of)?;
     Ok(archives::export(api.clone(), request))
 }
 
@@ -51,12 +49,12 @@ async fn create(
     api: &Volumes,
     request: wire::CreateVolumeRequest,
 ) -> Reply<wire::CreateVolumeResponse> {
-    let new = NewVolume {
+    let new_volume = NewVolume {
         name: request.name,
         driver: DriverConfig { name: request.driver, options: request.options },
         labels: request.labels,
     };
-    let volume = Some(message(api.create(new).await.map_err(status::of)?));
+    let volume = Some(volume_message(api.create(new_volume).await.map_err(status::of)?));
     Ok(wire::CreateVolumeResponse { volume })
 }
 
@@ -77,7 +75,7 @@ async fn inspect(
     api: &Volumes,
     request: wire::InspectVolumeRequest,
 ) -> Reply<wire::InspectVolumeResponse> {
-    let volume = Some(message(api.get(request.name).await.map_err(status::of)?));
+    let volume = Some(volume_message(api.get(request.name).await.map_err(status::of)?));
     Ok(wire::InspectVolumeResponse { volume })
 }
 
@@ -89,7 +87,7 @@ async fn update(
         .update_labels(request.name, request.removed_labels, request.added_labels)
         .await
         .map_err(status::of)?;
-    let volume = Some(message(updated));
+    let volume = Some(volume_message(updated));
     Ok(wire::UpdateVolumeResponse { volume })
 }
 
@@ -109,7 +107,7 @@ async fn prune(
     Ok(wire::PruneVolumesResponse { removed, reclaimed_bytes })
 }
 
-fn message(summary: VolumeSummary) -> wire::Volume {
+fn volume_message(summary: VolumeSummary) -> wire::Volume {
     let VolumeSummary { volume, mountpoint, tasks } = summary;
     wire::Volume {
         name: volume.name,

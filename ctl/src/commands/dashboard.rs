@@ -42,8 +42,8 @@ impl Dashboard {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
         output::line(server.url())?;
-        let redirect = (!self.no_open).then(|| open(&server.url())).flatten();
-        output::note(match redirect {
+        let redirect_file = (!self.no_open).then(|| open_browser(&server.url())).flatten();
+        output::note(match redirect_file {
             Some(_) => "Opening this address in your browser. Ctrl-C ends the dashboard.",
             None => "Open this address in a browser on this machine. Ctrl-C ends the dashboard.",
         });
@@ -56,9 +56,9 @@ impl Dashboard {
     }
 }
 
-/// Starts a browser. All users of the machine can see its arguments, so it receives a private file
-/// that leads to the address.
-fn open(url: &str) -> Option<NamedTempFile> {
+/// Starts a browser. The URL grants access and all users can see the arguments of a process, so the
+/// browser receives a private file that redirects to it. Dropping the result deletes that file.
+fn open_browser(url: &str) -> Option<NamedTempFile> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let desktop = variable("DISPLAY").or(variable("WAYLAND_DISPLAY")).map(|_| "xdg-open".into());
     let mut browser = tokio::process::Command::new(variable("BROWSER").or(desktop)?);

@@ -78,7 +78,8 @@ impl Topic {
     }
 }
 
-/// Requests the details of the local daemon. Returns the topics separately.
+/// Requests the debug information of the local daemon. Returns the parsed JSON, which has one key
+/// per topic, and the complete response.
 async fn fetch(connection: &Connection) -> Result<(Value, GetDebugInfoResponse), Error> {
     let daemon = connection.daemon()?;
     let info = daemon.get_debug_info(GetDebugInfoRequest {}).await?;
@@ -116,18 +117,18 @@ impl Log {
     }
 }
 
-/// Single values as lines, followed by lists as tables.
+/// Formats the scalar fields of a topic as lines, followed by its arrays as tables.
 fn page(topic: &Value) -> String {
     let fields = || topic.as_object().into_iter().flatten();
     let mut page = String::new();
     for (name, value) in fields().filter(|(_, value)| !value.is_array()) {
-        output::push_line(&mut page, format!("{}: {}", words(name), cell(value)));
+        output::push_line(&mut page, format!("{}: {}", split_camel_case(name), cell(value)));
     }
     for rows in fields().filter_map(|(_, value)| value.as_array()) {
-        let Some(Value::Object(first)) = rows.first() else {
+        let Some(Value::Object(first_row)) = rows.first() else {
             continue;
         };
-        let header = first.keys().map(|name| words(name).to_uppercase()).collect();
+        let header = first_row.keys().map(|name| split_camel_case(name).to_uppercase()).collect();
         let cells = |row: &Value| -> Vec<String> {
             row.as_object().into_iter().flatten().map(|(_, value)| cell(value)).collect()
         };
@@ -150,7 +151,7 @@ fn cell(value: &Value) -> String {
 }
 
 /// Converts `LastApplied` to `Last applied`.
-fn words(name: &str) -> String {
+fn split_camel_case(name: &str) -> String {
     let mut words = String::new();
     for (index, letter) in name.char_indices() {
         if index > 0 && letter.is_uppercase() {

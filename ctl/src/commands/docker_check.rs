@@ -1,4 +1,4 @@
-//! `swarmctl docker-check`: finds out what of a Docker installation runs here. Changes nothing.
+//! `swarmctl docker-check`: reports which Docker settings and objects work here, changing nothing.
 
 mod dockerd;
 mod finding;
@@ -50,8 +50,8 @@ pub(crate) struct DockerCheck {
 
 impl DockerCheck {
     pub(crate) async fn run(self) -> Result<(), Error> {
-        let config = given_or_existing(self.config_file, CONFIG_DEFAULT);
-        let socket = given_or_existing(self.docker_socket, SOCKET_DEFAULT);
+        let config = path_to_check(self.config_file, CONFIG_DEFAULT);
+        let socket = path_to_check(self.docker_socket, SOCKET_DEFAULT);
         if config.is_none() && socket.is_none() {
             let text = "found no Docker: use --config-file or --docker-socket";
             return Err(Error::Failed(text.to_owned()));
@@ -80,11 +80,12 @@ impl DockerCheck {
     }
 }
 
-fn given_or_existing(given: Option<PathBuf>, default: &str) -> Option<PathBuf> {
-    let is_missing = given.is_none() && matches!(Path::new(default).try_exists(), Ok(false));
+/// The path from a flag, or else the default path. `None`, with a note, if the default is missing.
+fn path_to_check(flag_value: Option<PathBuf>, default: &str) -> Option<PathBuf> {
+    let is_missing = flag_value.is_none() && matches!(Path::new(default).try_exists(), Ok(false));
     if is_missing {
         output::note(format!("{default} does not exist."));
         return None;
     }
-    Some(given.unwrap_or_else(|| default.into()))
+    Some(flag_value.unwrap_or_else(|| default.into()))
 }

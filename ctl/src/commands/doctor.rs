@@ -24,7 +24,7 @@ use crate::output;
 use crate::output::format::{Column, Format, print_rows, row, shown};
 use crate::output::human::count;
 
-/// State directory of a daemon that does not run.
+/// The state directory to check if no daemon runs that could report its own.
 const STATE_DIR_DEFAULT: &str = "/var/lib/swarmd";
 
 const COLUMNS: [Column; 5] = [
@@ -52,14 +52,14 @@ pub(crate) struct Doctor {
     format: Option<String>,
 }
 
-/// A finding and the node or service to which it belongs.
+/// The name of a node, service or route host, and a finding that belongs to it.
 pub(crate) type OfNode = (String, Finding);
 
 impl Doctor {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let format = self.format.as_deref().map(str::parse::<Format>).transpose()?;
         if let Some(DaemonAddress::Ssh(remote)) = host.daemon()? {
-            // The checks need the files of the machine.
+            // The checks read files of the machine, so `swarmctl` has to run there.
             let format = self.format.map(|format| quote(&format));
             let mut arguments = vec!["doctor"];
             if let Some(format) = &format {
@@ -67,12 +67,13 @@ impl Doctor {
             }
             return remote.run(&arguments).await;
         }
-        let (nodes, findings) = match host.connect().await {
+        let (node_count, findings) = match host.connect().await {
             Ok(connection) => check(&connection).await?,
-            // Other errors are no problems of this machine.
+            // A dead local socket is a finding. Missing permissions or an unreachable remote
+            // manager say nothing about this machine, so the command fails.
             Err(error) => match host.daemon()? {
                 Some(DaemonAddress::Socket(path)) if !is_denied(&path) => {
-                    (1, without_daemon(&error).await)
+                    (1, check_without_daemon(&error).await)
                 }
                 _ => return Err(error),
             },
@@ -82,7 +83,7 @@ impl Doctor {
                 let rows = findings.iter().map(as_row).collect();
                 print_rows(&COLUMNS, rows, Some(&format))?;
             }
-            None => output::write(&page(nodes, &findings))?,
+            None => output::write(&page(node_count, &findings))?,
         }
         if findings.iter().any(|(_, finding)| finding.is_error) {
             // The output already shows the errors, so only the exit code remains.
@@ -93,7 +94,7 @@ impl Doctor {
     }
 }
 
-/// Whether this user must not access the daemon, which probably runs.
+/// Whether this user lacks permission for the socket, in which case the daemon probably runs.
 fn is_denied(socket: &Path) -> bool {
     let connected = std::os::unix::net::UnixStream::connect(socket);
     connected.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
@@ -109,12 +110,12 @@ fn hostname() -> String {
 }
 
 /// Checks this machine, which has no daemon.
-async fn without_daemon(error: &Error) -> Vec<OfNode> {
+async fn check_without_daemon(error: &Error) -> Vec<OfNode> {
     let remedy =
         "start it with `systemctl start swarmd`, and see its log with `journalctl -u swarmd`";
     let mut findings = vec![Finding::error("daemon", error.to_string(), remedy)];
-    findings.extend(machine(STATE_DIR_DEFAULT.to_owned(), Ports::MustBeFree).await);
-    of_node(findings)
+    findings.extend(check_machine(STATE_DIR_DEFAULT.to_owned(), Ports::MustBeFree).await);
+    with_hostname(findings)
 }
 
 /// The expected state of the ports that a node listens on.
@@ -125,8 +126,7 @@ enum Ports {
     InUse,
 }
 
-/// Checks this machine.
-async fn machine(state_dir: String, ports: Ports) -> Vec<Finding> {
+async fn check_machine(state_dir: String, ports: Ports) -> Vec<Finding> {
     let check = move || {
         let mut findings = host_check::check(Path::new(&state_dir), Timestamp::now());
         if ports == Ports::MustBeFree {
@@ -137,35 +137,37 @@ async fn machine(state_dir: String, ports: Ports) -> Vec<Finding> {
     tokio::task::spawn_blocking(check).await.unwrap_or_default()
 }
 
-fn of_node(findings: Vec<Finding>) -> Vec<OfNode> {
+fn with_hostname(findings: Vec<Finding>) -> Vec<OfNode> {
     let hostname = hostname();
     findings.into_iter().map(|finding| (hostname.clone(), finding)).collect()
 }
 
-/// Checks all that the daemon or manager knows. Returns the number of checked nodes.
+/// Checks the swarm through a manager, and otherwise only this node. Returns the number of checked
+/// nodes, and the findings.
 async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
     if connection.is_remote() {
         return cluster::check(connection).await;
     }
     let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
-    let mut own = node::check(&status);
-    own.extend(node::unreachable_managers(&status).await);
-    let mut findings = of_node(own);
+    let mut node_findings = node::check(&status);
+    node_findings.extend(node::unreachable_managers(&status).await);
+    let mut findings = with_hostname(node_findings);
     if status.role() == NodeRole::Manager && status.state() == State::Active {
         match cluster::check(connection).await {
-            Ok((nodes, found)) => {
+            Ok((node_count, found)) => {
                 findings.extend(found);
-                return Ok((nodes, findings));
+                return Ok((node_count, findings));
             }
             Err(error) => {
                 let remedy = "start the other managers: more than half of them must run";
-                findings.extend(of_node(vec![Finding::error("swarm", error.to_string(), remedy)]));
+                let finding = Finding::error("swarm", error.to_string(), remedy);
+                findings.extend(with_hostname(vec![finding]));
             }
         }
     }
-    findings.extend(of_node(node::ignored_settings(&status)));
+    findings.extend(with_hostname(node::ignored_settings(&status)));
     let ports = if status.state() == State::Inactive { Ports::MustBeFree } else { Ports::InUse };
-    findings.extend(of_node(machine(status.state_dir, ports).await));
+    findings.extend(with_hostname(check_machine(status.state_dir, ports).await));
     Ok((1, findings))
 }
 
@@ -184,8 +186,8 @@ fn as_row((node, finding): &OfNode) -> crate::output::format::Row {
     row(&COLUMNS, values.map(Value::from))
 }
 
-/// Each problem with its solution below.
-fn page(nodes: usize, findings: &[OfNode]) -> String {
+/// Formats each problem with its remedy below, followed by a summary line.
+fn page(node_count: usize, findings: &[OfNode]) -> String {
     let mut page = String::new();
     for (node, finding) in findings {
         let Finding { check, problem, remedy, .. } = finding;
@@ -194,7 +196,7 @@ fn page(nodes: usize, findings: &[OfNode]) -> String {
         output::push_line(&mut page, format!("    {remedy}"));
     }
     let problems = count(findings.len(), "problem");
-    let nodes = count(nodes, "node");
+    let nodes = count(node_count, "node");
     output::push_line(&mut page, format!("Checked {nodes}: {problems}"));
     page
 }

@@ -49,8 +49,8 @@ impl Events {
         let request = WatchRequest {
             filters: filters.map(|filter| format!("{}={}", filter.key, filter.value)).collect(),
             after: self.after.map_or_else(String::new, |after| after.to_string()),
-            since: point("since", self.since.as_deref(), now)?,
-            until: point("until", self.until.as_deref(), now)?,
+            since: time_flag_nanos("since", self.since.as_deref(), now)?,
+            until: time_flag_nanos("until", self.until.as_deref(), now)?,
         };
         let client = host.connect().await?.events();
         let mut batches = if filter.requests(EventKind::Audit) {
@@ -58,7 +58,7 @@ impl Events {
         } else {
             client.watch(request).await?
         };
-        let mut last = self.after;
+        let mut last_index = self.after;
         while let Some(batch) = batches.message().await? {
             if batch.missed > 0 {
                 let missed = batch.missed;
@@ -67,17 +67,18 @@ impl Events {
             let mut text = String::new();
             for event in batch.events {
                 let event = decode_event(&event)?;
-                last = Some(event.index);
+                last_index = Some(event.index);
                 text.push_str(&self.describe(&event)?);
             }
             output::write(&text)?;
         }
+        // Without `--until`, the stream is endless, so its end is an error.
         if self.until.is_some() {
             return Ok(());
         }
         let problem = "the manager has stopped".to_owned();
-        Err(Error::Failed(match last {
-            Some(last) => format!("{problem}: continue with --after {last}"),
+        Err(Error::Failed(match last_index {
+            Some(last_index) => format!("{problem}: continue with --after {last_index}"),
             None => problem,
         }))
     }
@@ -98,7 +99,7 @@ fn document(event: &Event) -> Value {
         fields.insert("Index".to_owned(), event.index.to_string().into());
         let node = event.node.map(|node| node.to_string());
         fields.insert("Node".to_owned(), node.unwrap_or_default().into());
-        // Docker's templates have these names, too.
+        // Templates written for Docker also use `.ID` and `.Status`.
         for (name, value) in [("ID", &event.id), ("Status", &event.action)] {
             fields.insert(name.to_owned(), value.as_str().into());
         }
@@ -123,8 +124,9 @@ fn line(event: &Event) -> String {
     types::escape::value(&line).into_owned()
 }
 
-/// The nanoseconds of `--since` or `--until`. A given time is at least 1, because 0 means none.
-fn point(flag: &str, text: Option<&str>, now: Timestamp) -> Result<u64, Error> {
+/// Converts `--since` or `--until` to Unix nanoseconds. In the request, 0 means an absent flag, so
+/// the epoch itself becomes 1.
+fn time_flag_nanos(flag: &str, text: Option<&str>, now: Timestamp) -> Result<u64, Error> {
     let Some(text) = text else {
         return Ok(0);
     };

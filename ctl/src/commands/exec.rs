@@ -69,14 +69,14 @@ pub(crate) struct ExecOptions {
 }
 
 impl ExecOptions {
-    /// Connects the command to the terminal of the user, if there is one.
+    /// Implies `--tty` for an interactive command in the foreground if the user has a terminal.
     pub(crate) fn with_terminal(mut self) -> Self {
         let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
         self.tty |= has_terminal && self.interactive && !self.detach;
         self
     }
 
-    /// The command without input and terminal.
+    /// The request that starts the command, without standard input and without a terminal.
     pub(crate) fn start(&self) -> Result<StartExec, Error> {
         let env = env::all(&self.env_file, &self.env, |name| std::env::var(name).ok())?;
         Ok(StartExec {

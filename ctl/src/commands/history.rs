@@ -71,8 +71,8 @@ impl HistoryFlags {
     }
 }
 
-/// The last deployments, oldest first. A daemon that fails here would also ignore the number in a
-/// rollback.
+/// The last deployments, oldest first. Fails on a daemon without histories, which also protects
+/// rollbacks: such a daemon would ignore the requested deployment number.
 pub(crate) async fn deployments(
     connection: &Connection,
     of: Of,
@@ -97,13 +97,13 @@ pub(crate) async fn deployments(
 }
 
 fn rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -> Vec<Row> {
-    let present = views.last().map(|view| view.number);
+    let current_number = views.last().map(|view| view.number);
     let rows = views.iter().map(|view| {
         let result = match view.outcome {
             Outcome::Succeeded => "succeeded",
             Outcome::Failed if view.is_rejected => "rolled back",
             Outcome::Failed => "failed",
-            Outcome::Unfinished if Some(view.number) == present => "in progress",
+            Outcome::Unfinished if Some(view.number) == current_number => "in progress",
             Outcome::Unfinished => "unfinished",
         };
         let created_at =
@@ -130,31 +130,34 @@ pub(crate) fn summary(view: &DeploymentView, is_service: bool) -> String {
         _ if view.is_automatic => "automatic rollback".to_owned(),
         (Some(number), _) => format!("rollback to {number}"),
         (None, Some(service)) if is_service => {
-            // If the previous spec is unknown, all fields look new.
-            let are_changes =
+            // For a new service, or with a warning that the previous spec is unknown, all fields
+            // look new. The summary then names only the image.
+            let shows_all =
                 service.effect == ObjectEffect::Update && view.changes.warnings.is_empty();
             let fields =
-                service.fields.iter().filter(|change| are_changes || change.field == IMAGE_FIELD);
-            listed(fields.map(field_name).collect())
+                service.fields.iter().filter(|change| shows_all || change.field == IMAGE_FIELD);
+            abbreviated_list(fields.map(field_name).collect())
         }
         (None, _) => {
-            // Services say most about a stack.
+            // Services come first, because the list is truncated and they matter most.
             let mut objects: Vec<&ObjectPlan> = objects.iter().collect();
             objects.sort_by_key(|object| object.kind != "service");
-            listed(objects.into_iter().map(object_name).collect())
+            abbreviated_list(objects.into_iter().map(object_name).collect())
         }
     }
 }
 
-/// The path without its common start, or the new image. It has the start of its digest if only that
-/// is new.
+/// Describes a change by the path of its field, without the common prefixes. An image change shows
+/// the new image instead, with a short digest if the name is unchanged.
 fn field_name(change: &FieldChange) -> String {
     match &change.new {
         Some(image) if change.field == IMAGE_FIELD => {
             let (name, digest) = split_image(image);
             let old_name = change.old.as_deref().map(|old| split_image(old).0);
             match digest.get(..SHORT_ID_LEN) {
-                Some(start) if old_name == Some(name) => format!("image {name} ({start})"),
+                Some(digits) if old_name == Some(name) => {
+                    format!("image {name} ({digits})")
+                }
                 Some(_) | None => format!("image {name}"),
             }
         }
@@ -180,7 +183,7 @@ fn object_name(object: &ObjectPlan) -> String {
     format!("{sign}{}", object.name)
 }
 
-fn listed(mut names: Vec<String>) -> String {
+fn abbreviated_list(mut names: Vec<String>) -> String {
     names.dedup();
     let more = names.len().saturating_sub(NAMES_MAX);
     names.truncate(NAMES_MAX);

@@ -39,6 +39,7 @@ struct ClusterSummary {
     heartbeat: std::time::Duration,
     replace_after: std::time::Duration,
     disconnect_grace: std::time::Duration,
+    /// The multiplier of the Raft timeouts.
     timeout_factor: u32,
     routes: Option<types::route::RouteSettings>,
     trusted_keys: Vec<types::trust::TrustedKey>,
@@ -53,8 +54,9 @@ impl Info {
         } else {
             connection.daemon()?.get_status(GetStatusRequest {}).await?
         };
-        let manages = status.state() == State::Active && status.role() == NodeRole::Manager;
-        let summary = if manages { Some(summary(&connection).await) } else { None };
+        let is_active_manager =
+            status.state() == State::Active && status.role() == NodeRole::Manager;
+        let summary = if is_active_manager { Some(summary(&connection).await) } else { None };
         let health = health::line(&status, summary.as_ref());
         let summary = summary.and_then(Result::ok);
         match &self.format {
@@ -132,6 +134,7 @@ fn state(status: &GetStatusResponse) -> &'static str {
 fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &str) -> String {
     let mut lines =
         vec![format!("Server Version: {}", status.version), format!("Swarm: {}", state(status))];
+    // The status of a remote manager has no process ID.
     if status.pid != 0 {
         lines.insert(1, format!("Server PID: {}", status.pid));
     }
@@ -198,7 +201,7 @@ fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
 
 /// The status in the format of Docker's API.
 fn object(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &str) -> Value {
-    // Docker has the kernel's name here.
+    // Docker reports the architecture as `uname -m` does, not by its OCI name.
     let architecture = match status.platform.split('/').nth(1).unwrap_or_default() {
         "amd64" => "x86_64",
         "arm64" => "aarch64",
@@ -233,9 +236,9 @@ mod tests {
 
     #[test]
     fn managers_show_cluster_information() {
-        let none = GetStatusResponse { version: "0.1.0".into(), pid: 7, ..Default::default() };
+        let inactive = GetStatusResponse { version: "0.1.0".into(), pid: 7, ..Default::default() };
         assert_eq!(
-            page(&none, None, ""),
+            page(&inactive, None, ""),
             "Server Version: 0.1.0\nServer PID: 7\nSwarm: inactive\n"
         );
         let manager = GetStatusResponse {
@@ -246,7 +249,7 @@ mod tests {
             advertise_addr: "10.0.0.1:2377".into(),
             managers: vec!["10.0.0.1:2377".into()],
             wireguard: "kernel".into(),
-            ..none
+            ..inactive
         };
         let summary = ClusterSummary {
             trusted_keys: vec![],

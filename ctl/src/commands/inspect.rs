@@ -69,17 +69,18 @@ async fn find(connection: &Connection, key: String, with_size: bool) -> Result<V
     let mut ambiguous = None;
     for kind in Kind::value_variants() {
         match kind.find(connection, key.clone(), with_size).await {
-            // The name of a service also selects its only container.
+            // A service's name also selects its only container, but here it means the service.
             Ok(object) if *kind == Kind::Container && is_of_service(&object, &key) => {}
             Ok(object) => found.push((*kind, object)),
-            // Workers do not know the objects of the swarm, and remote managers not those of a
-            // node.
+            // Workers do not know the objects of the swarm, and remote managers do not know the
+            // local objects of a node.
             Err(error) if error.is_missing() || error.needs_manager() => {}
             Err(Error::Usage(_)) if connection.is_remote() => {}
+            // The key matches several objects of this type, which matters if no other type has it.
             Err(Error::Refused(status)) if status.code() == Code::FailedPrecondition => {
                 ambiguous.get_or_insert(Error::Refused(status));
             }
-            // A type that is not available does not hide the object.
+            // A failed lookup is ignored if an earlier type has already matched.
             Err(_) if !found.is_empty() => {}
             Err(error) => return Err(error),
         }
@@ -135,7 +136,10 @@ impl Kind {
         match self {
             Self::Container => container(&connection.container(&key)?, with_size).await,
             Self::Image => image::inspect::find(connection, key).await,
-            Self::Network => network::inspect::find(connection, key, false).await,
+            Self::Network => {
+                let verbose = false;
+                network::inspect::find(connection, key, verbose).await
+            }
             Self::Volume => volume::inspect::find(connection, key).await,
             Self::Service => service::inspect::find(connection, key).await,
             Self::Task => {
@@ -164,7 +168,7 @@ mod tests {
             ("web", vec![], Ok(None)),
             ("web", vec![network.clone()], Ok(Some("cd34"))),
             ("web", vec![container.clone(), task], Ok(Some("ab12"))),
-            // It is the name of the network, and the start of the ID of the container.
+            // "ab" stands for the name of the network, which wins over the container's ID prefix.
             ("ab", vec![container.clone(), network.clone()], Ok(Some("cd34"))),
             ("web", vec![container, network], Err("one of container, network")),
         ] {

@@ -29,35 +29,40 @@ impl Logs {
         let connection = host.connect().await?;
         match self.logs.open(&connection, options).await {
             Ok(batches) => {
-                self.check_names(&connection).await?;
+                self.reject_ambiguous_names(&connection).await?;
                 self.logs.print_all(&connection, batches).await
             }
-            // Also without a leader, this node has the logs of its containers. It can only follow
-            // one container at a time.
+            // If the managers refuse, for example without a leader, this node still has the logs of
+            // its own containers. They are read in turn, so only one can be followed.
             Err(error @ Error::Refused(_)) if !options.follow || self.logs.keys().len() == 1 => {
-                let of_node = self.print_of_node(&connection, options).await;
-                of_node.map_err(|other| {
-                    if other.is_missing() && !error.needs_manager() { error } else { other }
+                let result = self.print_from_node(&connection, options).await;
+                result.map_err(|node_error| {
+                    // If the node lacks the container too, the managers' error says more.
+                    if node_error.is_missing() && !error.needs_manager() {
+                        error
+                    } else {
+                        node_error
+                    }
                 })
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Rejects names of services or tasks that containers without a service also have.
-    async fn check_names(&self, connection: &Connection) -> Result<(), Error> {
+    /// Fails if a requested service or task has the same name as a local container.
+    async fn reject_ambiguous_names(&self, connection: &Connection) -> Result<(), Error> {
         if connection.is_remote() {
             return Ok(());
         }
         let request = ListRequest { all: true, ..ListRequest::default() };
-        // A daemon of an earlier version has no such containers.
+        // A daemon of an earlier version fails here, because it has no local containers.
         let Ok(list) = connection.local_containers()?.list(request).await else {
             return Ok(());
         };
-        let is_same = |container: &&Container| {
+        let has_same_name = |container: &&Container| {
             !container.is_task && self.logs.keys().contains(&container.name)
         };
-        match list.containers.iter().find(is_same) {
+        match list.containers.iter().find(has_same_name) {
             None => Ok(()),
             Some(Container { name, id, .. }) => Err(Error::Failed(format!(
                 "{name} is ambiguous: use `swarmctl service logs {name}` for the service or task, and \
@@ -68,7 +73,7 @@ impl Logs {
     }
 
     /// Prints the logs of containers that only their node knows.
-    async fn print_of_node(
+    async fn print_from_node(
         &self,
         connection: &Connection,
         options: LogOptions,
@@ -79,7 +84,8 @@ impl Logs {
             let mut batches = containers.read_logs(request).await?;
             while let Some(batch) = batches.message().await? {
                 for line in batch.lines {
-                    self.logs.print("", &line)?;
+                    let prefix = "";
+                    self.logs.print(prefix, &line)?;
                 }
             }
         }

@@ -88,7 +88,7 @@ impl PortForward {
         'attempt: loop {
             let mut port = ports.local;
             let mut sockets = vec![];
-            let mut problem = None;
+            let mut skipped_error = None;
             for ip in addresses {
                 let address = SocketAddr::new(*ip, port);
                 match Socket::open(address, ports.is_udp).await {
@@ -96,7 +96,7 @@ impl PortForward {
                         port = socket.address()?.port();
                         sockets.push(socket);
                     }
-                    // The free port of the first address is in use on another one.
+                    // The kernel chose the port for the first address, and it is in use on another.
                     Err(error)
                         if error.kind() == ErrorKind::AddrInUse
                             && ports.local == 0
@@ -105,28 +105,27 @@ impl PortForward {
                         attempts += 1;
                         continue 'attempt;
                     }
-                    // Many machines have no IPv6.
-                    Err(error) if self.address.is_empty() && is_missing(&error) => {
-                        problem = Some(explain(address, ports, &error));
+                    // A default address may be missing, because many machines have no IPv6.
+                    Err(error) if self.address.is_empty() && is_address_unavailable(&error) => {
+                        skipped_error = Some(listen_error(address, ports, &error));
                     }
-                    Err(error) => return Err(explain(address, ports, &error)),
+                    Err(error) => return Err(listen_error(address, ports, &error)),
                 }
             }
-            return match problem {
-                Some(problem) if sockets.is_empty() => Err(problem),
+            return match skipped_error {
+                Some(skipped_error) if sockets.is_empty() => Err(skipped_error),
                 Some(_) | None => Ok(sockets),
             };
         }
     }
 }
 
-/// Whether this machine does not have the address.
-fn is_missing(error: &std::io::Error) -> bool {
+fn is_address_unavailable(error: &std::io::Error) -> bool {
     let errno = Errno::from_io_error(error);
     errno.is_some_and(|errno| matches!(errno, Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT))
 }
 
-fn explain(address: SocketAddr, ports: Ports, error: &std::io::Error) -> Error {
+fn listen_error(address: SocketAddr, ports: Ports, error: &std::io::Error) -> Error {
     let remote = ports.remote;
     Error::Failed(match error.kind() {
         ErrorKind::AddrInUse => format!(
@@ -135,6 +134,7 @@ fn explain(address: SocketAddr, ports: Ports, error: &std::io::Error) -> Error {
         ErrorKind::PermissionDenied => format!(
             "only root can listen on {address}: select a local port above 1023, such as \
              {}:{ports}",
+            // Suggests a similar unprivileged port, such as 8080 for 80.
             8000 + u32::from(remote) % 1000
         ),
         _ => format!("cannot listen on {address}: {error}"),

@@ -18,7 +18,7 @@ use crate::output::human;
 
 /// Registry of images without a registry in their name.
 pub(crate) const DOCKER_HUB: &str = "docker.io";
-/// The text to which credentials in requests are bound.
+/// The associated data with which credentials are sealed; a secret uses its name instead.
 const SEAL_CONTEXT: &str = "registry credentials";
 
 const COLUMNS: [Column; 3] = [
@@ -50,6 +50,7 @@ impl ImageFlags {
             Ok(ImageName::Reference(image)) if self.with_registry_auth => {
                 required_credentials(image.domain())?
             }
+            // The manager may need credentials to resolve the tag to a digest.
             Ok(ImageName::Reference(image)) if image.digest().is_none() => {
                 credentials(image.domain())
             }
@@ -64,8 +65,8 @@ impl ImageFlags {
     }
 }
 
-/// A client for a command that has the flag `--insecure`, because it reaches a registry without the
-/// daemon.
+/// A client for commands that reach a registry without the daemon. `is_insecure` is the value of
+/// their flag `--insecure`.
 pub(crate) fn direct_client(registry: &str, is_insecure: bool) -> Client {
     Client::new(Options {
         insecure_registries: Vec::from_iter(is_insecure.then(|| registry.to_owned())),
@@ -74,8 +75,8 @@ pub(crate) fn direct_client(registry: &str, is_insecure: bool) -> Client {
     })
 }
 
-/// The user's credentials for a registry. Most images need none, so that unusable ones only cause a
-/// warning: a configuration from another machine often names a missing credential helper.
+/// The user's credentials for a registry. Most images need none, so a failure to read them is only
+/// a warning: a configuration from another machine often names a missing credential helper.
 pub(crate) fn credentials(registry: &str) -> Option<Credentials> {
     required_credentials(registry).unwrap_or_else(|error| {
         output::note(format!("warning: no credentials are used: {error}"));
@@ -83,6 +84,7 @@ pub(crate) fn credentials(registry: &str) -> Option<Credentials> {
     })
 }
 
+/// Like [`credentials`], but a failure to read them is an error.
 pub(crate) fn required_credentials(registry: &str) -> Result<Option<Credentials>, Error> {
     let config = match DockerConfig::load() {
         Ok(config) => config,

@@ -148,7 +148,8 @@ pub(crate) async fn report(connection: &Connection, specs: &[ServiceSpec]) {
     }
 }
 
-/// The routes of these services that have no valid certificate. Fails if the request does.
+/// The routes of these services that use TLS but have no valid certificate. Unlike [`list`], this
+/// fails if the managers refuse the request.
 async fn without_certificate(
     connection: &Connection,
     specs: &[ServiceSpec],
@@ -164,7 +165,7 @@ async fn without_certificate(
     Ok(routes)
 }
 
-/// Names the routes of these services that cannot serve HTTPS.
+/// Prints a warning for each route of these services that lacks a valid certificate.
 pub(crate) async fn warn_of_certificates(
     connection: &Connection,
     specs: &[ServiceSpec],
@@ -181,7 +182,8 @@ pub(crate) async fn warn_of_certificates(
     Ok(())
 }
 
-/// Waits until each route of these services has a valid certificate, or one cannot get it.
+/// Waits until each route of these services has a valid certificate. Fails as soon as an order
+/// fails, or a route lacks a certificate that is not ordered automatically.
 pub(crate) async fn wait(connection: &Connection, specs: &[ServiceSpec]) -> Result<(), Error> {
     if !specs.iter().any(ServiceSpec::has_routes) {
         return Ok(());
@@ -190,10 +192,10 @@ pub(crate) async fn wait(connection: &Connection, specs: &[ServiceSpec]) -> Resu
     loop {
         let now = Timestamp::now();
         let routes = without_certificate(connection, specs, now).await?;
-        let is_final = |status: &&RouteStatus| {
+        let cannot_get_certificate = |status: &&RouteStatus| {
             status.route.tls != Tls::Auto || !status.certificate_problem.is_empty()
         };
-        if let Some(failed) = routes.iter().find(is_final) {
+        if let Some(failed) = routes.iter().find(cannot_get_certificate) {
             return Err(Error::Failed(format!(
                 "the services run, but {} has no certificate ({}): `swarmctl doctor` shows the remedy",
                 failed.route.host,
@@ -206,7 +208,8 @@ pub(crate) async fn wait(connection: &Connection, specs: &[ServiceSpec]) -> Resu
             }
             return Ok(());
         };
-        if !std::mem::replace(&mut is_announced, true) {
+        if !is_announced {
+            is_announced = true;
             output::note(format!("waiting for the certificate of {}", first.route.host));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -219,7 +222,7 @@ pub(crate) fn warn_of_proxies(list: &RouteList) {
     }
 }
 
-/// The lines of `swarmctl info`.
+/// The lines that `swarmctl info` shows for the route settings.
 pub(super) fn settings(settings: &RouteSettings) -> Vec<String> {
     let [http, https] = settings.proxy.ports();
     let mut lines = vec![" Routes:".to_owned(), format!("  Ports: {http},{https}")];
@@ -253,21 +256,22 @@ pub(crate) fn certificate(status: &RouteStatus, now: Timestamp) -> String {
         _ => human::duration(time.since(now)).to_lowercase(),
     };
     let problem = &status.certificate_problem;
-    let next = Some(status.next_order_at).filter(|at| *at > now).map(until);
-    let attempt = next.as_ref().map(|time| format!("; next attempt in {time}")).unwrap_or_default();
+    let next_order = Some(status.next_order_at).filter(|at| *at > now).map(until);
+    let attempt_suffix =
+        next_order.as_ref().map(|time| format!("; next attempt in {time}")).unwrap_or_default();
     let validity = match status.not_after {
         _ if status.route.tls == Tls::Off => return "none".to_owned(),
-        end if !end.is_set() && problem.is_empty() => return "ordering".to_owned(),
-        end if !end.is_set() => return format!("failed: {problem}{attempt}"),
-        end if end <= now => "expired".to_owned(),
-        end => match next.filter(|_| problem.is_empty()) {
+        expiry if !expiry.is_set() && problem.is_empty() => return "ordering".to_owned(),
+        expiry if !expiry.is_set() => return format!("failed: {problem}{attempt_suffix}"),
+        expiry if expiry <= now => "expired".to_owned(),
+        expiry => match next_order.filter(|_| problem.is_empty()) {
             Some(time) => format!("valid, renewal in {time}"),
-            None => format!("valid for {}", until(end)),
+            None => format!("valid for {}", until(expiry)),
         },
     };
     if problem.is_empty() {
         validity
     } else {
-        format!("{validity}, renewal failed: {problem}{attempt}")
+        format!("{validity}, renewal failed: {problem}{attempt_suffix}")
     }
 }

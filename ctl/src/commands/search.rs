@@ -49,22 +49,22 @@ pub(crate) struct Search {
 impl Search {
     pub(crate) async fn run(self) -> Result<(), Error> {
         let filters = Filters::new(&self.filters, &["is-official", "stars"])?;
-        let stars = filters
+        let star_minimums = filters
             .values("stars")
             .map(str::parse::<u64>)
             .collect::<Result<Vec<_>, _>>()
             .map_err(|_| Error::Usage("stars must be a whole number".to_owned()))?;
-        let (registry, text) = parts(&self.term);
-        let user = credentials(registry).filter(|_| registry != DOCKER_HUB);
+        let (registry, text) = split_term(&self.term);
+        let login = credentials(registry).filter(|_| registry != DOCKER_HUB);
         let client = direct_client(registry, self.insecure);
         let limit = usize::try_from(self.limit).unwrap_or(usize::MAX);
         let mut found = client
-            .search(registry, text, limit, user.as_ref())
+            .search(registry, text, limit, login.as_ref())
             .await
             .map_err(|error| Error::Failed(error.to_string()))?;
         found.retain(|repository| {
             filters.flag("is-official", repository.is_official)
-                && stars.iter().all(|min| repository.star_count >= *min)
+                && star_minimums.iter().all(|min| repository.star_count >= *min)
         });
         let rows = found.into_iter().map(|hit| self.row(registry, hit));
         print_rows(&COLUMNS, rows.collect(), self.format.as_ref())
@@ -98,7 +98,7 @@ impl Search {
 }
 
 /// Splits a term into the registry and the text. As in image names, a registry has a dot or a port.
-fn parts(term: &str) -> (&str, &str) {
+fn split_term(term: &str) -> (&str, &str) {
     match term.split_once('/') {
         Some((registry, text)) if registry.contains(['.', ':']) || registry == "localhost" => {
             (registry, text)
@@ -121,7 +121,7 @@ mod tests {
             ("reg.example/team/web", ("reg.example", "team/web")),
             ("reg.example/", ("reg.example", "")),
         ] {
-            assert_eq!(parts(term), expected);
+            assert_eq!(split_term(term), expected);
         }
     }
 
@@ -146,11 +146,11 @@ mod tests {
             let rows = vec![search.row(registry, redis.clone())];
             list(&COLUMNS, rows, search.format.as_ref(), false).unwrap()
         };
-        let cut = format!("{}…", "d".repeat(44));
+        let truncated = format!("{}…", "d".repeat(44));
         assert_eq!(
             show(DOCKER_HUB, None),
             format!(
-                "NAME      {:48}STARS     OFFICIAL\nredis     {cut}   12000     [OK]\n",
+                "NAME      {:48}STARS     OFFICIAL\nredis     {truncated}   12000     [OK]\n",
                 "DESCRIPTION"
             )
         );

@@ -119,7 +119,8 @@ impl ContentKind for SecretId {
     }
 }
 
-/// Seals the content for the manager that handles the request. Proxies between them cannot read it.
+/// Encrypts the content for the manager that handles the request, so that no proxy on the way can
+/// read it. The result is bound to `name`.
 pub(crate) async fn seal(
     connection: &Connection,
     name: &str,
@@ -131,7 +132,7 @@ pub(crate) async fn seal(
     }
 }
 
-/// The key for requests to this manager.
+/// Requests the key with which content is sealed for the connected manager.
 pub(crate) async fn seal_key(connection: &Connection) -> Result<SealKey, Error> {
     let request = wire::GetSealKeyRequest {};
     let key = connection.control().get_seal_key(request).await?;

@@ -10,10 +10,11 @@ use rustix::fs::{CWD, Mode, OFlags, openat};
 use super::plan::{Destination, Existing};
 use crate::error::Error;
 
-/// Maximum number of links that follow each other, as in the kernel.
+/// Maximum length of a chain of symbolic links, as in the kernel.
 const LINKS_MAX: usize = 40;
 
-/// The path of the source of a copy, which ends with its name.
+/// The source path as text. A path that ends with `..` is resolved, so that its last component is
+/// the name of the directory.
 pub(super) fn name(path: &Path) -> Result<String, Error> {
     let path = if path.ends_with("..") {
         path.canonicalize().unwrap_or_else(|_| path.to_owned())
@@ -40,24 +41,24 @@ pub(super) fn open(path: &Path, follow_link: bool) -> Result<Node, Error> {
 
 /// Finds out what exists at the destination of a copy.
 pub(super) fn destination(path: &Path) -> Result<Destination, Error> {
-    let given = path.to_string_lossy();
-    let found = end_of_links(path);
+    let typed_path = path.to_string_lossy();
+    let resolved = resolve_links(path);
     let existing = match path.metadata() {
         Ok(metadata) if metadata.is_dir() => Existing::Directory,
         Ok(metadata)
             if metadata.file_type().is_char_device() || metadata.file_type().is_block_device() =>
         {
             return Err(Error::Failed(format!(
-                "invalid output path: {given:?} must be a directory or a regular file: got a device"
+                "invalid output path: {typed_path:?} must be a directory or a regular file: got a device"
             )));
         }
         Ok(_) => Existing::File,
-        // A file with a slash behind its name.
+        // The path treats a file as a directory, as `file/` does.
         Err(error) if error.kind() == ErrorKind::NotADirectory => {
-            return Err(Error::Failed(format!("{given}: not a directory")));
+            return Err(Error::Failed(format!("{typed_path}: not a directory")));
         }
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            let parent = found.parent().filter(|parent| !parent.as_os_str().is_empty());
+            let parent = resolved.parent().filter(|parent| !parent.as_os_str().is_empty());
             if let Some(parent) = parent.filter(|parent| !parent.exists()) {
                 return Err(Error::Failed(format!(
                     "invalid output path: directory {parent:?} does not exist"
@@ -69,15 +70,15 @@ pub(super) fn destination(path: &Path) -> Result<Destination, Error> {
             return Err(Error::File { path: path.to_owned(), source });
         }
     };
-    let Some(found) = found.to_str() else {
+    let Some(resolved) = resolved.to_str() else {
         let problem = "the path is not valid UTF-8: change to the directory and use .";
-        return Err(Error::Usage(format!("{given}: {problem}")));
+        return Err(Error::Usage(format!("{typed_path}: {problem}")));
     };
-    Ok(Destination::new(existing, found.to_owned(), &given))
+    Ok(Destination::new(existing, resolved.to_owned(), &typed_path))
 }
 
-/// The path to which a symbolic link leads, also if nothing exists there.
-fn end_of_links(path: &Path) -> PathBuf {
+/// Follows a chain of symbolic links. Unlike `canonicalize`, it accepts a dangling link.
+fn resolve_links(path: &Path) -> PathBuf {
     let mut path = path.to_owned();
     for _ in 0..LINKS_MAX {
         let Ok(target) = path.read_link() else { break };
@@ -100,7 +101,7 @@ mod tests {
         for (link, to) in [("to-file", "file"), ("to-dir", "dir"), ("dangling", "dir/new")] {
             symlink(to, path(link)).unwrap();
         }
-        for (name, existing, found) in [
+        for (name, existing, resolved) in [
             ("dir", Existing::Directory, "dir"),
             ("to-dir", Existing::Directory, "dir"),
             ("to-file", Existing::File, "file"),
@@ -109,9 +110,9 @@ mod tests {
             ("new/", Existing::Missing, "new/"),
         ] {
             let destination = destination(&path(name)).unwrap();
-            let found = path(found).to_str().unwrap().to_owned();
-            assert_eq!((destination.existing, destination.path), (existing, found), "{name}");
-            assert_eq!(destination.is_marked, name.ends_with('/'));
+            let resolved = path(resolved).to_str().unwrap().to_owned();
+            assert_eq!((destination.existing, destination.path), (existing, resolved), "{name}");
+            assert_eq!(destination.must_be_directory, name.ends_with('/'));
         }
         for (name, expected) in [
             ("file/", "not a directory"),

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use crate::error::Error;
 
-/// A place from which files are copied, or to which.
+/// The source or the destination of a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Location {
     /// An archive on standard input or output.
@@ -21,13 +21,14 @@ pub(super) enum Location {
 }
 
 impl Location {
-    /// Parses `CONTAINER:PATH`, `-` or a local path. `what` describes it in errors.
-    pub(super) fn parse(text: &OsStr, what: &str) -> Result<Self, Error> {
+    /// Parses `CONTAINER:PATH`, `-` or a local path. Errors name the argument as `argument_name`.
+    pub(super) fn parse(text: &OsStr, argument_name: &str) -> Result<Self, Error> {
         let bytes = text.as_bytes();
         let colon = bytes.iter().position(|byte| *byte == b':');
         match (bytes, colon) {
-            (b"", _) => Err(Error::Usage(format!("{what} can not be empty"))),
+            (b"", _) => Err(Error::Usage(format!("{argument_name} can not be empty"))),
             (b"-", _) => Ok(Self::Stream),
+            // As in Docker, a path that starts with `/` or `.` is local even if it has a colon.
             ([b'/' | b'.', ..], _) | (_, None) => Ok(Self::Local(text.into())),
             (_, Some(colon)) => {
                 let texts = [&bytes[..colon], &bytes[colon + 1..]].map(std::str::from_utf8);
@@ -84,7 +85,7 @@ mod tests {
             ("web:", None),
             ("", None),
         ] {
-            assert_eq!(Location::parse(text.as_ref(), "it").ok(), expected, "{text}");
+            assert_eq!(Location::parse(text.as_ref(), "source").ok(), expected, "{text}");
         }
     }
 }

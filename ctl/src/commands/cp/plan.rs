@@ -35,6 +35,7 @@ pub(super) fn base_name(path: &str) -> Option<&str> {
     (!matches!(last, "." | "..")).then_some(last)
 }
 
+/// The kind of file that exists at the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Existing {
     Directory,
@@ -49,27 +50,31 @@ pub(super) struct Destination {
     pub(super) existing: Existing,
     /// Path without a symbolic link at its end.
     pub(super) path: String,
-    /// Whether the user has marked it as a directory, with a slash.
-    pub(super) is_marked: bool,
+    /// Whether the path that the user has typed ends with `/` or `/.`.
+    pub(super) must_be_directory: bool,
 }
 
 impl Destination {
-    /// `given` is the path of the user.
-    pub(super) fn new(existing: Existing, path: String, given: &str) -> Self {
-        Self { existing, path, is_marked: given.ends_with('/') || given.ends_with("/.") }
+    /// `path` is the result of resolving symbolic links in `typed_path`, the argument of the user.
+    pub(super) fn new(existing: Existing, path: String, typed_path: &str) -> Self {
+        Self {
+            existing,
+            path,
+            must_be_directory: typed_path.ends_with('/') || typed_path.ends_with("/."),
+        }
     }
 
-    /// Standard output.
+    /// Standard output, which counts as a directory so that the files keep their names.
     pub(super) fn stream() -> Self {
         Self::new(Existing::Directory, String::new(), "")
     }
 }
 
-/// The place of the copied files.
+/// The directory in which the archive is extracted, and the name that the copy receives there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Target {
     pub(super) directory: String,
-    /// Name in the archive of the copied file or directory.
+    /// Name of the copied file or directory in the archive; `.` for the content of a directory.
     pub(super) name: String,
 }
 
@@ -88,11 +93,12 @@ pub(super) fn plan(source: &Copied, destination: &Destination) -> Result<Target,
         }
         (_, Copied::Archive) => return Err("must be a directory"),
         (Existing::File, source) if source.is_directory() => return Err("cannot copy directory"),
-        (Existing::Missing, Copied::File { .. }) if destination.is_marked => {
+        (Existing::Missing, Copied::File { .. }) if destination.must_be_directory => {
             return Err("no such directory");
         }
         (Existing::File | Existing::Missing, _) => {}
     }
+    // The copy takes the name of the destination, so it is extracted in the parent directory.
     let trimmed = path.trim_end_matches('/').trim_end_matches("/.").trim_end_matches('/');
     let (directory, name) = match trimmed.rsplit_once('/') {
         Some(("", name)) => ("/", name),
@@ -106,7 +112,7 @@ pub(super) fn plan(source: &Copied, destination: &Destination) -> Result<Target,
 mod tests {
     use super::*;
 
-    /// Docker's table: each kind of source with each kind of destination.
+    /// Each row is a destination, with the expected directory and name for each of `sources`.
     #[test]
     fn targets_are_those_of_docker() {
         use Existing::{Directory, File, Missing};

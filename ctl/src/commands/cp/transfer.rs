@@ -18,10 +18,10 @@ use crate::output::{self, Stream};
 
 /// Maximum size of a chunk of standard input in bytes.
 const CHUNK_BYTES: usize = 256 << 10;
-/// The archive in error messages.
+/// The name of the archive in error messages.
 const ARCHIVE: &str = "the copy";
 
-/// The source of a copy. `name` is that of the file or directory in the archive.
+/// The source of a copy. `name` is the name that the file or directory receives in the archive.
 pub(super) enum Source {
     Stdin,
     Local { file: Node, name: String },
@@ -49,7 +49,8 @@ pub(super) fn interrupted() -> Error {
 }
 
 impl Source {
-    /// Reads the archive. A destination that no longer receives it reports the reason itself.
+    /// Sends the archive to `feed`. If the destination stops receiving, this returns `Ok`, because
+    /// the destination reports its own error.
     async fn read(self, feed: Feed) -> Result<(), Error> {
         match self {
             Self::Stdin => {
@@ -114,6 +115,7 @@ impl Sink {
                 extracted.map_err(|error| Error::Failed(failure::chain(&error)))
             }
             Self::Container { client, path, keep_owners } => {
+                // `keep_kinds` refuses to replace a directory with a file, and the reverse.
                 let options =
                     WriteFilesOptions { path, keep_owners, keep_kinds: true, owner: String::new() };
                 let message = |part| WriteFilesRequest { part: Some(part) };

@@ -32,7 +32,7 @@ pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<Cha
         Verb::Drain | Verb::Activate => {
             node::update_spec::plan(connection, name, |spec| change_node(action, spec)).await
         }
-        Verb::Promote => promotion(&update_spec::read(connection, name).await?),
+        Verb::Promote => plan_promotion(&update_spec::read(connection, name).await?),
         Verb::RunJob => {
             let spec = update_spec::read(connection, name).await?.spec;
             let tasks = match spec.mode {
@@ -41,12 +41,12 @@ pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<Cha
                 }
                 _ => "one on each suitable node".to_owned(),
             };
-            Ok(described("run of job", name, "Tasks", None, tasks))
+            Ok(field_plan("run of job", name, "Tasks", None, tasks))
         }
-        Verb::CreateSecret => first_version::<SecretId>(connection, name).await,
-        Verb::CreateConfig => first_version::<ConfigId>(connection, name).await,
-        Verb::UpdateSecret => next_version::<SecretId>(connection, name).await,
-        Verb::UpdateConfig => next_version::<ConfigId>(connection, name).await,
+        Verb::CreateSecret => plan_first_version::<SecretId>(connection, name).await,
+        Verb::CreateConfig => plan_first_version::<ConfigId>(connection, name).await,
+        Verb::UpdateSecret => plan_next_version::<SecretId>(connection, name).await,
+        Verb::UpdateConfig => plan_next_version::<ConfigId>(connection, name).await,
     }
 }
 
@@ -103,6 +103,7 @@ fn spec_update<'a>(
 fn change_service(action: &Action, spec: &mut ServiceSpec) -> Result<(), Error> {
     match (action.verb, action.number) {
         (Verb::Scale, Some(replicas)) => set_replicas(spec, replicas)?,
+        // A restart changes nothing but this counter, which makes the managers replace all tasks.
         _ => std::sync::Arc::make_mut(&mut spec.task).force_update += 1,
     }
     Ok(())
@@ -119,7 +120,7 @@ fn stack_rollback(action: &Action) -> RollbackStackRequest {
 }
 
 /// A plan with one changed field, for the requests that managers cannot plan.
-fn described(kind: &str, name: &str, field: &str, old: Option<String>, new: String) -> ChangePlan {
+fn field_plan(kind: &str, name: &str, field: &str, old: Option<String>, new: String) -> ChangePlan {
     let object = ObjectPlan {
         kind: kind.to_owned(),
         name: name.to_owned(),
@@ -129,42 +130,44 @@ fn described(kind: &str, name: &str, field: &str, old: Option<String>, new: Stri
     ChangePlan { objects: vec![object], ..ChangePlan::default() }
 }
 
-fn promotion(service: &Service) -> Result<ChangePlan, Error> {
+fn plan_promotion(service: &Service) -> Result<ChangePlan, Error> {
     let name = &service.spec.name;
     let steps = service.spec.update_steps();
-    let next =
-        service.promoted(false, Timestamp::now()).and_then(|promoted| promoted.trial).ok_or_else(
-            || Error::Failed(format!("service {name} has not reached a step of a trial")),
-        )?;
-    let passed = usize::from(next.passed_steps);
-    let new = steps.get(passed).map_or("passed; all other tasks are updated".to_owned(), |step| {
-        format!(
-            "step {}/{}: {}{}%",
-            passed + 1,
-            steps.len(),
-            if step.shadow > 0 { "shadow-" } else { "" },
-            step.share.max(step.shadow)
-        )
-    });
-    Ok(described("service", name, "Trial", service.trial_position(), new))
+    let skips_all_steps = false;
+    let promoted = service.promoted(skips_all_steps, Timestamp::now());
+    let trial = promoted.and_then(|promoted| promoted.trial).ok_or_else(|| {
+        Error::Failed(format!("service {name} has not reached a step of a trial"))
+    })?;
+    let passed = usize::from(trial.passed_steps);
+    let position =
+        steps.get(passed).map_or("passed; all other tasks are updated".to_owned(), |step| {
+            format!(
+                "step {}/{}: {}{}%",
+                passed + 1,
+                steps.len(),
+                if step.shadow > 0 { "shadow-" } else { "" },
+                step.share.max(step.shadow)
+            )
+        });
+    Ok(field_plan("service", name, "Trial", service.trial_position(), position))
 }
 
-async fn first_version<Id: ContentKind>(
+async fn plan_first_version<Id: ContentKind>(
     connection: &Connection,
     name: &str,
 ) -> Result<ChangePlan, Error> {
     if Id::get(connection, name).await.is_ok_and(|content| content.spec.name == name) {
         return Err(Error::Failed(format!("{} {name} already exists", Id::COMMAND)));
     }
-    Ok(described(Id::COMMAND, name, "Version", None, "1".to_owned()))
+    Ok(field_plan(Id::COMMAND, name, "Version", None, "1".to_owned()))
 }
 
-async fn next_version<Id: ContentKind>(
+async fn plan_next_version<Id: ContentKind>(
     connection: &Connection,
     name: &str,
 ) -> Result<ChangePlan, Error> {
     let current = Id::get(connection, name).await?;
-    let mut plan = described(
+    let mut plan = field_plan(
         Id::COMMAND,
         &current.spec.name,
         "Version",

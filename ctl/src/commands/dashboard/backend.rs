@@ -26,15 +26,17 @@ use crate::connection::connect::{Connection, Host};
 use crate::connection::stale;
 use crate::error::Error;
 
-/// A connection without a response for this time is replaced.
-const PULSE_MAX: Duration = Duration::from_secs(10);
+/// Time limit of a pulse, the periodic request for the state version. If it expires, the next pulse
+/// replaces the connection.
+const PULSE_TIMEOUT: Duration = Duration::from_secs(10);
 const DAY_NANOS: u64 = 24 * 3600 * 1_000_000_000;
 
 pub(super) struct Client {
     host: Host,
     connection: RefCell<Connection>,
-    /// Ends the streams of a connection that is replaced: a silent peer never would.
+    /// Replacing this guard ends all open streams, which would otherwise hang on a silent peer.
     streams: RefCell<DropGuard>,
+    /// Set during each pulse and cleared when it succeeds, so a failed pulse causes a reconnect.
     is_broken: Cell<bool>,
     is_manager: Cell<bool>,
 }
@@ -58,9 +60,10 @@ impl Client {
         Box::pin(async move { call(connection).await }.map_err(|error| error.to_string()))
     }
 
-    fn feed<M: 'static, T: 'static>(&self, response: Streaming<M>, item: fn(M) -> T) -> Feed<T> {
-        let items = response
-            .map(move |message| message.map(item).map_err(|error| Error::from(error).to_string()));
+    fn feed<M: 'static, T: 'static>(&self, response: Streaming<M>, convert: fn(M) -> T) -> Feed<T> {
+        let items = response.map(move |message| {
+            message.map(convert).map_err(|error| Error::from(error).to_string())
+        });
         items.take_until(self.streams.borrow().token().clone().cancelled_owned()).boxed_local()
     }
 }
@@ -74,13 +77,14 @@ impl Backend for Client {
                 self.streams.replace(CancellationToken::new().drop_guard());
             }
             let response = tokio::time::timeout(
-                PULSE_MAX,
+                PULSE_TIMEOUT,
                 connection.control().get_cluster(GetClusterRequest {}).response(),
             )
             .await;
             let response = match response
                 .map_err(|_| Error::Connect("the daemon does not respond".to_owned()))?
             {
+                // The local daemon is not a manager, so it has no cluster state.
                 Err(status)
                     if status.code() == Code::FailedPrecondition && !connection.is_remote() =>
                 {
@@ -101,7 +105,8 @@ impl Backend for Client {
     }
 
     fn snapshot(&self) -> Call<'_, Snapshot> {
-        // The manager's own copy is sufficient, because the pulse has just consulted the quorum.
+        // The manager can respond from its own copy, because the last pulse has consulted the
+        // quorum.
         self.call(async |connection| {
             Box::pin(snapshot::read(&self.host, &connection.with_stale(), self.is_manager.get()))
                 .await

@@ -22,7 +22,7 @@ pub(super) async fn read(
     is_manager: bool,
 ) -> Result<Snapshot, Error> {
     let (flag, name) = host.flag();
-    let mut swarm = Snapshot {
+    let mut snapshot = Snapshot {
         name: name.to_owned(),
         program: format!("swarmctl {flag} {}", quote(name)),
         is_reader: host.is_reader()?,
@@ -30,21 +30,21 @@ pub(super) async fn read(
     };
     if let Ok(daemon) = connection.daemon() {
         let status = daemon.get_status(GetStatusRequest {}).await?;
-        swarm.own_node = status.node_id.parse().ok();
+        snapshot.own_node = status.node_id.parse().ok();
         let mut findings = doctor::node::check(&status);
         if !is_manager {
             findings.extend(doctor::node::ignored_settings(&status));
         }
         let findings = findings.into_iter().map(|finding| ("swarmd".to_owned(), finding));
-        swarm.findings.extend(findings);
+        snapshot.findings.extend(findings);
     }
     if is_manager {
-        Box::pin(add_objects(connection, &mut swarm)).await?;
+        Box::pin(add_objects(connection, &mut snapshot)).await?;
     }
-    Ok(swarm)
+    Ok(snapshot)
 }
 
-async fn add_objects(connection: &Connection, swarm: &mut Snapshot) -> Result<(), Error> {
+async fn add_objects(connection: &Connection, snapshot: &mut Snapshot) -> Result<(), Error> {
     let control = connection.control();
     let (nodes, services, tasks, networks, routes, secrets, configs) = tokio::try_join!(
         control.list_nodes(ListNodesRequest::default()).err_into(),
@@ -55,26 +55,26 @@ async fn add_objects(connection: &Connection, swarm: &mut Snapshot) -> Result<()
         SecretId::list(connection, vec![]),
         ConfigId::list(connection, vec![]),
     )?;
-    swarm.secrets = secrets;
-    swarm.configs = configs;
-    swarm.proxies = route::addresses(&routes);
-    swarm.tasks = tasks.into_tasks()?;
+    snapshot.secrets = secrets;
+    snapshot.configs = configs;
+    snapshot.proxies = route::addresses(&routes);
+    snapshot.tasks = tasks.into_tasks()?;
     for view in networks.networks.iter().filter(|view| !view.predefined) {
-        swarm.networks.push(view.to_network()?);
+        snapshot.networks.push(view.to_network()?);
     }
     for view in services.into_views()? {
-        swarm.services.push(Box::pin(service(connection, view)).await?);
+        snapshot.services.push(Box::pin(service_view(connection, view)).await?);
     }
-    let mut reached = vec![];
+    let mut reachability = vec![];
     for convert::NodeView { node, is_leader, is_reachable } in nodes.into_views()? {
-        reached.push((node.clone(), is_leader || is_reachable));
+        reachability.push((node.clone(), is_leader || is_reachable));
         let has_proxy = routes.proxies.iter().any(|proxy| proxy.addr == node.status.addr);
-        swarm.nodes.insert(node.id, NodeView { node, is_leader, has_proxy });
+        snapshot.nodes.insert(node.id, NodeView { node, is_leader, has_proxy });
     }
-    swarm
-        .findings
-        .extend(doctor::cluster::of_store(connection, &reached, &swarm.tasks, &routes).await?);
-    swarm.routes = routes
+    snapshot.findings.extend(
+        doctor::cluster::of_store(connection, &reachability, &snapshot.tasks, &routes).await?,
+    );
+    snapshot.routes = routes
         .routes
         .into_iter()
         .map(|status| RouteView {
@@ -85,7 +85,7 @@ async fn add_objects(connection: &Connection, swarm: &mut Snapshot) -> Result<()
     Ok(())
 }
 
-async fn service(
+async fn service_view(
     connection: &Connection,
     view: convert::ServiceView,
 ) -> Result<ServiceView, Error> {
@@ -94,13 +94,13 @@ async fn service(
         !matches!(status.state, UpdateState::Completed | UpdateState::RollbackCompleted)
     });
     let request = WatchServiceRequest { key: service.id.to_string() };
-    let mut updated = 0;
+    let mut updated_tasks = 0;
     // The watch fails if the service has been removed since the list was read.
     if is_updating
         && let Ok(mut watch) = connection.control().watch_service(request).await
         && let Some(progress) = watch.message().await?
     {
-        updated = progress
+        updated_tasks = progress
             .tasks
             .iter()
             .filter(|task| task.current && task.state == TaskState::Running as u32)
@@ -115,7 +115,7 @@ async fn service(
         service,
         running: view.running_tasks,
         desired: view.desired_tasks,
-        updated,
+        updated: updated_tasks,
         job,
     })
 }

@@ -50,7 +50,7 @@ async fn collect(connection: &Connection) -> Result<Value, Error> {
     let (topics, info) = super::fetch(connection).await?;
     let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
     let problems = status.problems.iter().chain(&status.ignored_settings);
-    // A bundle of a swarm without a leader is especially useful.
+    // If the swarm cannot be read, for example without a leader, the bundle records the error.
     let cluster = match status.state() {
         State::Active => cluster(connection).await,
         State::Inactive | State::Pending | State::Error | State::Locked => Ok(Value::Null),

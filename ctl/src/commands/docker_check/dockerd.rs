@@ -66,6 +66,7 @@ async fn get(socket: &Path, path: &str) -> io::Result<Value> {
     let (head, body) = parts.ok_or_else(|| io::Error::other("the response is not HTTP"))?;
     match head.split(' ').nth(1).unwrap_or_default() {
         "200" => Ok(serde_json::from_str(body)?),
+        // The precisions truncate the texts, because the response can be arbitrarily long.
         status => Err(io::Error::other(format!("{status:.3} {:.300}", body.trim()))),
     }
 }

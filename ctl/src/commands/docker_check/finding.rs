@@ -1,6 +1,6 @@
 //! The result for a setting or an object of Docker.
 
-/// From best to worst.
+/// How swarmd treats a setting or an object, compared with Docker. Ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Verdict {
     Same,

@@ -1,5 +1,5 @@
-//! Checks the objects of a Docker daemon. The program `swarmd` does that for services and networks,
-//! because it contains the rules of its API.
+//! Checks the objects of a Docker daemon. Services and networks are passed to the program `swarmd`,
+//! because only that program contains the validation rules of the API.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,7 +21,7 @@ const PREDEFINED: [&str; 4] = ["bridge", "docker_gwbridge", "host", "none"];
 /// The result of `swarmd` for an object.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct Checked {
+struct CheckResult {
     refused: Option<String>,
     differences: Vec<String>,
 }
@@ -97,7 +97,7 @@ fn stacks(findings: &[(&Value, Finding)]) -> Vec<Finding> {
     stacks.collect()
 }
 
-async fn run_swarmd(objects: Vec<&Value>) -> io::Result<Vec<Checked>> {
+async fn run_swarmd(objects: Vec<&Value>) -> io::Result<Vec<CheckResult>> {
     let mut child = Command::new(std::env::current_exe()?.with_file_name("swarmd"))
         .arg("--check-docker-objects")
         .stdin(Stdio::piped())

@@ -19,13 +19,13 @@ fn check(file: impl std::io::Read) -> std::io::Result<Vec<Finding>> {
     let settings = daemon_json::read(file)?;
     let findings = settings
         .iter()
-        .map(|(name, value)| Finding::new("setting", name, setting(name, value, &settings)));
+        .map(|(name, value)| Finding::new("setting", name, check_setting(name, value, &settings)));
     Ok(findings.collect())
 }
 
-fn setting(name: &str, value: &Value, all: &Map<String, Value>) -> (Verdict, String) {
+fn check_setting(name: &str, value: &Value, settings: &Map<String, Value>) -> (Verdict, String) {
     match daemon_json::meaning(name, value) {
-        Meaning::Option("--log-driver" | "--log-opt") => log(name, value, all),
+        Meaning::Option("--log-driver" | "--log-opt") => check_logging(name, value, settings),
         Meaning::Option(option) => (Verdict::Same, command(option, value)),
         Meaning::Unnecessary(text) => (Verdict::Same, text.to_owned()),
         Meaning::Different(text) => (Verdict::Different, text.to_owned()),
@@ -35,13 +35,17 @@ fn setting(name: &str, value: &Value, all: &Map<String, Value>) -> (Verdict, Str
     }
 }
 
-/// Checks a setting for logs. The driver and its options are only valid together.
-fn log(name: &str, value: &Value, all: &Map<String, Value>) -> (Verdict, String) {
+/// Checks `log-driver` by itself, and `log-opts` against the driver, which defines their names.
+fn check_logging(name: &str, value: &Value, settings: &Map<String, Value>) -> (Verdict, String) {
     let is_driver = name == "log-driver";
-    let options =
-        all.get("log-opts").and_then(Value::as_object).filter(|_| !is_driver).into_iter().flatten();
+    let options = settings
+        .get("log-opts")
+        .and_then(Value::as_object)
+        .filter(|_| !is_driver)
+        .into_iter()
+        .flatten();
     let driver = LogDriver {
-        name: all.get("log-driver").map_or("json-file".to_owned(), plain),
+        name: settings.get("log-driver").map_or("json-file".to_owned(), plain),
         options: options.map(|(key, value)| (key.clone(), plain(value))).collect(),
     };
     let option = if is_driver { "--log-driver" } else { "--log-opt" };
@@ -51,7 +55,7 @@ fn log(name: &str, value: &Value, all: &Map<String, Value>) -> (Verdict, String)
     }
 }
 
-/// The command line with this value of an option; empty for the default.
+/// The `swarmd` command line that sets an option to this value; empty if no flag is needed.
 fn command(option: &str, value: &Value) -> String {
     let values = daemon_json::values(value).into_iter();
     let words: Vec<String> =
@@ -66,7 +70,7 @@ mod tests {
     #[test]
     fn docker_settings_have_an_equivalent_or_a_reason() {
         let check = |text: &str| check(text.as_bytes());
-        for (setting, verdict, words) in [
+        for (setting, verdict, details) in [
             (
                 r#""labels": ["a=1", "b=2"]"#,
                 Verdict::Same,
@@ -81,11 +85,12 @@ mod tests {
             (r#""iptables": false"#, Verdict::Refused, "nftables"),
             (r#""unknown": 1"#, Verdict::Refused, "no such setting"),
         ] {
+            // The file has a byte order mark and CRLF line endings, as editors on Windows write it.
             let findings = check(&format!("\u{feff}{{\r\n{setting}}}\r\n")).unwrap();
             let [finding] = &findings[..] else {
                 panic!("{findings:?}");
             };
-            assert!(finding.verdict == verdict && finding.details.contains(words), "{finding:?}");
+            assert!(finding.verdict == verdict && finding.details.contains(details), "{finding:?}");
         }
         assert!(check("\n").unwrap().is_empty());
         assert!(check("[]").is_err() && check("{").is_err());

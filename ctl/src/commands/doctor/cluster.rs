@@ -1,4 +1,6 @@
 //! Problems of all nodes, and of the connections between them.
+//!
+//! In each `(Node, bool)`, the flag is whether the node is a manager that the leader reaches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,10 +22,10 @@ const CLOCK_OFFSET_MAX_MS: i64 = 5_000;
 
 /// Returns the number of nodes and the problems.
 pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
-    let (checks, nodes) = verify(connection).await?;
+    let (checks, nodes) = run_checks(connection).await?;
     let mut found = findings(&checks, &nodes);
     let routes = route::list_with_dns(connection).await?;
-    found.extend(of_work(connection, &nodes, None, &routes).await?);
+    found.extend(check_workloads(connection, &nodes, None, &routes).await?);
     Ok((nodes.len(), found))
 }
 
@@ -34,7 +36,7 @@ pub(crate) async fn of_store(
     tasks: &[Task],
     routes: &RouteList,
 ) -> Result<Vec<OfNode>, Error> {
-    let lost = nodes
+    let lost_nodes = nodes
         .iter()
         .filter(|(node, _)| matches!(node.status.state, NodeState::Down | NodeState::Disconnected))
         .map(|(node, _)| {
@@ -48,27 +50,28 @@ pub(crate) async fn of_store(
                 ),
             )
         });
-    Ok(lost
+    Ok(lost_nodes
         .chain(findings(&[], nodes))
-        .chain(of_work(connection, nodes, Some(tasks), routes).await?)
+        .chain(check_workloads(connection, nodes, Some(tasks), routes).await?)
         .collect())
 }
 
 /// The problems that [`of_store`] lacks: those of machines, their connections, and DNS.
 pub(crate) async fn of_machines(connection: &Connection) -> Result<Vec<OfNode>, Error> {
-    let (mut checks, nodes) = verify(connection).await?;
+    let (mut checks, nodes) = run_checks(connection).await?;
+    // `of_store` already reports the nodes that are down, and all findings that need no check.
     checks.retain(|check| check.problem.is_empty());
     let mut found = findings(&checks, &nodes);
-    let stored = findings(&[], &nodes);
-    found.retain(|finding| !stored.contains(finding));
-    let of_routes =
+    let store_findings = findings(&[], &nodes);
+    found.retain(|finding| !store_findings.contains(finding));
+    let route_findings =
         super::routes::findings(&route::list_with_dns(connection).await?, Timestamp::now());
-    found.extend(of_routes.into_iter().filter(|(_, finding)| finding.check == "dns"));
+    found.extend(route_findings.into_iter().filter(|(_, finding)| finding.check == "dns"));
     Ok(found)
 }
 
 /// The problems of services, volumes and routes.
-async fn of_work(
+async fn check_workloads(
     connection: &Connection,
     nodes: &[(Node, bool)],
     tasks: Option<&[Task]>,
@@ -80,8 +83,8 @@ async fn of_work(
     Ok(found)
 }
 
-/// Lets all nodes check themselves. Also returns each node, and whether the managers reach it.
-async fn verify(connection: &Connection) -> Result<(Vec<NodeCheck>, Vec<(Node, bool)>), Error> {
+/// Lets all nodes check themselves. Returns their results, and the nodes from the store.
+async fn run_checks(connection: &Connection) -> Result<(Vec<NodeCheck>, Vec<(Node, bool)>), Error> {
     let request = VerifyNetworksRequest { with_hosts: true, ..VerifyNetworksRequest::default() };
     let control = connection.control();
     let checks = control
@@ -108,14 +111,14 @@ fn findings(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
         for finding in &check.host.findings {
             add(&check.hostname, finding.clone());
         }
-        if let Some(finding) = clock(check.host.clock_offset_ms) {
+        if let Some(finding) = check_clock(check.host.clock_offset_ms) {
             add(&check.hostname, finding);
         }
     }
-    for (node, finding) in blocked(checks, nodes) {
+    for (node, finding) in blocked_paths(checks, nodes) {
         add(&node, finding);
     }
-    let mut names = BTreeMap::new();
+    let mut hostname_counts = BTreeMap::new();
     for (node, is_reachable) in nodes {
         let hostname = node.hostname();
         if node.manager_status.is_some() && !is_reachable {
@@ -123,9 +126,9 @@ fn findings(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
             let problem = "the other managers do not reach this manager";
             add(&hostname, Finding::error("managers", problem, remedy));
         }
-        *names.entry(hostname).or_insert(0) += 1;
+        *hostname_counts.entry(hostname).or_insert(0) += 1;
     }
-    for (hostname, count) in names.into_iter().filter(|(_, count)| *count > 1) {
+    for (hostname, count) in hostname_counts.into_iter().filter(|(_, count)| *count > 1) {
         let problem = format!("{count} nodes have this hostname: commands need their IDs");
         let remedy = "set unique names with `hostnamectl hostname NAME` and restart swarmd, or \
                       remove nodes that no longer exist with `swarmctl node rm ID`";
@@ -134,7 +137,7 @@ fn findings(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
     findings
 }
 
-/// The remedy for a node in this state that was not checked.
+/// The remedy for a node that did not respond to the check, by its state.
 fn remedy(state: Option<NodeState>) -> &'static str {
     match state {
         Some(NodeState::Down) | None => {
@@ -150,7 +153,7 @@ fn remedy(state: Option<NodeState>) -> &'static str {
     }
 }
 
-fn clock(offset_ms: i64) -> Option<Finding> {
+fn check_clock(offset_ms: i64) -> Option<Finding> {
     (offset_ms.abs() > CLOCK_OFFSET_MAX_MS).then(|| {
         let direction = if offset_ms > 0 { "ahead of" } else { "behind" };
         let seconds = offset_ms.abs() / 1000;
@@ -163,27 +166,29 @@ fn clock(offset_ms: i64) -> Option<Finding> {
 }
 
 /// Blocked ports between nodes that both have responded.
-fn blocked(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
+fn blocked_paths(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
     let responding = checks.iter().filter(|check| check.problem.is_empty());
     let names: BTreeMap<NodeId, &str> =
         responding.map(|check| (check.node, check.hostname.as_str())).collect();
     let paths: Vec<&BlockedPath> = checks.iter().flat_map(|check| &check.host.blocked).collect();
-    let ways: BTreeSet<_> = paths.iter().map(|path| (path.from, path.to, &path.port)).collect();
+    let blocked_directions: BTreeSet<_> =
+        paths.iter().map(|path| (path.from, path.to, &path.port)).collect();
     let mut findings = vec![];
     for path in paths {
         let (Some(from), Some(to)) = (names.get(&path.from), names.get(&path.to)) else {
             continue;
         };
         let port = &path.port;
-        let is_one_way = !ways.contains(&(path.to, path.from, port));
+        let is_one_way = !blocked_directions.contains(&(path.to, path.from, port));
         let finding = match path.packet_bytes {
+            // 0 means that no packets arrive; any other value is the size of the lost packets.
             0 => Finding::error(
                 "ports",
                 format!(
                     "packets from {from} to {port} do not arrive{}",
                     if is_one_way { ", only those in the other direction" } else { "" }
                 ),
-                unblock(path, checks, nodes),
+                blocked_port_remedy(path, checks, nodes),
             ),
             bytes => Finding::error(
                 "mtu",
@@ -198,7 +203,7 @@ fn blocked(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
 }
 
 /// The remedy for a blocked port, with the command for the firewall of its node.
-fn unblock(path: &BlockedPath, checks: &[NodeCheck], nodes: &[(Node, bool)]) -> String {
+fn blocked_port_remedy(path: &BlockedPath, checks: &[NodeCheck], nodes: &[(Node, bool)]) -> String {
     let source = address(nodes, path.from);
     let receiver = checks.iter().find(|check| check.node == path.to);
     let allow = match receiver.and_then(|check| check.host.firewall) {
@@ -241,6 +246,7 @@ mod tests {
         }
     }
 
+    /// Packets of this size, or all for 0, are lost between the nodes with these numbers.
     fn path(from: u128, to: u128, port: &str, packet_bytes: u32) -> BlockedPath {
         BlockedPath {
             from: NodeId::from_number(from),
@@ -314,9 +320,9 @@ mod tests {
 
     #[test]
     fn large_clock_differences_are_reported() {
-        assert_eq!(clock(-4_000), None);
-        let problem = clock(-3_600_000).unwrap().problem;
+        assert_eq!(check_clock(-4_000), None);
+        let problem = check_clock(-3_600_000).unwrap().problem;
         assert!(problem.contains("3600 s behind"), "{problem}");
-        assert!(clock(6_000).unwrap().problem.contains("6 s ahead of"));
+        assert!(check_clock(6_000).unwrap().problem.contains("6 s ahead of"));
     }
 }

@@ -21,15 +21,16 @@ pub(super) fn check(services: &[Service], nodes: &[Node]) -> Vec<(String, Findin
 fn few_copies(
     service: &Service,
     nodes: &[Node],
-    all: &BTreeMap<&str, Holders<'_>>,
+    holders_by_digest: &BTreeMap<&str, Holders<'_>>,
 ) -> Option<Finding> {
     let image = service.spec.task.image_without_registry()?;
-    let holders = all.get(image.digest()?)?;
+    let holders = holders_by_digest.get(image.digest()?)?;
     let tag = image.clone().without_digest();
     let name = &service.spec.name;
     let available: Vec<&Node> = holders.available().collect();
     match available[..] {
-        [] if holders.0.is_empty() => None,
+        // No node has reported the image, so no copy is known to be lost.
+        [] if holders.nodes().next().is_none() => None,
         [] => {
             let hostnames: Vec<String> = holders.nodes().map(Node::hostname).collect();
             let problem = format!(

@@ -11,7 +11,7 @@ use types::host_check::Finding;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn check(status: &GetStatusResponse) -> Vec<Finding> {
-    // A machine can be checked before it joins a swarm, and its disk is checked with the machine.
+    // A node outside a swarm is not faulty, and the check of the machine reports the disk itself.
     let is_shown = |finding: &Finding| finding.check != "disk" && status.state() != State::Inactive;
     let problems = status.problems.iter().cloned().map(Finding::from);
     let mut findings: Vec<Finding> = problems.filter(is_shown).collect();
@@ -26,8 +26,8 @@ pub(crate) fn check(status: &GetStatusResponse) -> Vec<Finding> {
     findings
 }
 
-/// The settings that the daemon ignores. The check of all machines includes them, so callers only
-/// add them where that check does not run.
+/// The settings that the daemon ignores. The check of the whole swarm reports them too, so callers
+/// add them only if they skip that check.
 pub(crate) fn ignored_settings(status: &GetStatusResponse) -> Vec<Finding> {
     status.ignored_settings.iter().cloned().map(Finding::from).collect()
 }
@@ -35,7 +35,7 @@ pub(crate) fn ignored_settings(status: &GetStatusResponse) -> Vec<Finding> {
 /// Managers to which this machine cannot connect.
 pub(super) async fn unreachable_managers(status: &GetStatusResponse) -> Vec<Finding> {
     let mut findings = vec![];
-    // A load balancer or NAT need not serve the machine behind it.
+    // Skip the own address: behind a load balancer or NAT, the node itself may not reach it.
     let is_own =
         |address: &str| address == status.advertise_addr && status.state() == State::Active;
     for address in status.managers.iter().filter(|manager| !is_own(manager)) {

@@ -9,8 +9,9 @@ use crate::commands::route;
 
 pub(super) fn findings(list: &RouteList, now: Timestamp) -> Vec<OfNode> {
     let mut findings = of_proxies(list);
-    for of_host in list.routes.chunk_by(|a, b| a.route.host == b.route.host) {
-        let status = &of_host[0];
+    for host_routes in list.routes.chunk_by(|a, b| a.route.host == b.route.host) {
+        // The routes of a host share its DNS records and certificate, so the first represents all.
+        let status = &host_routes[0];
         let dns = (!status.dns_problem.is_empty()).then(|| {
             let remedy = format!(
                 "point its records to {}, or to a NAT or load balancer in front of them",
@@ -20,7 +21,7 @@ pub(super) fn findings(list: &RouteList, now: Timestamp) -> Vec<OfNode> {
         });
         findings.extend(
             dns.into_iter()
-                .chain(certificate(status, now))
+                .chain(check_certificate(status, now))
                 .map(|finding| (status.route.host.clone(), finding)),
         );
     }
@@ -42,17 +43,22 @@ pub(crate) fn of_proxies(list: &RouteList) -> Vec<OfNode> {
     }
     let failing = list.proxies.iter().filter(|proxy| proxy.is_down || !proxy.problem.is_empty());
     let findings = failing.map(|proxy| {
-        let finding = if proxy.is_down { Finding::warning("routes", "the node has a proxy, but is down", "remove its address from DNS until it returns") } else { Finding::error(
-                "routes",
-                format!("the proxy cannot serve: {}", proxy.problem),
-                "repair this on the node, or use `swarmctl update --route-ports` or --route-constraint",
-            ) };
+        let finding = if proxy.is_down {
+            let remedy = "remove its address from DNS until it returns";
+            Finding::warning("routes", "the node has a proxy, but is down", remedy)
+        } else {
+            let remedy = "repair this on the node, or use `swarmctl update --route-ports` or \
+                          --route-constraint";
+            Finding::error("routes", format!("the proxy cannot serve: {}", proxy.problem), remedy)
+        };
         (proxy.hostname.clone(), finding)
     });
     findings.collect()
 }
 
-fn certificate(status: &RouteStatus, now: Timestamp) -> Option<Finding> {
+/// Reports an overdue renewal as a warning, and an expired certificate or a failed first order as
+/// an error.
+fn check_certificate(status: &RouteStatus, now: Timestamp) -> Option<Finding> {
     let has_problem = if status.not_after.is_set() {
         status.late_at() <= now
     } else {
@@ -78,6 +84,7 @@ mod tests {
     #[test]
     fn certificate_is_a_problem_if_it_has_failed_or_is_in_its_last_sixth() {
         let day = |number: u64| Timestamp::from_secs(number * 24 * 3600);
+        // Times are in days, and 0 is unset. `is_error` is `None` if there is no finding.
         for (expiry, next_order, problem, today, is_error, text) in [
             (0, 0, "", 1, None, "ordering"),
             (0, 3, "why", 1, Some(true), "failed: why; next attempt in 2 days"),
@@ -99,7 +106,7 @@ mod tests {
             };
             assert_eq!(route::certificate(&status, day(today)), text);
             assert_eq!(
-                certificate(&status, day(today)).map(|finding| finding.is_error),
+                check_certificate(&status, day(today)).map(|finding| finding.is_error),
                 is_error,
                 "{text}"
             );

@@ -15,61 +15,61 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output::natural;
 
-/// Returns the problems of each service under its name, and those of volumes under that of their
-/// node. `known` has all tasks, if the caller has read them.
+/// Returns the problems of services by service name, and the problems of volumes by hostname.
+/// Without `all_tasks`, the tasks of a service are requested when they are needed.
 pub(super) async fn check(
     connection: &Connection,
     nodes: &[Node],
-    known: Option<&[Task]>,
+    all_tasks: Option<&[Task]>,
 ) -> Result<Vec<OfNode>, Error> {
     let control = connection.control();
     let list = control.list_services(ListServicesRequest::default()).await?;
     let mut findings = vec![];
     let mut services = vec![];
-    let mut users = vec![];
+    let mut volume_users = vec![];
     for view in list.into_views()? {
         let service = view.service;
         let counts = [view.running_tasks, view.desired_tasks];
-        let of_tasks = match &view.job {
+        let task_finding = match &view.job {
             Some(job) => failed_job(&service, job),
             None if view.running_tasks < view.desired_tasks => {
-                let tasks = tasks(&control, &service, known).await?;
+                let tasks = tasks_of(&control, &service, all_tasks).await?;
                 tasks.map(|tasks| missing_tasks(&service, counts, &tasks))
             }
             None => None,
         };
-        let own = of_tasks
+        let service_findings = task_finding
             .into_iter()
             .chain(paused_update(&service))
             .chain(scaling_problem(&service))
             .chain(ignored_share(&service, nodes));
-        findings.extend(own.map(|finding| (service.spec.name.clone(), finding)));
+        findings.extend(service_findings.map(|finding| (service.spec.name.clone(), finding)));
         if volumes::has_volumes(&service)
-            && let Some(tasks) = tasks(&control, &service, known).await?
+            && let Some(tasks) = tasks_of(&control, &service, all_tasks).await?
         {
             let service = service.clone();
-            users.push(volumes::User { service, tasks });
+            volume_users.push(volumes::User { service, tasks });
         }
         services.push(service);
     }
     findings.extend(images::check(&services, nodes));
     findings.sort_by(|(a, _), (b, _)| natural::order(a, b));
     for node in nodes {
-        let found = volumes::check(node, nodes, &users).into_iter();
+        let found = volumes::check(node, nodes, &volume_users).into_iter();
         findings.extend(found.map(|finding| (node.hostname(), finding)));
     }
     Ok(findings)
 }
 
 /// The tasks of a service; `None` if it was removed in the meantime.
-async fn tasks(
+async fn tasks_of(
     control: &ControlClient,
     service: &Service,
-    known: Option<&[Task]>,
+    all_tasks: Option<&[Task]>,
 ) -> Result<Option<Vec<Task>>, Error> {
-    if let Some(all) = known {
+    if let Some(all_tasks) = all_tasks {
         return Ok(Some(
-            all.iter().filter(|task| task.service_id == service.id).cloned().collect(),
+            all_tasks.iter().filter(|task| task.service_id == service.id).cloned().collect(),
         ));
     }
     let request =
@@ -81,32 +81,33 @@ async fn tasks(
     }
 }
 
-/// Tasks that start without an error are only a warning, because every deployment has them.
+/// Explains why too few tasks run. Without a task error this is only a warning, because tasks are
+/// also missing during every deployment.
 fn missing_tasks(service: &Service, [running, desired]: [u64; 2], tasks: &[Task]) -> Finding {
     let name = &service.spec.name;
     let count = format!("{running} of {desired} tasks run");
-    let list = format!("see `swarmctl service ps --no-trunc {name}`");
+    let ps_remedy = format!("see `swarmctl service ps --no-trunc {name}`");
     let slots = empty_slots(tasks);
-    // While a task waits for its restart, the error is in its predecessor. Earlier ones can be long
-    // solved.
+    // While a task waits for its restart, the error is in its predecessor, so the last two tasks of
+    // a slot count. The errors of older tasks may have been solved long ago.
     let mut recent = slots.iter().flat_map(|slot| slot.iter().rev().take(2));
     if let Some(task) = recent.find(|task| !task.status.err.is_empty()) {
         let remedy = if task.status.state == TaskState::Failed {
             format!("see `swarmctl service logs --tail 20 {name}`")
         } else {
-            list
+            ps_remedy
         };
         let problem = format!("{count}: {}: {}", task.name(), task.status.err);
         return Finding::error("tasks", problem, remedy);
     }
-    let latest = slots.iter().filter_map(|slot| slot.last());
-    let problem = match latest.max_by_key(|task| task.is_runnable()) {
+    let newest_tasks = slots.iter().filter_map(|slot| slot.last());
+    let problem = match newest_tasks.max_by_key(|task| task.is_runnable()) {
         Some(task) => {
             format!("{count}: {} is {}: {}", task.name(), task.status.state, task.status.message)
         }
         None => count,
     };
-    Finding::warning("tasks", problem.trim_end_matches(": "), list)
+    Finding::warning("tasks", problem.trim_end_matches(": "), ps_remedy)
 }
 
 /// The tasks of each slot in which none runs, from the oldest to the newest.
@@ -130,7 +131,7 @@ fn empty_slots(tasks: &[Task]) -> Vec<Vec<&Task>> {
 fn paused_update(service: &Service) -> Option<Finding> {
     let name = &service.spec.name;
     let status = service.update_status.as_ref()?;
-    let (what, command) = match status.state {
+    let (operation, command) = match status.state {
         UpdateState::Paused => ("update", format!("rollback {name}")),
         UpdateState::RollbackPaused => ("rollback", format!("rollback --to NUMBER {name}")),
         UpdateState::Updating
@@ -142,7 +143,8 @@ fn paused_update(service: &Service) -> Option<Finding> {
         "see `swarmctl service ps --no-trunc {name}`, then update the service again, or return to earlier \
          settings with `swarmctl service {command}`"
     );
-    Some(Finding::error("update", format!("the {what} is paused ({})", status.message), remedy))
+    let problem = format!("the {operation} is paused ({})", status.message);
+    Some(Finding::error("update", problem, remedy))
 }
 
 fn scaling_problem(service: &Service) -> Option<Finding> {
@@ -154,7 +156,8 @@ fn scaling_problem(service: &Service) -> Option<Finding> {
     Some(Finding::warning("autoscaling", &scaling.problem, remedy))
 }
 
-/// A node of an earlier version can join or return during a trial.
+/// Reports a node whose version is too old to divide traffic between the sides of a trial. Such a
+/// node can join or return after the trial has started.
 fn ignored_share(service: &Service, nodes: &[Node]) -> Option<Finding> {
     service.open_trial()?;
     let node = nodes
@@ -187,6 +190,7 @@ mod tests {
     #[test]
     fn missing_tasks_are_explained_by_the_latest_error_of_an_empty_slot() {
         use TaskState::{Failed, Pending, Preparing, Ready, Running, Shutdown};
+        // Each task is its slot, state and error, from the oldest to the newest.
         for (states, is_error, expected) in [
             (vec![(1, Pending, "no suitable node")], true, "web.1: no suitable node"),
             (vec![(1, Failed, "exit 3"), (1, Ready, "")], true, "web.1: exit 3"),

@@ -1,4 +1,4 @@
-//! Volumes that a service cannot reach, and copies that an import has left beside the used one.
+//! Problems of volumes: unreachable or missing data, and unused copies that remain after an import.
 
 use template::task::{TaskNode, expand};
 use types::container_spec::{Mount, MountKind};
@@ -7,7 +7,7 @@ use types::node::{NodeState, NodeVolume};
 use types::volume::can_name;
 use types::{Node, Service, Task};
 
-/// A service with named volumes.
+/// A service that uses named volumes, with its tasks.
 pub(super) struct User {
     pub(super) service: Service,
     pub(super) tasks: Vec<Task>,
@@ -15,11 +15,11 @@ pub(super) struct User {
 
 /// Whether the tasks of a service depend on the volumes of nodes.
 pub(super) fn has_volumes(service: &Service) -> bool {
-    mounts(service).chain(directories(service)).next().is_some()
+    node_bound_mounts(service).chain(directory_mounts(service)).next().is_some()
 }
 
-/// The mounts of volumes that are lost with the directory of the daemon.
-fn directories(service: &Service) -> impl Iterator<Item = &Mount> {
+/// The mounts of named volumes whose files are in the state directory of the daemon.
+fn directory_mounts(service: &Service) -> impl Iterator<Item = &Mount> {
     service.spec.task.container.mounts.iter().filter(|mount| {
         mount.kind == MountKind::Volume
             && !mount.source.is_empty()
@@ -29,15 +29,15 @@ fn directories(service: &Service) -> impl Iterator<Item = &Mount> {
 
 /// The problems of the volumes whose data only this node has.
 pub(super) fn check(node: &Node, nodes: &[Node], users: &[User]) -> Vec<Finding> {
-    let findings = own_volumes(node).filter_map(|volume| {
+    let findings = unshared_volumes(node).filter_map(|volume| {
         if is_running(node) {
             unused_copy(node, volume, nodes, users)
         } else {
-            unreachable(node, volume, nodes, users)
+            unreachable_volume(node, volume, nodes, users)
         }
     });
     let is_needed = |name: &&String| {
-        let mut mounts = users.iter().flat_map(|user| directories(&user.service));
+        let mut mounts = users.iter().flat_map(|user| directory_mounts(&user.service));
         mounts.any(|mount| can_name(&mount.source, name))
     };
     let missing = node.missing_volumes().iter().filter(is_needed).map(|name| {
@@ -49,7 +49,7 @@ pub(super) fn check(node: &Node, nodes: &[Node], users: &[User]) -> Vec<Finding>
     missing.chain(findings).collect()
 }
 
-fn unreachable(
+fn unreachable_volume(
     node: &Node,
     volume: &NodeVolume,
     nodes: &[Node],
@@ -66,8 +66,8 @@ fn unreachable(
     Some(Finding::error("volumes", problem, remedy))
 }
 
-/// Reports a copy that no task uses, if it or its rival was imported. Without an import, such
-/// copies belong to earlier replicas.
+/// Reports a copy that no task uses while another running node has one too, if either of the two
+/// was imported. Without an import, unused copies are normal remains of earlier replicas.
 fn unused_copy(
     node: &Node,
     volume: &NodeVolume,
@@ -80,11 +80,11 @@ fn unused_copy(
     if users.iter().flat_map(|user| &user.tasks).any(is_here) {
         return None;
     }
-    let is_rival = |copy: &NodeVolume| {
+    let is_competing_copy = |copy: &NodeVolume| {
         copy.name == *name && (copy.imported_at.is_set() || volume.imported_at.is_set())
     };
     let other = nodes.iter().find(|other| {
-        other.id != node.id && is_running(other) && own_volumes(other).any(is_rival)
+        other.id != node.id && is_running(other) && unshared_volumes(other).any(is_competing_copy)
     })?;
     let problem = format!(
         "no task uses this copy of volume {name} of service {}, and node {} has another one",
@@ -100,7 +100,7 @@ fn unused_copy(
 
 impl User {
     fn mounts(&self, volume: &str) -> bool {
-        mounts(&self.service).any(|mount| can_name(&mount.source, volume))
+        node_bound_mounts(&self.service).any(|mount| can_name(&mount.source, volume))
     }
 
     /// Whether the service needs a volume, and has no replacement for it on the nodes that run.
@@ -110,15 +110,17 @@ impl User {
         let is_served = |task: &Task| running().any(|node| uses(task, node, volume));
         let tasks = || self.tasks.iter().filter(|task| task.is_runnable());
         // A name with placeholders belongs to one slot. Otherwise each slot needs such a volume.
-        let is_of_all = mounts(&self.service).any(|mount| mount.source == volume);
-        let is_replaced = tasks().any(is_served) && (!is_of_all || tasks().all(is_served));
-        // Another import would not help a task that does not use the last one.
-        let is_import =
+        let is_for_all_slots = node_bound_mounts(&self.service).any(|mount| mount.source == volume);
+        let is_replaced = tasks().any(is_served) && (!is_for_all_slots || tasks().all(is_served));
+        // If a running node has a newer import that no task uses yet, the backup is already
+        // restored.
+        let is_newer_import =
             |copy: &NodeVolume| copy.name == volume && copy.imported_at > lost.imported_at;
-        let has_free_import = |node: &Node| {
-            own_volumes(node).any(is_import) && !tasks().any(|task| uses(task, node, volume))
+        let has_unused_import = |node: &Node| {
+            unshared_volumes(node).any(is_newer_import)
+                && !tasks().any(|task| uses(task, node, volume))
         };
-        self.mounts(volume) && !is_replaced && !running().any(has_free_import)
+        self.mounts(volume) && !is_replaced && !running().any(has_unused_import)
     }
 }
 
@@ -137,7 +139,7 @@ fn uses(task: &Task, node: &Node, volume: &str) -> bool {
 
 /// The mounts of volumes that tie a task to a node. Tasks of global services belong to their node,
 /// so they never wait for its volumes.
-fn mounts(service: &Service) -> impl Iterator<Item = &Mount> {
+fn node_bound_mounts(service: &Service) -> impl Iterator<Item = &Mount> {
     let is_global = service.spec.mode.is_global();
     service.spec.task.container.mounts.iter().filter(move |mount| {
         !is_global
@@ -147,7 +149,7 @@ fn mounts(service: &Service) -> impl Iterator<Item = &Mount> {
     })
 }
 
-fn own_volumes(node: &Node) -> impl Iterator<Item = &NodeVolume> {
+fn unshared_volumes(node: &Node) -> impl Iterator<Item = &NodeVolume> {
     let volumes = node.description.iter().flat_map(|description| &description.volumes);
     volumes.filter(|volume| !volume.is_shared)
 }
@@ -166,15 +168,15 @@ mod tests {
     use super::*;
 
     /// A service with a volume, and the node of the task in each slot.
-    fn user(source: &str, placed: &[Option<u128>]) -> User {
+    fn user(source: &str, task_nodes: &[Option<u128>]) -> User {
         let mut service = service(1);
         Arc::make_mut(&mut service.spec.task).container.mounts =
             vec![Mount { kind: MountKind::Volume, source: source.to_owned(), ..Mount::default() }];
         let tasks = (1_u64..)
-            .zip(placed)
-            .map(|(slot, on)| Task {
+            .zip(task_nodes)
+            .map(|(slot, node_number)| Task {
                 slot,
-                node_id: on.map(NodeId::from_number),
+                node_id: node_number.map(NodeId::from_number),
                 spec: Arc::clone(&service.spec.task),
                 desired_state: TaskState::Running,
                 ..task(slot.into())
@@ -183,6 +185,7 @@ mod tests {
         User { service, tasks }
     }
 
+    /// A node with these volumes. An `imported_at` of 0 means that they were not imported.
     fn holder(number: u128, names: &[&str], imported_at: u64) -> Node {
         let volume = |name: &&str| NodeVolume {
             name: (*name).to_owned(),
@@ -222,7 +225,8 @@ mod tests {
 
     #[test]
     fn volume_is_not_missing_once_its_task_has_an_import() {
-        for (source, name, placed, expected) in [
+        // Node 1 is down with the original volume, and node 2 has an import.
+        for (source, name, task_nodes, problem_count) in [
             ("db", "db", vec![Some(2)], 0),
             ("db", "db", vec![None], 0),
             ("db", "db", vec![None, Some(2)], 1),
@@ -231,8 +235,8 @@ mod tests {
         ] {
             let mut nodes = [holder(1, &[name], 0), holder(2, &[name], 5)];
             nodes[0].status.state = NodeState::Down;
-            let found = problems(&nodes, user(source, &placed));
-            assert_eq!(found.len(), expected, "{source} {placed:?}");
+            let found = problems(&nodes, user(source, &task_nodes));
+            assert_eq!(found.len(), problem_count, "{source} {task_nodes:?}");
         }
     }
 

@@ -24,8 +24,8 @@ const COLUMNS: [Column; 6] = [
 
 /// Length of an instruction in the table.
 const CREATED_BY_LEN: usize = 45;
-/// The ID of earlier steps, which are not images of their own.
-const MISSING: &str = "<missing>";
+/// Shown as the ID of all steps except the newest, because they are not images of their own.
+const MISSING_ID: &str = "<missing>";
 
 /// Show the history of an image
 #[derive(Args, Debug)]
@@ -58,7 +58,7 @@ impl History {
         self.platform.check_image(&connection, &self.image).await?;
         let image = inspect::find(&connection, self.image.clone()).await?;
         let id = image["Id"].as_str().unwrap_or_default();
-        let mut id = Some(match id.strip_prefix("sha256:") {
+        let mut newest_step_id = Some(match id.strip_prefix("sha256:") {
             Some(digits) if !self.no_trunc => short_id(digits).to_owned(),
             Some(_) | None => id.to_owned(),
         });
@@ -68,7 +68,7 @@ impl History {
         let now = Timestamp::now();
         let rows = entries.into_iter().rev().map(|entry| {
             let created = Timestamp(entry.created);
-            let since = if !self.human {
+            let created_since = if !self.human {
                 created.to_string()
             } else if created.is_set() {
                 human::ago(now, created)
@@ -86,12 +86,12 @@ impl History {
                 entry.size_bytes.to_string()
             };
             let cells = [
-                since.into(),
+                created_since.into(),
                 created_by.into(),
                 size.into(),
                 entry.comment.into(),
                 created.to_string().into(),
-                id.take().unwrap_or_else(|| MISSING.to_owned()).into(),
+                newest_step_id.take().unwrap_or_else(|| MISSING_ID.to_owned()).into(),
             ];
             row(&COLUMNS, cells)
         });

@@ -36,12 +36,13 @@ impl Import {
         let upload = Upload::open(&self.file).await?;
         let mut connection = host.connect().await?;
         if connection.is_remote() && connection.node().is_none() {
-            // Any manager will do: tasks receive the image from the node that has it.
+            // Store the image on the connected manager ("self"); other nodes fetch it from there.
             connection = connection.on_node("self");
         }
         self.platform.check_node(&connection).await?;
         let images = connection.images()?;
         let name = self.name.unwrap_or_default();
+        // The first message, for `None`, has the options; the following ones have the archive.
         let message = |chunk: Option<bytes::Bytes>| match chunk {
             None => ImportRequest {
                 name: name.clone(),

@@ -40,8 +40,7 @@ impl Load {
         let upload = Upload::open(&path).await?;
         let mut connection = self.node.connect(host).await?;
         if connection.is_remote() && connection.node().is_none() {
-            // As for a build, any manager will do: tasks receive the image from the node that has
-            // it.
+            // Store the image on the connected manager ("self"); other nodes fetch it from there.
             connection = connection.on_node("self");
         }
         self.platform.check_node(&connection).await?;

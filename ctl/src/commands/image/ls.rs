@@ -25,6 +25,7 @@ const COLUMNS: [Column; 7] = [
     shown("Size", "SIZE"),
     hidden("CreatedAt", "CREATED AT"),
 ];
+const DIGEST_COLUMN: usize = 2;
 
 /// Placeholder for a missing name.
 const NONE: &str = "<none>";
@@ -76,7 +77,7 @@ impl Ls {
         };
         let mut columns = COLUMNS;
         if self.digests {
-            columns[2] = shown("Digest", "DIGEST");
+            columns[DIGEST_COLUMN] = shown("Digest", "DIGEST");
         }
         let print = |columns: &[Column], rows| self.list.print(columns, rows);
         self.nodes.list(host, columns.into(), Sizes::Omitted, read, print).await
@@ -97,7 +98,7 @@ impl Ls {
                 })
             };
             let mut names: Vec<_> =
-                image.names.iter().filter(is_selected).map(|name| split(name)).collect();
+                image.names.iter().filter(is_selected).map(|name| split_tag(name)).collect();
             if image.names.is_empty() && patterns.iter().all(Patterns::is_empty) {
                 names.push((NONE, NONE));
             }
@@ -111,10 +112,11 @@ impl Ls {
     }
 
     fn row(&self, image: &ImageSummary, (repository, tag): (&str, &str), now: Timestamp) -> Row {
-        let plain = image.id.strip_prefix("sha256:").unwrap_or(&image.id);
-        let id = if self.no_trunc { image.id.clone() } else { short_id(plain).to_owned() };
+        let hex_id = image.id.strip_prefix("sha256:").unwrap_or(&image.id);
+        let id = if self.no_trunc { image.id.clone() } else { short_id(hex_id).to_owned() };
         let created = Timestamp(image.created);
-        let since = if created.is_set() { human::ago(now, created) } else { "N/A".to_owned() };
+        let created_since =
+            if created.is_set() { human::ago(now, created) } else { "N/A".to_owned() };
         row(
             &COLUMNS,
             [
@@ -122,7 +124,7 @@ impl Ls {
                 tag.into(),
                 image.digests.first().map_or(NONE, String::as_str).into(),
                 id.into(),
-                since.into(),
+                created_since.into(),
                 human::size(image.size_bytes).into(),
                 created.to_string().into(),
             ],
@@ -131,7 +133,7 @@ impl Ls {
 }
 
 /// Splits a name into repository and tag. A colon before the last slash belongs to a port.
-fn split(name: &str) -> (&str, &str) {
+fn split_tag(name: &str) -> (&str, &str) {
     match name.rsplit_once(':') {
         Some((repository, tag)) if !tag.contains('/') => (repository, tag),
         Some(_) | None => (name, NONE),

@@ -1,5 +1,5 @@
-//! `--platform` of commands for images. An image has one platform, and a node only receives its
-//! own, so the flag selects nothing: it is a condition.
+//! `--platform` of the image commands. A node stores each image for one platform only, so the flag
+//! cannot select a variant: the command fails if the platform differs.
 
 use clap::Args;
 use proto::control::GetNodeRequest;
@@ -18,12 +18,12 @@ pub(crate) struct PlatformFlag {
 }
 
 impl PlatformFlag {
-    /// Scripts pass an empty variable for no platform.
+    /// The required platform. An empty value counts as absent, as scripts pass unset variables.
     pub(crate) fn wanted(&self) -> Option<&str> {
         self.platform.as_deref().filter(|text| !text.is_empty())
     }
 
-    /// Fails if an image of the node has another platform.
+    /// Fails if the image with this name or ID does not have the required platform.
     pub(crate) async fn check_image(
         &self,
         connection: &Connection,
@@ -84,10 +84,10 @@ fn matches(wanted: &str, actual: &str) -> bool {
     let [os, architecture, variant] = parts(actual);
     match parts(&wanted.to_ascii_lowercase()) {
         [word, "", ""] => word == os || same_architecture(word, architecture),
-        [other_os, other_architecture, other_variant] => {
-            other_os == os
-                && same_architecture(other_architecture, architecture)
-                && (other_variant.is_empty() || variant.is_empty() || other_variant == variant)
+        [wanted_os, wanted_architecture, wanted_variant] => {
+            wanted_os == os
+                && same_architecture(wanted_architecture, architecture)
+                && (wanted_variant.is_empty() || variant.is_empty() || wanted_variant == variant)
         }
     }
 }

@@ -34,22 +34,25 @@ impl Prune {
         let keys = ["dangling", "label", "label!", "until"];
         let filters = self.flags.filters(&keys)?;
         // As in Docker, `dangling=false` selects all images.
-        let all = selects_all(self.all, &filters, "dangling", false)?;
-        let what = if all { "all images that no task uses" } else { "all images without a name" };
-        if !self.flags.confirm(&format!("This will remove {what}."))? {
+        let value_for_all = false;
+        let all = selects_all(self.all, &filters, "dangling", value_for_all)?;
+        let description =
+            if all { "all images that no task uses" } else { "all images without a name" };
+        if !self.flags.confirm(&format!("This will remove {description}."))? {
             return Ok(());
         }
         let images = self.node.connect(host).await?.images()?;
         let mut request = PruneImagesRequest { all, ids: vec![] };
-        let others: Vec<Filter> =
+        // The request has no filters, so the client applies them and sends the IDs that match.
+        let other_filters: Vec<Filter> =
             self.flags.filters.iter().filter(|filter| !filter.is("dangling")).cloned().collect();
-        if !others.is_empty() {
+        if !other_filters.is_empty() {
             let mut list = images.list(ListImagesRequest {}).await?.images;
-            let filters = Filters::new(&others, prune::KEYS)?;
+            let filters = Filters::new(&other_filters, prune::KEYS)?;
             filter::retain(&mut list, &prune::Selection::new(filters, Timestamp::now())?)?;
             request.ids = list.into_iter().map(|image| image.id).collect();
         }
-        let pruned = if others.is_empty() || !request.ids.is_empty() {
+        let pruned = if other_filters.is_empty() || !request.ids.is_empty() {
             images.prune(request).await?
         } else {
             // Without IDs, the request would select all images.

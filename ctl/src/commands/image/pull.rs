@@ -10,7 +10,7 @@ use types::id::short_id;
 use types::image::Reference;
 
 use super::platform::PlatformFlag;
-use crate::commands::registry as credentials;
+use crate::commands::registry;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::content_trust::ContentTrustFlag;
@@ -41,7 +41,7 @@ pub(crate) struct Pull {
 impl Pull {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let image = reference(&self.image)?;
-        let json = user_credentials(&image);
+        let credentials = user_credentials(&image);
         let connection = host.connect().await?;
         let images = connection.images()?;
         let mut names = vec![image.clone().with_default_tag()];
@@ -51,21 +51,21 @@ impl Pull {
                 return Err(Error::Usage(problem.to_owned()));
             }
             let request =
-                ListTagsRequest { repository: image.canonical(), credentials: json.clone() };
+                ListTagsRequest { repository: image.canonical(), credentials: credentials.clone() };
             let tags = images.list_tags(request).await?.tags;
-            // Some registries list digests too.
+            // Some registries also list digests, which are not valid tags and are skipped.
             let names_of_tags = tags.iter().map(|tag| image.clone().with_tag(tag));
             names = names_of_tags.filter_map(Result::ok).collect();
         }
         for name in names {
-            let pulled = download(&images, &name, &json, self.quiet).await?;
+            let pulled = download(&images, &name, &credentials, self.quiet).await?;
             self.platform.check_image(&connection, &name.to_string()).await?;
-            self.done(&name, &pulled)?;
+            self.print_result(&name, &pulled)?;
         }
         Ok(())
     }
 
-    fn done(&self, name: &Reference, image: &PulledImage) -> Result<(), Error> {
+    fn print_result(&self, name: &Reference, image: &PulledImage) -> Result<(), Error> {
         if !self.quiet {
             output::line(format!("Digest: {}", image.digest))?;
         }
@@ -74,10 +74,9 @@ impl Pull {
     }
 }
 
-/// The user's credentials for the registry of an image, as the daemon reads them.
+/// The user's credentials for the registry of an image, as JSON; empty if there are none.
 pub(crate) fn user_credentials(image: &Reference) -> Vec<u8> {
-    let credentials =
-        credentials::credentials(image.domain()).map(|found| credentials::json(&found));
+    let credentials = registry::credentials(image.domain()).map(|found| registry::json(&found));
     credentials.unwrap_or_default()
 }
 
@@ -126,10 +125,12 @@ pub(super) fn reference(text: &str) -> Result<Reference, Error> {
 
 /// Shows the layers of a pull: redrawn on a terminal, one line per layer elsewhere.
 struct Progress {
+    /// Downloaded bytes by layer digest.
     layers: BTreeMap<String, u64>,
     is_quiet: bool,
+    /// Width of the terminal; `None` if standard error is not a terminal.
     width: Option<usize>,
-    drawn: usize,
+    drawn_lines: usize,
 }
 
 impl Progress {
@@ -140,7 +141,7 @@ impl Progress {
             layers: BTreeMap::new(),
             is_quiet,
             width: width.filter(|_| std::io::stderr().is_terminal()),
-            drawn: 0,
+            drawn_lines: 0,
         }
     }
 
@@ -149,7 +150,7 @@ impl Progress {
         if self.width.is_some() {
             self.draw("Downloading");
         } else if is_new && !self.is_quiet {
-            output::note(format!("{}: Downloading", short(&layer)));
+            output::note(format!("{}: Downloading", short_digest(&layer)));
         }
     }
 
@@ -164,15 +165,15 @@ impl Progress {
             return;
         };
         let line = |(layer, bytes): (&String, &u64)| {
-            format!("{}: {state} {}", short(layer), human::size(*bytes))
+            format!("{}: {state} {}", short_digest(layer), human::size(*bytes))
         };
         let lines: Vec<String> = self.layers.iter().map(line).collect();
-        output::redraw(output::Stream::Stderr, self.drawn, &lines, width);
-        self.drawn = lines.len();
+        output::redraw(output::Stream::Stderr, self.drawn_lines, &lines, width);
+        self.drawn_lines = lines.len();
     }
 }
 
-fn short(digest: &str) -> &str {
+fn short_digest(digest: &str) -> &str {
     let hex = digest.strip_prefix("sha256:").unwrap_or(digest);
     short_id(hex)
 }

@@ -37,10 +37,12 @@ impl Sign {
         let key = signing_keys::private(&self.key)?;
         let images = host.connect().await?.images()?;
         let list = images.list(ListImagesRequest {}).await?.images;
-        let named = list.iter().find(|listed| listed.names.contains(&image.to_string()));
-        // Services are pinned to the first digest.
-        let first = named.and_then(|listed| listed.digests.first()).map(String::as_str);
-        let Some(digest) = image.digest().or(first) else {
+        let local_image = list.iter().find(|listed| listed.names.contains(&image.to_string()));
+        // An image can have several digests. Services are pinned to the first, so that one is
+        // signed.
+        let first_digest =
+            local_image.and_then(|listed| listed.digests.first()).map(String::as_str);
+        let Some(digest) = image.digest().or(first_digest) else {
             return Err(Error::Failed(format!("No such image: {image}")));
         };
         output::line(sign(&images, &key, &image, digest, None).await?)?;
@@ -69,12 +71,13 @@ pub(super) async fn sign(
     };
     images.add_signature(request.clone()).await?;
     if request.push {
-        // Cosign 3 ignores the first format as soon as the image has any bundle.
+        // The signature above has the format of cosign 2. Cosign 3 ignores that format as soon as
+        // the image has any Sigstore bundle, so a bundle is uploaded too.
         let bundle = AddSignatureRequest {
             signature: Some((&key.sign_statement(digest)).into()),
             ..request
         };
-        // Not every registry accepts manifests that refer to an image.
+        // A bundle is an OCI referrer, which not every registry accepts: a failure only warns.
         if let Err(status) = images.add_signature(bundle).await {
             let error = Error::from(status);
             output::note(format!(

@@ -1,6 +1,6 @@
 //! Uploads files to the daemon in chunks.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -23,7 +23,7 @@ pub(crate) struct Upload<M> {
 struct Reader<M> {
     input: Box<dyn AsyncRead + Unpin>,
     sender: mpsc::Sender<M>,
-    name: std::path::PathBuf,
+    path: PathBuf,
 }
 
 impl<M> Upload<M> {
@@ -38,19 +38,19 @@ impl<M> Upload<M> {
             Box::new(file)
         };
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
-        let reader = Reader { input, sender, name: path.to_owned() };
+        let reader = Reader { input, sender, path: path.to_owned() };
         Ok(Self { messages: ReceiverStream::new(receiver), reader })
     }
 
-    /// Runs the request while the file is read. `message` receives `None` for the first message,
-    /// and then each chunk.
+    /// Runs the request while the file is read. `make_message` is called with `None` for the first
+    /// message, and then with each chunk.
     pub(crate) async fn run<T>(
         self,
-        message: impl Fn(Option<Bytes>) -> M,
+        make_message: impl Fn(Option<Bytes>) -> M,
         call: impl AsyncFnOnce(ReceiverStream<M>) -> Result<T, tonic::Status>,
     ) -> Result<T, Error> {
         let Self { messages, reader } = self;
-        let read = reader.read(message);
+        let read = reader.read(make_message);
         let call = call(messages);
         tokio::pin!(call, read);
         tokio::select! {
@@ -65,24 +65,24 @@ impl<M> Reader<M> {
     /// Sends the file. Dropping the sender ends the messages, which marks the end of the file.
     /// After a read error, the sender is therefore leaked: the messages stay open until the
     /// connection closes, so the daemon never accepts a partial file.
-    async fn read(mut self, message: impl Fn(Option<Bytes>) -> M) -> Result<(), Error> {
-        let result = self.send_all(message).await;
+    async fn read(mut self, make_message: impl Fn(Option<Bytes>) -> M) -> Result<(), Error> {
+        let result = self.send_all(make_message).await;
         if result.is_err() {
             std::mem::forget(self.sender);
         }
         result
     }
 
-    async fn send_all(&mut self, message: impl Fn(Option<Bytes>) -> M) -> Result<(), Error> {
-        if self.sender.send(message(None)).await.is_err() {
+    async fn send_all(&mut self, make_message: impl Fn(Option<Bytes>) -> M) -> Result<(), Error> {
+        if self.sender.send(make_message(None)).await.is_err() {
             return Ok(());
         }
         loop {
             let mut chunk = bytes::BytesMut::with_capacity(CHUNK_LEN);
             let read = self.input.read_buf(&mut chunk).await;
-            let len = read.map_err(|source| Error::File { path: self.name.clone(), source })?;
+            let len = read.map_err(|source| Error::File { path: self.path.clone(), source })?;
             // The receiver is closed only if the request failed. That error is reported instead.
-            if len == 0 || self.sender.send(message(Some(chunk.freeze()))).await.is_err() {
+            if len == 0 || self.sender.send(make_message(Some(chunk.freeze()))).await.is_err() {
                 return Ok(());
             }
         }

@@ -9,7 +9,7 @@ use types::host_check::Finding;
 use super::ClusterSummary;
 use crate::error::Error;
 
-/// The line. Empty for a machine that is not in a swarm. `summary` is set on managers.
+/// Formats the health line, which is empty outside a swarm. `summary` is `None` except on managers.
 pub(super) fn line(
     status: &GetStatusResponse,
     summary: Option<&Result<ClusterSummary, Error>>,
@@ -17,10 +17,10 @@ pub(super) fn line(
     if status.state() == State::Inactive {
         return String::new();
     }
-    let of_node = status.problems.iter().cloned().map(Finding::from);
-    let mut problems: Vec<Finding> = of_node.collect();
+    let mut problems: Vec<Finding> = status.problems.iter().cloned().map(Finding::from).collect();
     match summary {
         Some(Ok(summary)) => problems.extend(summary.problems.iter().cloned()),
+        // If the node reports problems itself, they are the likely cause of the failed summary.
         Some(Err(error)) if problems.is_empty() => {
             let remedy = "run `swarmctl doctor`";
             problems.push(Finding::error("swarm", error.to_string(), remedy));
@@ -28,7 +28,7 @@ pub(super) fn line(
         Some(Err(_)) | None => {}
     }
     problems.sort_by_key(|problem| !problem.is_error);
-    let Some(first) = problems.first() else {
+    let Some(most_severe) = problems.first() else {
         return match status.role() {
             NodeRole::Manager => "healthy".to_owned(),
             NodeRole::Worker => {
@@ -41,7 +41,7 @@ pub(super) fn line(
         1 => " (and 1 more problem: see `swarmctl doctor`)".to_owned(),
         more => format!(" (and {more} more problems: see `swarmctl doctor`)"),
     };
-    format!("{}: {}{more}", first.problem, first.remedy)
+    format!("{}: {}{more}", most_severe.problem, most_severe.remedy)
 }
 
 /// Problems of nodes, services and networks, as managers report them.
@@ -50,14 +50,14 @@ pub(super) fn problems(
     services: &[ServiceView],
     networks: &[NetworkView],
 ) -> Vec<Finding> {
-    let nodes = nodes.iter().filter_map(of_node);
+    let nodes = nodes.iter().filter_map(node_problem);
     nodes
-        .chain(services.iter().filter_map(of_service))
-        .chain(networks.iter().filter_map(of_network))
+        .chain(services.iter().filter_map(service_problem))
+        .chain(networks.iter().filter_map(network_problem))
         .collect()
 }
 
-fn of_node(view: &NodeView) -> Option<Finding> {
+fn node_problem(view: &NodeView) -> Option<Finding> {
     let node = view.node.as_ref()?;
     let hostname = node.description.as_ref().map_or(&node.id, |description| &description.hostname);
     let is_unreachable = node.manager_status.is_some() && !view.leader && !view.reachable;
@@ -71,7 +71,7 @@ fn of_node(view: &NodeView) -> Option<Finding> {
     Some(Finding::error("node", problem, remedy))
 }
 
-fn of_service(view: &ServiceView) -> Option<Finding> {
+fn service_problem(view: &ServiceView) -> Option<Finding> {
     let name = &view.service.as_ref()?.spec.as_ref()?.name;
     let running = view.running_tasks;
     let desired = view.desired_tasks;
@@ -82,8 +82,8 @@ fn of_service(view: &ServiceView) -> Option<Finding> {
     })
 }
 
-fn of_network(view: &NetworkView) -> Option<Finding> {
-    // The error ends with the solution.
+fn network_problem(view: &NetworkView) -> Option<Finding> {
+    // The error has the form `PROBLEM: REMEDY`, and is empty for a usable network.
     let (problem, remedy) = view.error.rsplit_once(": ")?;
     Some(Finding::warning("network", problem, remedy))
 }
@@ -94,15 +94,16 @@ mod tests {
 
     use super::*;
 
-    fn node(state: NodeState, is_manager: bool, reachable: bool) -> NodeView {
+    fn worker(state: NodeState) -> NodeView {
         let status = NodeStatus { state: state.into(), ..NodeStatus::default() };
-        let node = Node {
-            id: "n1".to_owned(),
-            status: Some(status),
-            manager_status: is_manager.then(ManagerStatus::default),
-            ..Node::default()
-        };
-        NodeView { node: Some(node), reachable, leader: false }
+        let node = Node { id: "n1".to_owned(), status: Some(status), ..Node::default() };
+        NodeView { node: Some(node), reachable: false, leader: false }
+    }
+
+    fn unreachable_manager() -> NodeView {
+        let mut view = worker(NodeState::Ready);
+        view.node.as_mut().unwrap().manager_status = Some(ManagerStatus::default());
+        view
     }
 
     fn service(running_tasks: u64) -> ServiceView {
@@ -125,14 +126,12 @@ mod tests {
             let found = problems(nodes, &[service], &[network]).into_iter();
             found.map(|problem| problem.problem).collect()
         };
-        let healthy = [node(NodeState::Ready, true, true), node(NodeState::Ready, false, false)];
+        let healthy =
+            [NodeView { reachable: true, ..unreachable_manager() }, worker(NodeState::Ready)];
         let usable = NetworkView::default();
         assert_eq!(found(&healthy, service(3), usable), [""; 0]);
-        let nodes = [
-            node(NodeState::Ready, true, false),
-            node(NodeState::Down, false, false),
-            node(NodeState::Disconnected, false, false),
-        ];
+        let nodes =
+            [unreachable_manager(), worker(NodeState::Down), worker(NodeState::Disconnected)];
         let expected = [
             "manager n1 is unreachable",
             "node n1 is down",

@@ -51,22 +51,23 @@ fn rows(mut views: Vec<ServiceView>, now: Timestamp) -> Vec<Row> {
     let jobs = views.iter().filter_map(|view| Some((view, view.job.as_ref()?)));
     let rows = jobs.map(|(view, job)| {
         let service = &view.service;
-        let last = service
+        let last_run = service
             .job_status
             .map(|status| status.last_execution)
             .filter(|_| !service.awaits_first_run());
-        let next = job.next_run.map(|time| Timestamp(time).since(now));
+        let next_run_in = job.next_run.map(|time| Timestamp(time).since(now));
         row(
             &COLUMNS,
             [
                 service.id.to_string().into(),
                 service.spec.name.as_str().into(),
                 schedule(service).into(),
-                last.map_or_else(String::new, |time| human::ago(now, time)).into(),
-                next.map_or_else(String::new, |time| {
-                    format!("in {}", human::duration(time).to_lowercase())
-                })
-                .into(),
+                last_run.map_or_else(String::new, |time| human::ago(now, time)).into(),
+                next_run_in
+                    .map_or_else(String::new, |time| {
+                        format!("in {}", human::duration(time).to_lowercase())
+                    })
+                    .into(),
                 status(service, job, view.completed_tasks).into(),
             ],
         )
@@ -112,7 +113,9 @@ mod tests {
     use super::*;
     use crate::output::format::list;
 
-    fn view(number: u128, name: &str, last: u64, job: JobView) -> ServiceView {
+    /// A job with 2 of 5 completions whose last scheduled time is second 1980, a full minute. A
+    /// `last_run_secs` of 0 means that it has never run.
+    fn view(number: u128, name: &str, last_run_secs: u64, job: JobView) -> ServiceView {
         let spec = ServiceSpec {
             name: name.into(),
             mode: ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 5 },
@@ -125,7 +128,7 @@ mod tests {
         };
         let mut service = Service::new(ServiceId::from_number(number), spec);
         service.job_status = Some(JobStatus {
-            last_execution: Timestamp::from_secs(last),
+            last_execution: Timestamp::from_secs(last_run_secs),
             scheduled_at: Timestamp::from_secs(1980),
             ..JobStatus::default()
         });
@@ -141,12 +144,12 @@ mod tests {
     #[test]
     fn table_shows_runs() {
         let next_run = Some(Timestamp::from_secs(3600 * 5).0);
-        let job = |active_runs, has_failed, next_run| JobView { active_runs, has_failed, next_run };
+        let scheduled = |active_runs| JobView { active_runs, has_failed: false, next_run };
         let views = vec![
-            view(1, "backup", 1980, job(0, false, next_run)),
-            view(2, "new", 0, job(0, false, next_run)),
-            view(3, "report", 1000, job(1, false, next_run)),
-            view(4, "import", 3000, job(0, true, None)),
+            view(1, "backup", 1980, scheduled(0)),
+            view(2, "new", 0, scheduled(0)),
+            view(3, "report", 1000, scheduled(1)),
+            view(4, "import", 3000, JobView { has_failed: true, ..JobView::default() }),
             ServiceView { job: None, ..view(5, "web", 0, JobView::default()) },
         ];
         let rows = rows(views, Timestamp::from_secs(3600));

@@ -50,7 +50,7 @@ impl Create {
                 )));
             }
             list.entries.retain(|entry| entry.image != image.canonical());
-            list.entries.extend(platforms(image, self.insecure).await?);
+            list.entries.extend(fetch_entries(image, self.insecure).await?);
         }
         // As in Docker, the digest of the list does not depend on the order of the arguments.
         list.entries.sort_by(|one, other| one.image.cmp(&other.image));
@@ -59,9 +59,9 @@ impl Create {
     }
 }
 
-/// The manifests of an image. Docker refuses an index, although buildx pushes one for a single
-/// platform.
-async fn platforms(image: Reference, is_insecure: bool) -> Result<Vec<Entry>, Error> {
+/// Fetches one entry for each platform of an image. Unlike Docker, this accepts an index, because
+/// buildx pushes one even for a single platform.
+async fn fetch_entries(image: Reference, is_insecure: bool) -> Result<Vec<Entry>, Error> {
     let remote = Remote::new(image.clone(), is_insecure);
     let index = match Box::pin(remote.find()).await? {
         Found::Image(entry) => return Ok(vec![*entry]),
@@ -69,7 +69,7 @@ async fn platforms(image: Reference, is_insecure: bool) -> Result<Vec<Entry>, Er
     };
     let mut entries = vec![];
     for descriptor in index.images() {
-        entries.push(remote.listed(descriptor).await?);
+        entries.push(remote.fetch_entry(descriptor).await?);
     }
     if entries.is_empty() {
         return Err(Error::Failed(format!("{image} lists no image")));
@@ -116,7 +116,7 @@ impl Annotate {
             (&mut platform.os_version, self.os_version),
             (&mut platform.variant, self.variant),
         ] {
-            // Scripts pass an empty value for platforms that need none.
+            // An empty value changes nothing: scripts pass one for platforms without a variant.
             if let Some(value) = value.filter(|value| !value.is_empty()) {
                 *field = value;
             }
@@ -130,7 +130,7 @@ impl Annotate {
     }
 }
 
-/// Clients only select these names, and not those of the kernel, such as `aarch64`.
+/// Accepts only OCI architecture names: no client would select a kernel name such as `aarch64`.
 fn architecture(text: &str) -> Result<String, String> {
     const NAMES: &str =
         "386 amd64 arm arm64 loong64 mips mips64 mips64le mipsle ppc64 ppc64le riscv64 s390x wasm";
@@ -141,8 +141,8 @@ fn architecture(text: &str) -> Result<String, String> {
 }
 
 fn platform_part(text: &str) -> Result<String, String> {
-    let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    if text.bytes().all(fits) {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    if text.bytes().all(is_allowed) {
         return Ok(text.to_owned());
     }
     Err("it must have only lowercase letters and digits, such as linux".to_owned())

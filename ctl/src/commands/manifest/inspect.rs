@@ -33,7 +33,7 @@ pub(crate) struct Inspect {
 impl Inspect {
     pub(super) async fn run(self) -> Result<(), Error> {
         let name = reference(&self.image)?;
-        let shown = if let Some(member) = &self.member {
+        let document = if let Some(member) = &self.member {
             let mut list = List::read(&name)?;
             let entry: &Entry = list.entry(&reference(member)?)?;
             if self.verbose { describe(&entry.image, entry)? } else { parse(&entry.manifest)? }
@@ -45,12 +45,12 @@ impl Inspect {
                 list.index()
             }
         } else {
-            self.of_registry(&Remote::new(name, self.insecure)).await?
+            self.fetch_from_registry(&Remote::new(name, self.insecure)).await?
         };
-        Ok(output::text(indented(&shown))?)
+        Ok(output::text(indented(&document))?)
     }
 
-    async fn of_registry(&self, remote: &Remote) -> Result<Value, Error> {
+    async fn fetch_from_registry(&self, remote: &Remote) -> Result<Value, Error> {
         if !self.verbose {
             let descriptor = remote.resolve().await?;
             return parse(&remote.manifest(&descriptor).await?);
@@ -61,7 +61,7 @@ impl Inspect {
         };
         let mut entries = vec![];
         for descriptor in &index.manifests {
-            let entry = remote.listed(descriptor).await?;
+            let entry = remote.fetch_entry(descriptor).await?;
             let name = format!("{}@{}", entry.image, descriptor.digest);
             entries.push(describe(&name, &entry)?);
         }
@@ -75,7 +75,8 @@ fn describe(name: &str, entry: &Entry) -> Result<Value, Error> {
         DOCKER_MANIFEST => "SchemaV2Manifest",
         _ => "OCIManifest",
     };
-    Ok(json!({ "Ref": name, "Descriptor": entry.described(), field: parse(&entry.manifest)? }))
+    let descriptor = entry.descriptor_with_platform();
+    Ok(json!({ "Ref": name, "Descriptor": descriptor, field: parse(&entry.manifest)? }))
 }
 
 fn parse(manifest: &str) -> Result<Value, Error> {

@@ -13,7 +13,7 @@ use types::image::Reference;
 use crate::error::Error;
 use crate::home;
 
-/// Images for several platforms that get one name.
+/// A manifest list: the images of several platforms that are pushed under one name.
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub(super) struct List {
     version: FormatVersion<1>,
@@ -28,7 +28,7 @@ pub(super) struct Entry {
     pub(super) descriptor: Descriptor,
     /// Replaces the platform of the descriptor, which lacks the fields for Windows.
     pub(super) platform: Platform,
-    /// The exact text, on which the digest depends.
+    /// The manifest exactly as the registry sent it, because its digest depends on each byte.
     pub(super) manifest: String,
 }
 
@@ -85,7 +85,7 @@ impl List {
         }
     }
 
-    /// The entry of an image.
+    /// The only entry of an image. Fails if the image is missing or has several platforms.
     pub(super) fn entry(&mut self, image: &Reference) -> Result<&mut Entry, Error> {
         let name = image.canonical();
         let mut found = self.entries.iter_mut().filter(|entry| entry.image == name);
@@ -100,22 +100,22 @@ impl List {
         }
     }
 
-    /// Docker's format can only list manifests of that format.
+    /// A Docker manifest list can only contain Docker manifests; any other needs an OCI index.
     pub(super) fn media_type(&self) -> &'static str {
-        let is_of_docker = |entry: &Entry| entry.descriptor.media_type == DOCKER_MANIFEST;
-        if self.entries.iter().all(is_of_docker) { DOCKER_LIST } else { OCI_INDEX }
+        let has_docker_format = |entry: &Entry| entry.descriptor.media_type == DOCKER_MANIFEST;
+        if self.entries.iter().all(has_docker_format) { DOCKER_LIST } else { OCI_INDEX }
     }
 
     /// The document for the registry.
     pub(super) fn index(&self) -> Value {
-        let manifests: Vec<Value> = self.entries.iter().map(Entry::described).collect();
+        let manifests: Vec<Value> =
+            self.entries.iter().map(Entry::descriptor_with_platform).collect();
         json!({"schemaVersion": 2, "mediaType": self.media_type(), "manifests": manifests})
     }
 }
 
 impl Entry {
-    /// The descriptor with the platform.
-    pub(super) fn described(&self) -> Value {
+    pub(super) fn descriptor_with_platform(&self) -> Value {
         let mut descriptor = json!(self.descriptor);
         descriptor["platform"] = json!(self.platform);
         descriptor
@@ -126,7 +126,7 @@ fn dir() -> Option<PathBuf> {
     Some(home::swarm_dir()?.join("manifests"))
 }
 
-/// Names of images have slashes, and can be longer than those of files.
+/// The hash of the name, because image names contain slashes and can exceed the file name limit.
 fn file_name(name: &Reference) -> String {
     format!("{}.json", Digest::of(name.canonical().as_bytes()).hex())
 }

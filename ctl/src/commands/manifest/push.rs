@@ -43,7 +43,7 @@ impl Push {
         let client = direct_client(name.domain(), self.insecure);
         let credentials = credentials(name.domain());
         for entry in &list.entries {
-            Box::pin(copy(&client, entry, &name, credentials.as_ref())).await?;
+            Box::pin(copy_to_list_repository(&client, entry, &name, credentials.as_ref())).await?;
         }
         let index = list.index().to_string().into_bytes();
         let pushed = client.put_manifest(&name, list.media_type(), &index, credentials.as_ref());
@@ -58,35 +58,36 @@ impl Push {
 
 /// Copies an image to the repository of the list, because a list cannot refer to other
 /// repositories.
-async fn copy(
+async fn copy_to_list_repository(
     client: &Client,
     entry: &Entry,
-    list: &Reference,
+    list_name: &Reference,
     credentials: Option<&Credentials>,
 ) -> Result<(), Error> {
     let source = reference(&entry.image)?;
-    if source.is_same_repository(list) {
+    if source.is_same_repository(list_name) {
         return Ok(());
     }
     let manifest: Manifest = serde_json::from_str(&entry.manifest)
         .map_err(|error| Error::Failed(format!("the manifest of {source} is invalid: {error}")))?;
     for blob in manifest.layers.iter().chain([&manifest.config]) {
-        // Registries do not store the base layers of Windows.
+        // Foreign layers, such as the base layers of Windows, are not stored in registries.
         if blob.media_type.contains(".foreign.") || blob.media_type.contains(".nondistributable.") {
             continue;
         }
-        let mounting = client.mount(list, blob.digest, &source, credentials);
+        // A cross-repository mount copies the blob inside the registry, without a transfer.
+        let mounting = client.mount(list_name, blob.digest, &source, credentials);
         if !mounting.await.map_err(failed)? {
             return Err(Error::Failed(format!(
                 "the registry does not copy {} from {source}: push this image to {} first",
                 blob.digest,
-                list.familiar_name()
+                list_name.familiar_name()
             )));
         }
     }
     let media_type = &entry.descriptor.media_type;
     let digest = entry.descriptor.digest;
-    let target = list.clone().with_digest(&digest.to_string()).map_err(failed)?;
+    let target = list_name.clone().with_digest(&digest.to_string()).map_err(failed)?;
     let pushed = client.put_manifest(&target, media_type, entry.manifest.as_bytes(), credentials);
     pushed.await.map_err(failed)?;
     Ok(output::line(format!("Pushed ref {} with digest: {digest}", target.canonical()))?)

@@ -48,20 +48,20 @@ impl Remote {
         let manifest = self.manifest(&descriptor).await?;
         let name = self.image.to_string();
         let document = Document::parse(manifest.as_bytes(), &descriptor.media_type, &name);
-        let config = match document.map_err(failed)? {
+        let config_descriptor = match document.map_err(failed)? {
             Document::Index(index) => return Ok(Found::Index(index)),
             Document::Manifest(parsed) => parsed.config,
         };
         let credentials = self.credentials.as_ref();
-        let config = self.client.document(&self.image, &config, credentials);
-        // Only the configuration has the platform. Other artifacts than images have none.
+        let config = self.client.document(&self.image, &config_descriptor, credentials);
+        // The platform is in the image configuration. For other artifacts, it stays empty.
         let platform = serde_json::from_slice(&config.await.map_err(failed)?).unwrap_or_default();
-        let entry = self.describe(descriptor, platform, manifest);
+        let entry = self.new_entry(descriptor, platform, manifest);
         Ok(Found::Image(Box::new(entry)))
     }
 
     /// Downloads a manifest that an index lists.
-    pub(super) async fn listed(&self, descriptor: &Descriptor) -> Result<Entry, Error> {
+    pub(super) async fn fetch_entry(&self, descriptor: &Descriptor) -> Result<Entry, Error> {
         let fields = descriptor.platform.clone().unwrap_or_default();
         let platform = Platform {
             architecture: fields.architecture,
@@ -70,10 +70,10 @@ impl Remote {
             ..Platform::default()
         };
         let manifest = self.manifest(descriptor).await?;
-        Ok(self.describe(descriptor.clone(), platform, manifest))
+        Ok(self.new_entry(descriptor.clone(), platform, manifest))
     }
 
-    fn describe(&self, descriptor: Descriptor, platform: Platform, manifest: String) -> Entry {
+    fn new_entry(&self, descriptor: Descriptor, platform: Platform, manifest: String) -> Entry {
         Entry { image: self.image.canonical(), descriptor, platform, manifest }
     }
 }

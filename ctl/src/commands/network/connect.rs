@@ -99,7 +99,7 @@ impl Connect {
                 links: self.link.clone(),
             };
             match scopes.local()?.connect_network(local_request).await {
-                Err(status) if may_be_task && is_missing(&status) => {}
+                Err(status) if may_be_task && is_unknown_container(&status) => {}
                 connected => return Ok(connected.map(drop)?),
             }
         }
@@ -120,19 +120,22 @@ impl Connect {
     }
 }
 
-/// Whether the container can be a task, which only managers connect to networks.
+/// Whether a task could use this network. If so, a name that matches no local container is passed
+/// on to the managers, which connect tasks.
 async fn may_be_task(scopes: &Scopes, network: &str) -> Result<bool, Error> {
     match scopes.find(network).await {
         Ok(Found::Local(network)) => Ok(network.predefined && scopes.has_manager),
         Ok(Found::Swarm(_)) => Ok(true),
-        // Containers of workers can use networks that only managers know.
+        // A worker cannot look up swarm networks, but its local containers may still attach to
+        // them.
         Err(error) if error.is_missing() && scopes.has_swarm && !scopes.has_manager => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-/// Whether there is no such container. Daemons of earlier versions have none.
-fn is_missing(status: &Status) -> bool {
+/// Whether the node has no such local container. A daemon of an earlier version has no local
+/// containers, and responds with `PermissionDenied`.
+fn is_unknown_container(status: &Status) -> bool {
     [Code::NotFound, Code::PermissionDenied].contains(&status.code())
 }
 
@@ -147,7 +150,7 @@ impl Disconnect {
                 force: self.force && !may_be_task,
             };
             match scopes.local()?.disconnect_network(request).await {
-                Err(status) if may_be_task && is_missing(&status) => {}
+                Err(status) if may_be_task && is_unknown_container(&status) => {}
                 disconnected => return Ok(disconnected.map(drop)?),
             }
         }

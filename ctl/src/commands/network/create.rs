@@ -101,6 +101,8 @@ impl Create {
         let scopes = Scopes::connect(host).await?;
         let needs_swarm =
             (has_driver && spec.driver == NetworkDriver::Overlay) || spec.ingress || spec.encrypted;
+        // Without --scope, the network is local only outside a swarm or with --prefer-local, and
+        // only if no flag requires a swarm.
         let is_local = match scope.as_deref() {
             Some(scope) => scope == "local",
             None => !needs_swarm && (!scopes.has_swarm || (prefers_local && scopes.has_local())),
@@ -123,7 +125,7 @@ impl Create {
 
     fn into_spec(self) -> Result<NetworkSpec, Error> {
         let mut options: types::Labels = self.opt.into_iter().collect();
-        // Docker has a driver option for encryption. Here it is a field, so its value is checked.
+        // In Docker, `encrypted` is a driver option; here it becomes a field of the spec.
         let encrypted = match options.remove("encrypted").as_deref() {
             None | Some("false") => false,
             Some("" | "true") => true,
@@ -167,9 +169,9 @@ mod tests {
     fn spec(words: &[&str]) -> Result<NetworkSpec, String> {
         let command = Command::augment_subcommands(clap::Command::new("network"));
         let words = ["network", "create"].iter().chain(words);
-        let matches = command.try_get_matches_from(words).map_err(|e| e.to_string())?;
-        match Command::from_arg_matches(&matches).map_err(|e| e.to_string())? {
-            Command::Create(create) => create.into_spec().map_err(|e| e.to_string()),
+        let matches = command.try_get_matches_from(words).map_err(|error| error.to_string())?;
+        match Command::from_arg_matches(&matches).map_err(|error| error.to_string())? {
+            Command::Create(create) => create.into_spec().map_err(|error| error.to_string()),
             other => panic!("{other:?}"),
         }
     }

@@ -49,7 +49,7 @@ pub(crate) async fn find(
 ) -> Result<Value, Error> {
     let scopes = Scopes::new(connection).await?;
     match scopes.find(&key).await? {
-        Found::Swarm(response) => object(*response, verbose),
+        Found::Swarm(response) => swarm_object(*response, verbose),
         Found::Local(network) => local_object(*network),
     }
 }
@@ -58,31 +58,29 @@ pub(crate) async fn find(
 fn local_object(local: LocalNetwork) -> Result<Value, Error> {
     let mut stored = local.to_network()?;
     stored.id = selection::network::id(&stored, local.predefined);
-    let mut network = described(&stored, true);
+    let is_local = true;
+    let mut network = to_docker_network(&stored, is_local);
     for endpoint in local.endpoints {
-        let address = |is_ipv6| {
-            let mut addresses = endpoint.addresses.iter();
-            let found = addresses.find(|address| address.contains(':') == is_ipv6);
-            found.cloned().unwrap_or_default()
-        };
-        let described = Endpoint {
-            ipv4_address: address(false),
-            ipv6_address: address(true),
+        let ipv4 = endpoint.addresses.iter().find(|address| !address.contains(':'));
+        let ipv6 = endpoint.addresses.iter().find(|address| address.contains(':'));
+        let wire_endpoint = Endpoint {
+            ipv4_address: ipv4.cloned().unwrap_or_default(),
+            ipv6_address: ipv6.cloned().unwrap_or_default(),
             name: endpoint.container_name,
             endpoint_id: endpoint.id,
             mac_address: endpoint.mac_address,
         };
-        network.containers.insert(endpoint.container_id, described);
+        network.containers.insert(endpoint.container_id, wire_endpoint);
     }
     Ok(json(network))
 }
 
 /// A network of the cluster.
-fn object(response: GetNetworkResponse, verbose: bool) -> Result<Value, Error> {
+fn swarm_object(response: GetNetworkResponse, verbose: bool) -> Result<Value, Error> {
     let view = response.network.unwrap_or_default();
     let mut stored = view.to_network()?;
     stored.id = selection::network::id(&stored, view.predefined);
-    let mut network = described(&stored, view.predefined);
+    let mut network = to_docker_network(&stored, view.predefined);
     let pools = network.ipam.config.iter_mut().flatten();
     for ((pool, subnet), usage) in pools.zip(&stored.subnets).zip(view.subnets) {
         pool.vni = Some(subnet.vni);
@@ -98,16 +96,18 @@ fn object(response: GetNetworkResponse, verbose: bool) -> Result<Value, Error> {
     network.problem = view.error;
     let mut object = json(network);
     if verbose {
-        let services =
-            response.services.into_iter().map(|user| Ok((user.name.clone(), service(user)?)));
+        let services = response
+            .services
+            .into_iter()
+            .map(|service| Ok((service.name.clone(), service_object(service)?)));
         object["Services"] = Value::Object(services.collect::<Result<Map<_, _>, Error>>()?);
     }
     Ok(object)
 }
 
-/// The network as in Docker's API, but with the name of its driver and the options as in the flags,
-/// and with lists instead of `null`.
-fn described(stored: &types::Network, is_local: bool) -> Network {
+/// The network as in Docker's API, except that the driver `none` is not called `null`, the VXLAN
+/// IDs are not an option, and empty lists are not `null`.
+fn to_docker_network(stored: &types::Network, is_local: bool) -> Network {
     let mut network = Network::new(stored, is_local);
     if stored.spec.driver == NetworkDriver::None {
         network.driver = "none";
@@ -119,7 +119,7 @@ fn described(stored: &types::Network, is_local: bool) -> Network {
 }
 
 /// A service, with the IDs, nodes and states that Docker does not show.
-fn service(service: NetworkService) -> Result<Value, Error> {
+fn service_object(service: NetworkService) -> Result<Value, Error> {
     let ports: Vec<String> = service
         .ports
         .into_iter()

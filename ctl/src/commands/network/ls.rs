@@ -53,14 +53,14 @@ impl Ls {
         let filters = checked(&self.list.filters, filter::NETWORK)?;
         let scopes = Scopes::connect(host).await?;
         let mut networks = vec![];
-        let known = Filters::new(&self.list.filters, filter::NETWORK)?;
+        let local_filters = Filters::new(&self.list.filters, filter::NETWORK)?;
         for local in scopes.local_networks().await? {
-            let listed = Listed {
+            let listed = ListedNetwork {
                 network: local.to_network()?,
                 is_predefined: local.predefined,
                 is_local: true,
             };
-            if listed.matches(&known, !local.endpoints.is_empty()) {
+            if listed.matches(&local_filters, !local.endpoints.is_empty()) {
                 networks.push(listed);
             }
         }
@@ -68,24 +68,24 @@ impl Ls {
             let request = ListNetworksRequest { filters };
             let list = scopes.swarm.list_networks(request).await?;
             for view in list.networks {
-                let listed = Listed::try_from(view)?;
-                let is_known = networks.iter().any(|network| network.is_same_predefined(&listed));
-                networks.extend((!is_known).then_some(listed));
+                let listed = ListedNetwork::try_from(view)?;
+                let is_duplicate =
+                    networks.iter().any(|network| network.is_same_predefined(&listed));
+                networks.extend((!is_duplicate).then_some(listed));
             }
         }
         self.list.print(&COLUMNS, rows(networks, self.no_trunc))
     }
 }
 
-/// A network in the list.
-struct Listed {
+struct ListedNetwork {
     network: Network,
     is_predefined: bool,
     is_local: bool,
 }
 
-impl Listed {
-    /// Whether the filters select a network of the local node, as managers select others.
+impl ListedNetwork {
+    /// Whether a local network matches the filters. Managers filter the swarm networks themselves.
     fn matches(&self, filters: &Filters<'_>, is_used: bool) -> bool {
         let candidate = Candidate {
             network: &self.network,
@@ -96,14 +96,14 @@ impl Listed {
         candidate.matches(filters)
     }
 
-    /// Both the node and the managers know the predefined networks.
+    /// Whether both are the same predefined network, which the node and the managers each list.
     fn is_same_predefined(&self, other: &Self) -> bool {
         let is_predefined = self.is_predefined && other.is_predefined;
         is_predefined && self.network.spec.name == other.network.spec.name
     }
 }
 
-impl TryFrom<NetworkView> for Listed {
+impl TryFrom<NetworkView> for ListedNetwork {
     type Error = ConvertError;
 
     fn try_from(view: NetworkView) -> Result<Self, ConvertError> {
@@ -115,10 +115,10 @@ impl TryFrom<NetworkView> for Listed {
     }
 }
 
-fn rows(mut networks: Vec<Listed>, no_trunc: bool) -> Vec<Row> {
+fn rows(mut networks: Vec<ListedNetwork>, no_trunc: bool) -> Vec<Row> {
     networks.sort_by(|a, b| natural::order(&a.network.spec.name, &b.network.spec.name));
     let rows = networks.into_iter().map(|listed| {
-        let Listed { network, is_predefined, is_local } = listed;
+        let ListedNetwork { network, is_predefined, is_local } = listed;
         let spec = &network.spec;
         let id = selection::network::id(&network, is_predefined).to_string();
         let created = network.meta.created_at;

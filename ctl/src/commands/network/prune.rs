@@ -29,6 +29,7 @@ pub(crate) struct Prune {
 
 impl Prune {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        // Invalid filters are rejected before the confirmation prompt.
         Selection::new(self.flags.filters(KEYS)?, Timestamp::now())?;
         let warning = match self.node.key() {
             Some(node) => format!("This will remove all unused local networks of node {node}."),
@@ -42,9 +43,9 @@ impl Prune {
             return self.prune_local(&connection.local_networks()?).await;
         }
         let scopes = Scopes::connect(host).await?;
-        // Managers of earlier versions refuse all filters except `label`, and nothing may be
-        // removed before such a refusal. Otherwise, this node goes first, because it needs no
-        // quorum.
+        // Managers of earlier versions refuse all filters except `label`. With other filters, the
+        // swarm is therefore pruned first, so that a refusal leaves everything in place. Otherwise
+        // this node is pruned first, because that works without a quorum.
         let is_swarm_first = self.flags.filters.iter().any(|filter| !filter.is("label"));
         if is_swarm_first {
             self.prune_swarm(&scopes).await?;

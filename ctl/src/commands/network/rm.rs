@@ -42,7 +42,7 @@ impl Rm {
     }
 }
 
-/// Returns false if the user has refused the removal.
+/// Removes a network. Returns false if the user declines to remove the ingress network.
 async fn remove(scopes: &Scopes, key: &str) -> Result<bool, Error> {
     let found = scopes.find(key).await?;
     let id = found.key().to_owned();
@@ -53,11 +53,10 @@ async fn remove(scopes: &Scopes, key: &str) -> Result<bool, Error> {
         }
         Found::Swarm(found) => {
             let spec = found.network.and_then(|network| network.network?.spec);
-            let what = format!("This will remove {key}, which published ports need.");
-            if io::stdin().is_terminal()
-                && spec.is_some_and(|spec| spec.ingress)
-                && !output::confirm(&what)?
-            {
+            let warning = format!("This will remove {key}, which published ports need.");
+            let needs_confirmation =
+                io::stdin().is_terminal() && spec.is_some_and(|spec| spec.ingress);
+            if needs_confirmation && !output::confirm(&warning)? {
                 return Ok(false);
             }
             let request = RemoveNetworkRequest { key: id };

@@ -27,7 +27,7 @@ pub(crate) struct Scopes {
     pub(super) swarm: ControlClient,
     /// Whether the node is in a swarm.
     pub(super) has_swarm: bool,
-    /// Whether the node can be a manager, also one that is still starting.
+    /// Whether the node is a manager, or might be one because it is not active yet.
     pub(super) has_manager: bool,
 }
 
@@ -125,7 +125,7 @@ impl Scopes {
         let key = canonical_key(key);
         let local = self.find_local(key).await?;
         let swarm = if is_predefined(&local) { None } else { self.find_in_swarm(key).await? };
-        choose(local.into_iter().chain(swarm), key)?.ok_or_else(|| {
+        select_one(local.into_iter().chain(swarm), key)?.ok_or_else(|| {
             let hint = if self.has_swarm && !self.has_manager {
                 " on this node: only managers know the networks of the swarm"
             } else {
@@ -135,8 +135,8 @@ impl Scopes {
         })
     }
 
-    /// The key with which a container of this node gets the network that the user means. The node
-    /// itself prefers its own networks, because it does not know all of the swarm.
+    /// The key to send to the daemon for attaching a local container. The daemon would prefer a
+    /// local match, so a key that selects a swarm network instead is replaced with its ID.
     pub(crate) async fn key_for_container(&self, key: &str) -> Result<String, Error> {
         let key = canonical_key(key);
         let local = self.find_local(key).await?;
@@ -144,24 +144,23 @@ impl Scopes {
             return Ok(key.to_owned());
         }
         let swarm = self.find_in_swarm_if_available(key).await;
-        Ok(match choose(local.into_iter().chain(swarm), key)? {
+        Ok(match select_one(local.into_iter().chain(swarm), key)? {
             Some(found @ Found::Swarm(_)) => found.key().to_owned(),
             Some(Found::Local(_)) | None => key.to_owned(),
         })
     }
 
-    /// Rejects the name of a new network if the other scope has it, which checks only its own
-    /// names.
+    /// Fails if the other scope has a network with this name. Each scope only checks its own names.
     pub(super) async fn check_name(&self, name: &str, is_local: bool) -> Result<(), Error> {
-        let (others, place) = if is_local {
+        let (conflicts, place) = if is_local {
             let found = self.find_in_swarm_if_available(name).await;
             (found.into_iter().collect(), "in the swarm")
         } else {
-            // A daemon that runs no containers has no such list.
+            // A daemon that runs no containers fails to list local networks, and has none.
             let found = self.find_local(name).await;
             (found.unwrap_or_default(), "on this node")
         };
-        if is_predefined(&others) || others.iter().all(|other| other.name() != name) {
+        if is_predefined(&conflicts) || conflicts.iter().all(|other| other.name() != name) {
             return Ok(());
         }
         Err(Error::Failed(format!(
@@ -188,7 +187,8 @@ impl Scopes {
         }
     }
 
-    /// Networks of this node must also work while its manager is locked or has no quorum.
+    /// Like `find_in_swarm`, but an error or a timeout counts as no match: local networks must stay
+    /// usable while the manager is locked or has no quorum.
     async fn find_in_swarm_if_available(&self, key: &str) -> Option<Found> {
         let found = tokio::time::timeout(SWARM_LOOKUP_MAX, self.find_in_swarm(key)).await;
         found.ok()?.ok()?
@@ -208,7 +208,10 @@ fn select(networks: impl IntoIterator<Item = Found>, key: &str) -> Vec<Found> {
 }
 
 /// The network that a key names, if there is only one.
-fn choose(networks: impl IntoIterator<Item = Found>, key: &str) -> Result<Option<Found>, Error> {
+fn select_one(
+    networks: impl IntoIterator<Item = Found>,
+    key: &str,
+) -> Result<Option<Found>, Error> {
     let mut selected = select(networks, key);
     match &selected[..] {
         [] | [_] => Ok(selected.pop()),
@@ -241,6 +244,7 @@ mod tests {
         }
     }
 
+    /// Each network is given by its ID and its name. Some names equal the IDs of other networks.
     fn networks() -> Vec<Found> {
         let local = |id, name, predefined| {
             Found::Local(Box::new(LocalNetwork {
@@ -270,6 +274,7 @@ mod tests {
 
     #[test]
     fn networks_of_both_scopes_are_selected_by_id_and_name() {
+        // The expectation is the key of the selected network, "none", or a part of the error.
         for (key, expected) in [
             ("bridge", "bridge"),
             ("ab12", "ab12"),
@@ -283,7 +288,7 @@ mod tests {
             ("ab", "2 networks have an ID that starts with ab"),
             ("front", "on this node and in the swarm: use ID ab12 or cd56"),
         ] {
-            let outcome = match choose(networks(), key) {
+            let outcome = match select_one(networks(), key) {
                 Ok(found) => found.as_ref().map_or("none", Found::key).to_owned(),
                 Err(error) => error.to_string(),
             };

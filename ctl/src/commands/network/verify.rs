@@ -53,7 +53,7 @@ impl Verify {
         let response = control.verify_networks(request).await?;
         let checks =
             response.nodes.into_iter().map(NodeCheck::try_from).collect::<Result<Vec<_>, _>>()?;
-        let rows = checks.iter().map(shown_row).collect();
+        let rows = checks.iter().map(table_row).collect();
         print_rows(&COLUMNS, rows, self.format.as_ref())?;
         if matches!(self.format, None | Some(Format::Table(_))) {
             for line in checks.iter().flat_map(details) {
@@ -64,9 +64,10 @@ impl Verify {
     }
 }
 
-fn shown_row(check: &NodeCheck) -> Row {
+fn table_row(check: &NodeCheck) -> Row {
     let result = &check.check;
-    let state = match (check.problem.is_empty(), check.is_good()) {
+    let has_responded = check.problem.is_empty();
+    let state = match (has_responded, check.is_good()) {
         (false, _) => "no response",
         (true, true) => "good",
         (true, false) if result.unrepaired.is_empty() => "repaired",
@@ -108,31 +109,31 @@ fn details(check: &NodeCheck) -> Vec<String> {
     let name = &check.hostname;
     let problem = Some(&check.problem).filter(|problem| !problem.is_empty());
     let problem = problem.map(|problem| format!("{name}: {problem}"));
-    let stale = check.stale.iter().map(|what| format!("{name}: missed update: {what}"));
-    let found = check
+    let stale = check.stale.iter().map(|text| format!("{name}: missed update: {text}"));
+    let differences = check
         .check
         .differences
         .iter()
         .map(|difference| format!("{name}: {}: {}", difference.kind, difference.description));
-    let left = check.check.unrepaired.iter().map(|what| format!("{name}: not repaired: {what}"));
-    let all = problem.into_iter().chain(stale).chain(found);
-    all.chain(left).collect()
+    let unrepaired =
+        check.check.unrepaired.iter().map(|text| format!("{name}: not repaired: {text}"));
+    problem.into_iter().chain(stale).chain(differences).chain(unrepaired).collect()
 }
 
 fn exit_result(checks: &[NodeCheck]) -> Result<(), Error> {
-    let bad: Vec<&str> = checks
+    let failed_hosts: Vec<&str> = checks
         .iter()
         .filter(|check| !check.is_good())
         .map(|check| check.hostname.as_str())
         .collect();
-    if bad.is_empty() {
+    if failed_hosts.is_empty() {
         return Ok(());
     }
     Err(Error::Failed(format!(
         "{} of {} nodes had differences: {}",
-        bad.len(),
+        failed_hosts.len(),
         checks.len(),
-        bad.join(", ")
+        failed_hosts.join(", ")
     )))
 }
 
@@ -175,7 +176,7 @@ mod tests {
         silent.problem = "the node is down".to_owned();
         assert!(exit_result(std::slice::from_ref(&good)).is_ok());
         let checks = [good, repaired, stuck, silent];
-        let rows = checks.iter().map(shown_row).collect();
+        let rows = checks.iter().map(table_row).collect();
         let table = list(&COLUMNS, rows, None, false).unwrap();
         let expected = [
             "NODE      STATE         DIFFERENCES   UNREPAIRED   STALE     RECORDS   REPAIRS",

@@ -11,8 +11,7 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
 
-/// Time between two requests.
-const INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of tasks that a progress line names.
 const NAMES_MAX: usize = 3;
 
@@ -28,7 +27,7 @@ pub(super) async fn wait(connection: &Connection, key: &str) -> Result<(), Error
 
 async fn watch(connection: &Connection, key: &str) -> Result<(), Error> {
     let control = connection.control();
-    let mut shown = String::new();
+    let mut last_line = String::new();
     loop {
         let node = read(connection, key).await?;
         if node.spec.availability != Availability::Drain {
@@ -44,18 +43,19 @@ async fn watch(connection: &Connection, key: &str) -> Result<(), Error> {
         let tasks = control.list_tasks(request).await?.into_tasks()?;
         let active: Vec<_> = tasks.iter().filter(|task| task.holds_resources()).collect();
         let line = progress(key, &active);
-        if line != shown {
+        if line != last_line {
             output::note(&line);
-            shown = line;
+            last_line = line;
         }
         if active.is_empty() {
             return Ok(());
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 fn progress(key: &str, active: &[&Task]) -> String {
+    // A task that is still meant to run stays on the node until its replacement runs.
     let (waiting, stopping): (Vec<_>, Vec<_>) = active.iter().partition(|task| task.is_runnable());
     if active.is_empty() {
         return format!("node {key} is drained");
@@ -96,10 +96,7 @@ mod tests {
             task(2, TaskState::Shutdown),
             task(3, TaskState::Shutdown),
         ];
-        let name = |slot: usize| tasks[slot].name();
-        let first = name(0);
-        let second = name(1);
-        let third = name(2);
+        let [first, second, third] = tasks.each_ref().map(Task::name);
         assert_eq!(
             progress("n1", &tasks.iter().collect::<Vec<_>>()),
             format!(

@@ -67,7 +67,8 @@ pub(crate) async fn find(connection: &Connection, key: String) -> Result<Value, 
     Ok(object(&view, &cluster(connection).await))
 }
 
-/// The cluster, for its root CAs. If the caller may not read it, nodes only lack their `TrustRoot`.
+/// Reads the cluster for its root CA certificates. Errors such as missing permissions are ignored;
+/// the output then lacks only `TrustRoot`.
 async fn cluster(connection: &Connection) -> ClusterView {
     let response = connection.control().get_cluster(GetClusterRequest {}).await;
     response.ok().and_then(|response| response.cluster).unwrap_or_default()
@@ -76,8 +77,10 @@ async fn cluster(connection: &Connection) -> ClusterView {
 /// The node in the format of Docker's API.
 fn object(view: &NodeView, cluster: &ClusterView) -> Value {
     let node = &view.node;
-    let next = cluster.root_rotation.iter().map(|next| (&next.trust_root_digest, &next.cert_pem));
-    let roots = next.chain([(&cluster.trust_root_digest, &cluster.root_cert_pem)]);
+    // During a rotation of the root CA, a node can trust the new root or the old one.
+    let new_root =
+        cluster.root_rotation.iter().map(|root| (&root.trust_root_digest, &root.cert_pem));
+    let roots = new_root.chain([(&cluster.trust_root_digest, &cluster.root_cert_pem)]);
     let mut value = json(node);
     if let Some(description) = &node.description {
         value["Description"] = json!({
@@ -110,50 +113,49 @@ fn object(view: &NodeView, cluster: &ClusterView) -> Value {
 fn pretty(view: &NodeView) -> String {
     let node = &view.node;
     let mut out = String::new();
-    let mut put = |line: String| output::push_line(&mut out, line);
-    put(format!("ID:\t\t\t{}", node.id));
+    let mut push_line = |line: String| output::push_line(&mut out, line);
+    push_line(format!("ID:\t\t\t{}", node.id));
     if !node.spec.labels.is_empty() {
-        put("Labels:".to_owned());
+        push_line("Labels:".to_owned());
         for (key, value) in &node.spec.labels {
-            put(format!(" - {key}={value}"));
+            push_line(format!(" - {key}={value}"));
         }
     }
-    put(format!("Hostname:\t\t{}", node.hostname()));
-    put(format!("Joined at:\t\t{}", node.meta.created_at));
-    put("Status:".to_owned());
-    put(format!(" State:\t\t\t{}", capital(&node.status.state.to_string())));
+    push_line(format!("Hostname:\t\t{}", node.hostname()));
+    push_line(format!("Joined at:\t\t{}", node.meta.created_at));
+    push_line("Status:".to_owned());
+    push_line(format!(" State:\t\t\t{}", capital(&node.status.state.to_string())));
     if !node.status.message.is_empty() {
-        put(format!(" Message:\t\t{}", node.status.message));
+        push_line(format!(" Message:\t\t{}", node.status.message));
     }
-    put(format!(" Availability:\t\t{}", capital(&node.spec.availability.to_string())));
+    push_line(format!(" Availability:\t\t{}", capital(&node.spec.availability.to_string())));
     if let Some(addr) = node.status.addr {
-        put(format!(" Address:\t\t{addr}"));
+        push_line(format!(" Address:\t\t{addr}"));
     }
-    let data_path = node.description.iter();
-    for addr in data_path.flat_map(|description| &description.network.data_path) {
-        put(format!(" Data path:\t\t{addr}"));
+    for addr in node.description.iter().flat_map(|description| &description.network.data_path) {
+        push_line(format!(" Data path:\t\t{addr}"));
     }
     if let Some(manager) = &node.manager_status {
-        put("Manager Status:".to_owned());
-        put(format!(" Address:\t\t{}", manager.addr));
-        put(format!(" Raft Status:\t\t{}", manager_status(view)));
-        put(format!(" Leader:\t\t{}", if view.is_leader { "Yes" } else { "No" }));
+        push_line("Manager Status:".to_owned());
+        push_line(format!(" Address:\t\t{}", manager.addr));
+        push_line(format!(" Raft Status:\t\t{}", manager_status(view)));
+        push_line(format!(" Leader:\t\t{}", if view.is_leader { "Yes" } else { "No" }));
     }
     if let Some(description) = &node.description {
-        put("Platform:".to_owned());
-        put(format!(" Operating System:\t{}", description.platform.os));
-        put(format!(" Architecture:\t\t{}", description.platform.architecture));
-        put("Resources:".to_owned());
-        put(format!(" CPUs:\t\t\t{}", description.resources.nano_cpus / 1_000_000_000));
-        put(format!(" Memory:\t\t{}", human::memory(description.resources.memory_bytes)));
+        push_line("Platform:".to_owned());
+        push_line(format!(" Operating System:\t{}", description.platform.os));
+        push_line(format!(" Architecture:\t\t{}", description.platform.architecture));
+        push_line("Resources:".to_owned());
+        push_line(format!(" CPUs:\t\t\t{}", description.resources.nano_cpus / 1_000_000_000));
+        push_line(format!(" Memory:\t\t{}", human::memory(description.resources.memory_bytes)));
         for (kind, amount) in &description.resources.generic.0 {
-            put(format!(" {kind}:\t\t\t{amount}"));
+            push_line(format!(" {kind}:\t\t\t{amount}"));
         }
-        put(format!("Engine Version:\t\t{}", description.engine_version));
+        push_line(format!("Engine Version:\t\t{}", description.engine_version));
         if !description.engine_labels.is_empty() {
-            put("Engine Labels:".to_owned());
+            push_line("Engine Labels:".to_owned());
             for (key, value) in &description.engine_labels {
-                put(format!(" - {key}={value}"));
+                push_line(format!(" - {key}={value}"));
             }
         }
     }

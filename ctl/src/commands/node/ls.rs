@@ -96,6 +96,7 @@ mod tests {
     use super::*;
     use crate::output::format::{Format, list};
 
+    /// Node 1 is the leader, and only nodes 1 and 2 are reachable.
     fn view(number: u128, name: &str, role: NodeRole, state: NodeState) -> NodeView {
         let manager_status = (role == NodeRole::Manager).then(ManagerStatus::default);
         let node = Node {

@@ -25,16 +25,17 @@ impl Ps {
         let connection = host.connect().await?;
         let control = connection.control();
         // A missing node does not hide the tasks of the others.
-        let mut found = vec![];
+        let mut existing_nodes = vec![];
         let mut errors = vec![];
         for key in self.nodes {
             match control.get_node(GetNodeRequest { key: key.clone() }).await {
-                Ok(_) => found.push(key),
+                Ok(_) => existing_nodes.push(key),
                 Err(status) => errors.push(status.into()),
             }
         }
-        if !found.is_empty()
-            && let Err(error) = self.list.print(&connection, vec![], found).await
+        let services = vec![];
+        if !existing_nodes.is_empty()
+            && let Err(error) = self.list.print(&connection, services, existing_nodes).await
         {
             errors.push(error);
         }

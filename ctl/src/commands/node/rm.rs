@@ -28,14 +28,13 @@ impl Rm {
         output::each(self.nodes, async |key| {
             let force = self.force;
             let removed = control.remove_node(RemoveNodeRequest { key, force }).await?;
-            let lost = removed.lost_volumes.into_iter();
-            for lost in lost.flat_map(LostVolume::try_from) {
+            for volume in removed.lost_volumes.into_iter().flat_map(LostVolume::try_from) {
                 output::note(format!(
                     "warning: tasks keep waiting for volume {} of node {}: to start them without its \
                      data, run `{}`",
-                    lost.name,
-                    lost.hostname,
-                    abandon_command(lost.node, &[&lost.name])
+                    volume.name,
+                    volume.hostname,
+                    abandon_command(volume.node, &[&volume.name])
                 ));
             }
             Ok(())

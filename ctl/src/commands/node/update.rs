@@ -61,11 +61,8 @@ impl Update {
             let problem = "--move-volumes needs --availability drain";
             return Err(Error::Usage(problem.to_owned()));
         }
-        if self.availability.is_none()
-            && self.role.is_none()
-            && self.label_add.is_empty()
-            && self.label_rm.is_empty()
-        {
+        let changes_labels = !self.label_add.is_empty() || !self.label_rm.is_empty();
+        if self.availability.is_none() && self.role.is_none() && !changes_labels {
             return Err(Error::Usage(
                 "nothing to change: see 'swarmctl node update --help'".to_owned(),
             ));
@@ -81,13 +78,14 @@ impl Update {
         }
         let mut moved = BTreeSet::new();
         if self.move_volumes {
-            // An invalid change must not move anything.
+            // Planning validates the change, so that an invalid one moves no volume.
             plan(&connection, &self.node, apply).await?;
-            // The node is still active, so services run during the copy, and start again if it
-            // fails.
+            // The volumes move before the drain: services keep running during the copy, and can
+            // start on this node again if a move fails.
             moved = empty_node(&connection, &self.node).await?;
         }
-        // Managers of earlier versions cannot plan, which must not prevent the change.
+        // The plan only provides warnings. Managers of earlier versions cannot plan, so a failure
+        // must not prevent the change.
         let is_drain = self.availability == Some(AvailabilityFlag::Drain);
         let mut warnings = match plan(&connection, &self.node, apply).await {
             Ok(plan) => plan.warnings,
@@ -102,9 +100,9 @@ impl Update {
             moved.extend(empty_node(&connection, &self.node).await?);
             let description = read(&connection, &self.node).await?.description;
             let volumes = description.unwrap_or_default().volumes;
-            warnings.extend(remaining(&self.node, &volumes, &moved));
+            warnings.extend(volumes_warning(&self.node, &volumes, &moved));
         } else if is_drain && !warnings.is_empty() {
-            // Managers of earlier versions refuse this request, and cannot move volumes.
+            // An error omits the hint: managers that refuse this request cannot move volumes.
             let needed = needed_volumes(&connection, &self.node).await;
             if needed.is_ok_and(|volumes| !volumes.is_empty()) {
                 let hint =
@@ -118,8 +116,8 @@ impl Update {
         }
         if self.wait {
             let wait = drain::wait(&connection, &self.node);
-            let check = format!("node ps {}", self.node);
-            self.timeout.limit(wait, &check).await?;
+            let progress_command = format!("node ps {}", self.node);
+            self.timeout.limit(wait, &progress_command).await?;
         }
         Ok(())
     }
@@ -141,9 +139,9 @@ impl Update {
     }
 }
 
-/// A warning about the data that only this node has. The report of the node can still contain the
-/// volumes that have moved.
-fn remaining(node: &str, volumes: &[NodeVolume], moved: &BTreeSet<String>) -> Option<String> {
+/// A warning about the volumes whose data only this node has. The node reports its volumes with a
+/// delay, so `volumes` can still contain those in `moved`.
+fn volumes_warning(node: &str, volumes: &[NodeVolume], moved: &BTreeSet<String>) -> Option<String> {
     let staying = volumes.iter().filter(|volume| {
         !volume.is_shared && !is_old_copy_name(&volume.name) && !moved.contains(&volume.name)
     });
@@ -191,9 +189,9 @@ mod tests {
             imported_at: types::Timestamp::default(),
         });
         let moved = BTreeSet::from(["db".to_owned()]);
-        let warning = remaining("n2", &volumes, &moved).unwrap();
+        let warning = volumes_warning("n2", &volumes, &moved).unwrap();
         assert!(warning.contains("on node n2: cache, unused;"), "{warning}");
-        assert_eq!(remaining("n2", &volumes[..3], &moved), None);
+        assert_eq!(volumes_warning("n2", &volumes[..3], &moved), None);
     }
 
     #[test]

@@ -61,20 +61,20 @@ pub(crate) async fn set_role(
     keys: &[String],
     role: NodeRole,
 ) -> Result<(), Error> {
-    let done = match role {
+    let result_text = match role {
         NodeRole::Manager => "promoted to a manager in the swarm.",
         NodeRole::Worker => "demoted in the swarm.",
     };
     let mut errors = vec![];
     for key in keys {
-        let set = |spec: &mut NodeSpec| {
+        let assign_role = |spec: &mut NodeSpec| {
             spec.role = role;
             Ok(())
         };
-        match change(connection, key, set).await {
+        match change(connection, key, assign_role).await {
             Ok(UpdateOutcome::Updated) => {
                 let kind = if role == NodeRole::Worker { "Manager" } else { "Node" };
-                output::line(format!("{kind} {key} {done}"))?;
+                output::line(format!("{kind} {key} {result_text}"))?;
             }
             Ok(UpdateOutcome::Unchanged) => {
                 output::line(format!("Node {key} is already a {role}."))?

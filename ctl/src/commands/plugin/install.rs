@@ -46,16 +46,17 @@ impl Install {
         let plugins = host.connect().await?.plugins()?;
         let request =
             GetPluginPrivilegesRequest { remote: remote.clone(), credentials: credentials.clone() };
-        let granted = plugins.get_privileges(request).await?;
-        self.confirm(&granted.privileges)?;
+        let requested = plugins.get_privileges(request).await?;
+        self.confirm(&requested.privileges)?;
         let request = InstallPluginRequest {
             remote,
             alias: self.alias.unwrap_or_default(),
             credentials,
-            granted: granted.privileges,
+            granted: requested.privileges,
             settings: self.settings,
         };
         let name = plugins.install(request).await?.name;
+        // A timeout of 0 selects the default of the daemon.
         let request = EnablePluginRequest { name: name.clone(), timeout_seconds: 0 };
         if !self.disable
             && let Err(status) = plugins.enable(request).await

@@ -21,7 +21,7 @@ const COLUMNS: [Column; 6] = [
     shown("Error", "ERROR"),
     hidden("PluginReference", "REFERENCE"),
 ];
-/// Length of a text, unless it is shown completely.
+/// Maximum number of characters of a description or an error, without `--no-trunc`.
 const TEXT_LEN: usize = 45;
 
 /// List plugins

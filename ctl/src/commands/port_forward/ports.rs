@@ -1,4 +1,4 @@
-//! `[LOCAL:]REMOTE[/udp]`: a local port and that of a container.
+//! `[LOCAL:]REMOTE[/udp]`: a local port and the port of the container to which it leads.
 
 use std::fmt;
 use std::str::FromStr;
@@ -37,7 +37,7 @@ impl FromStr for Ports {
     }
 }
 
-/// The port of the container.
+/// Shows only the port of the container, such as `53/udp`.
 impl fmt::Display for Ports {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let suffix = if self.is_udp { "/udp" } else { "" };
@@ -51,6 +51,7 @@ mod tests {
 
     #[test]
     fn ports_are_parsed() {
+        // A result is the local port, the remote port, and whether the protocol is UDP.
         for (text, expected) in [
             ("80", Ok((80, 80, false))),
             ("8080:80", Ok((8080, 80, false))),

@@ -16,7 +16,7 @@ use super::ports::Ports;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 
-/// Number of messages that wait for the daemon.
+/// Maximum number of queued messages of a forwarded connection.
 const REQUESTS_MAX: usize = 2;
 
 /// A container whose ports are forwarded.
@@ -24,7 +24,7 @@ const REQUESTS_MAX: usize = 2;
 pub(super) struct Container {
     host: Host,
     key: String,
-    /// The current connection, with the number of previous ones.
+    /// The connection to the daemon, after its generation, which increases with each reconnect.
     connection: Arc<Mutex<(u64, Connection)>>,
 }
 
@@ -35,8 +35,8 @@ pub(super) struct Target {
     pub(super) ports: Ports,
 }
 
-/// Both directions of a connection to a program.
-pub(super) type Program = (mpsc::Sender<ForwardRequest>, Streaming<ForwardResponse>);
+/// Both directions of a connection to the program that listens in the container.
+pub(super) type ForwardStreams = (mpsc::Sender<ForwardRequest>, Streaming<ForwardResponse>);
 
 impl Container {
     /// Connects to the daemon, and checks that the container runs.
@@ -46,11 +46,12 @@ impl Container {
             key: key.to_owned(),
             connection: Arc::new(Mutex::new((0, host.connect().await?))),
         };
-        container.check().await?;
+        container.check_running().await?;
         Ok(container)
     }
 
-    async fn check(&self) -> Result<(), Error> {
+    async fn check_running(&self) -> Result<(), Error> {
+        // Listing the processes fails unless the container runs; the list itself is not needed.
         let processes = ListProcessesRequest { ps_args: vec!["-opid".to_owned()] };
         let (_, connection) = self.connection.lock().await.clone();
         let client = connection.container(&self.key)?;
@@ -58,14 +59,15 @@ impl Container {
         Ok(())
     }
 
-    /// Replaces an interrupted connection: another manager of the context can respond.
-    async fn reconnect(&self, number: u64) -> Result<Connection, Error> {
-        let mut latest = self.connection.lock().await;
-        let (count, connection) = &mut *latest;
-        // Otherwise, another client has already replaced the connection with this number.
-        if *count == number {
+    /// Replaces the interrupted connection of this generation. The new one can lead to another
+    /// manager of the context.
+    async fn reconnect(&self, generation: u64) -> Result<Connection, Error> {
+        let mut current = self.connection.lock().await;
+        let (current_generation, connection) = &mut *current;
+        // If the generations differ, another caller has already reconnected.
+        if *current_generation == generation {
             *connection = self.host.connect().await?;
-            *count += 1;
+            *current_generation += 1;
         }
         Ok(connection.clone())
     }
@@ -73,7 +75,7 @@ impl Container {
     /// Waits until the container has exited or is no longer reachable, and returns the reason.
     pub(super) async fn ended(&self) -> Error {
         loop {
-            let (number, connection) = self.connection.lock().await.clone();
+            let (generation, connection) = self.connection.lock().await.clone();
             match self.exit_code(&connection).await {
                 Ok(code) => {
                     let text = format!("container {} has exited with code {code}", self.key);
@@ -82,11 +84,11 @@ impl Container {
                 Err(Error::Refused(status)) if is_lost(&status) => {}
                 Err(error) => return error,
             }
-            let continued = async {
-                self.reconnect(number).await?;
-                self.check().await
+            let recovery = async {
+                self.reconnect(generation).await?;
+                self.check_running().await
             };
-            if let Err(error) = continued.await {
+            if let Err(error) = recovery.await {
                 return error;
             }
         }
@@ -101,18 +103,18 @@ impl Container {
 
 impl Target {
     /// Connects to the program.
-    pub(super) async fn connect(&self) -> Result<Program, Error> {
+    pub(super) async fn connect(&self) -> Result<ForwardStreams, Error> {
         let container = &self.container;
-        let (number, current) = container.connection.lock().await.clone();
+        let (generation, current) = container.connection.lock().await.clone();
         match self.connect_through(&current).await {
             Err(Error::Refused(status)) if is_lost(&status) => {}
             connected => return connected,
         }
-        let new = container.reconnect(number).await?;
+        let new = container.reconnect(generation).await?;
         self.connect_through(&new).await
     }
 
-    async fn connect_through(&self, connection: &Connection) -> Result<Program, Error> {
+    async fn connect_through(&self, connection: &Connection) -> Result<ForwardStreams, Error> {
         let client = connection.container(&self.container.key)?;
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let start = Request::Start(StartForward {
@@ -120,9 +122,10 @@ impl Target {
             port: self.ports.remote.into(),
         });
         let start = ForwardRequest { request: Some(start) };
-        // The first message is sent with the request.
+        // The channel is new and empty, so this cannot fail.
         drop(requests.try_send(start));
         let mut responses = client.forward(ReceiverStream::new(receiver)).await?;
+        // The first response is empty, and confirms that the connection exists.
         match responses.message().await? {
             Some(_) => Ok((requests, responses)),
             None => Err(Error::Failed("the container has exited".to_owned())),
@@ -130,7 +133,7 @@ impl Target {
     }
 }
 
-/// Whether the connection to the daemon was interrupted.
+/// Whether the connection to the daemon was interrupted. Only transport errors have a source.
 fn is_lost(status: &Status) -> bool {
     status.code() == Code::Unavailable || status.source().is_some()
 }

@@ -12,7 +12,7 @@
 use std::io;
 use std::time::Duration;
 
-use proto::containers::ForwardResponse;
+use proto::containers::{ForwardRequest, ForwardResponse};
 use proto::rpc::Streaming;
 use rustix::net::sockopt::set_socket_linger;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -25,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 use super::target::{Target, data};
 use crate::error::Error;
 use crate::output;
-use proto::containers::ForwardRequest;
 
 /// Bytes per read.
 const DATA_BYTES: usize = 32 << 10;
@@ -33,10 +32,10 @@ const DATA_BYTES: usize = 32 << 10;
 /// Delay after a failed `accept`, usually because file descriptors are exhausted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// Time in which the last data of a container that has exited must arrive.
-const REST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for which open connections may still deliver data after the container has exited.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Forwards connections until `stop`, and those that are open then until they end.
+/// Accepts and forwards connections until `stop`, then lets the open ones finish for a while.
 pub(super) async fn forward(listener: TcpListener, target: Target, stop: &CancellationToken) {
     let mut connections = JoinSet::new();
     loop {
@@ -60,14 +59,15 @@ pub(super) async fn forward(listener: TcpListener, target: Target, stop: &Cancel
         }
     }
     drop(listener);
-    let rest = async { while connections.join_next().await.is_some() {} };
-    // A client may never read its data.
-    let _ = tokio::time::timeout(REST_TIMEOUT, rest).await;
+    let draining = async { while connections.join_next().await.is_some() {} };
+    // The wait is limited, because a client may never read its data.
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, draining).await;
 }
 
 async fn transfer(mut stream: TcpStream, target: &Target) -> Result<(), Error> {
     stream.set_nodelay(true)?;
-    // If the program resets the connection, the client receives a reset too.
+    // With a linger time of zero, closing the socket sends a reset. Each early return thus passes
+    // the failure on to the client; a clean end restores the default below.
     set_socket_linger(&stream, Some(Duration::ZERO)).map_err(io::Error::from)?;
     let (requests, responses) = target.connect().await?;
     {
@@ -95,7 +95,7 @@ async fn send(mut reader: ReadHalf<'_>, requests: mpsc::Sender<ForwardRequest>) 
         match read {
             // The end of the requests closes this direction.
             Ok(0) => return Ok(()),
-            // Without a receiver, the responses have ended.
+            // Sending fails only after the call has ended, which `receive` reports.
             Ok(count) => drop(requests.send(data(&buffer[..count])).await),
             Err(error) => {
                 drop(requests.send(data(&[])).await);

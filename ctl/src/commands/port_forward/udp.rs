@@ -17,7 +17,7 @@ use super::target::{Target, data};
 use crate::error::Error;
 use crate::output;
 
-/// Maximum number of clients. Each query of a DNS client counts as one.
+/// Maximum number of clients, by source address. DNS resolvers use a new port for each query.
 const CLIENTS_MAX: usize = 100;
 /// Number of datagrams that wait for the connection of their client.
 const DATAGRAMS_MAX: usize = 16;
@@ -40,7 +40,7 @@ pub(super) async fn forward(socket: UdpSocket, target: Target, stop: &Cancellati
     loop {
         tokio::select! {
             received = socket.recv_from(&mut buffer) => {
-                // An error concerns an earlier datagram to a client.
+                // An error here reports that an earlier datagram did not reach its client.
                 let Ok((count, address)) = received else { continue };
                 if !clients.contains_key(&address) && clients.len() == CLIENTS_MAX {
                     remove_oldest(&mut clients);
@@ -71,7 +71,7 @@ pub(super) async fn forward(socket: UdpSocket, target: Target, stop: &Cancellati
     }
 }
 
-/// Ends the client that was idle for the longest time.
+/// Disconnects the client that has been idle for the longest time.
 fn remove_oldest(clients: &mut BTreeMap<SocketAddr, Client>) {
     let oldest =
         clients.iter().min_by_key(|(_, client)| client.last_used).map(|(address, _)| *address);
@@ -95,7 +95,7 @@ async fn transfer(
     };
     let receiving = async {
         while let Some(response) = responses.message().await? {
-            // An error concerns a single datagram.
+            // A failed send loses only this datagram, so the transfer continues.
             let _: io::Result<usize> = socket.send_to(&response.data, client).await;
         }
         Ok(())

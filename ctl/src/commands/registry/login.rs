@@ -48,9 +48,9 @@ impl Login {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let (registry, credentials) = self.user.read()?;
         let credentials = check(host, &registry, &credentials).await.map_err(|text| {
-            let hosts = format!("/etc/containerd/certs.d/{registry}/hosts.toml");
+            let hosts_file = format!("/etc/containerd/certs.d/{registry}/hosts.toml");
             Error::Failed(if texts::advises_plain_http(&text) {
-                format!("{text}, or write server = \"http://{registry}\" to {hosts}")
+                format!("{text}, or write server = \"http://{registry}\" to {hosts_file}")
             } else {
                 text
             })
@@ -62,8 +62,8 @@ impl Login {
     }
 }
 
-/// Checks credentials, and returns those to store. The daemon of this machine has settings for
-/// registries, such as `--insecure-registry`. Without a daemon, the registry is asked directly.
+/// Logs in to the registry, and returns the credentials to store. This uses the local daemon, so
+/// that its settings such as `--insecure-registry` apply, or else contacts the registry directly.
 async fn check(
     host: &Host,
     registry: &str,
@@ -83,7 +83,7 @@ async fn check(
 }
 
 impl UserFlags {
-    /// Asks for what is missing. Returns the registry and the credentials.
+    /// Prompts for a missing username or password. Returns the registry and the credentials.
     pub(crate) fn read(self) -> Result<(String, Credentials), Error> {
         let username = match self.username {
             Some(username) => username,
@@ -110,7 +110,7 @@ impl UserFlags {
     }
 }
 
-/// The registry as in image names. Docker also accepts URLs.
+/// Normalizes a server, which may be a URL as in Docker, to the registry part of an image name.
 pub(crate) fn registry(server: &str) -> String {
     let server = server.strip_prefix("https://").unwrap_or(server);
     let server = server.strip_prefix("http://").unwrap_or(server);

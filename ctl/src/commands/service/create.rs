@@ -145,7 +145,7 @@ impl Create {
         wait.wait(&connection, &service, Operation::Update).await
     }
 
-    fn into_spec(self, local: impl Fn(&str) -> Option<String>) -> Result<ServiceSpec, Error> {
+    fn into_spec(self, getenv: impl Fn(&str) -> Option<String>) -> Result<ServiceSpec, Error> {
         let mut words = self.words.into_iter();
         let image = words.next().unwrap_or_default();
         let mut spec = ServiceSpec {
@@ -173,7 +173,7 @@ impl Create {
         container.args = words.collect();
         container.labels = self.container_label.into_iter().collect();
         container.groups = self.group;
-        self.lists.apply(container, local)?;
+        self.lists.apply(container, getenv)?;
         self.dns.apply(container);
         let generic = &mut task.resources.reservations.generic;
         generic.0 = self.generic_resource.into_iter().collect();

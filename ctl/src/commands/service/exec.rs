@@ -16,8 +16,8 @@ use crate::error::Error;
 use crate::output::{self, Stream};
 
 /// Maximum number of tasks in which the command runs at the same time.
-const TASKS_MAX: usize = 32;
-/// Maximum length of a line before it is divided.
+const CONCURRENT_TASKS_MAX: usize = 32;
+/// Length in bytes at which an unfinished line is printed anyway.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// Execute a command in a running task of a service
@@ -41,7 +41,7 @@ pub(crate) struct Exec {
 impl Exec {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let tasks = running(&connection, &self.service).await?;
+        let tasks = running_tasks(&connection, &self.service).await?;
         if !self.all {
             return self.options.run(host, tasks[0].id.as_str()).await;
         }
@@ -53,6 +53,7 @@ impl Exec {
             let prefix = format!("{name:<width$} | ", width = width.unwrap_or_default());
             let result = command.run_in(connection, task, &prefix).await;
             result.map_err(|error| match error {
+                // A plain exit code has no message that could be prefixed with the task.
                 Error::Program { code, reason } if reason.is_empty() => {
                     Error::Program { code, reason }
                 }
@@ -63,7 +64,7 @@ impl Exec {
             })
         });
         let results: Vec<Result<(), Error>> =
-            futures::stream::iter(results).buffered(TASKS_MAX).collect().await;
+            futures::stream::iter(results).buffered(CONCURRENT_TASKS_MAX).collect().await;
         Error::join(results.into_iter().filter_map(Result::err).collect())
     }
 
@@ -96,9 +97,10 @@ impl Exec {
 }
 
 /// The running tasks of a service, at least one.
-async fn running(connection: &Connection, service: &str) -> Result<Vec<Task>, Error> {
+async fn running_tasks(connection: &Connection, service: &str) -> Result<Vec<Task>, Error> {
     let control = connection.control();
     let key = service.to_owned();
+    // This request only serves to report a missing service.
     control.get_service(GetServiceRequest { key }).await?;
     let request =
         ListTasksRequest { services: vec![service.to_owned()], ..ListTasksRequest::default() };
@@ -112,7 +114,7 @@ async fn running(connection: &Connection, service: &str) -> Result<Vec<Task>, Er
     Ok(tasks)
 }
 
-/// Output that is written line by line, because it alternates with that of other tasks.
+/// Buffers the output of a task, so that only whole lines interleave with those of other tasks.
 struct Lines<'a> {
     stream: Stream,
     prefix: &'a str,
@@ -135,7 +137,7 @@ impl<'a> Lines<'a> {
         Ok(())
     }
 
-    /// Writes a line without a line break.
+    /// Prints the last line if the output did not end with a line break.
     fn flush(&mut self) -> io::Result<()> {
         if self.line.is_empty() { Ok(()) } else { self.end_line() }
     }

@@ -53,7 +53,7 @@ pub(crate) struct SpecFlags {
     stop_delay: Option<Duration>,
     /// Endpoint mode [default: vip]
     #[arg(long, value_name = "MODE", value_enum)]
-    endpoint_mode: Option<ModeFlag>,
+    endpoint_mode: Option<EndpointModeFlag>,
     /// Session affinity [default: none]
     #[arg(long, value_enum)]
     affinity: Option<AffinityFlag>,
@@ -142,7 +142,7 @@ struct RollbackFlags {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum ModeFlag {
+enum EndpointModeFlag {
     // Virtual IP with load balancing
     Vip,
     // DNS records for the addresses of all tasks
@@ -193,7 +193,7 @@ enum OrderFlag {
     StartFirst,
 }
 
-/// Applies the numbers of tasks.
+/// Applies `--replicas` and `--max-concurrent`, and rejects them if the mode does not have them.
 fn apply_counts(
     mode: &mut ServiceMode,
     replicas: Option<u64>,
@@ -201,7 +201,7 @@ fn apply_counts(
 ) -> Result<(), Error> {
     match mode {
         ServiceMode::ReplicatedJob { max_concurrent: at_once, total_completions: total } => {
-            // Equal numbers stay equal unless both are given.
+            // A job that runs all tasks at once keeps doing so, unless --max-concurrent is given.
             let is_parallel = at_once == total;
             if let Some(replicas) = replicas {
                 *total = replicas;
@@ -232,8 +232,8 @@ impl SpecFlags {
         self.schedule.apply(spec)?;
         self.settings.apply(spec);
         let mode = self.endpoint_mode.map(|mode| match mode {
-            ModeFlag::Vip => EndpointMode::Vip,
-            ModeFlag::Dnsrr => EndpointMode::Dnsrr,
+            EndpointModeFlag::Vip => EndpointMode::Vip,
+            EndpointModeFlag::Dnsrr => EndpointMode::Dnsrr,
         });
         set(&mut spec.endpoint.mode, mode);
         let affinity = self.affinity.map(|affinity| match affinity {

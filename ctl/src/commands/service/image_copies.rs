@@ -15,7 +15,7 @@ use crate::output;
 
 /// Time after which the command fails, because a node with a full disk never gets its copy.
 const WAIT_MAX: Duration = Duration::from_secs(120);
-/// Interval between checks, doubled from the first to the second value.
+/// The pause between checks starts at `PAUSE_MIN`, and doubles up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -35,7 +35,8 @@ pub(crate) async fn wait(
         if images.is_empty() || Instant::now() >= deadline {
             break;
         }
-        if pause == PAUSE_MIN && !is_quiet {
+        let is_first_check = pause == PAUSE_MIN;
+        if is_first_check && !is_quiet {
             output::note("verify: Waiting for a second copy of images that no registry has...");
         }
         tokio::time::sleep(pause).await;
@@ -51,7 +52,8 @@ pub(crate) async fn wait(
     Error::join(errors.collect())
 }
 
-/// Whether an image has one copy, and the leader will order another one.
+/// Whether an image has exactly one copy and a second one can be expected: all managers support
+/// image copies, and another node can receive it.
 fn awaits_second_copy(image: &Reference, nodes: &[Node]) -> bool {
     let holders = Holders::of(image, nodes);
     holders.available().count() == 1
@@ -79,18 +81,18 @@ mod tests {
                 .push(NodeImage { digests: vec![digest.clone()], ..NodeImage::default() });
             node
         };
-        let other = testing::node(2);
+        let empty_node = testing::node(2);
         let mut down = testing::node(3);
-        let mut old = testing::node(4);
+        let mut old_manager = testing::node(4);
         down.status.state = NodeState::Down;
-        old.spec.role = NodeRole::Manager;
-        old.description.as_mut().unwrap().feature_level = IMAGE_COPIES_LEVEL - 1;
+        old_manager.spec.role = NodeRole::Manager;
+        old_manager.description.as_mut().unwrap().feature_level = IMAGE_COPIES_LEVEL - 1;
         for (nodes, expected, why) in [
-            (vec![holder(1), other.clone()], true, "one copy"),
-            (vec![holder(1), holder(5), other.clone()], false, "two"),
-            (vec![other.clone()], false, "none"),
+            (vec![holder(1), empty_node.clone()], true, "one copy"),
+            (vec![holder(1), holder(5), empty_node.clone()], false, "two copies"),
+            (vec![empty_node.clone()], false, "no copy"),
             (vec![holder(1), down], false, "no other node runs"),
-            (vec![holder(1), other, old], false, "the leader can be old"),
+            (vec![holder(1), empty_node, old_manager], false, "the leader can be old"),
         ] {
             assert_eq!(awaits_second_copy(&name, &nodes), expected, "{why}");
         }

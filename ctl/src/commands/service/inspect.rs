@@ -79,6 +79,7 @@ fn object(service: &Service) -> Value {
         }
     }
     let status = service.update_status.as_ref();
+    // An unfinished update has no end, which would otherwise appear as a time.
     if status.is_some_and(|status| !status.completed_at.is_set()) {
         value["UpdateStatus"]["CompletedAt"] = Value::Null;
     }

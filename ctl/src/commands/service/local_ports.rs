@@ -7,17 +7,17 @@ use types::network::{PublishMode, PublishedPort};
 use crate::connection::connect::Connection;
 use crate::output;
 
-/// Warns if clients of this node will reach other containers at the published ports of a service.
-/// `swarmctl doctor` reports this for other nodes.
+/// Warns if a local container of this node occupies a published port of the service, so that
+/// clients reach the container instead. `swarmctl doctor` reports this for other nodes.
 pub(super) async fn warn(connection: &Connection, service: &Service) {
     let ports = service.spec.endpoint.ports.iter();
-    let is_everywhere =
+    let is_fixed_ingress_port =
         |port: &&PublishedPort| port.mode == PublishMode::Ingress && port.published_port != 0;
-    let ports: Vec<&PublishedPort> = ports.filter(is_everywhere).collect();
+    let ports: Vec<&PublishedPort> = ports.filter(is_fixed_ingress_port).collect();
     if ports.is_empty() || connection.is_remote() {
         return;
     }
-    // The service exists, so an error here would be misleading.
+    // The service is already created, so errors are ignored: they would look like its failure.
     let Ok(client) = connection.local_containers() else {
         return;
     };

@@ -152,7 +152,7 @@ impl Logs {
         Ok(())
     }
 
-    /// Prints a line behind its origin.
+    /// Prints a line after `origin`, the prefix that names its task and node; empty for none.
     pub(crate) fn print(&self, origin: &str, line: &LogLine) -> Result<(), Error> {
         let mut prefix = String::new();
         if self.timestamps {
@@ -165,9 +165,10 @@ impl Logs {
         } else {
             output::Stream::Stdout
         };
-        // An origin is only recognizable at the start of a line.
-        let is_open = line.is_partial && origin.is_empty();
-        let end = if is_open { "" } else { "\n" };
+        // A partial line stays open for its continuation, unless the next part gets an origin,
+        // which has to start a line.
+        let stays_open = line.is_partial && origin.is_empty();
+        let end = if stays_open { "" } else { "\n" };
         Ok(output::container_text(stream, &prefix, &line.line, end, self.raw)?)
     }
 
@@ -246,7 +247,7 @@ impl Names {
         }
         if !self.tasks.contains_key(&line.task_id) {
             let service = GetServiceRequest { key: line.service_id.clone() };
-            // A removed service no longer has names.
+            // The tasks of a removed service cannot be listed, so they get the fallback name below.
             if control.get_service(service).await.is_ok() {
                 let request = ListTasksRequest {
                     services: vec![line.service_id.clone()],
@@ -257,8 +258,8 @@ impl Names {
                     self.tasks.insert(task.id.to_string(), task.name());
                 }
             }
-            let unknown = || short_id(&line.service_id).to_owned();
-            self.tasks.entry(line.task_id.clone()).or_insert_with(unknown);
+            let fallback_name = || short_id(&line.service_id).to_owned();
+            self.tasks.entry(line.task_id.clone()).or_insert_with(fallback_name);
         }
         Ok(())
     }

@@ -52,12 +52,12 @@ pub(crate) fn print(list: &ListFlags, views: Vec<ServiceView>) -> Result<(), Err
 }
 
 fn rows(mut views: Vec<ServiceView>, list: &ListFlags) -> Vec<Row> {
-    let is_for_people = is_default_table(list.format.as_ref());
+    let shows_trial = is_default_table(list.format.as_ref());
     views.sort_by(|a, b| natural::order(&a.service.spec.name, &b.service.spec.name));
     let rows = views.into_iter().map(|view| {
         let ServiceView { service, running_tasks, desired_tasks, completed_tasks, .. } = view;
-        // Programs expect only Docker's additions to the numbers.
-        let replicas = match service.trial_position().filter(|_| is_for_people) {
+        // Scripts parse this column as Docker formats it, so only the default table shows a trial.
+        let replicas = match service.trial_position().filter(|_| shows_trial) {
             Some(position) => format!("{running_tasks}/{desired_tasks} (trial {position})"),
             None => replicas(&service, running_tasks, desired_tasks, completed_tasks),
         };
@@ -102,10 +102,10 @@ fn replicas(service: &Service, running: u64, desired: u64, completed: u64) -> St
         ServiceMode::GlobalJob {} => Some(desired + completed),
         ServiceMode::Replicated { .. } | ServiceMode::Global {} => None,
     };
-    let most = service.spec.task.placement.max_replicas;
+    let max_per_node = service.spec.task.placement.max_replicas;
     match total {
         Some(total) => format!("{running}/{desired} ({completed}/{total} completed)"),
-        None if most > 0 => format!("{running}/{desired} (max {most} per node)"),
+        None if max_per_node > 0 => format!("{running}/{desired} (max {max_per_node} per node)"),
         None => format!("{running}/{desired}"),
     }
 }

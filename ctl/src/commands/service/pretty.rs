@@ -16,8 +16,8 @@ use crate::output::human::{self, go_duration};
 pub(super) type NetworkNames = BTreeMap<String, String>;
 
 pub(super) fn pretty(service: &Service, networks: &NetworkNames, now: Timestamp) -> String {
-    let name = |id: String| networks.get(&id).cloned().unwrap_or(id);
-    let mut page = Page(String::new());
+    let network_name = |id: String| networks.get(&id).cloned().unwrap_or(id);
+    let mut page = Page { text: String::new() };
     let spec = &service.spec;
     page.line(format_args!("ID:\t\t{}", service.id));
     page.line(format_args!("Name:\t\t{}", spec.name));
@@ -68,18 +68,20 @@ pub(super) fn pretty(service: &Service, networks: &NetworkNames, now: Timestamp)
     }
     if !spec.task.networks.is_empty() {
         let attached = spec.task.networks.iter();
-        let names = joined(attached.map(|network| name(network.target.to_string())));
+        let names = joined(attached.map(|network| network_name(network.target.to_string())));
         page.line(format_args!("Networks:\t{names}"));
     }
-    page.endpoint(service, name);
-    page.0
+    page.endpoint(service, network_name);
+    page.text
 }
 
-struct Page(String);
+struct Page {
+    text: String,
+}
 
 impl Page {
     fn line(&mut self, line: impl std::fmt::Display) {
-        output::push_line(&mut self.0, line);
+        output::push_line(&mut self.text, line);
     }
 
     fn update_status(&mut self, status: &UpdateStatus, now: Timestamp) {
@@ -127,7 +129,7 @@ impl Page {
         }
     }
 
-    fn endpoint(&mut self, service: &Service, name: impl Fn(String) -> String) {
+    fn endpoint(&mut self, service: &Service, network_name: impl Fn(String) -> String) {
         self.line(match service.spec.endpoint.mode {
             EndpointMode::Vip => "Endpoint Mode:\tvip",
             EndpointMode::Dnsrr => "Endpoint Mode:\tdnsrr",
@@ -139,7 +141,7 @@ impl Page {
             self.line(format_args!(
                 " Virtual IP:\t{} on {}",
                 vip.address,
-                name(vip.network.to_string())
+                network_name(vip.network.to_string())
             ));
         }
         if !service.endpoint.ports.is_empty() {
@@ -165,7 +167,7 @@ impl Page {
         }
         if !placement.preferences.is_empty() {
             let preferences = placement.preferences.iter();
-            let preferences = joined(preferences.map(|over| format!("spread={over}")));
+            let preferences = joined(preferences.map(|label| format!("spread={label}")));
             self.line(format_args!(" Preferences:\t[{preferences}]"));
         }
         if placement.max_replicas != 0 {
@@ -231,13 +233,13 @@ impl Page {
                 self.line(format_args!(" {title}:\t\t{text}"));
             }
         }
-        let facts = [
+        let switches = [
             ("ReadOnly", container.read_only),
             ("Init", container.init),
             ("TTY", container.tty),
             ("NoNewPrivileges", container.privileges.no_new_privileges),
         ];
-        for (title, _) in facts.iter().filter(|(_, is_set)| *is_set) {
+        for (title, _) in switches.iter().filter(|(_, is_set)| *is_set) {
             self.line(format_args!(" {title}:\ttrue"));
         }
         self.privileges(&container.privileges);
@@ -273,14 +275,14 @@ impl Page {
 
     fn resources(&mut self, task: &TaskSpec) {
         let limits = &task.resources.limits;
-        let most = Resources {
+        let limit_amounts = Resources {
             nano_cpus: limits.nano_cpus,
             memory_bytes: limits.memory_bytes,
             ..Resources::default()
         };
         self.line("Resources:");
         self.amounts("Reservations", &task.resources.reservations, 0);
-        self.amounts("Limits", &most, limits.pids);
+        self.amounts("Limits", &limit_amounts, limits.pids);
         let bandwidth = types::bandwidth::Bandwidth::of(&task.container.labels).unwrap_or_default();
         for (title, rate) in [("Receives", bandwidth.receive), ("Sends", bandwidth.send)] {
             if rate > 0 {
@@ -289,6 +291,7 @@ impl Page {
         }
     }
 
+    /// Adds a section with the amounts that are set. `pids` is 0 if there is no limit on processes.
     fn amounts(&mut self, title: &str, amounts: &Resources, pids: u64) {
         if *amounts == Resources::default() && pids == 0 {
             return;
@@ -343,7 +346,7 @@ mod tests {
 
     use super::*;
 
-    const POLICY: &str = " Parallelism:\t1
+    const DEFAULT_UPDATE_CONFIG: &str = " Parallelism:\t1
  On failure:\tpause
  Monitoring Period: 5s
  Max failure ratio: 0
@@ -391,8 +394,8 @@ UpdateStatus:
 Placement:
  Constraints:\t[node.role==worker]
 UpdateConfig:
-{POLICY}RollbackConfig:
-{POLICY}ContainerSpec:
+{DEFAULT_UPDATE_CONFIG}RollbackConfig:
+{DEFAULT_UPDATE_CONFIG}ContainerSpec:
  Image:\t\tweb:1
  Env:\t\tA=1 B=2
 Mounts:

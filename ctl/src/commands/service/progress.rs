@@ -22,7 +22,7 @@ pub(crate) struct Progress {
     pub(crate) stable: usize,
     /// Slots in order. Slots without a task are missing.
     pub(crate) slots: Vec<Slot>,
-    /// Slots and IDs of failed tasks with the current spec.
+    /// The failed tasks with the current spec: a text that identifies the slot, and the task ID.
     pub(crate) failed: Vec<(String, String)>,
 }
 
@@ -82,6 +82,7 @@ impl Progress {
             .iter()
             .filter(has_failed)
             .map(|task| {
+                // The tasks of a global service all have slot 0, so their node identifies the slot.
                 let node = if task.slot == 0 { &*task.node_id } else { "" };
                 (format!("{} {node}", task.slot), task.id.clone())
             })
@@ -92,7 +93,7 @@ impl Progress {
             let node = if task.slot == 0 { task.node_id.clone() } else { String::new() };
             tasks.entry((task.slot, node)).or_default().push(Task::read(task));
         }
-        let slots: Vec<Slot> = tasks.into_values().map(|tasks| slot(&tasks)).collect();
+        let slots: Vec<Slot> = tasks.into_values().map(|tasks| summarize_slot(&tasks)).collect();
         let desired = match service.spec.mode {
             ServiceMode::ReplicatedJob { total_completions, .. } => {
                 usize::try_from(total_completions).unwrap_or(usize::MAX)
@@ -128,7 +129,8 @@ impl Progress {
         }
         let running = self.running();
         let ended = self.ended();
-        if self.service.trial.is_some() || self.service.spec.mode.is_job() && running > 0 {
+        let is_running_job = self.service.spec.mode.is_job() && running > 0;
+        if self.service.trial.is_some() || is_running_job {
             return Convergence::Progressing;
         }
         if running + ended != self.desired || self.slots.len() != self.desired {
@@ -149,7 +151,7 @@ impl Progress {
     }
 
     /// How long the service must stay stable. The tasks of a new global service may not exist yet,
-    /// so one without tasks needs at least the default.
+    /// so a service without tasks is watched for at least the default monitor period.
     pub(crate) fn stable_period(&self, monitor: Duration) -> Duration {
         match self.desired {
             0 => monitor.max(UpdateConfig::default().monitor),
@@ -180,8 +182,8 @@ impl Progress {
             let status = self.service.update_status.as_ref();
             return Some(status.map_or("update in progress", |status| &status.message).to_owned());
         }
-        let last = self.service.rebalancing.moves.last()?;
-        Some(format!("moving {}.{}", self.service.spec.name, last.slot))
+        let last_move = self.service.rebalancing.moves.last()?;
+        Some(format!("moving {}.{}", self.service.spec.name, last_move.slot))
     }
 
     /// Status message of the update.
@@ -216,6 +218,7 @@ impl Progress {
 struct Task {
     state: TaskState,
     runnable: bool,
+    /// Whether the task has the current spec of the service.
     current: bool,
     reason: String,
 }
@@ -234,22 +237,23 @@ impl Task {
     }
 }
 
-fn slot(tasks: &[Task]) -> Slot {
+/// Derives the progress of a slot from its tasks, which are ordered from oldest to newest.
+fn summarize_slot(tasks: &[Task]) -> Slot {
     let live = || tasks.iter().filter(|task| task.runnable);
     // The newest task with the current spec represents the slot.
-    let shown = live().rfind(|task| task.current).or_else(|| live().next_back());
-    let stage = match shown {
+    let representative = live().rfind(|task| task.current).or_else(|| live().next_back());
+    let stage = match representative {
         None => SlotState::Ended,
         Some(task) if task.state == TaskState::Running && live().all(|task| task.current) => {
             SlotState::Running
         }
         Some(_) => SlotState::Progressing,
     };
-    let shown = shown.or(tasks.last());
+    let representative = representative.or(tasks.last());
     Slot {
         stage,
-        state: shown.map_or(TaskState::New, |task| task.state),
-        reason: match (stage, shown) {
+        state: representative.map_or(TaskState::New, |task| task.state),
+        reason: match (stage, representative) {
             (_, None) => String::new(),
             (SlotState::Running, _) => {
                 let mut failed = tasks.iter().filter(|task| task.current && !task.runnable);

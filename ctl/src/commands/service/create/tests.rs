@@ -21,16 +21,17 @@ fn spec(flags: &[&str]) -> ServiceSpec {
 }
 
 /// Parses a command line that is split like in a shell.
-fn line(text: &str) -> ServiceSpec {
+fn spec_from_line(text: &str) -> ServiceSpec {
     let words = crate::flags::parse::words::words(text).unwrap();
     spec(&words.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
+/// Parses the flags in an environment that has only `HOME=/root`.
 fn try_spec(flags: &[&str]) -> Result<ServiceSpec, String> {
     let line =
         Line::try_parse_from(["create"].iter().chain(flags)).map_err(|error| error.to_string())?;
-    let local = |name: &str| (name == "HOME").then(|| "/root".to_owned());
-    line.create.into_spec(local).map_err(|error| error.to_string())
+    let getenv = |name: &str| (name == "HOME").then(|| "/root".to_owned());
+    line.create.into_spec(getenv).map_err(|error| error.to_string())
 }
 
 #[test]
@@ -49,7 +50,7 @@ fn arguments_after_image_are_the_command() {
 
 #[test]
 fn flags_set_the_container() {
-    let spec = line(
+    let spec = spec_from_line(
         "-e A=1 -e HOME -e NOPE --env A=2 --label owner=ops -l plain --container-label tier=web \
          --entrypoint \"sh -c 'exec x'\" --hostname h -u 1000:1000 -w /srv --read-only \
          --stop-signal SIGQUIT --stop-grace-period 1m30s --stop-delay 11s --mount type=bind,src=/a,dst=/b,ro \
@@ -88,7 +89,7 @@ fn flags_set_the_container() {
 
 #[test]
 fn flags_set_runtime_options() {
-    let spec = line(
+    let spec = spec_from_line(
         "--init -t -i --oom-score-adj -500 --shm-size 1g --sysctl net.core.somaxconn=77 \
          --device /dev/fuse:r --gpus device=1 --device-cgroup-rule 'c 42:* rmw' \
          --security-opt seccomp=unconfined --security-opt apparmor=unconfined \
@@ -109,6 +110,7 @@ fn flags_set_runtime_options() {
     assert_eq!(container.privileges.seccomp.mode, SeccompMode::Unconfined);
     assert_eq!(container.privileges.apparmor.mode, AppArmorMode::Disabled);
     let label = &container.privileges.selinux;
+    // `label=disable` is overridden by the label options that follow it.
     assert_eq!((&*label.kind, &*label.user, label.disable), ("t", "u", false));
     let log = spec.task.log_driver.as_ref().unwrap();
     assert_eq!((&*log.name, &*log.options["max-file"]), ("local", "3"));
@@ -122,7 +124,7 @@ fn flags_set_runtime_options() {
 
 #[test]
 fn flags_set_placement_and_resources() {
-    let spec = line(
+    let spec = spec_from_line(
         "--replicas 5 --replicas-max-per-node 2 --constraint node.role==worker \
          --placement-pref spread=node.labels.zone --limit-cpu 0.5 --limit-memory 64m \
          --limit-pids 100 --reserve-cpu 0.1 --reserve-memory 32M web:1",
@@ -140,7 +142,7 @@ fn flags_set_placement_and_resources() {
 
 #[test]
 fn flags_set_restart_and_update_policy() {
-    let spec = line(
+    let spec = spec_from_line(
         "--restart-condition on-failure --restart-delay 0 --restart-max-attempts 3 \
          --restart-window 2m --update-parallelism 0 --update-delay 1s --update-monitor 0s \
          --update-failure-action rollback --update-max-failure-ratio 0.5 \
@@ -194,7 +196,7 @@ fn env_flags_override_env_files() {
 
 #[test]
 fn invalid_flags_are_rejected() {
-    for (flags, words) in [
+    for (flags, expected) in [
         (vec![], "required"),
         (vec!["--replicas", "-1", "web"], "it cannot be negative"),
         (vec!["--replicas", "x", "web"], "it must be a whole number"),
@@ -214,6 +216,6 @@ fn invalid_flags_are_rejected() {
         (vec!["--nope", "web"], "unexpected argument '--nope'"),
     ] {
         let problem = try_spec(&flags).unwrap_err();
-        assert!(problem.contains(words), "{flags:?}: {problem}");
+        assert!(problem.contains(expected), "{flags:?}: {problem}");
     }
 }

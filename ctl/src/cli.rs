@@ -19,6 +19,7 @@ use crate::connection::context::{ContextStore, DEFAULT};
 use crate::connection::daemon_address::HOST_DEFAULT;
 use crate::error::Error;
 
+/// The full command line. `Program` is generic so that `command_line` can parse a faster subset.
 pub(crate) type Cli = Program<Command>;
 
 /// Manage a swarm of container hosts
@@ -257,6 +258,7 @@ impl Cli {
             Command::Client { command } => command.run(host).await,
             Command::Context { command } => command.run(match &target {
                 Target::Context(name) => name,
+                // A host overrides all contexts, so no name is passed as the context in use.
                 Target::Host(_) => "",
             }),
         }
@@ -265,7 +267,7 @@ impl Cli {
     /// The target of the command. Flags take precedence over environment variables, which take
     /// precedence over the current context.
     fn target(&self) -> Result<Target, Error> {
-        let set = |name| std::env::var(name).ok().filter(|value: &String| !value.is_empty());
+        let variable = |name| std::env::var(name).ok().filter(|value: &String| !value.is_empty());
         if let Some(host) = &self.host {
             return Ok(Target::Host(host.clone()));
         }
@@ -273,10 +275,10 @@ impl Cli {
             return Ok(Target::Context(context.clone()));
         }
         // Earlier releases used `SWARMCTL_HOST`.
-        if let Some(host) = set("SWARM_HOST").or_else(|| set("SWARMCTL_HOST")) {
+        if let Some(host) = variable("SWARM_HOST").or_else(|| variable("SWARMCTL_HOST")) {
             return Ok(Target::Host(host));
         }
-        if let Some(context) = set("SWARM_CONTEXT") {
+        if let Some(context) = variable("SWARM_CONTEXT") {
             return Ok(Target::Context(context));
         }
         // System services without a home directory can still reach the local daemon.

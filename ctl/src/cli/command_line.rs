@@ -17,6 +17,7 @@ pub(crate) fn parse() -> ArgMatches {
     let arguments: Vec<_> = std::env::args_os().collect();
     parse_from(&arguments).unwrap_or_else(|error| {
         let words = arguments.iter().filter_map(|argument| argument.to_str());
+        // The usual code 2 for a usage error could be mistaken for the exit code of the container.
         if error.use_stderr() && subcommand(words).get_name() == "run" {
             drop(error.print());
             std::process::exit(NOT_EXECUTED.into());
@@ -39,12 +40,12 @@ fn parse_from(arguments: &[OsString]) -> Result<ArgMatches, Error> {
                 .filter(|plain| plain.kind() == error.kind())
                 .unwrap_or(error)
         }
-        _ => explain(error, arguments),
+        _ => with_advice(error, arguments),
     })
 }
 
-/// Parses a valid command such as `run`, `exec` or `ps` without describing all others to clap,
-/// which is slow.
+/// A fast path for top-level container commands such as `run`, `exec` and `ps`: building clap's
+/// tree of all commands is slow. Returns `None` for other commands and on errors.
 fn parse_for_containers(arguments: &[OsString]) -> Option<ArgMatches> {
     let name = arguments.get(1)?.to_str()?;
     let program = TopCommand::has_subcommand(name).then(Program::<TopCommand>::command)?;
@@ -57,12 +58,12 @@ fn with_boolean_values(command: Command) -> Command {
     command
         .mut_args(|argument| match argument.get_action() {
             ArgAction::SetTrue => {
-                let is_set = argument.get_default_values().contains(&"true".into());
+                let defaults_to_true = argument.get_default_values().contains(&"true".into());
                 argument
                     .action(ArgAction::Set)
                     .num_args(0..=1)
                     .require_equals(true)
-                    .default_value(if is_set { "true" } else { "false" })
+                    .default_value(if defaults_to_true { "true" } else { "false" })
                     .default_missing_value("true")
                     .value_name("true|false")
                     .value_parser(boolean)
@@ -80,9 +81,9 @@ fn is_boolean(argument: &Arg) -> bool {
     argument.get_action().takes_values() && names.eq(["true", "false"])
 }
 
-/// Replaces clap's suggestion of a similar word by advice, if the unknown word is one of Docker.
-fn explain(mut error: Error, arguments: &[OsString]) -> Error {
-    let (given, suggested) = match error.kind() {
+/// Replaces clap's suggestion of a similar word by advice, if the unknown word exists in Docker.
+fn with_advice(mut error: Error, arguments: &[OsString]) -> Error {
+    let (invalid_kind, suggestion_kind) = match error.kind() {
         ErrorKind::InvalidSubcommand => {
             (ContextKind::InvalidSubcommand, ContextKind::SuggestedSubcommand)
         }
@@ -90,32 +91,33 @@ fn explain(mut error: Error, arguments: &[OsString]) -> Error {
         ErrorKind::InvalidValue => (ContextKind::InvalidValue, ContextKind::SuggestedValue),
         _ => return error,
     };
-    let Some(ContextValue::String(given)) = error.get(given).cloned() else {
+    let Some(ContextValue::String(word)) = error.get(invalid_kind).cloned() else {
         return error;
     };
     let arguments = arguments.iter().filter_map(|argument| argument.to_str());
     let is_compose = arguments.clone().any(|argument| argument == "compose");
     let advice = match error.kind() {
         ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument if is_compose => {
-            hints::of_compose(&given)
+            hints::for_compose(&word)
         }
-        ErrorKind::InvalidSubcommand => hints::command(&given),
-        ErrorKind::UnknownArgument => hints::flag(&given, &subcommand(arguments)),
-        _ => hints::value(&given),
+        ErrorKind::InvalidSubcommand => hints::for_command(&word),
+        ErrorKind::UnknownArgument => hints::for_flag(&word, &subcommand(arguments)),
+        _ => hints::for_value(&word),
     };
     // Passing an unknown flag as an argument after `--` is never useful.
     error.remove(ContextKind::Suggested);
     if let Some(advice) = advice {
-        error.remove(suggested);
+        error.remove(suggestion_kind);
         let advice = ContextValue::StyledStrs(vec![advice.into()]);
         error.insert(ContextKind::Suggested, advice);
     } else {
-        keep_typos(&mut error, suggested, &given);
+        keep_typos(&mut error, suggestion_kind, &word);
     }
     error
 }
 
-/// Removes suggestions that are not a typo of `word`.
+/// Keeps a suggestion only if `word` looks like a typo of it: a prefix, one edit away, or different
+/// in at most a third of the characters. Clap alone also suggests unrelated words.
 fn keep_typos(error: &mut Error, kind: ContextKind, word: &str) {
     let suggested = match error.remove(kind) {
         Some(ContextValue::String(one)) => vec![one],
@@ -172,16 +174,16 @@ mod tests {
                         let line = format!("{path} {flag}{value}");
                         let words: Vec<_> = line.split(' ').map(OsString::from).collect();
                         let whole = parser.try_get_matches_from_mut(&words);
-                        if let Some(short) = parse_for_containers(&words) {
-                            assert_eq!(whole.as_ref().ok(), Some(&short), "{line}");
+                        if let Some(fast) = parse_for_containers(&words) {
+                            assert_eq!(whole.as_ref().ok(), Some(&fast), "{line}");
                         }
                         if let Err(error) = whole {
-                            let is_complete = [
+                            let unrelated_errors = [
                                 ErrorKind::MissingRequiredArgument,
                                 ErrorKind::MissingSubcommand,
                                 ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
                             ];
-                            assert!(is_complete.contains(&error.kind()), "{line}: {error}");
+                            assert!(unrelated_errors.contains(&error.kind()), "{line}: {error}");
                         }
                     }
                     *count += 1;

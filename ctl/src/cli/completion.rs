@@ -23,31 +23,31 @@ const OBJECTS: [(&str, &str, &str); 9] = [
 
 /// If a shell requests completion with the environment variable `COMPLETE`, responds and exits.
 pub(crate) fn complete() {
-    CompleteEnv::with_factory(|| with_names(Cli::command())).complete();
+    CompleteEnv::with_factory(|| with_name_completion(Cli::command())).complete();
 }
 
 /// Adds the names of existing objects to the arguments of a command and its subcommands.
-fn with_names(command: clap::Command) -> clap::Command {
+fn with_name_completion(command: clap::Command) -> clap::Command {
     command
         .mut_args(|argument| {
             let name = argument.get_value_names().and_then(<[_]>::first);
-            // Other objects are created with a `NAME`, too.
+            // `NAME` is also the value name for new objects, so only `--context` completes it.
             let is_context = argument.get_id() == "context";
             let object = OBJECTS.iter().find(|(value, ..)| {
                 name.is_some_and(|name| name == value) && (*value != "NAME" || is_context)
             });
             match object {
                 Some((_, list, format)) => {
-                    argument.add(ArgValueCandidates::new(|| names(list, format)))
+                    argument.add(ArgValueCandidates::new(|| list_names(list, format)))
                 }
                 None => argument,
             }
         })
-        .mut_subcommands(with_names)
+        .mut_subcommands(with_name_completion)
 }
 
 /// The names of the objects that a `ls` command lists. Without a daemon there are none.
-fn names(list: &str, format: &str) -> Vec<CompletionCandidate> {
+fn list_names(list: &str, format: &str) -> Vec<CompletionCandidate> {
     let Ok(program) = std::env::current_exe() else {
         return Vec::new();
     };
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn names_are_completed_in_commands_that_use_objects() {
-        let command = with_names(Cli::command());
+        let command = with_name_completion(Cli::command());
         for (path, argument, is_completed) in [
             (&["service", "rm"][..], "services", true),
             (&["node", "update"], "node", true),

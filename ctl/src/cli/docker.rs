@@ -60,13 +60,14 @@ pub(crate) async fn run() -> Result<(), Error> {
         return Ok(output::line(docker_version())?);
     }
     docker.select_target(variable("DOCKER_HOST"), variable("DOCKER_CONTEXT"));
+    // Docker's client runs this command on the remote machine to reach an `ssh://` host.
     if docker.command == ["system", "dial-stdio"] {
         let daemon = open_socket(&docker.docker_socket()?).await?;
         return Ok(relay(daemon, tokio::io::stdin(), tokio::io::stdout()).await?);
     }
     if let Some(host) = docker.host.take() {
-        let usual = variable("SWARM_HOST").unwrap_or_else(|| HOST_DEFAULT.to_owned());
-        let own = own_socket(&host, &usual).await;
+        let usual_host = variable("SWARM_HOST").unwrap_or_else(|| HOST_DEFAULT.to_owned());
+        let own = own_socket(&host, &usual_host).await;
         if own.is_none() && serves_http1(&host).await {
             return Err(Error::Connect(format!(
                 "{host} serves Docker's API, but this program needs the --socket of swarmd: set \
@@ -119,14 +120,14 @@ impl Docker {
         };
         if let Some((name, mut rest)) = command.split_first() {
             match name.to_str() {
-                // With `--all`, `swarmctl` deletes more than Docker.
+                // Unlike Docker, `swarmctl system prune --all` can delete named volumes.
                 Some("system") if rest.first().is_some_and(|verb| verb == "prune") => {
                     arguments
                         .extend(["system", "prune", "--keep-named-volumes"].map(OsString::from));
                     rest = &rest[1..];
                 }
-                // On a manager, `swarmctl` creates an overlay network, which containers cannot
-                // join.
+                // Docker creates a local network by default. On a manager, `swarmctl` would create
+                // an overlay network, which local containers cannot join.
                 Some("network") if rest.first().is_some_and(|verb| verb == "create") => {
                     arguments.extend(["network", "create", "--prefer-local"].map(OsString::from));
                     rest = &rest[1..];
@@ -145,14 +146,15 @@ impl Docker {
     }
 }
 
-/// Finds the socket for `swarmctl` of the daemon that serves Docker's API at `host`. It compares
-/// the processes, because a command for another engine must never change this node.
-async fn own_socket(host: &str, usual: &str) -> Option<String> {
-    let given = socket_path(host)?;
-    let daemon = listener(&given).await?;
-    for path in [Some(given.with_file_name(OWN_SOCKET)), socket_path(usual)] {
+/// Finds the `swarmctl` socket of the daemon that serves Docker's API at `host`: next to that
+/// socket, or at `usual_host`. The same process must listen on both, because a command that is
+/// meant for another engine must never change this node.
+async fn own_socket(host: &str, usual_host: &str) -> Option<String> {
+    let docker_socket = socket_path(host)?;
+    let daemon_pid = listener_pid(&docker_socket).await?;
+    for path in [Some(docker_socket.with_file_name(OWN_SOCKET)), socket_path(usual_host)] {
         if let Some(path) = path
-            && listener(&path).await == Some(daemon)
+            && listener_pid(&path).await == Some(daemon_pid)
         {
             return Some(format!("unix://{}", path.display()));
         }
@@ -162,7 +164,7 @@ async fn own_socket(host: &str, usual: &str) -> Option<String> {
 
 /// Whether a socket answers like Docker's API. The socket for `swarmctl` only serves HTTP/2.
 async fn serves_http1(host: &str) -> bool {
-    let ask = async {
+    let ping = async {
         let mut stream = UnixStream::connect(socket_path(host)?).await.ok()?;
         let request = b"HEAD /_ping HTTP/1.1\r\nHost: docker\r\n\r\n";
         stream.write_all(request).await.ok()?;
@@ -170,7 +172,7 @@ async fn serves_http1(host: &str) -> bool {
         stream.read_exact(&mut start).await.ok()?;
         Some(start)
     };
-    tokio::time::timeout(PING_TIMEOUT, ask).await == Ok(Some(*b"HTTP/"))
+    tokio::time::timeout(PING_TIMEOUT, ping).await == Ok(Some(*b"HTTP/"))
 }
 
 fn socket_path(host: &str) -> Option<PathBuf> {
@@ -181,7 +183,7 @@ fn socket_path(host: &str) -> Option<PathBuf> {
 }
 
 /// The process that listens on a socket. `None` if it is outside of this PID namespace.
-async fn listener(socket: &Path) -> Option<i32> {
+async fn listener_pid(socket: &Path) -> Option<i32> {
     let stream = UnixStream::connect(socket).await.ok()?;
     stream.peer_cred().ok()?.pid().filter(|pid| *pid > 0)
 }

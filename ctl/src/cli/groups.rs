@@ -31,15 +31,15 @@ pub(crate) fn with_groups(program: Command) -> Command {
     let style = *program.get_styles().get_header();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_owned();
     for (heading, names) in GROUPS {
-        let list = list(&program, names);
+        let list = render_commands(&program, names);
         template += &format!("{style}{heading}:{style:#}\n{list}\n");
     }
     template += &format!("{style}Options:{style:#}\n{{options}}{{after-help}}");
     program.help_template(template)
 }
 
-/// Some commands with their descriptions, which clap aligns and wraps for the terminal.
-fn list(program: &Command, names: &'static str) -> String {
+/// Renders the commands in `names` with their descriptions, aligned and wrapped by clap.
+fn render_commands(program: &Command, names: &'static str) -> String {
     let commands = names.split(' ').filter_map(|name| {
         let about = program.find_subcommand(name)?.get_about()?;
         Some(Command::new(name).about(about.clone()))

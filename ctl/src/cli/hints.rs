@@ -2,8 +2,8 @@
 
 use clap::Command;
 
-/// Commands of Docker that do not exist. The second text follows `swarmctl`; it is empty if there
-/// is no equivalent.
+/// Commands of Docker that `swarmctl` lacks, each with the subcommand to use instead. That text is
+/// empty if there is no equivalent.
 const COMMANDS: [(&str, &str); 6] = [
     ("bake", "compose build"),
     ("checkpoint", ""),
@@ -42,22 +42,22 @@ const FLAGS: [(&str, &str); 22] = [
 
 /// Commands and flags of Docker Compose that `swarmctl compose` lacks, at least in some of its
 /// commands.
-const OF_COMPOSE: &str = "attach bridge commit create events export pause publish scale stats unpause \
+const ONLY_IN_DOCKER_COMPOSE: &str = "attach bridge commit create events export pause publish scale stats unpause \
     volumes wait watch --all-resources --always-recreate-deps --ansi --attach --attach-dependencies \
     --compatibility --dry-run --environment --format --hash --menu --no-attach --no-interpolate \
     --no-normalize --no-start --output --parallel --print --profiles --progress --remove-orphans --renew-anon-volumes \
     --resolve-image-digests --timestamps --variables --watch --yes -V";
 
 /// Returns advice for an unknown command or flag of `swarmctl compose`.
-pub(crate) fn of_compose(word: &str) -> Option<String> {
-    OF_COMPOSE.split(' ').any(|known| known == word).then(|| {
+pub(crate) fn for_compose(word: &str) -> Option<String> {
+    ONLY_IN_DOCKER_COMPOSE.split(' ').any(|known| known == word).then(|| {
         "use 'docker compose', which works with this node: export DOCKER_HOST=unix:///run/swarm/docker.sock"
             .to_owned()
     })
 }
 
 /// Returns advice for an unknown command.
-pub(crate) fn command(word: &str) -> Option<String> {
+pub(crate) fn for_command(word: &str) -> Option<String> {
     let (_, equivalent) = COMMANDS.iter().find(|(known, _)| *known == word)?;
     Some(match *equivalent {
         "" => format!("there is no equivalent of 'docker {word}'"),
@@ -66,12 +66,13 @@ pub(crate) fn command(word: &str) -> Option<String> {
 }
 
 /// Returns advice for an unknown flag of `command`.
-pub(crate) fn flag(flag: &str, command: &Command) -> Option<String> {
-    let has =
+pub(crate) fn for_flag(flag: &str, command: &Command) -> Option<String> {
+    let has_flag =
         |name: &str| command.get_arguments().any(|argument| argument.get_long() == Some(name));
-    // `docker update` changes containers.
-    let is_of_containers = FLAGS.iter().any(|(known, _)| *known == flag);
-    if is_of_containers && command.get_name() == "update" && has("task-history-limit") {
+    // `docker update` changes containers, but `swarmctl update` changes the swarm. It is the only
+    // `update` command with `--task-history-limit`.
+    let is_container_flag = FLAGS.iter().any(|(known, _)| *known == flag);
+    if is_container_flag && command.get_name() == "update" && has_flag("task-history-limit") {
         return Some("use 'swarmctl container update' for a container".to_owned());
     }
     let is_bandwidth = matches!(flag, "--network-receive-bps" | "--network-send-bps");
@@ -79,28 +80,29 @@ pub(crate) fn flag(flag: &str, command: &Command) -> Option<String> {
         let advice = "a container keeps its bandwidth limits: run a new one, or use 'swarmctl service update'";
         return Some(advice.to_owned());
     }
-    let of_services =
+    // `FLAGS` is searched in both directions, because a user can also give `run` a service flag.
+    let service_flag =
         FLAGS.iter().find(|(known, _)| *known == flag).map_or(flag, |(_, equivalent)| equivalent);
-    let of_run = FLAGS.iter().find(|(_, known)| *known == flag);
-    let equivalents = [of_services].into_iter().chain(of_run.map(|(name, _)| *name));
+    let run_pair = FLAGS.iter().find(|(_, known)| *known == flag);
+    let equivalents = [service_flag].into_iter().chain(run_pair.map(|(name, _)| *name));
     let mut advice = equivalents.filter_map(|equivalent| {
         let (name, value) = equivalent.split_once(' ').unwrap_or((equivalent, ""));
         let name = name.strip_prefix("--")?;
         let names = [name.to_owned(), format!("{name}-add")];
-        let name = names.into_iter().find(|name| has(name))?;
+        let name = names.into_iter().find(|name| has_flag(name))?;
         Some(format!("--{name} {value}"))
     });
     Some(format!("use '{}'", advice.next()?.trim_end()))
 }
 
-/// Returns advice for an invalid value.
-pub(crate) fn value(value: &str) -> Option<String> {
-    let restarts = match value {
+/// Returns advice for a restart policy of containers that was given as a restart condition.
+pub(crate) fn for_value(value: &str) -> Option<String> {
+    let equivalent = match value {
         "always" | "unless-stopped" => "--restart-condition any",
         "no" => "--restart-condition none",
         _ => return None,
     };
-    Some(format!("use '{restarts}'"))
+    Some(format!("use '{equivalent}'"))
 }
 
 #[cfg(test)]
@@ -123,11 +125,11 @@ mod tests {
         let service = root.find_subcommand("service").unwrap();
         let create = service.find_subcommand("create").unwrap();
         for (word, equivalent) in FLAGS {
-            let advice = flag(word, create).unwrap_or_default();
+            let advice = for_flag(word, create).unwrap_or_default();
             assert!(advice.contains(equivalent), "{word}: {equivalent} does not exist");
         }
         let container = root.find_subcommand("container").unwrap();
-        let advice = flag("--network-send-bps", container.find_subcommand("update").unwrap());
+        let advice = for_flag("--network-send-bps", container.find_subcommand("update").unwrap());
         assert!(advice.unwrap().contains("run a new one"));
     }
 }

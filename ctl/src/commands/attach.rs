@@ -1,4 +1,4 @@
-//! `swarmctl attach`: the program of a running container.
+//! `swarmctl attach`: connects the standard streams to the main process of a running container.
 
 use clap::Args;
 use docker_wire::inspect::Status;
@@ -34,7 +34,7 @@ impl Attach {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let containers = host.connect().await?.container(&self.task)?;
         let document = described(&containers).await?;
-        // The daemon would wait for the next start.
+        // For a stopped container the daemon would wait until its next start, so this fails early.
         let problem = match document.state.status {
             Status::Running => None,
             Status::Paused => Some("is paused: unpause it first"),
@@ -48,7 +48,7 @@ impl Attach {
             has_input: document.config.open_stdin && !self.no_stdin,
             has_terminal,
             detach_keys: self.detach_keys,
-            // With a terminal, the program receives the keys instead.
+            // With a terminal, keys such as Ctrl-C reach the container as input, not as signals.
             forwards_signals: self.sig_proxy && !has_terminal,
         };
         options.check("use --no-stdin")?;

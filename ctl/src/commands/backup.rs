@@ -22,7 +22,7 @@ use crate::output;
 use crate::output::human;
 
 /// Shortest interval between backups.
-const EVERY_MIN: Duration = Duration::from_secs(1);
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Delay before a failed backup is repeated, unless the next one is due earlier.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
@@ -84,8 +84,8 @@ impl Backup {
 impl Create {
     async fn run(self, host: &Host) -> Result<(), Error> {
         let file = self.file.clone().unwrap_or_default();
-        if self.every.is_some_and(|every| every < EVERY_MIN) {
-            let problem = format!("--every must be at least {EVERY_MIN:?}");
+        if self.every.is_some_and(|every| every < INTERVAL_MIN) {
+            let problem = format!("--every must be at least {INTERVAL_MIN:?}");
             return Err(Error::Usage(problem));
         }
         let key = secret_input::backup_key(self.key_file.as_deref(), KeyUse::Encrypt)?;
@@ -143,7 +143,7 @@ impl Create {
     }
 }
 
-/// Requests the state of the swarm. The images follow in the stream.
+/// Requests a backup. Returns its header, the state, and the rest of the stream with the images.
 async fn download(
     host: &Host,
     with_images: bool,

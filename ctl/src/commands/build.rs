@@ -51,7 +51,7 @@ use exports::Exports;
 pub(crate) use flags::Build;
 use progress::{Progress, ProgressMode};
 
-/// Maximum number of messages that the daemon has not read.
+/// Capacity of the queues for messages to the daemon, and for its questions.
 const QUEUE_MAX: usize = 4;
 /// Time after which the running steps are drawn again.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
@@ -64,7 +64,7 @@ impl Build {
         }
         let connection = host.connect().await?;
         let built = Box::pin(self.build(&connection, &files)).await?;
-        if self.check { Ok(()) } else { self.done(&built) }
+        if self.check { Ok(()) } else { self.report_result(&built) }
     }
 
     /// Runs the build, and shows its progress.
@@ -74,30 +74,30 @@ impl Build {
         files: &BuildFiles,
     ) -> Result<wire::Built, Error> {
         let mut exports = Exports::new(&self.output, self.cache_to.as_ref())?;
-        let start = self.start(files);
+        let start = self.start_message(files);
         let (requests, stream) = mpsc::channel(QUEUE_MAX);
         let mut agents = Agents::start(&self.ssh, requests.clone()).await?;
         let node = node::select(connection, self).await?;
         let builds = connection.builds(node.as_deref())?;
-        // The queue is still empty, so this does not wait for the call.
+        // The call has not begun to read yet, but the queue is empty, so this cannot block.
         send(&requests, Request::Start(start)).await;
         let mut responses = builds.build(ReceiverStream::new(stream)).await?;
         let mode = if self.quiet { ProgressMode::Quiet } else { self.progress };
         let mut progress = Progress::new(mode, files, self.check);
-        let (questions, asked) = mpsc::channel(QUEUE_MAX);
-        let mut answering = Box::pin(Answers::new(requests, connection, files, self)?.run(asked));
+        let (questions, inbox) = mpsc::channel(QUEUE_MAX);
+        let mut answering = Box::pin(Answers::new(requests, connection, files, self)?.run(inbox));
         let mut redraws = tokio::time::interval(REDRAW_INTERVAL);
-        let mut session: Option<LocalBoxFuture<Result<(), Error>>> = None;
+        let mut shell_session: Option<LocalBoxFuture<Result<(), Error>>> = None;
         let built = loop {
             let response = tokio::select! {
                 response = responses.message() => response?,
                 never = &mut answering => match never {},
-                Some(ended) = OptionFuture::from(session.as_mut()), if session.is_some() => {
-                    session = None;
+                Some(ended) = OptionFuture::from(shell_session.as_mut()), if shell_session.is_some() => {
+                    shell_session = None;
                     ended?;
                     continue;
                 }
-                _ = redraws.tick(), if session.is_none() => {
+                _ = redraws.tick(), if shell_session.is_none() => {
                     progress.draw(None);
                     continue;
                 }
@@ -106,8 +106,8 @@ impl Build {
             match response.ok_or_else(lost)?.response {
                 Some(Response::Built(built)) => break built,
                 Some(Response::Failure(failure)) => {
-                    // The last output of a shell has a stream of its own.
-                    drop(OptionFuture::from(session).await);
+                    // A shell has its own stream, so wait until its last output is shown.
+                    drop(OptionFuture::from(shell_session).await);
                     return Err(progress.failure(&failure));
                 }
                 Some(
@@ -123,7 +123,7 @@ impl Build {
                 Some(Response::Export(export)) => exports.write(export).await?,
                 Some(Response::Shell(key)) => {
                     progress.interrupt();
-                    session = Some(Box::pin(shell(builds.clone(), key)));
+                    shell_session = Some(Box::pin(attach_shell(builds.clone(), key)));
                 }
                 Some(Response::Dockerfile(text)) => progress.set_dockerfile(&text),
                 Some(Response::Step(step)) => progress.step(&step),
@@ -148,7 +148,7 @@ fn has_terminal() -> bool {
 }
 
 /// Connects the user to the shell in a failed step.
-async fn shell(builds: BuildsClient, key: String) -> Result<(), Error> {
+async fn attach_shell(builds: BuildsClient, key: String) -> Result<(), Error> {
     output::note(
         "This shell has the files and variables of the failed step. `exit` ends the build.",
     );

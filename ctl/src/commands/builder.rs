@@ -59,7 +59,7 @@ impl Command {
             Self::Inspect(selection) => selection.inspect(host).await,
             Self::Ls(command) => command.run(host).await,
             Self::Rm(selection) | Self::Stop(selection) | Self::Use(selection) => {
-                explain(selection.name());
+                note_no_change(selection.name());
                 Ok(())
             }
             Self::Version => Ok(output::line(format!("swarmctl {RELEASE}"))?),
@@ -67,7 +67,7 @@ impl Command {
     }
 }
 
-fn explain(name: &str) {
+fn note_no_change(name: &str) {
     output::note(format!(
         "builder {name} is the builder of the node, which all builds use: nothing was changed"
     ));
@@ -97,7 +97,7 @@ pub(crate) struct Prune {
 
 impl Prune {
     async fn run(self, host: &Host) -> Result<(), Error> {
-        // The second key is the earlier name of the first.
+        // `unused-for` is Docker's earlier name for `until`.
         let filters = self.flags.filters(&["until", "unused-for"])?;
         let times = filters.values("until").chain(filters.values("unused-for"));
         let since = selection::prune::until(times, Timestamp::now())?;
@@ -109,6 +109,7 @@ impl Prune {
             return Ok(());
         }
         let builds = self.node.connect(host).await?.build_cache()?;
+        // An earlier daemon ignores the limits in the request, and would remove the whole cache.
         if request != PruneRequest::default() {
             let usage = builds.get_usage(GetUsageRequest {}).await?;
             if !usage.keeps_parts {
@@ -149,7 +150,7 @@ pub(crate) struct Create {
 
 impl Create {
     fn run(&self) -> Result<(), Error> {
-        explain(&self.name);
+        note_no_change(&self.name);
         // Scripts pass the output to `--builder`.
         Ok(output::line(&self.name)?)
     }

@@ -120,14 +120,15 @@ impl Create {
             let text = format!("{} already exists: {advice}", file.display());
             return Err(Error::Failed(text));
         }
-        let no_key = |error: identity::Error| Error::Failed(error.to_string());
-        let key = identity::PrivateKey::generate().map_err(no_key)?;
+        let key_error = |error: identity::Error| Error::Failed(error.to_string());
+        let key = identity::PrivateKey::generate().map_err(key_error)?;
+        // Zero makes the manager use its default validity period.
         let expiry = self.expiry.unwrap_or_default();
         let request = CreateClientRequest {
             name: self.name.clone(),
             role: objects::ClientRole::from(ClientRole::from(self.role)).into(),
             expires_in: u64::try_from(expiry.as_nanos()).unwrap_or(u64::MAX),
-            csr_pem: key.csr_pem().map_err(no_key)?,
+            csr_pem: key.csr_pem().map_err(key_error)?,
         };
         let control = host.connect().await?.control();
         let response = control.create_client(request).await?;
@@ -151,7 +152,7 @@ impl Create {
             save(&document, &file)
         };
         if saved.is_err() {
-            // The key is lost, so the certificate must not stay registered.
+            // The private key was not saved, so the certificate is useless and is revoked again.
             let request = RemoveClientRequest { key: self.name };
             drop(control.remove_client(request).await);
         }

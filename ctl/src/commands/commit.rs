@@ -50,8 +50,8 @@ impl Commit {
             pause: self.pause && !self.no_pause,
         };
         let commit = async |client: LocalContainersClient| client.commit(request.clone()).await;
-        let (committed, is_here) = on_its_node(&connection, &self.container, commit).await?;
-        if !is_here {
+        let (committed, is_local) = on_its_node(&connection, &self.container, commit).await?;
+        if !is_local {
             output::note("the image is on the node of the task: see `swarmctl images --all-nodes`");
         }
         Ok(output::line(committed.image_id)?)

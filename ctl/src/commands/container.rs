@@ -1,4 +1,4 @@
-//! `swarmctl container`: containers of this node without a service.
+//! `swarmctl container`: local containers. As in Docker, most commands also exist at the top level.
 
 mod create;
 mod each;

@@ -23,8 +23,8 @@ use crate::output;
 use crate::output::format::{Column, Format, Row, hidden, json, labels, print_objects, row, shown};
 use crate::output::{human, natural};
 
-/// Maximum number of bytes to read from a file. Exceeds the limit of the cluster, which then
-/// reports the error.
+/// Maximum number of bytes to read from a file. It exceeds the size limit of the cluster, so that a
+/// manager rejects a larger file instead of storing it truncated.
 const FILE_BYTES_MAX: u64 = 2 << 20;
 
 /// Columns of `ls`.
@@ -59,6 +59,7 @@ impl RestartFlags {
         !self.services.is_empty()
     }
 
+    /// The services to restart. `None` means all that use the content, and an empty list none.
     fn selection(&self) -> Option<ServiceSelection> {
         let is_limited = self.no_restart || self.has_services();
         is_limited.then(|| ServiceSelection { keys: self.services.clone() })
@@ -74,12 +75,12 @@ impl RestartFlags {
         if names.is_empty() {
             return Ok(true);
         }
-        let what = format!("This will restart the tasks of: {}.", names.join(", "));
+        let warning = format!("This will restart the tasks of: {}.", names.join(", "));
         if self.yes || !std::io::stdin().is_terminal() {
-            output::note(what);
+            output::note(warning);
             return Ok(true);
         }
-        output::confirm(&what)
+        output::confirm(&warning)
     }
 }
 
@@ -131,7 +132,7 @@ pub(crate) async fn find<Id: ContentKind>(
 /// The object in the format of Docker's API, with its versions. Includes the content of configs.
 fn object<Id: ContentKind>(content: &Content<Id>) -> Value {
     let mut spec = json(&content.spec);
-    reshape(&mut spec, content.spec.templated);
+    reshape_for_docker(&mut spec, content.spec.templated);
     if let ContentId::Config(_) = content.id.into() {
         let newest = content.versions.last().map(|newest| newest.data.bytes());
         spec["Data"] = STANDARD.encode(newest.unwrap_or_default()).into();
@@ -153,25 +154,25 @@ fn object<Id: ContentKind>(content: &Content<Id>) -> Value {
 fn pretty<Id: ContentKind>(content: &Content<Id>) -> String {
     let spec = &content.spec;
     let mut text = String::new();
-    let mut put = |line: String| output::push_line(&mut text, line);
-    put(format!("ID:\t\t\t{}", content.id));
-    put(format!("Name:\t\t\t{}", spec.name));
+    let mut add_line = |line: String| output::push_line(&mut text, line);
+    add_line(format!("ID:\t\t\t{}", content.id));
+    add_line(format!("Name:\t\t\t{}", spec.name));
     if !spec.labels.is_empty() {
-        put("Labels:".to_owned());
+        add_line("Labels:".to_owned());
     }
     for (key, value) in &spec.labels {
-        put(format!(" - {key}={value}"));
+        add_line(format!(" - {key}={value}"));
     }
     if !driver(spec).is_empty() {
-        put(format!("Driver:\t\t\t{}", driver(spec)));
+        add_line(format!("Driver:\t\t\t{}", driver(spec)));
     }
-    put(format!("Created at:\t\t{}", content.meta.created_at));
-    put(format!("Updated at:\t\t{}", content.meta.updated_at));
+    add_line(format!("Created at:\t\t{}", content.meta.created_at));
+    add_line(format!("Updated at:\t\t{}", content.meta.updated_at));
     if !content.versions.is_empty() {
-        put("Versions:".to_owned());
+        add_line("Versions:".to_owned());
     }
     for version in &content.versions {
-        put(format!(" {}\t\t\t{}", version.number, version.created_at));
+        add_line(format!(" {}\t\t\t{}", version.number, version.created_at));
     }
     if let Some(newest) = content.versions.last().filter(|version| !version.data.is_empty()) {
         let data = String::from_utf8_lossy(newest.data.bytes());
@@ -201,7 +202,7 @@ fn show<Id: ContentKind>(
 /// Rows for secrets or configs, sorted by name.
 fn rows<Id: ContentKind>(mut contents: Vec<Content<Id>>, now: Timestamp) -> Vec<Row> {
     contents.sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));
-    let columns = |content: &Content<Id>| {
+    let to_row = |content: &Content<Id>| {
         let numbers: Vec<String> =
             content.versions.iter().map(|version| version.number.to_string()).collect();
         row(
@@ -218,26 +219,26 @@ fn rows<Id: ContentKind>(mut contents: Vec<Content<Id>>, now: Timestamp) -> Vec<
             ],
         )
     };
-    contents.iter().map(columns).collect()
+    contents.iter().map(to_row).collect()
 }
 
 /// Removes and adds labels.
 fn change_labels(
     labels: &mut Labels,
     removed: &[String],
-    new: &[(String, String)],
+    added: &[(String, String)],
 ) -> Result<(), Error> {
     for key in removed {
         if labels.remove(key).is_none() {
             return Err(Error::Usage(format!("label {key:?} does not exist")));
         }
     }
-    labels.extend(new.iter().cloned());
+    labels.extend(added.iter().cloned());
     Ok(())
 }
 
 /// Waits for the services that use the new version.
-async fn wait(
+async fn wait_for_services(
     connection: &Connection,
     wait: WaitFlags,
     services: Vec<Service>,
@@ -261,7 +262,7 @@ async fn wait(
 }
 
 /// Replaces the `Templated` field by the `Templating` object of Docker's API.
-fn reshape(spec: &mut Value, is_templated: bool) {
+fn reshape_for_docker(spec: &mut Value, is_templated: bool) {
     if let Value::Object(fields) = spec {
         fields.shift_remove("Templated");
         if is_templated {
@@ -283,8 +284,8 @@ mod tests {
     #[test]
     fn unknown_labels_cannot_be_removed() {
         let mut labels = Labels::from([("a".to_owned(), "1".to_owned())]);
-        let new = [("b".to_owned(), "2".to_owned())];
-        change_labels(&mut labels, &["a".to_owned()], &new).unwrap();
+        let added = [("b".to_owned(), "2".to_owned())];
+        change_labels(&mut labels, &["a".to_owned()], &added).unwrap();
         assert_eq!(labels.keys().collect::<Vec<_>>(), ["b"]);
         assert!(change_labels(&mut labels, &["a".to_owned()], &[]).is_err());
     }

@@ -1,4 +1,4 @@
-//! `swarmctl context`: the commands.
+//! `swarmctl context`: manages the named daemons and clusters to which `swarmctl` can connect.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -90,9 +90,9 @@ impl Create {
             (None, Some(name)) => store.read(name)?.endpoint,
             (None, None) => Endpoint::Remote {
                 managers: self.managers,
-                root: text(self.root.as_deref())?,
-                certificate: text(self.cert.as_deref())?,
-                key: text(self.key.as_deref())?,
+                root: read_pem(self.root.as_deref())?,
+                certificate: read_pem(self.cert.as_deref())?,
+                key: read_pem(self.key.as_deref())?,
             },
         };
         let document = Document {
@@ -154,7 +154,8 @@ fn address(text: &str) -> Result<String, String> {
     }
 }
 
-fn text(path: Option<&Path>) -> Result<String, Error> {
+/// Reads `--root`, `--cert` or `--key`. Clap requires them with `--manager`, so `path` is set.
+fn read_pem(path: Option<&Path>) -> Result<String, Error> {
     let path = path.unwrap_or(Path::new(""));
     read_bounded(path).map_err(|source| Error::File { path: path.to_owned(), source })
 }

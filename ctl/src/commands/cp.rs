@@ -28,8 +28,7 @@ use location::Location;
 use plan::{Copied, Destination, Existing};
 use transfer::{Sink, Source};
 
-/// Time between two updates of the progress.
-const PROGRESS_EVERY: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Copy files/folders between a container and the local filesystem
 #[derive(Args, Clone, Debug)]
@@ -82,7 +81,7 @@ impl Cp {
         let existing = match (existing, &destination) {
             (Some(existing), _) => existing,
             (None, Location::Container { key, path }) => {
-                find(&connection.container(key)?, key, path).await?
+                stat_destination(&connection.container(key)?, key, path).await?
             }
             (None, _) => Destination::stream(),
         };
@@ -111,17 +110,18 @@ impl Cp {
                 keep_owners: self.archive,
             },
         };
-        let is_shown = !self.quiet && std::io::stderr().is_terminal();
-        let bytes =
-            copy(source, sink, is_shown).await.map_err(|error| named(error, &destination))?;
-        if is_shown {
+        let shows_progress = !self.quiet && std::io::stderr().is_terminal();
+        let bytes = copy(source, sink, shows_progress)
+            .await
+            .map_err(|error| with_container_key(error, &destination))?;
+        if shows_progress {
             let size = human::size(bytes);
             output::note(format!("Successfully copied {size} to {destination}"));
         }
         Ok(())
     }
 
-    /// Describes the source as far as the decision about the target needs it.
+    /// Finds out what [`plan::plan`] needs to know about the source: its kind and its name.
     async fn describe(&self, connection: &Connection, source: &Location) -> Result<Copied, Error> {
         Ok(match source {
             Location::Stream => Copied::Archive,
@@ -135,7 +135,7 @@ impl Cp {
                 let mut file = client
                     .get_file(get(path.clone()))
                     .await
-                    .map_err(|status| named(status.into(), source))?;
+                    .map_err(|status| with_container_key(status.into(), source))?;
                 if self.follow_link && !file.link_target.is_empty() {
                     file = client.get_file(get(file.link_target)).await?;
                 }
@@ -146,8 +146,9 @@ impl Cp {
     }
 }
 
-/// Names the container of a missing file as the user does. A manager requests files by ID.
-fn named(error: Error, location: &Location) -> Error {
+/// Replaces the container ID in a "no such file" error by the key that the user typed. The error
+/// has the ID because a manager forwards requests by ID.
+fn with_container_key(error: Error, location: &Location) -> Error {
     let Location::Container { key, .. } = location else {
         return error;
     };
@@ -160,23 +161,27 @@ fn named(error: Error, location: &Location) -> Error {
 }
 
 /// Finds out what exists at the destination in a container.
-async fn find(client: &ContainersClient, key: &str, path: &str) -> Result<Destination, Error> {
-    let mut found = path.to_owned();
-    // The second request is for the target of a symbolic link.
+async fn stat_destination(
+    client: &ContainersClient,
+    key: &str,
+    path: &str,
+) -> Result<Destination, Error> {
+    let mut resolved_path = path.to_owned();
+    // A symbolic link is followed once, with a second request for its target.
     for _ in 0..2 {
-        let request = GetFileRequest { path: found.clone() };
+        let request = GetFileRequest { path: resolved_path.clone() };
         let file = match client.get_file(request).await.map_err(Error::from) {
             Ok(file) => file,
             Err(error) if error.reason() == Some(Reason::NoFile) => break,
-            // The daemon also rejects a file with a slash behind its name. Other problems of the
-            // path appear when the files are copied.
+            // The daemon rejects paths such as `file/` as invalid. They count as missing here, and
+            // a real problem of the path is reported when the files are copied.
             Err(Error::Refused(status)) if status.code() == Code::InvalidArgument => break,
             Err(error) => return Err(error),
         };
         let existing = match FileType::from_raw_mode(file.mode) {
             FileType::Directory => Existing::Directory,
             FileType::Symlink => {
-                found = file.link_target;
+                resolved_path = file.link_target;
                 continue;
             }
             FileType::CharacterDevice | FileType::BlockDevice => {
@@ -186,13 +191,13 @@ async fn find(client: &ContainersClient, key: &str, path: &str) -> Result<Destin
             }
             _ => Existing::File,
         };
-        return Ok(Destination::new(existing, found, path));
+        return Ok(Destination::new(existing, resolved_path, path));
     }
-    Ok(Destination::new(Existing::Missing, found, path))
+    Ok(Destination::new(Existing::Missing, resolved_path, path))
 }
 
 /// Copies an archive. Returns its size in bytes.
-async fn copy(source: Source, sink: Sink, is_shown: bool) -> Result<u64, Error> {
+async fn copy(source: Source, sink: Sink, shows_progress: bool) -> Result<u64, Error> {
     let header = match &sink {
         Sink::Container { .. } => "Copying to container",
         Sink::Local { .. } | Sink::Stdout => "Copying from container",
@@ -203,14 +208,14 @@ async fn copy(source: Source, sink: Sink, is_shown: bool) -> Result<u64, Error> 
     let copying = async {
         let reading = transfer::read(source, feed, &interrupted);
         let (read, written) = tokio::join!(reading, sink.write(chunks));
-        // A source that fails ends the archive too early, which is also an error of the sink.
+        // A failed source truncates the archive, so the sink fails too. Report the source's error.
         read.and(written)
     };
     tokio::pin!(copying);
     let mut interrupts =
         signal(SignalKind::interrupt()).map_err(|error| Error::Failed(error.to_string()))?;
-    let mut ticks = tokio::time::interval(PROGRESS_EVERY);
-    let mut drawn = 0;
+    let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
+    let mut drawn_lines = 0;
     let mut is_interrupted = false;
     let result = loop {
         tokio::select! {
@@ -223,15 +228,15 @@ async fn copy(source: Source, sink: Sink, is_shown: bool) -> Result<u64, Error> 
                 }
                 interrupted.notify_one();
             }
-            _ = ticks.tick(), if is_shown => {
+            _ = ticks.tick(), if shows_progress => {
                 let line = format!("{header} - {}", human::size(copied.bytes()));
-                output::redraw(output::Stream::Stderr, drawn, &[line], usize::MAX);
-                drawn = 1;
+                output::redraw(output::Stream::Stderr, drawn_lines, &[line], usize::MAX);
+                drawn_lines = 1;
             }
         }
     };
-    if drawn > 0 {
-        output::redraw(output::Stream::Stderr, drawn, &[], usize::MAX);
+    if drawn_lines > 0 {
+        output::redraw(output::Stream::Stderr, drawn_lines, &[], usize::MAX);
     }
     result.map(|()| copied.bytes())
 }

@@ -1,5 +1,5 @@
-//! Tests of the translation, and the comparison with the commands that `record.sh` has found in
-//! Docker.
+//! Tests of the translation of Docker's command lines, and a comparison with `commands.txt`, in
+//! which `record.sh` has recorded Docker's commands as lines of `NAME,ALIAS,…: FLAGS`.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::*;
 use crate::cli::Cli;
 
 /// Commands and groups of Docker that have no equivalent, under any of their names.
-const MISSING: [&str; 13] = [
+const MISSING_COMMANDS: [&str; 13] = [
     // Checkpoints and Notary do not exist, and plugins are only installed.
     "checkpoint",
     "plugin create",
@@ -28,7 +28,7 @@ const MISSING: [&str; 13] = [
     "buildx policy",
 ];
 
-/// Flags of Docker that the equivalent commands lack. The list of differences has the reasons.
+/// Flags of Docker that the equivalent commands lack; see `docs/reference/compatibility.md`.
 const MISSING_FLAGS: [&str; 21] = [
     "build: --annotation --attest --call --cgroup-parent --policy",
     "builder create: -D --debug",
@@ -56,7 +56,7 @@ const MISSING_FLAGS: [&str; 21] = [
 ];
 
 /// Each command of Docker, with its names and its flags.
-fn recorded() -> Vec<(Vec<&'static str>, &'static str)> {
+fn recorded_commands() -> Vec<(Vec<&'static str>, &'static str)> {
     let lines = include_str!("commands.txt").lines().filter(|line| !line.starts_with('#'));
     let parts = lines.map(|line| line.split_once(':').unwrap());
     let commands: Vec<_> =
@@ -101,13 +101,13 @@ fn every_name_of_a_docker_command_selects_the_same_command() {
     };
     let is_missing = |name: &&str| {
         let name = format!("{name} ").replace("builder ", "buildx ");
-        MISSING.iter().any(|start| name.starts_with(&format!("{start} ")))
+        MISSING_COMMANDS.iter().any(|start| name.starts_with(&format!("{start} ")))
     };
-    for (names, _) in recorded() {
-        let first = description(names[0]);
-        assert_eq!(first.is_none(), names.iter().any(is_missing), "{names:?}");
+    for (names, _) in recorded_commands() {
+        let expected = description(names[0]);
+        assert_eq!(expected.is_none(), names.iter().any(is_missing), "{names:?}");
         for name in names {
-            assert_eq!(description(name), first, "{name}");
+            assert_eq!(description(name), expected, "{name}");
         }
     }
 }
@@ -116,7 +116,7 @@ fn every_name_of_a_docker_command_selects_the_same_command() {
 fn only_the_listed_flags_of_docker_are_missing() {
     let program = Cli::command();
     let mut missing = BTreeSet::new();
-    for (names, flags) in recorded() {
+    for (names, flags) in recorded_commands() {
         // Docker lists each command of buildx twice.
         let name = names[0].replace("buildx ", "builder ");
         let Some(command) = equivalent(&program, &name) else {
@@ -172,14 +172,14 @@ async fn docker_socket_selects_the_other_socket_of_its_daemon() {
     let dir = tempfile::tempdir().unwrap();
     let host = |name: &str| format!("unix://{}", dir.path().join(name).display());
     let listen = |name: &str| UnixListener::bind(dir.path().join(name)).unwrap();
-    let given = host("docker.sock");
+    let docker_host = host("docker.sock");
     let usual = host("usual.sock");
-    let _usual = listen("usual.sock");
-    assert_eq!(own_socket(&given, &usual).await, None);
-    let _given = listen("docker.sock");
-    assert_eq!(own_socket(&given, &usual).await, Some(usual.clone()));
-    let _next_to_it = listen(OWN_SOCKET);
-    assert_eq!(own_socket(&given, &usual).await, Some(host(OWN_SOCKET)));
+    let _usual_listener = listen("usual.sock");
+    assert_eq!(own_socket(&docker_host, &usual).await, None);
+    let _docker_listener = listen("docker.sock");
+    assert_eq!(own_socket(&docker_host, &usual).await, Some(usual.clone()));
+    let _sibling_listener = listen(OWN_SOCKET);
+    assert_eq!(own_socket(&docker_host, &usual).await, Some(host(OWN_SOCKET)));
 }
 
 #[tokio::test]
@@ -188,6 +188,7 @@ async fn socket_with_dockers_api_is_recognized() {
     let path = dir.path().join("sock");
     let listener = UnixListener::bind(&path).unwrap();
     let host = format!("unix://{}", path.display());
+    // The second answer is the start of an HTTP/2 SETTINGS frame, as the gRPC socket sends it.
     for (answer, expected) in [(&b"HTTP/1.1 200 OK"[..], true), (b"\0\0\0\x04\0", false)] {
         let serving = async {
             let (mut stream, _) = listener.accept().await.unwrap();

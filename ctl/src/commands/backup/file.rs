@@ -1,4 +1,5 @@
-//! Backup files: their content, and the names of a series.
+//! Backup files: their content, and the names in a series. A series is the files that `--every` or
+//! `--keep` writes under one name, each with its time added.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -17,7 +18,7 @@ use crate::error::Error;
 /// Length of the time in a file name, such as `2026-12-23T16-45-09`.
 const TIME_LEN: usize = 19;
 
-/// Header and state, as encrypted in a file.
+/// The plaintext of a backup file: the length-delimited header, followed by the state.
 pub(super) fn encode(header: &BackupHeader, state: &[u8]) -> Zeroizing<Vec<u8>> {
     // The prefix with the length of the header has at most 10 bytes.
     let length = header.encoded_len() + 10;
@@ -27,10 +28,10 @@ pub(super) fn encode(header: &BackupHeader, state: &[u8]) -> Zeroizing<Vec<u8>> 
     content
 }
 
-/// The part of a file with its images.
+/// A reader that decrypts the images at the end of a backup file.
 pub(super) type Images = ImageDecryptor<BufReader<File>>;
 
-/// The content of a file.
+/// The decrypted content of a backup file.
 pub(super) struct Content {
     pub(super) header: BackupHeader,
     pub(super) state: Zeroizing<Vec<u8>>,
@@ -38,7 +39,7 @@ pub(super) struct Content {
     pub(super) images: Option<Images>,
 }
 
-/// Reads and decrypts a backup. [`check`] and the daemon check the state.
+/// Reads and decrypts a backup. The state is not validated here, but by [`check`] or the daemon.
 pub(super) fn read(path: &Path, key: &[u8]) -> Result<Content, Error> {
     let opened = seal::backup::open(BufReader::new(open(path)?), key);
     let Opened { content, images, .. } = opened.map_err(|error| unusable(path, &error))?;
@@ -114,12 +115,12 @@ pub(super) fn unusable(path: &Path, error: &seal::backup::Error) -> Error {
 /// Adds the time to a file name, before its extension.
 pub(super) fn with_time(path: &Path, now: Timestamp) -> PathBuf {
     let time = now.to_string().replace(':', "-");
-    let (stem, extension) = name_parts(path);
+    let (stem, extension) = stem_and_extension(path);
     let time = &time[..TIME_LEN.min(time.len())];
     path.with_file_name(format!("{stem}-{time}{extension}"))
 }
 
-fn name_parts(path: &Path) -> (String, String) {
+fn stem_and_extension(path: &Path) -> (String, String) {
     let text = |part: Option<&OsStr>| part.map(|part| part.to_string_lossy().into_owned());
     let extension = text(path.extension()).map(|extension| format!(".{extension}"));
     (text(path.file_stem()).unwrap_or_default(), extension.unwrap_or_default())
@@ -142,8 +143,8 @@ pub(super) fn delete_old(
         move |source| Error::File { path, source }
     };
     let entries = std::fs::read_dir(directory).map_err(failed(directory))?;
-    let (stem, extension) = name_parts(series);
-    let is_member = |name: &str| {
+    let (stem, extension) = stem_and_extension(series);
+    let is_in_series = |name: &str| {
         let time = name
             .strip_prefix(&*stem)
             .and_then(|rest| rest.strip_prefix('-'))
@@ -154,9 +155,10 @@ pub(super) fn delete_old(
         .flatten()
         .map(|entry| entry.file_name())
         .filter_map(|name| name.into_string().ok())
-        .filter(|name| is_member(name))
+        .filter(|name| is_in_series(name))
         .collect();
     let is_written = |name: &String| written.file_name() == Some(OsStr::new(name));
+    // Newest first: the backup just written, then the others by the time in their names.
     names.sort_unstable_by(|a, b| (is_written(b), b).cmp(&(is_written(a), a)));
     let paths = names.into_iter().map(|name| directory.join(name));
     let is_own = |path: &PathBuf| {
@@ -228,7 +230,7 @@ mod tests {
         delete_old(&series, &own[2], "a", 2).unwrap();
         assert!(!own[0].exists() && own[1].exists() && own[2].exists());
         assert!(other.exists() && notes.exists());
-        // The clock was set back.
+        // After the clock was set back, the backup just written is kept despite its older name.
         delete_old(&series, &own[1], "a", 1).unwrap();
         assert!(own[1].exists() && !own[2].exists());
         check_replaced(&own[1], "a").unwrap();

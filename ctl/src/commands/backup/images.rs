@@ -26,27 +26,27 @@ pub(super) async fn write(
     mut parts: Streaming<BackupResponse>,
 ) -> Result<u64, Error> {
     let unusable = |error: seal::backup::Error| file::unusable(path, &error);
-    let unwritten = |source: std::io::Error| Error::File { path: path.to_owned(), source };
+    let write_error = |source: std::io::Error| Error::File { path: path.to_owned(), source };
     let started = seal::backup::encrypt_before_images(content, cluster_id, key);
     let (start, mut encryptor) = started.map_err(unusable)?;
-    let mut new = files::Replacement::new(path).map_err(unwritten)?;
-    new.append(&start).map_err(unwritten)?;
+    let mut replacement = files::Replacement::new(path).map_err(write_error)?;
+    replacement.append(&start).map_err(write_error)?;
     loop {
         match parts.message().await?.and_then(|response| response.part) {
             Some(Part::ImageData(data)) => {
                 let encrypted = encryptor.push(&data).map_err(unusable)?;
-                new.append(&encrypted).map_err(unwritten)?;
+                replacement.append(&encrypted).map_err(write_error)?;
             }
             Some(Part::ImageEnd(_)) => break,
             Some(Part::Header(_) | Part::Data(_)) | None => return Err(file::incomplete()),
         }
     }
     let end = encryptor.finish().map_err(unusable)?;
-    new.append(&end).map_err(unwritten)?;
-    new.finish().map_err(unwritten)
+    replacement.append(&end).map_err(write_error)?;
+    replacement.finish().map_err(write_error)
 }
 
-/// Loads the images of a file. The daemon adds none of them unless all have arrived.
+/// Sends the images of a backup file to the daemon, which adds none unless all have arrived.
 pub(super) async fn load(
     connection: &Connection,
     path: &Path,
@@ -55,7 +55,7 @@ pub(super) async fn load(
     let (sender, receiver) = mpsc::channel(QUEUE_MAX);
     let sending = async move {
         while let Some(chunk) = images.next_chunk().map_err(|error| file::unusable(path, &error))? {
-            // The request has failed, and reports the reason.
+            // The receiver only closes if the call has ended, and `loading` reports the reason.
             if sender.send(LoadRequest { chunk }).await.is_err() {
                 break;
             }

@@ -1,4 +1,4 @@
-//! `swarmctl restore`
+//! `swarmctl restore`: creates a swarm on this machine from a backup file.
 
 use std::path::PathBuf;
 
@@ -59,13 +59,15 @@ impl Restore {
         }
         let key = secret_input::backup_key(self.key_file.as_deref(), KeyUse::Decrypt)?;
         let file::Content { mut header, state, images: archive } = file::read(&self.file, &key)?;
-        // Images come first: tasks need them at once, and a failure leaves the command repeatable.
+        // Images are loaded before the state, because restored tasks need them at once. If loading
+        // fails, the node is still in no swarm, so the user can repeat the command.
         if let Some(archive) = archive.filter(|_| !self.no_images) {
             Box::pin(images::load(&connection, &self.file, archive)).await?;
             for image in header.images.iter().flat_map(|images| &images.missing) {
                 output::note(format!("warning: the backup lacks image {image}"));
             }
         } else {
+            // The summary below must not count images that were not loaded.
             header.images = None;
         }
         let options = RestoreOptions {
@@ -74,8 +76,8 @@ impl Restore {
             data_path_addr: self.data_path_addr.unwrap_or_default(),
             size_bytes: header.size_bytes,
         };
-        let chunks = (0..state.len().div_ceil(CHUNK_BYTES)).map(move |number| {
-            let start = number * CHUNK_BYTES;
+        let chunks = (0..state.len().div_ceil(CHUNK_BYTES)).map(move |index| {
+            let start = index * CHUNK_BYTES;
             Part::Data(state[start..state.len().min(start + CHUNK_BYTES)].to_vec())
         });
         let parts = std::iter::once(Part::Options(options)).chain(chunks);

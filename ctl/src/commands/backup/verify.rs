@@ -1,4 +1,4 @@
-//! `swarmctl backup verify`
+//! `swarmctl backup verify`: checks a backup file without restoring it.
 
 use std::path::PathBuf;
 
@@ -36,10 +36,10 @@ impl Verify {
         if let Some(archive) = archive {
             archive.verify().map_err(|error| file::unusable(&self.file, &error))?;
         }
-        if let Some(own) = own_cluster(host).await
-            && own != header.cluster_id
+        if let Some(own_id) = own_cluster_id(host).await
+            && own_id != header.cluster_id
         {
-            return Err(file::other_cluster(&self.file, &header.cluster_id, &own));
+            return Err(file::other_cluster(&self.file, &header.cluster_id, &own_id));
         }
         images::check_complete(&header)?;
         let created = human::ago(Timestamp::now(), Timestamp(header.created_at)).to_lowercase();
@@ -53,7 +53,7 @@ impl Verify {
 }
 
 /// The swarm of the local node. `None` if there is no daemon, or if it is in no swarm.
-async fn own_cluster(host: &Host) -> Option<String> {
+async fn own_cluster_id(host: &Host) -> Option<String> {
     let daemon = host.connect().await.ok()?.daemon().ok()?;
     let status = daemon.get_status(GetStatusRequest {}).await.ok()?;
     Some(status.cluster_id).filter(|id| !id.is_empty())

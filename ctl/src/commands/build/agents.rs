@@ -26,7 +26,7 @@ const READ_BYTES: usize = 32 << 10;
 #[derive(Clone, Debug)]
 pub(crate) struct Agent {
     pub(super) id: String,
-    /// A socket, or keys. Empty for the agent of the session.
+    /// The socket of an agent, or private key files. If empty, `SSH_AUTH_SOCK` is used.
     paths: Vec<PathBuf>,
 }
 
@@ -46,10 +46,12 @@ impl FromStr for Agent {
 /// The agents of a build, and the connections to them.
 pub(super) struct Agents {
     requests: mpsc::Sender<BuildRequest>,
+    /// The socket of each agent, by its ID.
     sockets: BTreeMap<String, PathBuf>,
+    /// The queue to the agent for each open connection, by the node's number for it.
     open: BTreeMap<u32, mpsc::Sender<Vec<u8>>>,
     connections: JoinSet<()>,
-    _own: Vec<OwnAgent>,
+    _spawned_agents: Vec<SpawnedAgent>,
 }
 
 impl Agents {
@@ -58,7 +60,7 @@ impl Agents {
         requests: mpsc::Sender<BuildRequest>,
     ) -> Result<Self, Error> {
         let mut sockets = BTreeMap::new();
-        let mut own = Vec::new();
+        let mut spawned_agents = Vec::new();
         let is_socket =
             |path: &Path| path.metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
         for Agent { id, paths } in agents {
@@ -73,9 +75,10 @@ impl Agents {
                 }
                 [socket] if is_socket(socket) => socket.clone(),
                 keys => {
-                    let agent = OwnAgent::start(keys).await.map_err(|problem| failed(&problem))?;
+                    let agent =
+                        SpawnedAgent::start(keys).await.map_err(|problem| failed(&problem))?;
                     let socket = agent.socket();
-                    own.push(agent);
+                    spawned_agents.push(agent);
                     socket
                 }
             };
@@ -86,11 +89,12 @@ impl Agents {
             sockets,
             open: BTreeMap::new(),
             connections: JoinSet::new(),
-            _own: own,
+            _spawned_agents: spawned_agents,
         })
     }
 
-    /// Handles a message of the node.
+    /// Handles a message of the node. If `opens` has the ID of an agent, it opens a connection;
+    /// otherwise it carries data. Empty data closes the connection, in both directions.
     pub(super) fn receive(&mut self, message: AgentData) {
         let AgentData { connection, opens, data } = message;
         while self.connections.try_join_next().is_some() {}
@@ -138,32 +142,33 @@ async fn forward<F: Future<Output = ()>>(
     }
 }
 
-/// An agent with keys of files, which ends with the build.
-struct OwnAgent {
+/// An `ssh-agent` that is started for the key files of `--ssh`, and ends with the build.
+struct SpawnedAgent {
     directory: PathBuf,
     process: Option<Child>,
 }
 
-impl OwnAgent {
+impl SpawnedAgent {
     async fn start(keys: &[PathBuf]) -> Result<Self, String> {
         let name = format!("swarmctl-ssh-{:x}", u128::from_be_bytes(OsRandom.bytes()));
         let directory = std::env::temp_dir().join(name);
         let created = std::fs::DirBuilder::new().mode(0o700).create(&directory);
         created.map_err(|error| format!("{}: {error}", directory.display()))?;
-        let mut own = Self { directory, process: None };
+        let mut spawned = Self { directory, process: None };
         let missing = |error| format!("keys need ssh-agent and ssh-add of OpenSSH: {error}");
         // The agent ends with its command `cat`, and `cat` ends when its input closes. So the agent
         // also ends if this process is killed.
         let mut agent = Command::new("ssh-agent");
-        agent.arg("-a").arg(own.socket()).args(["sh", "-c", "echo; exec cat"]);
+        agent.arg("-a").arg(spawned.socket()).args(["sh", "-c", "echo; exec cat"]);
         let started = agent.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-        if let Some(output) = own.process.insert(started.map_err(missing)?).stdout.take() {
+        // The line of `echo` shows that the agent's socket is ready.
+        if let Some(output) = spawned.process.insert(started.map_err(missing)?).stdout.take() {
             BufReader::new(output).read_line(&mut String::new()).await.map_err(missing)?;
         }
         let mut add = Command::new("ssh-add");
-        add.args(["-q", "--"]).args(keys).env("SSH_AUTH_SOCK", own.socket());
+        add.args(["-q", "--"]).args(keys).env("SSH_AUTH_SOCK", spawned.socket());
         if add.stdin(Stdio::null()).status().await.map_err(missing)?.success() {
-            Ok(own)
+            Ok(spawned)
         } else {
             Err("ssh-add has not accepted the keys".to_owned())
         }
@@ -174,7 +179,7 @@ impl OwnAgent {
     }
 }
 
-impl Drop for OwnAgent {
+impl Drop for SpawnedAgent {
     fn drop(&mut self) {
         drop(std::fs::remove_dir_all(&self.directory));
     }

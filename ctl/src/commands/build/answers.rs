@@ -31,12 +31,13 @@ const LISTED_FILES_MAX: usize = 2000;
 /// The files and secrets of the user. The node gets nothing that the command does not name.
 pub(super) struct Answers {
     requests: mpsc::Sender<wire::BuildRequest>,
+    /// This and the next two maps are keyed by the name of a context. The main context is `""`.
     directories: BTreeMap<String, (PathBuf, Ignore)>,
     archives: BTreeMap<String, Archive>,
     listed: BTreeMap<String, Arc<Listed>>,
     secrets: Vec<Secret>,
     /// Other nodes whose cache is used.
-    nodes: Vec<(String, BuildsClient)>,
+    cache_nodes: Vec<(String, BuildsClient)>,
 }
 
 impl Answers {
@@ -48,7 +49,7 @@ impl Answers {
     ) -> Result<Self, Error> {
         let mut directories = BTreeMap::new();
         let mut archives = BTreeMap::new();
-        let mut nodes = Vec::new();
+        let mut cache_nodes = Vec::new();
         match files.source.clone() {
             Source::Directory(path) => {
                 drop(directories.insert(String::new(), (path, files.ignore.clone())))
@@ -68,7 +69,7 @@ impl Answers {
                     archives.insert(path.display().to_string(), Archive::File(path.clone()));
                 }
                 CacheSource::Node(name) => {
-                    nodes.push((name.clone(), connection.builds(Some(name))?))
+                    cache_nodes.push((name.clone(), connection.builds(Some(name))?))
                 }
                 CacheSource::Image(_) => {}
             }
@@ -79,11 +80,11 @@ impl Answers {
             archives,
             listed: BTreeMap::new(),
             secrets: build.secret.clone(),
-            nodes,
+            cache_nodes,
         })
     }
 
-    /// Answers all questions.
+    /// Answers each question in turn. Never returns: the caller drops it when the build ends.
     pub(super) async fn run(mut self, mut questions: mpsc::Receiver<Response>) -> Infallible {
         while let Some(question) = questions.recv().await {
             let answered = match question {
@@ -104,11 +105,12 @@ impl Answers {
         send(&self.requests, request).await;
     }
 
-    /// Passes the result of a step on from the first node that has it.
+    /// Relays the cached result of the step with this cache key from the first node that has it, as
+    /// file 0. The file is empty if no node has it. A node that fails is not used again.
     async fn find_step(&mut self, key: String) -> Result<(), String> {
         let content = |part| Request::Content(wire::Content { parts: vec![part] });
-        for at in 0..self.nodes.len() {
-            let (name, node) = self.nodes[at].clone();
+        for index in 0..self.cache_nodes.len() {
+            let (name, node) = self.cache_nodes[index].clone();
             let mut is_found = false;
             let copying = async {
                 let request = wire::ReadStepRequest { key: key.clone() };
@@ -122,7 +124,7 @@ impl Answers {
             };
             if let Err(status) = copying.await {
                 output::note(format_args!("warning: cache of node {name}: {}", status.message()));
-                self.nodes.remove(at);
+                self.cache_nodes.remove(index);
                 return Err(status.message().to_owned());
             }
             if is_found {
@@ -148,7 +150,8 @@ impl Answers {
         };
         let mut parts = listed.files.chunks(LISTED_FILES_MAX).peekable();
         let mut unlisted = listed.unlisted.chunks(LISTED_FILES_MAX).peekable();
-        // A node of an earlier release does not notice if a step needs such a file.
+        // Warn here, because a node of an earlier release ignores `unlisted`, and so does not
+        // report a step that needs such a file.
         if let Some(path) = listed.unlisted.first() {
             output::note(format_args!(
                 "warning: files whose names are not UTF-8 are not sent, such as {path}"
@@ -175,24 +178,26 @@ impl Answers {
     }
 
     async fn read(&self, read: wire::ReadFiles) -> Result<(), String> {
-        let mut parts = Parts { requests: self.requests.clone(), parts: Vec::new(), bytes: 0 };
+        let mut sender =
+            PartSender { requests: self.requests.clone(), parts: Vec::new(), bytes: 0 };
         let archive = self.archives.get(&read.context).cloned();
         let directory = self.directories.get(&read.context).map(|(path, _)| path.clone());
         let listed = directory.zip(self.listed.get(&read.context).cloned());
         let sending = move || {
             if let Some(archive) = archive {
                 let content = archive.open().map_err(|error| failure::chain(&error))?;
-                parts.add(0, content).map_err(|error| error.to_string())?;
+                // An archive is a context with a single file, number 0.
+                sender.add(0, content).map_err(|error| error.to_string())?;
             } else {
                 let (directory, listed) = listed.ok_or("unknown context")?;
                 for number in read.files {
                     let path = directory
                         .join(&listed.files.get(number as usize).ok_or("unknown file")?.path);
-                    let added = open(&path).and_then(|file| parts.add(number, file));
+                    let added = open(&path).and_then(|file| sender.add(number, file));
                     added.map_err(|error| format!("{}: {error}", path.display()))?;
                 }
             }
-            parts.flush().map_err(|error| error.to_string())
+            sender.flush().map_err(|error| error.to_string())
         };
         let sent = tokio::task::spawn_blocking(sending).await;
         sent.map_err(|error| error.to_string())?
@@ -210,26 +215,26 @@ impl Answers {
     }
 }
 
-/// Opens a file of a context. A link could lead out of it.
+/// Opens a file of a context without following a symbolic link, which could lead out of it.
 fn open(path: &Path) -> std::io::Result<File> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
 }
 
-/// Sends files in messages of similar size. Blocks.
-struct Parts {
+/// Packs the contents of files into messages of similar size, and sends them. Its methods block.
+struct PartSender {
     requests: mpsc::Sender<wire::BuildRequest>,
     parts: Vec<wire::Part>,
     bytes: usize,
 }
 
-impl Parts {
+impl PartSender {
     fn add(&mut self, file: u32, mut content: impl Read) -> std::io::Result<()> {
         loop {
-            let wanted = CONTENT_BYTES_MAX - self.bytes;
-            let mut data = Vec::with_capacity(wanted);
-            // A full part can be followed by an empty one.
-            let is_last = content.by_ref().take(wanted as u64).read_to_end(&mut data)? < wanted;
+            let room = CONTENT_BYTES_MAX - self.bytes;
+            let mut data = Vec::with_capacity(room);
+            // A file that exactly fills the message ends with an empty part in the next one.
+            let is_last = content.by_ref().take(room as u64).read_to_end(&mut data)? < room;
             data.shrink_to_fit();
             self.bytes += data.len();
             self.parts.push(wire::Part { file, data, is_last });

@@ -30,6 +30,7 @@ impl FromStr for CacheSource {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        // As in Docker, a value without fields is the name of an image.
         if !text.contains('=') {
             return Ok(Self::Image(text.to_owned()));
         }
@@ -44,7 +45,7 @@ impl FromStr for CacheSource {
 }
 
 impl CacheSource {
-    pub(super) fn describe(&self, start: &mut Start) {
+    pub(super) fn add_to(&self, start: &mut Start) {
         match self {
             Self::Image(name) => start.cache_images.push(name.clone()),
             Self::Archive(path) => start.cache_archives.push(path.display().to_string()),
@@ -60,7 +61,7 @@ impl FromStr for CacheTarget {
         if !text.contains('=') {
             return Ok(Self::Image(text.to_owned()));
         }
-        // A cache always has all stages, which is the most that `mode` can ask for.
+        // `mode` is accepted and ignored: a cache always has all stages, as with `mode=max`.
         let fields = fields(text, &["type", "ref", "dest", "mode"])?;
         match required(&fields, "type")? {
             "inline" => Ok(Self::Inline),

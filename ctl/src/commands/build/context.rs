@@ -11,13 +11,13 @@ use types::Timestamp;
 
 use crate::error::Error;
 
-/// Number of bytes that are read of a text file: more than the node accepts, which reports its
-/// limit.
+/// Maximum number of bytes that are read of a Dockerfile or ignore file. It exceeds the limit of
+/// the node, so that the node reports a file that is too large.
 const FILE_BYTES_MAX: u64 = (4 << 20) + 1;
 /// Size of the first header of a tar archive.
 const HEADER_BYTES: u64 = 512;
 const DOCKERFILE: &str = "Dockerfile";
-/// File with the files that do not belong to a context.
+/// Name of the file with the patterns that exclude files from a context.
 pub(super) const IGNORE: &str = ".dockerignore";
 
 /// First bytes of files of gzip, bzip2, xz and zstd.
@@ -40,6 +40,7 @@ pub(crate) struct BuildFiles {
 /// The files of a context, directories before their files.
 #[derive(Debug, Default)]
 pub(super) struct Listed {
+    /// `HOSTNAME:PATH` of the directory, by which the node recognizes it in later builds.
     pub(super) origin: String,
     pub(super) listed_at_ns: u64,
     pub(super) files: Vec<ContextFile>,
@@ -81,65 +82,66 @@ impl BuildFiles {
     /// Reads the Dockerfile and the `.dockerignore` file, unless only the node can find them.
     pub(super) fn read(path: &Path, file: Option<&Path>) -> Result<Self, Error> {
         let text = path.to_string_lossy();
-        let is_input = path == Path::new("-");
-        let is_file_input = file == Some(Path::new("-"));
-        if is_input && is_file_input {
+        let is_context_stdin = path == Path::new("-");
+        let is_dockerfile_stdin = file == Some(Path::new("-"));
+        if is_context_stdin && is_dockerfile_stdin {
             let problem = "standard input cannot be both the context and the Dockerfile";
             return Err(Error::Usage(problem.to_owned()));
         }
-        let mut dockerfile = if is_file_input { Some(input(FILE_BYTES_MAX)?) } else { None };
-        let source = if is_input {
-            let mut start = input(HEADER_BYTES)?;
+        let mut dockerfile =
+            if is_dockerfile_stdin { Some(read_stdin(FILE_BYTES_MAX)?) } else { None };
+        let source = if is_context_stdin {
+            let mut start = read_stdin(HEADER_BYTES)?;
             if is_archive(&start) {
                 Source::Archive(Archive::Input(start))
             } else if file.is_some() {
                 let problem = "--file cannot be used with a Dockerfile on standard input";
                 return Err(Error::Usage(problem.to_owned()));
             } else {
-                start.extend(input(FILE_BYTES_MAX)?);
+                start.extend(read_stdin(FILE_BYTES_MAX)?);
                 dockerfile = Some(start);
                 Source::Empty
             }
         } else if is_url(&text) {
             Source::Url(text.into_owned())
         } else if path.is_dir() {
-            return Self::in_directory(path, file.filter(|_| !is_file_input), dockerfile);
-        } else if is_archive(&read(path, HEADER_BYTES)?) {
+            return Self::in_directory(path, file.filter(|_| !is_dockerfile_stdin), dockerfile);
+        } else if is_archive(&read_start(path, HEADER_BYTES)?) {
             Source::Archive(Archive::File(path.to_owned()))
         } else {
             return Err(Error::Usage(format!(
                 "{text} is neither a directory nor an archive: select a Dockerfile with --file"
             )));
         };
-        let name = file.filter(|_| !is_file_input).map(Path::to_string_lossy);
+        let name = file.filter(|_| !is_dockerfile_stdin).map(Path::to_string_lossy);
         Ok(Self {
             source,
             name: name.unwrap_or(DOCKERFILE.into()).into_owned(),
             dockerfile: dockerfile.unwrap_or_default(),
             ignore: Ignore::default(),
             ignore_text: String::new(),
-            uses_input: is_input || is_file_input,
+            uses_input: is_context_stdin || is_dockerfile_stdin,
         })
     }
 
-    /// Uses a directory. The path of the Dockerfile is relative to the working directory, as in
-    /// Docker.
+    /// Uses a directory as the context. `file` is relative to the working directory, as in Docker.
+    /// `dockerfile_text` replaces its content, and `FILE.dockerignore` overrides `.dockerignore`.
     pub(super) fn in_directory(
         path: &Path,
         file: Option<&Path>,
-        given: Option<Vec<u8>>,
+        dockerfile_text: Option<Vec<u8>>,
     ) -> Result<Self, Error> {
         let default = default_dockerfile(path);
         let file = file.unwrap_or(&default);
-        let uses_input = given.is_some();
-        let dockerfile = given.map_or_else(|| read(file, FILE_BYTES_MAX), Ok)?;
+        let uses_input = dockerfile_text.is_some();
+        let dockerfile = dockerfile_text.map_or_else(|| read_start(file, FILE_BYTES_MAX), Ok)?;
         if is_archive(&dockerfile) {
             let problem = "the Dockerfile is an archive: use it as the context, without --file";
             return Err(Error::Usage(problem.to_owned()));
         }
-        let own = PathBuf::from(format!("{}{IGNORE}", file.display()));
+        let specific = PathBuf::from(format!("{}{IGNORE}", file.display()));
         let (ignore, ignore_text) =
-            read_ignore(&if own.is_file() { own } else { path.join(IGNORE) })?;
+            read_ignore(&if specific.is_file() { specific } else { path.join(IGNORE) })?;
         Ok(Self {
             source: Source::Directory(path.to_owned()),
             name: file.file_name().unwrap_or_default().to_string_lossy().into_owned(),
@@ -158,9 +160,9 @@ pub(super) fn default_dockerfile(directory: &Path) -> PathBuf {
     if !upper.exists() && lower.exists() { lower } else { upper }
 }
 
-/// The patterns of a file that can be missing, and their text.
+/// Reads an ignore file, and returns its patterns and its text. A missing file counts as empty.
 pub(super) fn read_ignore(path: &Path) -> Result<(Ignore, String), Error> {
-    let bytes = if path.is_file() { read(path, FILE_BYTES_MAX)? } else { Vec::new() };
+    let bytes = if path.is_file() { read_start(path, FILE_BYTES_MAX)? } else { Vec::new() };
     let text = String::from_utf8_lossy(&bytes).into_owned();
     let ignore = Ignore::parse(&text)
         .map_err(|problem| Error::Usage(format!("{}: {problem}", path.display())))?;
@@ -172,15 +174,14 @@ fn is_archive(start: &[u8]) -> bool {
     COMPRESSED.iter().any(|magic| start.starts_with(magic)) || start.get(257..262) == Some(b"ustar")
 }
 
-/// Reads the start of a file.
-fn read(path: &Path, bytes_max: u64) -> Result<Vec<u8>, Error> {
+fn read_start(path: &Path, bytes_max: u64) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(bytes_max).read_to_end(&mut bytes));
     read.map_err(|source| failed(path, source))?;
     Ok(bytes)
 }
 
-fn input(bytes_max: u64) -> Result<Vec<u8>, Error> {
+fn read_stdin(bytes_max: u64) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     let read = std::io::stdin().take(bytes_max).read_to_end(&mut bytes);
     read.map_err(|source| failed(Path::new("standard input"), source))?;
@@ -201,11 +202,16 @@ pub(super) fn list(directory: &Path, ignore: &Ignore) -> Result<Listed, Error> {
         listed_at_ns,
         ..Listed::default()
     };
-    add(&full, "", ignore, &mut listed)?;
+    list_dir(&full, "", ignore, &mut listed)?;
     Ok(listed)
 }
 
-fn add(directory: &Path, parent: &str, ignore: &Ignore, listed: &mut Listed) -> Result<(), Error> {
+fn list_dir(
+    directory: &Path,
+    parent: &str,
+    ignore: &Ignore,
+    listed: &mut Listed,
+) -> Result<(), Error> {
     let entries: Result<Vec<_>, _> = std::fs::read_dir(directory)
         .map_err(|source| failed(directory, source))?
         .map(|entry| entry.map(|entry| (entry.file_name(), entry)))
@@ -213,20 +219,22 @@ fn add(directory: &Path, parent: &str, ignore: &Ignore, listed: &mut Listed) -> 
     let mut entries = entries.map_err(|source| failed(directory, source))?;
     entries.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
     for (name, entry) in entries {
-        let is_text = name.to_str().is_some();
+        let is_utf8 = name.to_str().is_some();
         let name = name.to_string_lossy();
         let path = if parent.is_empty() { name.into_owned() } else { format!("{parent}/{name}") };
         let is_ignored = ignore.line(&path).is_some();
         if is_ignored && ignore.skips_below(&path) {
             continue;
         }
-        if !is_text {
+        if !is_utf8 {
             listed.unlisted.extend((!is_ignored).then_some(path));
             continue;
         }
         let metadata = entry.metadata().map_err(|source| failed(&entry.path(), source))?;
         let kind = metadata.file_type();
-        if !(kind.is_dir() || kind.is_file() || kind.is_symlink()) || is_ignored && !kind.is_dir() {
+        let is_special = !(kind.is_dir() || kind.is_file() || kind.is_symlink());
+        // An ignored directory is still entered, because an exception can match inside it.
+        if is_special || is_ignored && !kind.is_dir() {
             continue;
         }
         let link_target = if kind.is_symlink() {
@@ -234,7 +242,7 @@ fn add(directory: &Path, parent: &str, ignore: &Ignore, listed: &mut Listed) -> 
         } else {
             PathBuf::new()
         };
-        let before = listed.files.len();
+        let count_before = listed.files.len();
         listed.files.push(ContextFile {
             path: path.clone(),
             mode: metadata.mode(),
@@ -245,8 +253,8 @@ fn add(directory: &Path, parent: &str, ignore: &Ignore, listed: &mut Listed) -> 
             inode: metadata.ino(),
         });
         if kind.is_dir() {
-            add(&entry.path(), &path, ignore, listed)?;
-            if is_ignored && listed.files.len() == before + 1 {
+            list_dir(&entry.path(), &path, ignore, listed)?;
+            if is_ignored && listed.files.len() == count_before + 1 {
                 // No exception in `.dockerignore` has selected a file of this directory.
                 listed.files.pop();
             }

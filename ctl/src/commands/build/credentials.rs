@@ -24,30 +24,30 @@ fn registries(start: &Start) -> BTreeSet<String> {
     if let Some(CacheTo::CacheToRegistry(name)) = &start.cache_to {
         images.push(name.clone());
     }
-    // Only the node knows the Dockerfile of an archive or a URL, whose base is often in the same
-    // registry.
+    // The registries of the new image's names are needed for a push. They are also the best guess
+    // for the base image if only the node can read the Dockerfile (an archive or a URL).
     if start.pushes || start.dockerfile.is_empty() {
         images.extend(start.names.iter().cloned());
     }
     // The daemon reports the errors of an invalid Dockerfile.
     if let Ok(file) = dockerfile::parse(&start.dockerfile) {
-        images.extend(of_file(&file, &start.args));
+        images.extend(possible_images(&file, &start.args));
     }
     let images = images.iter().filter_map(|name| name.parse::<Reference>().ok());
     images.map(|image| image.domain().to_owned()).collect()
 }
 
 /// Everything in a file that can be the name of an image.
-fn of_file(file: &Dockerfile, given: &BTreeMap<String, String>) -> Vec<String> {
+fn possible_images(file: &Dockerfile, build_args: &BTreeMap<String, String>) -> Vec<String> {
     let expand = |args: &BTreeMap<String, String>, text: &str| {
         let lookup = |name: &str| args.get(name).cloned();
         let word = Expander::new(file.escape, &lookup).word(text);
         // A longer word cannot be part of the name of an image.
         word.ok().filter(|word| word.len() < 1000).unwrap_or_default()
     };
-    let mut args = given.clone();
-    for at in &file.args {
-        if let Instruction::Arg(definitions) = &at.value {
+    let mut args = build_args.clone();
+    for instruction in &file.args {
+        if let Instruction::Arg(definitions) = &instruction.value {
             for (name, default) in definitions {
                 let value = expand(&args, default.as_deref().unwrap_or_default());
                 args.entry(name.clone()).or_insert(value);
@@ -57,10 +57,10 @@ fn of_file(file: &Dockerfile, given: &BTreeMap<String, String>) -> Vec<String> {
     let mut names = Vec::new();
     for stage in &file.stages {
         names.push(expand(&args, &stage.from.value.base));
-        for at in &stage.instructions {
-            if let Instruction::Copy(copy) = &at.value {
+        for instruction in &stage.instructions {
+            if let Instruction::Copy(copy) = &instruction.value {
                 names.push(copy.from.clone());
-            } else if let Instruction::Run(run) = &at.value {
+            } else if let Instruction::Run(run) = &instruction.value {
                 names.extend(run.mounts.iter().map(|mount| mount.source_name().to_owned()));
             }
         }

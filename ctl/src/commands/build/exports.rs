@@ -15,8 +15,8 @@ use super::caches::{CacheTarget, required};
 use super::options::fields;
 use crate::error::Error;
 
-/// Name of the files in messages.
-const FILES: &str = "the files of the image";
+/// The words with which error messages refer to the unpacked files.
+const FILES_LABEL: &str = "the files of the image";
 
 /// A value of `--output`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +31,7 @@ struct Destination {
     kind: Kind,
     /// `-` for standard output.
     path: PathBuf,
+    /// Whether `path` is a directory into which the archive is unpacked.
     is_unpacked: bool,
 }
 
@@ -43,8 +44,8 @@ impl FromStr for Output {
             _ if !text.contains('=') => [("type", "local"), ("dest", text)].into(),
             _ => fields(text, &["type", "dest", "name", "push", "rewrite-timestamp"])?,
         };
-        let name = required(&fields, "type")?;
-        let kind = match name {
+        let type_name = required(&fields, "type")?;
+        let kind = match type_name {
             "local" | "tar" => Some(Kind::Files),
             "oci" => Some(Kind::Image),
             "docker" => fields.contains_key("dest").then_some(Kind::Image),
@@ -55,7 +56,7 @@ impl FromStr for Output {
                 ));
             }
         };
-        let path = match name {
+        let path = match type_name {
             "local" => required(&fields, "dest")?,
             _ => fields.get("dest").unwrap_or(&"-"),
         };
@@ -63,16 +64,16 @@ impl FromStr for Output {
             destination: kind.map(|kind| Destination {
                 kind,
                 path: path.into(),
-                is_unpacked: name == "local",
+                is_unpacked: type_name == "local",
             }),
             name: fields.get("name").map(|name| (*name).to_owned()),
-            pushes: name == "registry" || fields.get("push") == Some(&"true"),
+            pushes: type_name == "registry" || fields.get("push") == Some(&"true"),
         })
     }
 }
 
 impl Output {
-    pub(super) fn describe(&self, start: &mut Start) {
+    pub(super) fn add_to(&self, start: &mut Start) {
         start
             .exports
             .extend(self.destination.as_ref().map(|destination| i32::from(destination.kind)));
@@ -90,10 +91,10 @@ pub(super) struct Exports {
     /// The destinations without an archive yet. The node sends the archives of each kind in this
     /// order.
     waiting: Vec<Destination>,
-    open: Option<Open>,
+    open: Option<OpenExport>,
 }
 
-struct Open {
+struct OpenExport {
     path: PathBuf,
     file: tokio::fs::File,
     /// If `file` is a pipe, the task that unpacks the archive from its other end.
@@ -114,14 +115,15 @@ impl Exports {
         Ok(Self { waiting, open: None })
     }
 
+    /// Writes the next part of an archive to its destination. A part without data ends the archive.
     pub(super) async fn write(&mut self, export: Export) -> Result<(), Error> {
         let mut open = match self.open.take() {
             Some(open) => open,
             None => {
-                let at = self.waiting.iter().position(|waiting| waiting.kind == export.kind());
+                let index = self.waiting.iter().position(|waiting| waiting.kind == export.kind());
                 let unexpected =
                     || Error::Failed("the node has sent files that were not requested".to_owned());
-                let destination = self.waiting.remove(at.ok_or_else(unexpected)?);
+                let destination = self.waiting.remove(index.ok_or_else(unexpected)?);
                 let path = destination.path.clone();
                 destination.open().map_err(|source| Error::File { path, source })?
             }
@@ -149,7 +151,7 @@ impl Destination {
         !self.is_unpacked && self.path == Path::new("-")
     }
 
-    fn open(self) -> io::Result<Open> {
+    fn open(self) -> io::Result<OpenExport> {
         let mut unpacking = None;
         let file: OwnedFd = if self.is_standard_output() {
             io::stdout().as_fd().try_clone_to_owned()?
@@ -157,11 +159,11 @@ impl Destination {
             std::fs::create_dir_all(&self.path)?;
             let root = std::fs::File::open(&self.path)?.into();
             // The files belong to the user, as in Docker.
-            let tree = Tree::at(root, &self.path, FILES, None, Replaced::Kept);
+            let tree = Tree::at(root, &self.path, FILES_LABEL, None, Replaced::Kept);
             let (reader, writer) = io::pipe()?;
             unpacking = Some(tokio::task::spawn_blocking(move || {
-                let mut tar = TarReader::new(&reader, FILES).with_all_holes();
-                archive::extract(&mut tar, tree, FILES)?;
+                let mut tar = TarReader::new(&reader, FILES_LABEL).with_all_holes();
+                archive::extract(&mut tar, tree, FILES_LABEL)?;
                 // Padding follows the end of the archive, and the writer must not fail on it.
                 drop(io::copy(&mut &reader, &mut io::sink()));
                 Ok(())
@@ -171,6 +173,6 @@ impl Destination {
             self.path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
             std::fs::File::create(&self.path)?.into()
         };
-        Ok(Open { path: self.path, file: std::fs::File::from(file).into(), unpacking })
+        Ok(OpenExport { path: self.path, file: std::fs::File::from(file).into(), unpacking })
     }
 }

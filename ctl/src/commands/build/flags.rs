@@ -147,7 +147,7 @@ pub(crate) struct Build {
     #[arg(long, value_name = "NODE")]
     pub(super) node: Option<String>,
     /// Build on a node that fulfills these placement constraints
-    #[arg(long, value_name = "CONSTRAINT", conflicts_with = "node", value_parser = node::constraint)]
+    #[arg(long, value_name = "CONSTRAINT", conflicts_with = "node", value_parser = node::parse_constraint)]
     pub(super) constraint: Vec<Constraint>,
     /// Set type of progress output
     #[arg(long, value_name = "TYPE", value_enum, default_value = "auto")]
@@ -180,7 +180,7 @@ impl Build {
     }
 
     /// The description of the build for the daemon.
-    pub(super) fn start(&self, files: &BuildFiles) -> wire::Start {
+    pub(super) fn start_message(&self, files: &BuildFiles) -> wire::Start {
         let ulimits = self.ulimit.iter().map(|limit| wire::Ulimit {
             name: limit.name.to_string(),
             soft: limit.soft,
@@ -192,7 +192,7 @@ impl Build {
             ignore: files.ignore_text.clone(),
             target: self.target.clone(),
             names: self.tag.clone(),
-            args: self.args(),
+            args: self.build_args(),
             labels: self.label.iter().cloned().collect(),
             platform: self.platform.join(","),
             network: self.network.clone(),
@@ -220,14 +220,15 @@ impl Build {
             shell: self.shell.then(|| wire::ShellOptions { has_terminal: super::has_terminal() }),
             ..wire::Start::default()
         };
-        self.build_context.iter().for_each(|context| context.describe(&mut start));
-        self.cache_from.iter().for_each(|cache| cache.describe(&mut start));
-        self.output.iter().for_each(|output| output.describe(&mut start));
+        self.build_context.iter().for_each(|context| context.add_to(&mut start));
+        self.cache_from.iter().for_each(|cache| cache.add_to(&mut start));
+        self.output.iter().for_each(|output| output.add_to(&mut start));
         start.credentials = credentials::of_build(&start);
         start
     }
 
-    fn args(&self) -> BTreeMap<String, String> {
+    /// The values of `--build-arg`. A name without a value takes it from the environment.
+    fn build_args(&self) -> BTreeMap<String, String> {
         let mut args = BTreeMap::new();
         for text in &self.build_arg {
             match text.split_once('=') {
@@ -235,7 +236,7 @@ impl Build {
                 None => args.extend(std::env::var(text).ok().map(|value| (text.clone(), value))),
             }
         }
-        // As in BuildKit, so that CI systems can set it for all builds.
+        // As in BuildKit, this variable needs no flag, so that CI can set it for all builds.
         if let Ok(epoch) = std::env::var("SOURCE_DATE_EPOCH") {
             args.entry("SOURCE_DATE_EPOCH".to_owned()).or_insert(epoch);
         }

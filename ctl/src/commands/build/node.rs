@@ -11,19 +11,20 @@ use crate::error::Error;
 use crate::flags::node::nodes;
 use crate::output;
 
-pub(super) fn constraint(text: &str) -> Result<Constraint, String> {
-    let condition = Constraint::from(text);
-    condition.value().map_err(|error| error.to_string())?;
-    if condition.has_known_key() {
-        Ok(condition)
+pub(super) fn parse_constraint(text: &str) -> Result<Constraint, String> {
+    let constraint = Constraint::from(text);
+    constraint.value().map_err(|error| error.to_string())?;
+    if constraint.has_known_key() {
+        Ok(constraint)
     } else {
         Err("the key is unknown: use one like node.role, node.platform.arch or node.labels.NAME"
             .to_owned())
     }
 }
 
-/// The name or ID of the node; `None` for the node of the connection. A directory is always built
-/// on the same node while that node is available, because the node has its cache.
+/// The name or ID of the node that builds; `None` for the node of the connection. Among the nodes
+/// that fulfill the constraints, rendezvous hashing on the context's path selects the same one for
+/// each build of a directory, so that its cache is reused.
 pub(super) async fn select(
     connection: &Connection,
     build: &Build,
@@ -40,11 +41,11 @@ pub(super) async fn select(
     let path = build.path.canonicalize().unwrap_or_else(|_| build.path.clone());
     let rank = |node: &Node| Digest::of(format!("{} {}", node.id, path.display()).as_bytes());
     let node = nodes.into_iter().min_by_key(rank);
-    let none = || {
+    let no_node = || {
         Error::Failed("no active node fulfills the constraints: see `swarmctl node ls`".to_owned())
     };
-    let node = node.ok_or_else(none)?;
-    if build.shows_lines() {
+    let node = node.ok_or_else(no_node)?;
+    if build.shows_notes() {
         output::note(format_args!("Building on node {}", node.hostname()));
     }
     Ok(Some(node.id.to_string()))

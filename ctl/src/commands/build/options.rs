@@ -28,7 +28,7 @@ pub(super) fn fields<'a>(
     fields.collect()
 }
 
-/// A context with a name.
+/// A value of `--build-context`: a name for a directory, a URL or an image.
 #[derive(Clone, Debug)]
 pub(crate) struct NamedContext {
     pub(super) name: String,
@@ -53,11 +53,12 @@ impl FromStr for NamedContext {
 }
 
 impl NamedContext {
-    pub(super) fn describe(&self, start: &mut Start) {
+    pub(super) fn add_to(&self, start: &mut Start) {
         let name = self.name.clone();
         let value = &self.value;
         match value.strip_prefix(IMAGE) {
             None if is_url(value) => start.context_urls.insert(name, value.clone()),
+            // For a directory the image is empty, so the node requests the files from this client.
             image => start.contexts.insert(name, image.unwrap_or_default().to_owned()),
         };
     }
@@ -67,11 +68,11 @@ impl NamedContext {
     }
 }
 
-/// A secret of the user.
+/// A value of `--secret`, or a build secret of a compose file.
 #[derive(Clone, Debug)]
 pub(crate) struct Secret {
     pub(super) id: String,
-    /// Whether steps run again if it changes.
+    /// Whether the value is part of the cache key, so that steps run again if it changes.
     pub(super) is_keyed: bool,
     source: SecretSource,
 }
@@ -105,7 +106,7 @@ impl FromStr for Secret {
         if id.is_empty() {
             return Err("it needs an id".to_owned());
         }
-        // As in Docker, the variable with this name precedes the file.
+        // As in Docker, the ID then names an environment variable if one is set, or else a file.
         let source = source.unwrap_or_else(|| match std::env::var_os(&id) {
             Some(_) => SecretSource::Variable(id.clone()),
             None => SecretSource::File(PathBuf::from(&id)),
@@ -155,7 +156,7 @@ mod tests {
     fn contexts_are_directories_images_or_urls() {
         let mut start = Start::default();
         for text in ["a=b", "c=docker-image://d:1", "e=https://f.example/g.git"] {
-            text.parse::<NamedContext>().unwrap().describe(&mut start);
+            text.parse::<NamedContext>().unwrap().add_to(&mut start);
         }
         assert_eq!(Vec::from_iter(start.contexts.into_values()), ["", "d:1"]);
         assert_eq!(Vec::from_iter(start.context_urls.into_keys()), ["e"]);

@@ -41,14 +41,14 @@ pub(crate) enum ProgressMode {
 pub(super) struct Progress {
     mode: ProgressMode,
     only_checks: bool,
-    name: String,
+    dockerfile_name: String,
     dockerfile: String,
     /// The running steps, by their number on the node.
     running: BTreeMap<u32, ShownStep>,
-    /// Number of steps so far.
-    count: usize,
+    step_count: usize,
     warnings: Vec<wire::Warning>,
-    drawn: usize,
+    /// Number of lines on the terminal that the next redraw overwrites.
+    drawn_lines: usize,
 }
 
 struct ShownStep {
@@ -57,8 +57,7 @@ struct ShownStep {
     title: String,
     started: Instant,
     started_at: Timestamp,
-    /// The start of the next line.
-    partial: Vec<u8>,
+    partial_line: Vec<u8>,
     lines: VecDeque<String>,
     kept_bytes: usize,
 }
@@ -69,7 +68,7 @@ impl ShownStep {
     }
 
     fn end_line(&mut self, mode: ProgressMode) {
-        let line = String::from_utf8_lossy(&std::mem::take(&mut self.partial)).into_owned();
+        let line = String::from_utf8_lossy(&std::mem::take(&mut self.partial_line)).into_owned();
         // Programs redraw their own progress with carriage returns.
         let line = line.trim_end_matches(['\n', '\r']).rsplit('\r').next().unwrap_or_default();
         if mode == ProgressMode::Plain {
@@ -93,12 +92,12 @@ impl Progress {
                 mode => mode,
             },
             only_checks,
-            name: files.name.clone(),
+            dockerfile_name: files.name.clone(),
             dockerfile: String::new(),
             running: BTreeMap::new(),
-            count: 0,
+            step_count: 0,
             warnings: Vec::new(),
-            drawn: 0,
+            drawn_lines: 0,
         };
         progress.set_dockerfile(&files.dockerfile);
         progress
@@ -110,24 +109,24 @@ impl Progress {
 
     pub(super) fn step(&mut self, state: &wire::StepState) {
         let mut step = self.running.remove(&state.number).unwrap_or_else(|| {
-            self.count += 1;
+            self.step_count += 1;
             ShownStep {
-                number: self.count,
+                number: self.step_count,
                 title: state.title.clone(),
                 started: Instant::now(),
                 started_at: Timestamp::now(),
-                partial: Vec::new(),
+                partial_line: Vec::new(),
                 lines: VecDeque::new(),
                 kept_bytes: 0,
             }
         });
-        if !step.partial.is_empty() {
+        if !step.partial_line.is_empty() {
             step.end_line(self.mode);
         }
         let number = step.number;
         let title = &state.title;
         let time = format!("{:.1}s", step.seconds());
-        let (result, plain) = match state.state() {
+        let (result, plain_lines) = match state.state() {
             State::Started => (None, vec![title.clone()]),
             State::Completed => (Some(&*time), vec![format!("DONE {time}")]),
             State::Cached => (Some("CACHED"), vec![title.clone(), "CACHED".to_owned()]),
@@ -135,10 +134,10 @@ impl Progress {
         };
         match self.mode {
             ProgressMode::Plain => {
-                plain.iter().for_each(|line| output::note(format!("#{number} {line}")))
+                plain_lines.iter().for_each(|line| output::note(format!("#{number} {line}")))
             }
             ProgressMode::Rawjson => output::note(raw_json::step(number, step.started_at, state)),
-            ProgressMode::Tty => self.draw(result.map(|result| row(title, result, width()))),
+            ProgressMode::Tty => self.draw(result.map(|result| row(title, result, columns()))),
             ProgressMode::Auto | ProgressMode::Quiet => {}
         }
         if state.state() == State::Failed && !step.lines.is_empty() {
@@ -160,30 +159,30 @@ impl Progress {
             return output::note(raw_json::output(step.number, output));
         }
         for part in output.data.split_inclusive(|byte| *byte == b'\n') {
-            step.partial.extend_from_slice(part);
-            if part.ends_with(b"\n") || step.partial.len() > LINE_BYTES_MAX {
+            step.partial_line.extend_from_slice(part);
+            if part.ends_with(b"\n") || step.partial_line.len() > LINE_BYTES_MAX {
                 step.end_line(self.mode);
             }
         }
     }
 
-    /// Redraws the running steps below the completed ones.
-    pub(super) fn draw(&mut self, done: Option<String>) {
+    /// Redraws the running steps. `completed_row` is printed above them, and is not redrawn later.
+    pub(super) fn draw(&mut self, completed_row: Option<String>) {
         if self.mode != ProgressMode::Tty {
             return;
         }
-        let mut lines: Vec<String> = done.into_iter().collect();
+        let mut lines: Vec<String> = completed_row.into_iter().collect();
         let completed = lines.len();
-        let width = width();
+        let width = columns();
         for step in self.running.values() {
             lines.push(row(&step.title, &format!("{:.1}s", step.seconds()), width));
             let skipped = step.lines.len().saturating_sub(SHOWN_LINES);
             lines.extend(step.lines.range(skipped..).map(|line| format!("=> => {line}")));
         }
-        if self.drawn > 0 || !lines.is_empty() {
-            output::redraw(Stream::Stderr, self.drawn, &lines, width);
+        if self.drawn_lines > 0 || !lines.is_empty() {
+            output::redraw(Stream::Stderr, self.drawn_lines, &lines, width);
         }
-        self.drawn = lines.len() - completed;
+        self.drawn_lines = lines.len() - completed;
     }
 
     /// Removes the running steps from the terminal: a step has failed, or a shell starts.
@@ -243,11 +242,11 @@ impl Progress {
     fn excerpt(&self, first: u32, last: u32) -> String {
         let first = first as usize;
         let last = last as usize;
-        excerpt(&self.name, &self.dockerfile, Lines { first, last })
+        excerpt(&self.dockerfile_name, &self.dockerfile, Lines { first, last })
     }
 }
 
-fn width() -> usize {
+fn columns() -> usize {
     let size = terminal_size::terminal_size_of(std::io::stderr());
     size.map_or(80, |(width, _)| usize::from(width.0))
 }
@@ -255,13 +254,14 @@ fn width() -> usize {
 /// A step on a terminal. A long title is cut, so that its time or result is visible.
 fn row(title: &str, end: &str, width: usize) -> String {
     let title = escape::value(title);
-    // The arrow, the spaces and the last column.
+    // `=> ` and the two spaces take five columns, and the last column stays free.
     let room = width.saturating_sub(end.len() + 6);
     let title: String = title.chars().take(room).collect();
     format!("=> {title}  {end}")
 }
 
-/// The text that the parser reads. If it refuses the file, its error has no lines to show.
+/// Decodes a Dockerfile as the parser does, for excerpts. An undecodable file yields an empty text,
+/// because its error refers to no lines.
 fn shown_text(bytes: &[u8]) -> String {
     decode(bytes).unwrap_or_default()
 }

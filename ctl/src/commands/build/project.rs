@@ -21,7 +21,7 @@ struct Flags {
     build: Build,
 }
 
-/// The services whose images a command has built, with their digests.
+/// The image digest of each service that a command has handled; `None` if no build was needed.
 #[derive(Default)]
 pub(crate) struct BuiltServices(BTreeMap<String, Option<String>>);
 
@@ -34,15 +34,15 @@ pub(crate) async fn build(
     flags: &[&str],
     BuiltServices(built): &mut BuiltServices,
 ) -> Result<Option<String>, Error> {
-    let mut images = BTreeMap::new();
-    // Only the requested image is pushed, and its check needs the images of its bases.
+    let mut base_images = BTreeMap::new();
+    // Bases are neither pushed nor only checked: even `--check` of the service needs their images.
     let mut base_flags = flags.to_vec();
     base_flags.retain(|flag| !matches!(*flag, "--push" | "--check"));
     for base in project.build_bases(service).map_err(Error::Failed)? {
         if !built.contains_key(&base.name) {
             let mut digest = None;
             if needs_build(connection, base).await? {
-                digest = build_one(connection, project, base, &base_flags, &images).await?;
+                digest = build_one(connection, project, base, &base_flags, &base_images).await?;
             }
             built.insert(base.name.clone(), digest);
         }
@@ -51,27 +51,27 @@ pub(crate) async fn build(
             Some(digest) => format!("{}@{digest}", base.image()),
             None => base.image().to_owned(),
         };
-        images.insert(base.name.clone(), image);
+        base_images.insert(base.name.clone(), image);
     }
     let mut flags = flags.to_vec();
     if matches!(built.get(&service.name), Some(Some(_))) {
-        // The cache has the image that other services already use as their base.
+        // The image was already built as the base of another service, so reuse the cached result.
         flags.retain(|flag| !matches!(*flag, "--no-cache" | "--pull"));
     }
-    let digest = build_one(connection, project, service, &flags, &images).await?;
+    let digest = build_one(connection, project, service, &flags, &base_images).await?;
     if !flags.contains(&"--check") {
         built.insert(service.name.clone(), digest.clone());
     }
     Ok(digest)
 }
 
-/// Builds the image of one service. `images` has the images of the services that are its contexts.
+/// Builds the image of one service. `base_images` has the images of the services that it builds on.
 async fn build_one(
     connection: &Connection,
     project: &Project,
     service: &Service,
     flags: &[&str],
-    images: &BTreeMap<String, String>,
+    base_images: &BTreeMap<String, String>,
 ) -> Result<Option<String>, Error> {
     let Some(section) = &service.build else {
         return Ok(None);
@@ -83,12 +83,12 @@ async fn build_one(
         .services
         .iter()
         .filter_map(|(name, service)| {
-            let image = images.get(service)?;
+            let image = base_images.get(service)?;
             Some(format!("--build-context={name}=docker-image://{image}"))
         })
         .collect();
-    let own = section.flags.iter().map(String::as_str).filter(|flag| !flags.contains(flag));
-    let arguments = own
+    let file_flags = section.flags.iter().map(String::as_str).filter(|flag| !flags.contains(flag));
+    let arguments = file_flags
         .chain(flags.iter().copied())
         .chain(contexts.iter().map(String::as_str))
         .chain([&*tag, "--", &section.context]);
@@ -118,8 +118,8 @@ async fn build_one(
     Ok(Some(built.digest))
 }
 
-/// Whether a command that runs a service builds its image first. A server often has the image, but
-/// no sources.
+/// Whether a command that runs a service builds its image first. If the sources are missing, as is
+/// common on a server, an existing image is used with a warning.
 pub(crate) async fn needs_build(connection: &Connection, service: &Service) -> Result<bool, Error> {
     let Some(section) = &service.build else {
         return Ok(false);
@@ -127,11 +127,11 @@ pub(crate) async fn needs_build(connection: &Connection, service: &Service) -> R
     let Some(missing) = missing_source(section) else {
         return Ok(true);
     };
-    // A registry can only have an image that the files name. A remote client cannot look at the
-    // images of a node.
+    // Without `image` in the compose file, no registry has the image, so the node must have it. If
+    // that cannot be checked (a remote client), the build runs and reports the missing sources.
     if !service.names_image {
-        let image = Image::new(connection, service.image(), PullPolicy::Never, true);
-        let Ok(image) = image else {
+        let is_quiet = true;
+        let Ok(image) = Image::new(connection, service.image(), PullPolicy::Never, is_quiet) else {
             return Ok(true);
         };
         if image.inspect().await?.is_none() {

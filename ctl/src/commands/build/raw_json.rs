@@ -9,14 +9,18 @@ use proto::builds::step_state::State;
 use serde_json::{Value, json};
 use types::Timestamp;
 
-/// Identifies the step with this number in the progress.
-fn digest(number: usize) -> String {
-    Digest::of(number.to_string().as_bytes()).to_string()
+/// BuildKit identifies the streams of a step by their file descriptors.
+const STDOUT: u8 = 1;
+const STDERR: u8 = 2;
+
+/// BuildKit calls a step a vertex and identifies it by a digest, so one is made from its number.
+fn digest(step_number: usize) -> String {
+    Digest::of(step_number.to_string().as_bytes()).to_string()
 }
 
-pub(super) fn step(number: usize, started: Timestamp, step: &wire::StepState) -> Value {
+pub(super) fn step(step_number: usize, started: Timestamp, step: &wire::StepState) -> Value {
     let mut vertex =
-        json!({"digest": digest(number), "name": step.title, "started": started.to_string()});
+        json!({"digest": digest(step_number), "name": step.title, "started": started.to_string()});
     if step.state() != State::Started {
         vertex["completed"] = Timestamp::now().to_string().into();
     }
@@ -28,10 +32,10 @@ pub(super) fn step(number: usize, started: Timestamp, step: &wire::StepState) ->
     json!({"vertexes": [vertex]})
 }
 
-pub(super) fn output(number: usize, output: &wire::Output) -> Value {
+pub(super) fn output(step_number: usize, output: &wire::Output) -> Value {
     json!({"logs": [{
-        "vertex": digest(number),
-        "stream": if output.is_error { 2 } else { 1 },
+        "vertex": digest(step_number),
+        "stream": if output.is_error { STDERR } else { STDOUT },
         "data": BASE64_STANDARD.encode(&output.data),
         "timestamp": Timestamp::now().to_string(),
     }]})

@@ -11,12 +11,13 @@ use crate::error::Error;
 use crate::output;
 
 impl Build {
-    /// Whether standard error is for people.
-    pub(super) fn shows_lines(&self) -> bool {
+    /// Whether the progress mode allows notes for the user on standard error.
+    pub(super) fn shows_notes(&self) -> bool {
         !self.quiet && !matches!(self.progress, ProgressMode::Quiet | ProgressMode::Rawjson)
     }
 
-    pub(super) fn done(&self, built: &Built) -> Result<(), Error> {
+    /// Writes the files of `--iidfile` and `--metadata-file`, and prints the image ID and tags.
+    pub(super) fn report_result(&self, built: &Built) -> Result<(), Error> {
         if let Some(path) = &self.iidfile {
             write(path, &built.id)?;
         }
@@ -28,6 +29,7 @@ impl Build {
             });
             write(path, &format!("{metadata:#}\n"))?;
         }
+        // Standard output carries an archive, which more text would corrupt.
         if self.output.iter().any(Output::is_standard_output) {
             return Ok(());
         }

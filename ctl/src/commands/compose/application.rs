@@ -1,4 +1,7 @@
 //! The containers of an application on this node.
+//!
+//! An orphan is a container of a service that the compose files no longer have. A one-off container
+//! comes from `compose run`. [`super::change`] explains how `up` replaces containers.
 
 use std::fs::{File, TryLockError};
 use std::time::Duration;
@@ -21,9 +24,9 @@ use crate::error::Error;
 use crate::output;
 
 /// Suffix of a new container while the old container still has its name. The new one has never run.
-pub(super) const REPLACEMENT: &str = ".replacement";
+pub(super) const REPLACEMENT_SUFFIX: &str = ".replacement";
 /// Suffix of a stopped container until its successor runs.
-pub(super) const REPLACED: &str = ".replaced";
+pub(super) const REPLACED_SUFFIX: &str = ".replaced";
 
 /// Time between two attempts to lock a project.
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
@@ -74,8 +77,8 @@ impl Application {
         image.create(&self.connection, request).await
     }
 
-    /// Builds the images of services. Unless `is_forced`, a service without its sources keeps its
-    /// image.
+    /// Builds the images of services. A service whose sources are missing uses its existing image,
+    /// unless `is_forced` makes that an error.
     pub(super) async fn build(
         &self,
         services: &[&Service],
@@ -92,8 +95,9 @@ impl Application {
         Ok(())
     }
 
-    /// Replaces the pull policies of the files. Images that are built are not downloaded again.
-    pub(super) fn set_pull(&mut self, policy: PullPolicy) {
+    /// Applies `--pull` to all services. For an image that is built here, `always` becomes
+    /// `missing`, so that a download does not replace the result of the build.
+    pub(super) fn set_pull_policy(&mut self, policy: PullPolicy) {
         for service in &mut self.project.services {
             service.pull = match policy {
                 PullPolicy::Always if service.build.is_none() => Pull::Always,
@@ -130,20 +134,20 @@ impl Application {
         &self,
         service: &str,
     ) -> Result<Vec<local::Container>, Error> {
-        let mut own = service_containers(&self.connection, &self.project.name).await?;
-        own.retain(|container| service_of(container) == Some(service));
-        Ok(own)
+        let mut members = service_containers(&self.connection, &self.project.name).await?;
+        members.retain(|container| service_of(container) == Some(service));
+        Ok(members)
     }
 
-    /// Waits until no other command replaces containers from the same directory, and cleans up
-    /// after a command that was killed. Other commands wait until the returned file is closed, if
-    /// the file system has locks.
-    pub(super) async fn take_turn(&self) -> Result<Option<File>, Error> {
+    /// Locks the project directory, so that only one command at a time replaces containers, and
+    /// cleans up after a command that was killed. The lock lasts until the returned file is closed.
+    /// If the directory cannot be opened or locked, the command continues without a lock.
+    pub(super) async fn lock_project(&self) -> Result<Option<File>, Error> {
         let lock = File::open(&self.project.directory).ok();
-        let is_taken = |file: &File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
-        if lock.as_ref().is_some_and(is_taken) {
+        let is_locked = |file: &File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+        if lock.as_ref().is_some_and(is_locked) {
             output::note("Waiting for another compose command in this directory");
-            while lock.as_ref().is_some_and(is_taken) {
+            while lock.as_ref().is_some_and(is_locked) {
                 tokio::time::sleep(LOCK_PAUSE).await;
             }
         }
@@ -151,14 +155,14 @@ impl Application {
         Ok(lock)
     }
 
-    /// Removes the spare containers of an interrupted `up`, and gives the containers that were set
-    /// aside their names back.
+    /// Removes the leftovers of an interrupted `up`. Old containers that it had renamed, but not
+    /// yet replaced, get their names back.
     async fn recover(&self) -> Result<(), Error> {
         let all = containers(&self.connection, &self.project.name).await?;
         for container in all.iter().filter(|container| service_of(container).is_some()) {
-            if is_spare(container, &all) {
-                remove(&self.connection, container, UnnamedVolumes::Keep).await?;
-            } else if let Some(name) = container.name.strip_suffix(REPLACED) {
+            if is_leftover(container, &all) {
+                remove(&self.connection, container, AnonymousVolumes::Keep).await?;
+            } else if let Some(name) = container.name.strip_suffix(REPLACED_SUFFIX) {
                 // Another service can have taken the name of an orphan.
                 let name = if all.iter().any(|other| other.name == name) {
                     displaced_name(name, &container.id)
@@ -180,8 +184,8 @@ impl Application {
     }
 }
 
-/// The name of an orphan whose own name another container has taken. With [`REPLACED`] it would
-/// prevent that container from being replaced in turn.
+/// A new name for an orphan whose name another container has taken. The orphan cannot keep the
+/// suffix [`REPLACED_SUFFIX`], because that container needs the same name when it is replaced.
 pub(super) fn displaced_name(name: &str, id: &str) -> String {
     format!("{name}.{id:.8}")
 }
@@ -209,15 +213,16 @@ pub(super) fn number_of(container: &local::Container) -> Option<u64> {
     container.labels.get(NUMBER_LABEL)?.parse().ok()
 }
 
-/// Whether a container only exists during a replacement.
-fn is_spare(container: &local::Container, all: &[local::Container]) -> bool {
+/// Whether a container is a by-product of a replacement: a new container that never got its name,
+/// or an old one whose successor has taken over.
+fn is_leftover(container: &local::Container, all: &[local::Container]) -> bool {
     let is_successor = |other: &local::Container| {
         (service_of(other), number_of(other)) == (service_of(container), number_of(container))
-            && !other.name.ends_with(REPLACED)
-            && !other.name.ends_with(REPLACEMENT)
+            && !other.name.ends_with(REPLACED_SUFFIX)
+            && !other.name.ends_with(REPLACEMENT_SUFFIX)
     };
-    container.name.ends_with(REPLACEMENT)
-        || container.name.ends_with(REPLACED) && all.iter().any(is_successor)
+    container.name.ends_with(REPLACEMENT_SUFFIX)
+        || container.name.ends_with(REPLACED_SUFFIX) && all.iter().any(is_successor)
 }
 
 /// All containers of this node without a task, running or not, sorted by name.
@@ -237,7 +242,7 @@ pub(super) async fn containers(
     project: &str,
 ) -> Result<Vec<local::Container>, Error> {
     let mut containers = all_containers(connection).await?;
-    containers.retain(|container| is_of(project, container.labels.get(PROJECT_LABEL)));
+    containers.retain(|container| is_of_project(project, container.labels.get(PROJECT_LABEL)));
     Ok(containers)
 }
 
@@ -247,14 +252,14 @@ pub(super) async fn service_containers(
     project: &str,
 ) -> Result<Vec<local::Container>, Error> {
     let all = containers(connection, project).await?;
-    let own = all
+    let members = all
         .iter()
-        .filter(|container| service_of(container).is_some() && !is_spare(container, &all));
-    Ok(own.cloned().collect())
+        .filter(|container| service_of(container).is_some() && !is_leftover(container, &all));
+    Ok(members.cloned().collect())
 }
 
-/// Whether the value of [`PROJECT_LABEL`] names a project.
-pub(super) fn is_of(project: &str, label: Option<&String>) -> bool {
+/// Whether `label`, the value of [`PROJECT_LABEL`] on an object, is the name of `project`.
+pub(super) fn is_of_project(project: &str, label: Option<&String>) -> bool {
     label.is_some_and(|name| name == project)
 }
 
@@ -265,14 +270,14 @@ pub(super) async fn stop(connection: &Connection, id: &str, timeout: Timeout) ->
     Ok(())
 }
 
-/// The fate of the unnamed volumes of a container that is removed.
+/// Whether the anonymous volumes of a container are removed with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum UnnamedVolumes {
+pub(super) enum AnonymousVolumes {
     Keep,
     Remove,
 }
 
-impl UnnamedVolumes {
+impl AnonymousVolumes {
     /// The meaning of the flag `--volumes`.
     pub(super) fn of_flag(is_set: bool) -> Self {
         if is_set { Self::Remove } else { Self::Keep }
@@ -283,10 +288,10 @@ impl UnnamedVolumes {
 pub(super) async fn discard(
     connection: &Connection,
     id: &str,
-    unnamed: UnnamedVolumes,
+    anonymous: AnonymousVolumes,
 ) -> Result<(), Error> {
     stop(connection, id, Timeout::default()).await?;
-    let with_volumes = unnamed == UnnamedVolumes::Remove;
+    let with_volumes = anonymous == AnonymousVolumes::Remove;
     let request =
         RemoveRequest { key: id.to_owned(), force: true, with_volumes, ..RemoveRequest::default() };
     connection.local_containers()?.remove(request).await?;
@@ -297,9 +302,9 @@ pub(super) async fn discard(
 pub(super) async fn remove(
     connection: &Connection,
     container: &local::Container,
-    unnamed: UnnamedVolumes,
+    anonymous: AnonymousVolumes,
 ) -> Result<(), Error> {
-    discard(connection, &container.id, unnamed).await?;
+    discard(connection, &container.id, anonymous).await?;
     output::note(format_args!("Container {} removed", container.name));
     Ok(())
 }

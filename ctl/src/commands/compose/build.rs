@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::application::Application;
-use super::project::{ProjectFlags, selected};
+use super::project::{ProjectFlags, selected_services};
 use crate::commands::build::project::{BuiltServices, build};
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -69,7 +69,7 @@ impl Build {
         let flags = self.flags();
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
         let mut built = BuiltServices::default();
-        for service in selected(&project, &self.services, self.with_dependencies) {
+        for service in selected_services(&project, &self.services, self.with_dependencies) {
             build(&connection, &project, service, &flags, &mut built).await?;
         }
         Ok(())

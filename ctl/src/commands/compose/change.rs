@@ -16,10 +16,12 @@
 use compose::Service;
 use proto::local::Container;
 
-use super::application::{Application, REPLACED, Timeout, UnnamedVolumes, discard, remove, stop};
+use super::application::{
+    AnonymousVolumes, Application, REPLACED_SUFFIX, Timeout, discard, remove, stop,
+};
 use super::interrupts::Interrupts;
 use super::plan::{Action, NewContainer, Plan, Step, UpOptions};
-use super::undo::{Progress, undone};
+use super::undo::{Progress, steps_to_undo};
 use crate::commands::container::foreground;
 use crate::connection::connect::Connection;
 use crate::error::Error;
@@ -35,23 +37,25 @@ impl Application {
     ) -> Result<(), Error> {
         let mut plan = Plan::new(self, options);
         let mut progress = Progress::default();
-        let mut result = interrupts.cancel(plan.add(services)).await;
+        let mut result = interrupts.cancellable(plan.add(services)).await;
         let steps = &plan.steps;
         if result.is_ok() {
-            result = Box::pin(self.take_all(steps, options, &mut progress, interrupts)).await;
+            result = Box::pin(self.apply_steps(steps, options, &mut progress, interrupts)).await;
         }
         let is_complete = result.is_ok();
         let mut errors: Vec<Error> = result.err().into_iter().collect();
-        let undone = undone(steps, &progress);
+        // After a success, no step is undone, and only the old containers remain to be removed.
+        let undone = steps_to_undo(steps, &progress);
         errors.extend(self.undo(steps, &undone, &progress).await);
-        for step in progress.staying(steps, &undone) {
+        for step in progress.kept_steps(steps, &undone) {
             if let Some(old) = progress.set_aside_by(step) {
-                errors.extend(discard(&self.connection, &old.id, UnnamedVolumes::Keep).await.err());
+                errors
+                    .extend(discard(&self.connection, &old.id, AnonymousVolumes::Keep).await.err());
             }
         }
         for orphan in options.orphans.iter().filter(|orphan| progress.is_set_aside(orphan)) {
             let result = if is_complete {
-                remove(&self.connection, orphan, UnnamedVolumes::Keep).await
+                remove(&self.connection, orphan, AnonymousVolumes::Keep).await
             } else {
                 self.restore_orphan(orphan, steps, &undone, &progress).await
             };
@@ -60,9 +64,9 @@ impl Application {
         Error::join(errors)
     }
 
-    /// Takes all steps. A signal only takes effect between two steps, because half a step leaves a
-    /// service without a container.
-    async fn take_all(
+    /// Applies all steps. A signal only takes effect between two steps, because half a step leaves
+    /// a service without a container.
+    async fn apply_steps(
         &self,
         steps: &[Step<'_>],
         options: &UpOptions,
@@ -73,17 +77,21 @@ impl Application {
             self.set_aside(orphan, options.timeout, progress).await?;
         }
         for (index, step) in steps.iter().enumerate() {
-            interrupts.cancel(self.wait_for_dependencies(step, &steps[..index], options)).await?;
-            self.take(step, options.timeout, progress).await?;
+            interrupts
+                .cancellable(self.wait_for_dependencies(step, &steps[..index], options))
+                .await?;
+            self.apply_step(step, options.timeout, progress).await?;
             progress.done += 1;
             // Old containers with common namespaces can only be restored together, so they are kept
             // until all steps are complete.
-            let is_tied = |other: &Step| step.hosts(other.service) || other.hosts(step.service);
+            let is_coupled = |other: &Step| {
+                step.owns_namespaces_of(other.service) || other.owns_namespaces_of(step.service)
+            };
             if let Some(old) = &step.old
-                && !steps.iter().any(is_tied)
+                && !steps.iter().any(is_coupled)
                 && progress.set_aside.remove(&old.id)
             {
-                discard(&self.connection, &old.id, UnnamedVolumes::Keep).await?;
+                discard(&self.connection, &old.id, AnonymousVolumes::Keep).await?;
             }
         }
         Ok(())
@@ -93,34 +101,37 @@ impl Application {
     async fn wait_for_dependencies(
         &self,
         step: &Step<'_>,
-        earlier: &[Step<'_>],
+        earlier_steps: &[Step<'_>],
         options: &UpOptions,
     ) -> Result<(), Error> {
-        let is_earlier = |service: &str| earlier.iter().any(|other| other.service.name == service);
-        if is_earlier(&step.service.name) {
+        let has_earlier_step =
+            |service: &str| earlier_steps.iter().any(|other| other.service.name == service);
+        if has_earlier_step(&step.service.name) {
             return Ok(());
         }
+        let waits_for_all = step.is_selected && !options.skips_dependencies;
         for dependency in step.service.dependencies() {
-            if step.is_selected && !options.skips_dependencies || is_earlier(&dependency.service) {
+            // Even with `--no-deps`, a dependency is awaited if this `up` has a step for it.
+            if waits_for_all || has_earlier_step(&dependency.service) {
                 self.wait_for(dependency).await?;
             }
         }
         Ok(())
     }
 
-    /// Frees the name and the ports of a container, and keeps it for the case of a failure.
+    /// Renames and stops a container to free its name and ports, but keeps it for an undo.
     async fn set_aside(
         &self,
         container: &Container,
         timeout: Timeout,
         progress: &mut Progress,
     ) -> Result<(), Error> {
-        self.rename(&container.id, &format!("{}{REPLACED}", container.name)).await?;
+        self.rename(&container.id, &format!("{}{REPLACED_SUFFIX}", container.name)).await?;
         progress.set_aside.insert(container.id.clone());
         stop(&self.connection, &container.id, timeout).await
     }
 
-    async fn take(
+    async fn apply_step(
         &self,
         step: &Step<'_>,
         timeout: Timeout,
@@ -141,14 +152,14 @@ impl Application {
             (Action::Restart, Some(old)) => self.restart(old, timeout).await,
             (Action::Remove, Some(old)) => {
                 stop(&self.connection, &old.id, timeout).await?;
-                remove(&self.connection, old, UnnamedVolumes::Keep).await
+                remove(&self.connection, old, AnonymousVolumes::Keep).await
             }
             (Action::Keep | Action::Restart | Action::Remove, None) => Ok(()),
         }
     }
 
     async fn start_new(&self, new: &NewContainer) -> Result<(), Error> {
-        if !new.has_name {
+        if !new.has_final_name {
             self.rename(&new.id, &new.name).await?;
         }
         self.start(&new.id, &new.name).await
@@ -161,7 +172,7 @@ impl Application {
 
 pub(super) async fn start(connection: &Connection, id: &str, name: &str) -> Result<(), Error> {
     let started = foreground::start(connection, id).await;
-    // The error of a program has an exit code that is only meaningful for a single container.
+    // The error's exit code describes one container, so the command must not exit with it.
     started.map_err(|error| Error::Failed(format!("container {name}: {error}")))?;
     output::note(format_args!("Container {name} started"));
     Ok(())

@@ -11,13 +11,14 @@ use types::container_spec::{Mount, MountKind};
 use crate::error::Error;
 use crate::home;
 
-/// The directory for the files of a project. Containers need them when they start again.
+/// The directory for the files of a project. It is permanent, because containers mount the files
+/// again at each start.
 fn directory(project: &str) -> Result<PathBuf, Error> {
     let problem = || Error::Failed("cannot store secrets in ~/.swarm: HOME is not set".to_owned());
     Ok(home::swarm_dir().ok_or_else(problem)?.join("compose").join(project))
 }
 
-/// Writes the contents of a container, and mounts them.
+/// Writes the secrets and configs of a container to files, and adds read-only bind mounts for them.
 pub(super) fn write(project: &str, container: &mut Container) -> Result<(), Error> {
     let files = std::mem::take(&mut container.files);
     if files.is_empty() {
@@ -41,16 +42,16 @@ pub(super) fn write(project: &str, container: &mut Container) -> Result<(), Erro
     Ok(())
 }
 
-/// Writes a content under a name that depends on it, so that a change replaces the containers that
-/// use it.
+/// Writes a file whose name is the digest of its data, owner and mode. A change thus alters the
+/// path of the mount, so that `up` replaces the containers that use the file.
 fn store(directory: &Path, file: &ContainerFile) -> std::io::Result<PathBuf> {
     let target = &file.target;
-    let owner = format!("{} {} {:o} ", target.uid, target.gid, target.mode);
-    let digest = oci::Digest::of(&[owner.as_bytes(), file.data.bytes()].concat());
+    let attributes = format!("{} {} {:o} ", target.uid, target.gid, target.mode);
+    let digest = oci::Digest::of(&[attributes.as_bytes(), file.data.bytes()].concat());
     let path = directory.join(digest.hex());
     files::replace(&path, file.data.bytes())?;
-    let id = |text: &str| text.parse().ok();
-    chown(&path, id(&target.uid), id(&target.gid))?;
+    let parse_id = |text: &str| text.parse().ok();
+    chown(&path, parse_id(&target.uid), parse_id(&target.gid))?;
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(target.mode))?;
     Ok(path)
 }

@@ -30,7 +30,8 @@ pub(super) struct CopyFiles {
 
 impl CopyFiles {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        let [from, to] = [&self.copy.source, &self.copy.destination].map(|text| in_service(text));
+        let [from, to] =
+            [&self.copy.source, &self.copy.destination].map(|text| split_service_path(text));
         let services: Vec<String> =
             from.iter().chain(&to).map(|(service, _)| (*service).to_owned()).collect();
         let existing = Existing::find(host, flags, &services).await?;
@@ -42,6 +43,7 @@ impl CopyFiles {
         let Some((service, path)) = to else {
             return Box::pin(copy.run(host)).await;
         };
+        // The lookup also fails for a service without containers, even if all are selected below.
         let mut targets = vec![existing.container(service, self.index)?];
         if self.index.is_none() {
             let all = existing.containers();
@@ -59,8 +61,8 @@ impl CopyFiles {
     }
 }
 
-/// The parts of `SERVICE:PATH`. A local path with a colon starts with a directory.
-fn in_service(text: &OsStr) -> Option<(&str, &str)> {
+/// Splits `SERVICE:PATH`. `None` for a local path, which starts with `/` or `.` if it has a colon.
+fn split_service_path(text: &OsStr) -> Option<(&str, &str)> {
     let text = text.to_str().filter(|text| !text.starts_with(['/', '.']))?;
     text.split_once(':')
 }

@@ -12,11 +12,10 @@ use crate::commands::container::ls::is_running;
 use crate::error::Error;
 use crate::output;
 
-/// Time between two looks at the health of a container.
-const HEALTH_EVERY: Duration = Duration::from_millis(200);
-/// As in Docker Compose, a program that ends within this time after `up --wait` has started it is a
-/// failure.
-const FIRST_LOOK_AFTER: Duration = Duration::from_millis(500);
+const HEALTH_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Delay before `up --wait` first checks the containers, so that a program that exits right after
+/// its start counts as a failure, as in Docker Compose.
+const FIRST_CHECK_DELAY: Duration = Duration::from_millis(500);
 
 /// Whether a container needs a health check to count as healthy.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,8 +25,8 @@ enum HealthCheck {
 }
 
 impl Application {
-    /// Waits until a dependency fulfills its condition. Services start after those that they depend
-    /// on, so that its containers exist. The failure of an optional dependency is a warning.
+    /// Waits until a dependency fulfills its condition. Its containers already exist, because
+    /// services start in dependency order. The failure of an optional dependency is only a warning.
     pub(super) async fn wait_for(&self, dependency: &Dependency) -> Result<(), Error> {
         match self.wait_for_condition(dependency).await {
             Err(Error::Failed(problem)) if !dependency.required => {
@@ -65,7 +64,7 @@ impl Application {
     /// Waits until services run and are healthy if they have a health check. Jobs must complete
     /// instead.
     pub(super) async fn wait_until_ready(&self, services: &[&Service]) -> Result<(), Error> {
-        tokio::time::sleep(FIRST_LOOK_AFTER).await;
+        tokio::time::sleep(FIRST_CHECK_DELAY).await;
         // The second round finds the services that have failed during the wait for later services.
         for service in services.iter().chain(services) {
             if self.is_job(&service.name) {
@@ -82,7 +81,7 @@ impl Application {
         Ok(())
     }
 
-    /// Whether another service waits for the end of this one.
+    /// Whether a service is a job, which means that another service waits for it to complete.
     pub(super) fn is_job(&self, name: &str) -> bool {
         let services = self.project.services.iter();
         services.flat_map(Service::dependencies).any(|dependency| {
@@ -91,10 +90,11 @@ impl Application {
     }
 
     async fn wait_until_healthy(&self, name: &str, check: HealthCheck) -> Result<(), Error> {
-        let mut is_waiting = false;
+        let mut has_printed_note = false;
         loop {
             let containers = self.containers_of(name).await?;
             let failed = containers.iter().find_map(|container| {
+                // The health is empty for a container without a health check.
                 let state = match container.health.as_str() {
                     _ if !is_running(container) => "does not run",
                     "unhealthy" => "is unhealthy",
@@ -113,11 +113,11 @@ impl Application {
             }) {
                 return Ok(());
             }
-            if !is_waiting {
+            if !has_printed_note {
                 output::note(format_args!("Waiting for {name} to be healthy"));
-                is_waiting = true;
+                has_printed_note = true;
             }
-            tokio::time::sleep(HEALTH_EVERY).await;
+            tokio::time::sleep(HEALTH_POLL_INTERVAL).await;
         }
     }
 }

@@ -8,7 +8,7 @@ use proto::local::Container;
 use tokio::task::JoinSet;
 
 use super::application::{
-    Timeout, UnnamedVolumes, containers, is_one_off, remove, service_of, stop, warn_of_orphan,
+    AnonymousVolumes, Timeout, containers, is_one_off, remove, service_of, stop, warn_of_orphan,
 };
 use super::existing::take_levels;
 use super::project::{ProjectFlags, is_named};
@@ -49,7 +49,7 @@ impl Down {
                 services.retain(|service| is_named(&self.services, &service.name));
                 let connection = &application.connection;
                 let project = &application.project;
-                let shared = self.volumes_of_others(flags, &project.name)?;
+                let shared = self.volumes_to_keep(flags, &project.name)?;
                 self.remove(connection, &project.name, Some(project), &shared).await?;
                 if let Some(removed) = self.rmi {
                     images::remove(connection, project, removed).await?;
@@ -58,12 +58,13 @@ impl Down {
             }
             Err(error) => error,
         };
-        // Invalid files can still mark volumes as external.
+        // The files are missing or invalid. The project name is enough, unless an option needs the
+        // files. Even invalid files can mark volumes as external, and those must stay.
         let needs_files = flags.selects_files()
             || !self.services.is_empty()
             || self.rmi.is_some()
             || self.volumes && flags.has_files()?;
-        match flags.given_name(host).await? {
+        match flags.explicit_name(host).await? {
             Some(name) if !needs_files => {
                 self.remove(&host.connect().await?, &name, None, &[]).await
             }
@@ -71,8 +72,9 @@ impl Down {
         }
     }
 
-    /// The volumes of the services that are not named, whether they have containers or not.
-    fn volumes_of_others(&self, flags: &ProjectFlags, name: &str) -> Result<Vec<String>, Error> {
+    /// For `down --volumes SERVICE`: the volumes of all other services, which must stay even if
+    /// those services have no containers.
+    fn volumes_to_keep(&self, flags: &ProjectFlags, name: &str) -> Result<Vec<String>, Error> {
         if !self.volumes || self.services.is_empty() {
             return Ok(vec![]);
         }
@@ -101,7 +103,7 @@ impl Down {
             if self.remove_orphans {
                 // The volumes of orphans stay, because the files do not say what they are for.
                 let orphans = remaining.extract_if(.., |container| is_orphan(container));
-                remove_all(connection, orphans.collect(), UnnamedVolumes::Keep, self.timeout)
+                remove_all(connection, orphans.collect(), AnonymousVolumes::Keep, self.timeout)
                     .await?;
             }
             groups = take_levels(project, &mut remaining);
@@ -113,9 +115,9 @@ impl Down {
         }
         let removed = groups.iter().flatten();
         let mounted: BTreeSet<String> = removed.flat_map(|old| old.mounts.clone()).collect();
-        let unnamed = UnnamedVolumes::of_flag(self.volumes);
+        let anonymous = AnonymousVolumes::of_flag(self.volumes);
         for group in groups {
-            remove_all(connection, group, unnamed, self.timeout).await?;
+            remove_all(connection, group, anonymous, self.timeout).await?;
         }
         network::remove(connection, name, project, &remaining).await?;
         // Remaining containers need their secrets when they start again.
@@ -123,7 +125,7 @@ impl Down {
             contents::remove(name)?;
         }
         if self.volumes {
-            // Services that are not named can share volumes with those that are.
+            // If only some services are removed, the volumes of the remaining containers stay.
             let users: &[Container] = if self.services.is_empty() { &[] } else { &remaining[..] };
             volumes::remove(connection, name, project, &mounted, users, shared).await?;
         }
@@ -134,7 +136,7 @@ impl Down {
 async fn remove_all(
     connection: &Connection,
     containers: Vec<Container>,
-    unnamed: UnnamedVolumes,
+    anonymous: AnonymousVolumes,
     timeout: Timeout,
 ) -> Result<(), Error> {
     let mut removals = JoinSet::new();
@@ -142,7 +144,7 @@ async fn remove_all(
         let connection = connection.clone();
         removals.spawn(async move {
             stop(&connection, &container.id, timeout).await?;
-            remove(&connection, &container, unnamed).await
+            remove(&connection, &container, anonymous).await
         });
     }
     let mut errors = vec![];

@@ -14,7 +14,7 @@ use crate::output;
 /// Containers of services.
 pub(super) struct Existing {
     pub(super) connection: Connection,
-    /// Groups of containers, each after those that it depends on.
+    /// The containers in start order. Those of one level only depend on earlier levels.
     levels: Vec<Vec<Container>>,
 }
 
@@ -29,15 +29,15 @@ impl Existing {
         Ok(all.only(services))
     }
 
-    /// The containers of all enabled services, and the files if they can be read. The name of a
-    /// project without `--file` selects all that it has, because the files of the directory can be
-    /// those of another.
+    /// The containers of all enabled services, and the project if its files can be read. With
+    /// `--project-name` and no flag that selects files, all service containers with that project's
+    /// label count, because the files in the directory can belong to another project.
     pub(super) async fn with_project(
         host: &Host,
         flags: &ProjectFlags,
         services: &[String],
     ) -> Result<(Self, Option<Project>), Error> {
-        let name = flags.given_name(host).await?;
+        let name = flags.explicit_name(host).await?;
         let opened = flags.open_without_contents(host, services).await;
         let Some(name) = name.filter(|_| !flags.selects_files()) else {
             let application = opened?;
@@ -47,8 +47,8 @@ impl Existing {
             Ok(application) => (application.connection, Some(application.project)),
             Err(_) => (host.connect().await?, None),
         };
-        let mut rest = service_containers(&connection, &name).await?;
-        let exists = |service: &str| rest.iter().any(|other| service_of(other) == Some(service));
+        let mut unplaced = service_containers(&connection, &name).await?;
+        let exists = |name: &str| unplaced.iter().any(|other| service_of(other) == Some(name));
         let unknown = services.iter().find(|service| !exists(service));
         if let (Some(service), None) = (unknown, &project) {
             return Err(Error::Usage(format!(
@@ -56,12 +56,13 @@ impl Existing {
             )));
         }
         let mut levels = match &project {
-            Some(project) => take_levels(project, &mut rest),
+            Some(project) => take_levels(project, &mut unplaced),
             None => vec![],
         };
-        // A container is younger than those whose namespaces it shares.
-        rest.sort_by_key(|container| container.created);
-        levels.push(rest);
+        // Without files, the order of creation is a valid start order: a container is created after
+        // those whose namespaces it shares.
+        unplaced.sort_by_key(|container| container.created);
+        levels.push(unplaced);
         Ok((Self { connection, levels }, project))
     }
 
@@ -89,11 +90,11 @@ impl Existing {
 
     /// The container with this number in a service, or its first one.
     pub(super) fn container(&self, service: &str, index: Option<u64>) -> Result<&Container, Error> {
-        let own = self.containers().filter(|container| {
+        let matching = self.containers().filter(|container| {
             service_of(container) == Some(service)
                 && (index.is_none() || number_of(container) == index)
         });
-        let first = own.min_by_key(|container| number_of(container));
+        let first = matching.min_by_key(|container| number_of(container));
         first.ok_or_else(|| {
             Error::Failed(format!(
                 "service {service:?} has no container {}: run \"swarmctl compose up -d {service}\"",
@@ -137,13 +138,14 @@ impl Existing {
     }
 }
 
-/// Takes the containers of the enabled services out of `all`.
+/// Moves the containers of the enabled services out of `all`, grouped into levels in start order.
 pub(super) fn take_levels(project: &Project, all: &mut Vec<Container>) -> Vec<Vec<Container>> {
     let mut levels = vec![];
     for level in project.start_levels() {
         let is_in_level = |name: &str| level.iter().any(|service| service.name == name);
-        let own = all.extract_if(.., |container| service_of(container).is_some_and(is_in_level));
-        levels.push(own.collect());
+        let in_level =
+            all.extract_if(.., |container| service_of(container).is_some_and(is_in_level));
+        levels.push(in_level.collect());
     }
     levels
 }

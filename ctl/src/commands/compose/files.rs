@@ -19,7 +19,7 @@ pub(crate) fn current_directory() -> Result<PathBuf, Error> {
 /// The files and variables of this machine.
 #[derive(Default)]
 pub(crate) struct Machine {
-    /// Results by path and limit, because a pipe has its content only once.
+    /// The files read so far, by path and size limit, because a pipe can only be read once.
     contents: RefCell<BTreeMap<(PathBuf, usize), Vec<u8>>>,
 }
 

@@ -1,4 +1,4 @@
-//! The output of several containers with their names.
+//! Prints the logs of several containers, with the container's name before each line.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
 
-/// Time between the end of a container and the next look at it.
-const RESTART_EVERY: Duration = Duration::from_millis(200);
+/// Delay after the exit of a container before checking whether it has restarted.
+const RESTART_CHECK_DELAY: Duration = Duration::from_millis(200);
 
 /// IDs of containers, with prefixes for their output.
 type Sources = Vec<(String, String)>;
@@ -88,9 +88,9 @@ async fn read(
     Ok(())
 }
 
-/// Prints the output of a container behind a prefix, also after restarts, until it has ended.
-/// Without a prefix, it only waits. Returns the exit code, unless another command has removed the
-/// container. It does not wait for a restart after a code that `is_final`.
+/// Prints the output of a container after `prefix`, across restarts, until it stays stopped or
+/// exits with a code that `is_final` accepts. With no prefix, it waits without printing the output.
+/// Returns the exit code, or `None` if another command has removed the container.
 pub(super) async fn until_end(
     connection: &Connection,
     container: &Container,
@@ -103,6 +103,7 @@ pub(super) async fn until_end(
     loop {
         let options = LogOptions { follow: true, since, ..LogOptions::default() };
         let mut print = |prefix: &str, line: &LogLine| -> Result<(), Error> {
+            // After a restart, reading resumes one nanosecond after the last printed line.
             since = since.max(line.timestamp + 1);
             let stream = if line.stream == i32::from(LogStream::Stderr) {
                 output::Stream::Stderr
@@ -117,7 +118,6 @@ pub(super) async fn until_end(
         let exit = connection.container(id)?.wait(WaitRequest::default()).await;
         let exit = match exit {
             Ok(exit) => exit,
-            // Another command has removed the container.
             Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
             Err(status) => return Err(status.into()),
         };
@@ -127,7 +127,7 @@ pub(super) async fn until_end(
         if is_final(code) {
             return Ok(Some(code));
         }
-        tokio::time::sleep(RESTART_EVERY).await;
+        tokio::time::sleep(RESTART_CHECK_DELAY).await;
         let request = proto::local::ListRequest::default();
         let running = connection.local_containers()?.list(request).await?;
         let mut running = running.containers.iter().filter(|container| is_running(container));

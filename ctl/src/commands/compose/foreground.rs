@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::output;
 
 /// A container that has ended, with its exit code unless it was removed.
-type End = Result<(Container, Option<i32>), Error>;
+type ContainerExit = Result<(Container, Option<i32>), Error>;
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct Foreground {
@@ -39,13 +39,13 @@ impl Foreground {
             || self.exit_code_from.is_some()
     }
 
-    /// Whether the end of a container of `service` with this code ends the application. Other
-    /// services continue after a job that they have waited for.
+    /// Whether an exit of `service` with this code ends the application. The success of a job does
+    /// not, because other services wait for it, unless `--exit-code-from` names the job.
     fn aborts_at(&self, service: &str, is_job: bool, code: i32) -> bool {
         let at_any_exit = self.abort_on_container_exit
             || self.exit_code_from.is_some() && !self.abort_on_container_failure;
-        let is_expected = is_job && self.exit_code_from.as_deref() != Some(service);
-        self.aborts() && code != 0 || at_any_exit && !is_expected
+        let is_awaited_job = is_job && self.exit_code_from.as_deref() != Some(service);
+        self.aborts() && code != 0 || at_any_exit && !is_awaited_job
     }
 
     /// Prints the output of services since a time until all of them have ended. An interrupt stops
@@ -58,7 +58,7 @@ impl Foreground {
         timeout: Timeout,
         mut interrupts: Interrupts,
     ) -> Result<(), Error> {
-        let existing = find(application, services).await?;
+        let existing = existing_of(application, services).await?;
         let mut followers = self.follow(application, &existing, services, since);
         let mut cause = None;
         loop {
@@ -78,10 +78,10 @@ impl Foreground {
             }
         }
         output::note("Stopping the containers; press Ctrl-C to kill them");
-        let running = find(application, services).await?;
+        let running = existing_of(application, services).await?;
         tokio::select! {
             stopped = running.stop(timeout) => stopped?,
-            () = interrupts.next() => find(application, services).await?.kill("SIGKILL").await?,
+            () = interrupts.next() => existing_of(application, services).await?.kill("SIGKILL").await?,
         }
         // The followers print the rest of the output.
         while followers.join_next().await.is_some() {}
@@ -98,7 +98,7 @@ impl Foreground {
         existing: &Existing,
         services: &[&Service],
         since: Timestamp,
-    ) -> JoinSet<End> {
+    ) -> JoinSet<ContainerExit> {
         let is_shown = |container: &Container| {
             let mut shown = services.iter().filter(|service| service.is_attached);
             shown.any(|service| service_of(container) == Some(service.name.as_str()))
@@ -124,18 +124,19 @@ impl Foreground {
         followers
     }
 
-    /// Ends with the code of the selected service, or else with that of the service whose end is
-    /// the `cause`.
+    /// Ends with the code of the service of `--exit-code-from`, or else with that of `cause`: the
+    /// service whose exit has aborted the application, and its exit code.
     async fn exit(
         &self,
         application: &Application,
         services: &[&Service],
         cause: Option<(String, i32)>,
     ) -> Result<(), Error> {
-        let (first, mut code) = cause.unwrap_or_default();
-        // After a restart, the list has the code of a later run.
-        if let Some(service) = self.exit_code_from.as_ref().filter(|name| **name != first) {
-            let ended = find(application, services).await?;
+        let (cause_service, mut code) = cause.unwrap_or_default();
+        // If the selected service is the cause, its code is kept: its container can have restarted
+        // since, and would then be listed with the code of a later run.
+        if let Some(service) = self.exit_code_from.as_ref().filter(|name| **name != cause_service) {
+            let ended = existing_of(application, services).await?;
             code = ended.container(service, None)?.exit_code;
         }
         if code == 0 {
@@ -145,7 +146,7 @@ impl Foreground {
     }
 }
 
-async fn find(application: &Application, services: &[&Service]) -> Result<Existing, Error> {
+async fn existing_of(application: &Application, services: &[&Service]) -> Result<Existing, Error> {
     let names: Vec<String> = services.iter().map(|service| service.name.clone()).collect();
     Ok(Existing::of(application).await?.only(&names))
 }
@@ -164,7 +165,8 @@ mod tests {
 
     #[test]
     fn flags_select_the_ends_that_abort() {
-        // The ends are a success, a failure, and the success of a job.
+        // Each row says whether these exits of `web` abort: a success, a failure, and a success as
+        // a job. `--no-color` stands for no abort flag.
         for (flag, expected) in [
             ("--no-color", [false, false, false]),
             ("--abort-on-container-failure", [false, true, false]),

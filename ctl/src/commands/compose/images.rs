@@ -10,7 +10,7 @@ use types::id::short_id;
 use types::image::Reference;
 
 use super::existing::Existing;
-use super::ls::print;
+use super::ls::print_compose_list;
 use super::project::ProjectFlags;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
@@ -55,12 +55,13 @@ impl Images {
             if self.quiet && !seen.insert(id) {
                 continue;
             }
-            // The list has the ID once the name refers to another image.
+            // If the tag has moved to another image, the daemon lists the ID instead of a name.
             let name = if container.image == *id {
                 "<none>:<none>"
             } else {
                 without_digest(&container.image)
             };
+            // A colon before a slash belongs to the port of a registry, and starts no tag.
             let tagged = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
             let (repository, tag) = tagged.unwrap_or((name, "latest"));
             let image = images.iter().find(|image| image.id == *id);
@@ -74,7 +75,7 @@ impl Images {
             ];
             rows.push(row(&COLUMNS, cells));
         }
-        print(&COLUMNS, rows, self.format.as_ref(), self.quiet)
+        print_compose_list(&COLUMNS, rows, self.format.as_ref(), self.quiet)
     }
 }
 

@@ -4,27 +4,30 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::error::Error;
 
-/// From its creation on, these signals no longer end the program.
-pub(super) struct Interrupts([Signal; 2]);
+/// Handlers for SIGINT and SIGTERM. Once they are created, these signals no longer end the program.
+pub(super) struct Interrupts {
+    interrupt: Signal,
+    terminate: Signal,
+}
 
 impl Interrupts {
     pub(super) fn new() -> Result<Self, Error> {
         let failed = |error| Error::Failed(format!("failed to handle signals: {error}"));
         let interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
         let terminate = signal(SignalKind::terminate()).map_err(failed)?;
-        Ok(Self([interrupt, terminate]))
+        Ok(Self { interrupt, terminate })
     }
 
     pub(super) async fn next(&mut self) {
-        let [interrupt, terminate] = &mut self.0;
+        let Self { interrupt, terminate } = self;
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
     }
 
-    /// Cancels the work at a signal, also at one that has arrived before.
-    pub(super) async fn cancel<T>(
+    /// Runs `work`, but cancels it when a signal arrives, or if one is already pending.
+    pub(super) async fn cancellable<T>(
         &mut self,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {

@@ -18,8 +18,9 @@ const HASH_LABEL: &str = "com.docker.compose.config-hash";
 const OWN_HASH_LABEL: &str = "swarm.compose.hash";
 const IMAGE_LABEL: &str = "com.docker.compose.image";
 
-/// Writes the secrets of a container, and adds the labels that describe it.
-pub(super) fn complete(
+/// Writes and mounts the secrets and configs of a container, adds the labels with its hash and
+/// origin, and exposes its published ports.
+pub(super) fn finish_spec(
     project: &Project,
     service: &Service,
     container: &mut Container,
@@ -27,7 +28,7 @@ pub(super) fn complete(
     contents::write(&project.name, container)?;
     let hash = hash(&container.spec);
     project.add_origin(service, container);
-    // Clients of Docker expose what they publish, and proxies look for it there.
+    // Docker's clients also list each published port as exposed, and reverse proxies rely on that.
     let spec = &mut container.spec;
     let ranges = spec.port_ranges.iter().map(|range| &range.port);
     for port in spec.ports.iter().chain(ranges) {
@@ -43,8 +44,8 @@ pub(super) fn complete(
     Ok(())
 }
 
-/// Adds what Docker Compose compares before it keeps a container, and the alias that it would set.
-/// The container refers to others by ID.
+/// Adds the labels that Docker Compose compares before it keeps a container, and the network alias
+/// that it would set. The spec must already refer to other containers by ID.
 pub(super) fn add_for_docker(
     project: &Project,
     service: &Service,
@@ -64,8 +65,8 @@ pub(super) fn add_for_docker(
     }
 }
 
-/// Whether either program has created a container from these settings, which refer to other
-/// containers by ID.
+/// Whether `swarmctl` or Docker Compose has created `old` from the `wanted` spec, which must refer
+/// to other containers by ID.
 pub(super) async fn has_settings(
     application: &Application,
     service: &Service,
@@ -73,27 +74,28 @@ pub(super) async fn has_settings(
     wanted: &LocalSpec,
 ) -> Result<bool, Error> {
     let container = &wanted.task.container;
-    let own = container.labels.get(OWN_HASH_LABEL);
+    let wanted_hash = container.labels.get(OWN_HASH_LABEL);
     if let Some(found) = old.labels.get(OWN_HASH_LABEL) {
-        return Ok(Some(found) == own);
+        return Ok(Some(found) == wanted_hash);
     }
     // Earlier releases have stored their hash in the label of Docker Compose.
     let found = old.labels.get(HASH_LABEL);
-    if found == own {
+    if found == wanted_hash {
         return Ok(true);
     }
-    let docker = docker_hash(&application.project, service, wanted);
-    if found.is_none() || found != docker.as_ref() {
+    let wanted_docker_hash = docker_hash(&application.project, service, wanted);
+    if found.is_none() || found != wanted_docker_hash.as_ref() {
         return Ok(false);
     }
-    // That hash only covers the keys of networks, volumes and secrets, not what they stand for.
+    // Docker Compose's hash covers the keys of networks, volumes and secrets, but not their
+    // definitions, so the actual mounts and networks are compared too.
     let mounts = object::described(&application.connection.container(&old.id)?).await?.mounts;
     let is_mounted = |mount: &Mount| {
-        let mut there = mounts
+        let mut at_target = mounts
             .iter()
             .filter(|found| plain_path(&found.destination) == plain_path(&mount.target));
         mount.source.is_empty()
-            || there.any(|found| found.name == mount.source || found.source == mount.source)
+            || at_target.any(|found| found.name == mount.source || found.source == mount.source)
     };
     let mut endpoints = wanted.networks.iter();
     Ok(container.mounts.iter().all(is_mounted)

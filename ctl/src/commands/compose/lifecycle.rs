@@ -4,7 +4,7 @@ use clap::Args;
 use compose::Project;
 use proto::local::Container;
 
-use super::application::{Application, Timeout, UnnamedVolumes, remove, service_of};
+use super::application::{AnonymousVolumes, Application, Timeout, remove, service_of};
 use super::change::start;
 use super::existing::Existing;
 use super::project::ProjectFlags;
@@ -74,11 +74,12 @@ pub(super) struct Rm {
 impl Start {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
         let (all, project) = Existing::with_project(host, flags, &self.services).await?;
-        let existing = all.only(&self.needed(project.as_ref()));
+        let existing = all.only(&self.needed_services(project.as_ref()));
         if existing.containers().next().is_none() {
             let problem = "there are no containers to start: run \"swarmctl compose up -d\"";
             return Err(Error::Failed(problem.to_owned()));
         }
+        // Fails if a service that the user has named has no container.
         for service in &self.services {
             existing.container(service, None)?;
         }
@@ -87,9 +88,9 @@ impl Start {
         for container in existing.containers().filter(|container| !is_running(container)) {
             if let Some(application) = &application {
                 let services = application.project.services.iter();
-                let own =
+                let own_service =
                     services.filter(|service| service_of(container) == Some(service.name.as_str()));
-                for dependency in own.flat_map(compose::Service::dependencies) {
+                for dependency in own_service.flat_map(compose::Service::dependencies) {
                     application.wait_for(dependency).await?;
                 }
             }
@@ -99,11 +100,11 @@ impl Start {
     }
 
     /// The named services with those that they depend on.
-    fn needed(&self, project: Option<&Project>) -> Vec<String> {
+    fn needed_services(&self, project: Option<&Project>) -> Vec<String> {
         match project.filter(|_| !self.services.is_empty()) {
             Some(project) => {
-                let needed = project.with_dependencies(&self.services).into_iter();
-                needed.map(|service| service.name.clone()).collect()
+                let needed_services = project.with_dependencies(&self.services).into_iter();
+                needed_services.map(|service| service.name.clone()).collect()
             }
             None => self.services.clone(),
         }
@@ -141,10 +142,10 @@ impl Rm {
         if self.stop {
             existing.stop(Timeout::default()).await?;
         }
-        let unnamed = UnnamedVolumes::of_flag(self.volumes);
+        let anonymous = AnonymousVolumes::of_flag(self.volumes);
         let mut errors = vec![];
         for container in removed.into_iter().rev() {
-            errors.extend(remove(&existing.connection, container, unnamed).await.err());
+            errors.extend(remove(&existing.connection, container, anonymous).await.err());
         }
         Error::join(errors)
     }

@@ -35,6 +35,7 @@ impl Logs {
         let existing = Existing::find(host, flags, self.logs.keys()).await?;
         let mut containers: Vec<&Container> = existing.containers().collect();
         if self.index.is_some() {
+            // Fails if a named service has no container with this number.
             for service in self.logs.keys() {
                 existing.container(service, self.index)?;
             }

@@ -45,8 +45,8 @@ impl Ls {
             }
         }
         projects.retain(|name, _| filters.any("name", |part| name.contains(part)));
-        let rows = projects.iter().map(|(name, own)| project_row(name, own));
-        print(&COLUMNS, rows.collect(), self.list.format.as_ref(), self.list.quiet)
+        let rows = projects.iter().map(|(name, members)| project_row(name, members));
+        print_compose_list(&COLUMNS, rows.collect(), self.list.format.as_ref(), self.list.quiet)
     }
 }
 
@@ -66,7 +66,7 @@ fn project_row(name: &str, containers: &[&Container]) -> Row {
 }
 
 /// Prints a list. As in Docker Compose, its JSON is a single array.
-pub(super) fn print(
+pub(super) fn print_compose_list(
     columns: &[Column],
     rows: Vec<Row>,
     format: Option<&Format>,

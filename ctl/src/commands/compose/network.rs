@@ -5,7 +5,7 @@ use proto::local::{CreateNetworkRequest, ListNetworksRequest, LocalNetwork, Remo
 use types::NetworkSpec;
 use types::network::AddressPool;
 
-use super::application::is_of;
+use super::application::is_of_project;
 use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
@@ -29,7 +29,7 @@ pub(super) async fn create(connection: &Connection, project: &Project) -> Result
                 output::note(format_args!("Network {} created", spec.name));
             }
             Some(_) if is_external => {}
-            Some(found) if !is_of(&project.name, found.spec.labels.get(PROJECT_LABEL)) => {
+            Some(found) if !is_of_project(&project.name, found.spec.labels.get(PROJECT_LABEL)) => {
                 output::note(format_args!(
                     "warning: network {} is used as it is, because the project has not created it: \
                      declare it as external",
@@ -48,8 +48,8 @@ pub(super) async fn create(connection: &Connection, project: &Project) -> Result
     Ok(())
 }
 
-/// Whether a network must be created again. The node has chosen subnets that the files do not set,
-/// and Docker Compose adds labels of its own.
+/// Whether an existing network has other settings than the files. It ignores gateways, subnets of
+/// an IP family for which the files set none (the node chose them), and Docker Compose's labels.
 fn differs(found: &NetworkSpec, wanted: &NetworkSpec) -> bool {
     let is_setting = |(key, _): &(String, String)| !key.starts_with("com.docker.compose.");
     let is_ipv4 = |pool: &AddressPool| pool.subnet.addr().is_ipv4();
@@ -58,10 +58,10 @@ fn differs(found: &NetworkSpec, wanted: &NetworkSpec) -> bool {
         pools: spec
             .pools
             .iter()
-            .filter(|pool| wanted.pools.iter().any(|own| is_ipv4(own) == is_ipv4(pool)))
+            .filter(|pool| wanted.pools.iter().any(|declared| is_ipv4(declared) == is_ipv4(pool)))
             .map(|pool| AddressPool { gateway: None, ..pool.clone() })
             .collect(),
-        // It has no effect on a local network.
+        // `attachable` has no effect on a local network.
         attachable: false,
         ..spec.clone()
     };
@@ -69,7 +69,7 @@ fn differs(found: &NetworkSpec, wanted: &NetworkSpec) -> bool {
 }
 
 /// Removes the networks that a project has created and that its enabled services use; without
-/// files, all that it has created. Those of running containers and of its `remaining` ones stay.
+/// files, all that it has created. A network stays if a running or a `remaining` container uses it.
 pub(super) async fn remove(
     connection: &Connection,
     name: &str,
@@ -79,10 +79,10 @@ pub(super) async fn remove(
     let used = project.map(Project::local_networks);
     for network in list(connection).await? {
         let spec = &network.spec;
-        let is_same =
+        let declares_network =
             |(own, is_external): &(NetworkSpec, bool)| own.name == spec.name && !is_external;
-        let is_declared = used.as_ref().is_none_or(|used| used.iter().any(is_same));
-        if !is_declared || !is_of(name, spec.labels.get(PROJECT_LABEL)) {
+        let is_declared = used.as_ref().is_none_or(|used| used.iter().any(declares_network));
+        if !is_declared || !is_of_project(name, spec.labels.get(PROJECT_LABEL)) {
             continue;
         }
         let mut remaining = remaining.iter();

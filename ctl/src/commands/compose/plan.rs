@@ -8,7 +8,7 @@ use proto::local;
 use types::container_spec::{Mount, MountKind};
 use types::local::{LocalSpec, NetworkMode};
 
-use super::application::{Application, REPLACEMENT, Timeout, all_containers, number_of};
+use super::application::{Application, REPLACEMENT_SUFFIX, Timeout, all_containers, number_of};
 use super::{labels, volumes};
 use crate::commands::container::ls::is_running;
 use crate::commands::container::new::Image;
@@ -18,6 +18,7 @@ use crate::output::object;
 /// Options of `up`.
 #[derive(Debug, Default)]
 pub(super) struct UpOptions {
+    /// Whether containers are replaced although their settings are unchanged.
     pub(super) is_forced: bool,
     /// Whether existing containers stay although their settings have changed.
     pub(super) keeps_containers: bool,
@@ -25,15 +26,14 @@ pub(super) struct UpOptions {
     pub(super) skips_dependencies: bool,
     pub(super) is_quiet: bool,
     pub(super) timeout: Timeout,
-    /// Containers to remove. They stop before others start, because these can need their ports and
-    /// names.
+    /// Containers of removed services. They stop first, to free their ports and names.
     pub(super) orphans: Vec<local::Container>,
 }
 
 /// The change of one container.
 pub(super) struct Step<'a> {
     pub(super) service: &'a Service,
-    /// Whether the user has asked for the service, and not only for one that it depends on.
+    /// Whether this `up` is for the service. Otherwise, only a change of a dependency affects it.
     pub(super) is_selected: bool,
     pub(super) old: Option<local::Container>,
     pub(super) action: Action,
@@ -53,9 +53,9 @@ pub(super) struct NewContainer {
     pub(super) number: u64,
     /// The name that it must have when it starts.
     pub(super) name: String,
-    /// Whether it already has that name. Otherwise, its name ends with [`REPLACEMENT`].
-    pub(super) has_name: bool,
-    /// Whether it can write files that outlive it.
+    /// Whether it already has that name. Otherwise, its name ends with [`REPLACEMENT_SUFFIX`].
+    pub(super) has_final_name: bool,
+    /// Whether it has a writable volume or bind mount, or the volumes of another container.
     pub(super) has_data: bool,
 }
 
@@ -75,12 +75,13 @@ impl Step<'_> {
         self.old.as_ref().is_some_and(is_running)
     }
 
-    /// Whether a service runs in the namespaces of this one.
-    pub(super) fn hosts(&self, other: &Service) -> bool {
+    /// Whether the `other` service joins a namespace (network, PID or IPC) of this step's service.
+    pub(super) fn owns_namespaces_of(&self, other: &Service) -> bool {
         other.namespace_owners().any(|name| name == self.service.name)
     }
 
-    /// Whether the containers of a later service must be replaced because of this step.
+    /// Whether the containers of a later service must be replaced because of this step. A reference
+    /// to a service means its container number 1.
     fn outdates(&self, other: &Service) -> bool {
         self.new_container().is_some_and(|new| new.number == 1)
             && other.references().any(|name| name == self.service.name)
@@ -90,7 +91,7 @@ impl Step<'_> {
     pub(super) fn restarts(&self, other: &Service) -> bool {
         match self.action {
             // A stopped container gets new namespaces when it starts.
-            Action::Keep => !self.was_running() && self.hosts(other),
+            Action::Keep => !self.was_running() && self.owns_namespaces_of(other),
             Action::Remove => false,
             Action::Restart | Action::Create(_) => {
                 self.old.is_some() && other.restarts_with(&self.service.name)
@@ -105,9 +106,9 @@ pub(super) struct Plan<'a> {
     application: &'a Application,
     options: &'a UpOptions,
     /// The IDs that the names of containers will have after these steps.
-    ids: BTreeMap<String, String>,
-    /// Names of containers that must give way to a new one with the same name.
-    available: BTreeSet<String>,
+    ids_by_name: BTreeMap<String, String>,
+    /// Names that old containers and orphans still have, so that a new container needs a suffix.
+    occupied_names: BTreeSet<String>,
 }
 
 impl<'a> Plan<'a> {
@@ -117,21 +118,21 @@ impl<'a> Plan<'a> {
             steps: vec![],
             application,
             options,
-            ids: BTreeMap::new(),
-            available: orphans.map(|orphan| orphan.name.clone()).collect(),
+            ids_by_name: BTreeMap::new(),
+            occupied_names: orphans.map(|orphan| orphan.name.clone()).collect(),
         }
     }
 
-    /// Adds the steps for services, and for the running containers of others that these affect.
-    /// After an error, the steps have the containers that were created before it.
+    /// Adds steps for the `selected` services, and for running containers of others that they
+    /// affect. After an error, `steps` has the containers created so far, for their removal.
     pub(super) async fn add(&mut self, selected: &[&Service]) -> Result<(), Error> {
         let all = all_containers(&self.application.connection).await?;
         let ids = all.into_iter().map(|container| (container.name, container.id));
-        self.ids = ids.collect();
+        self.ids_by_name = ids.collect();
         for service in self.application.project.start_order() {
             let existing = self.application.containers_of(&service.name).await?;
             let names = existing.iter().map(|container| container.name.clone());
-            self.available.extend(names);
+            self.occupied_names.extend(names);
             if selected.iter().any(|other| other.name == service.name) {
                 self.add_selected(service, existing).await?;
             } else {
@@ -206,12 +207,12 @@ impl<'a> Plan<'a> {
     fn container(&self, service: &Service, number: u64) -> Result<Container, Error> {
         let project = &self.application.project;
         let mut container = project.container(service, number);
-        labels::complete(project, service, &mut container)?;
+        labels::finish_spec(project, service, &mut container)?;
         Ok(container)
     }
 
-    /// Whether a container has the wanted name, settings and image, and shares with no container
-    /// that is gone.
+    /// Whether a container has the wanted name, settings and image, and still refers to the current
+    /// containers for shared namespaces and `volumes_from`.
     async fn is_current(
         &self,
         service: &Service,
@@ -227,6 +228,7 @@ impl<'a> Plan<'a> {
         {
             return Ok(false);
         }
+        // If `with_ids` has changed nothing, the spec refers to no other container.
         if spec == wanted.spec {
             return Ok(true);
         }
@@ -244,13 +246,13 @@ impl<'a> Plan<'a> {
         let has_namespaces = spec
             .namespace_owners()
             .all(|key| ids.next().is_some_and(|id| id.starts_with(key.as_str())));
-        // Earlier releases have stored names.
+        // Earlier releases stored names instead of IDs in `volumes_from`.
         let sources = host.volumes_from.iter().map(|source| self.with_id(source));
         Ok(has_namespaces && sources.eq(spec.volumes_from))
     }
 
-    /// Refers to other containers by ID, because their names can still belong to the old ones.
-    /// Links follow the name.
+    /// Replaces the names of other containers by IDs, because the names can still belong to old
+    /// containers. Links keep their names, because they follow a name to its new container.
     fn with_ids(&self, mut spec: LocalSpec) -> LocalSpec {
         for key in spec.namespace_owners() {
             *key = self.with_id(key);
@@ -261,10 +263,10 @@ impl<'a> Plan<'a> {
         spec
     }
 
-    /// Replaces the name in `NAME[:MODE]`.
+    /// Replaces the name in `NAME[:MODE]` by the ID of that container, if it is known.
     fn with_id(&self, text: &str) -> String {
         let (name, mode) = text.split_at(text.find(':').unwrap_or(text.len()));
-        format!("{}{mode}", self.ids.get(name).map_or(name, String::as_str))
+        format!("{}{mode}", self.ids_by_name.get(name).map_or(name, String::as_str))
     }
 
     async fn create(
@@ -290,15 +292,15 @@ impl<'a> Plan<'a> {
         let has_data =
             spec.task.container.mounts.iter().any(is_data) || !spec.volumes_from.is_empty();
         let name = container.name.clone();
-        let has_name = !self.available.contains(&name);
-        if !has_name {
-            container.name.push_str(REPLACEMENT);
+        let has_final_name = !self.occupied_names.contains(&name);
+        if !has_final_name {
+            container.name.push_str(REPLACEMENT_SUFFIX);
         }
         let created = Box::pin(self.application.create(image, container))
             .await
             .map_err(|error| Error::Failed(format!("container {name}: {error}")));
         let id = created?.id;
-        self.ids.insert(name.clone(), id.clone());
-        Ok(Action::Create(NewContainer { id, number, name, has_name, has_data }))
+        self.ids_by_name.insert(name.clone(), id.clone());
+        Ok(Action::Create(NewContainer { id, number, name, has_final_name, has_data }))
     }
 }

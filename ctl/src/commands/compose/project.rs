@@ -35,7 +35,7 @@ pub(super) struct ProjectFlags {
 }
 
 impl ProjectFlags {
-    /// Reads the application. The named services are included without their profiles.
+    /// Reads the files and connects. The named services are enabled even if their profiles are not.
     pub(super) async fn open(
         &self,
         host: &Host,
@@ -73,8 +73,8 @@ impl ProjectFlags {
         machine.load(&input)
     }
 
-    /// The name of the project if the user sets it. Some commands need no files then.
-    pub(super) async fn given_name(&self, host: &Host) -> Result<Option<String>, Error> {
+    /// The name from `--project-name`, if given. With it, some commands need no files.
+    pub(super) async fn explicit_name(&self, host: &Host) -> Result<Option<String>, Error> {
         match self.project_name.clone() {
             Some(name) => name_on_node(host, name).await.map(Some),
             None => Ok(None),
@@ -121,14 +121,14 @@ async fn open(host: &Host, mut input: Input) -> Result<Application, Error> {
     }
     let project = machine.load(&input)?;
     for name in &input.services {
-        select(&project, name)?;
+        find_service(&project, name)?;
     }
     let connection = host.connect().await?;
     Ok(Application { connection, project })
 }
 
-/// The name in lower case, as in Docker Compose. Earlier releases have kept capitals, and their
-/// projects must find their containers and volumes.
+/// The project name in lower case, as in Docker Compose. Earlier releases kept capitals, so the
+/// name stays as written if the node has containers, volumes or networks under that spelling.
 async fn name_on_node(host: &Host, written: String) -> Result<String, Error> {
     let lower = written.to_ascii_lowercase();
     if lower == written {
@@ -136,7 +136,7 @@ async fn name_on_node(host: &Host, written: String) -> Result<String, Error> {
     }
     let connection = host.connect().await?;
     if connection.local_containers().is_err() {
-        // A remote client can only build.
+        // A remote client cannot list the node's objects, and can only build images.
         return Ok(written);
     }
     let containers = all_containers(&connection).await?;
@@ -148,7 +148,7 @@ async fn name_on_node(host: &Host, written: String) -> Result<String, Error> {
         .chain(volumes.iter().map(|volume| volume.labels.get(PROJECT_LABEL)))
         .chain(networks.iter().map(|network| network.spec.labels.get(PROJECT_LABEL)));
     let projects: Vec<&String> = labels.flatten().collect();
-    // A volume that the user has created or restored has no label.
+    // A volume that the user has created or restored has no label, so its name prefix counts too.
     let prefix = format!("{written}_");
     let has_volume = volumes.iter().any(|volume| volume.name.starts_with(&prefix));
     let exists = projects.contains(&&written) || has_volume && !projects.contains(&&lower);
@@ -156,7 +156,7 @@ async fn name_on_node(host: &Host, written: String) -> Result<String, Error> {
 }
 
 /// The named services in the order in which they start, or all of them.
-pub(super) fn selected<'p>(
+pub(super) fn selected_services<'p>(
     project: &'p Project,
     names: &[String],
     with_dependencies: bool,
@@ -171,8 +171,7 @@ pub(super) fn is_named(names: &[String], service: &str) -> bool {
     names.is_empty() || names.iter().any(|name| name == service)
 }
 
-/// The service with this name.
-pub(super) fn select<'p>(project: &'p Project, name: &str) -> Result<&'p Service, Error> {
+pub(super) fn find_service<'p>(project: &'p Project, name: &str) -> Result<&'p Service, Error> {
     let mut services = project.services.iter();
     services.find(|service| service.name == name).ok_or_else(|| {
         let names = project

@@ -40,7 +40,7 @@ pub(super) struct Ps {
 
 impl Ps {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        let (name, project) = match flags.given_name(host).await? {
+        let (name, project) = match flags.explicit_name(host).await? {
             Some(name) if self.orphans => (name, None),
             Some(_) | None => {
                 let project = flags.open_without_contents(host, &self.names).await?.project;
@@ -48,7 +48,7 @@ impl Ps {
             }
         };
         let mut list = self.list.with_filter("label", &format!("{PROJECT_LABEL}={name}"));
-        // The filter applies before --last.
+        // Filters apply before `--last` counts, so a single service is selected by a filter.
         if let [service] = &self.names[..] {
             list = list.with_filter("label", &format!("{SERVICE_LABEL}={service}"));
         }
@@ -56,6 +56,7 @@ impl Ps {
             list = list.with_filter("status", status);
         }
         let mut containers = list.containers(host).await?;
+        // Containers of `compose run` are only shown with `--all` or `--status`.
         if !list.shows_all() && self.status.is_empty() {
             containers.retain(|container| {
                 let label = container.labels.get(ONE_OFF_LABEL);

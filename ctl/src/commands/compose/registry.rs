@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 
-use super::project::{ProjectFlags, selected};
+use super::project::{ProjectFlags, selected_services};
 use crate::commands::container::new::{Image, PullPolicy};
 use crate::commands::image;
 use crate::connection::connect::Host;
@@ -62,19 +62,20 @@ pub(super) struct Push {
 impl Pull {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
         let application = flags.open_without_contents(host, &self.services).await?;
-        let services = selected(&application.project, &self.services, self.include_deps);
-        let builders =
+        let services = selected_services(&application.project, &self.services, self.include_deps);
+        let building_services =
             application.project.services.iter().filter(|service| service.build.is_some());
-        let built: BTreeSet<&str> = builders.map(compose::Service::image).collect();
+        let built: BTreeSet<&str> = building_services.map(compose::Service::image).collect();
         let mut seen = BTreeSet::new();
         let mut errors = vec![];
         for service in services {
             let name = service.image();
             let is_built = built.contains(name);
-            let is_never = self
+            let never_pulls = self
                 .policy
                 .map_or(service.pull == compose::Pull::Never, |policy| policy == PullPolicy::Never);
-            let is_skipped = is_never || !service.names_image || is_built && self.ignore_buildable;
+            let is_skipped =
+                never_pulls || !service.names_image || is_built && self.ignore_buildable;
             if is_skipped || !seen.insert(name) {
                 continue;
             }
@@ -83,6 +84,7 @@ impl Pull {
             match image.obtain().await {
                 Ok(()) if self.quiet => {}
                 Ok(()) => output::note(format_args!("Image {name} is up to date")),
+                // A buildable image need not be in a registry, so its failure is only a warning.
                 Err(error) if is_built || self.ignore_pull_failures => warn(name, &error),
                 Err(error) => errors.push(Error::Failed(format!("image {name}: {error}"))),
             }
@@ -96,7 +98,7 @@ impl Push {
         let application = flags.open_without_contents(host, &self.services).await?;
         let mut seen = BTreeSet::new();
         let mut errors = vec![];
-        for service in selected(&application.project, &self.services, self.include_deps) {
+        for service in selected_services(&application.project, &self.services, self.include_deps) {
             let Some(build) = service.build.as_ref().filter(|_| service.names_image) else {
                 let name = &service.name;
                 output::note(format_args!(

@@ -33,16 +33,16 @@ impl Restart {
         let mut restarted: Vec<&str> = vec![];
         for service in application.project.start_order() {
             let mut containers = application.containers_of(&service.name).await?;
-            let is_cause = |name: &str| restarted.contains(&name) && service.restarts_with(name);
+            let is_trigger = |name: &str| restarted.contains(&name) && service.restarts_with(name);
             if !is_named(&self.services, &service.name) {
-                let is_affected = !self.no_deps && restarted.iter().any(|name| is_cause(name));
+                let is_affected = !self.no_deps && restarted.iter().any(|name| is_trigger(name));
                 containers.retain(|container| is_affected && is_running(container));
             }
             if containers.is_empty() {
                 continue;
             }
             for dependency in service.dependencies() {
-                if is_cause(&dependency.service) {
+                if is_trigger(&dependency.service) {
                     application.wait_for(dependency).await?;
                 }
             }

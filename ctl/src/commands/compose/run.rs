@@ -13,9 +13,9 @@ use types::{TaskId, Text};
 
 use super::application::Application;
 use super::interrupts::Interrupts;
-use super::labels::complete;
+use super::labels::finish_spec;
 use super::plan::UpOptions;
-use super::project::{ProjectFlags, select, selected};
+use super::project::{ProjectFlags, find_service, selected_services};
 use crate::commands::container::foreground;
 use crate::commands::container::new::PullPolicy;
 use crate::connection::connect::Host;
@@ -129,33 +129,33 @@ impl Run {
         let services = [self.service.clone()];
         let mut application = flags.open(host, &services).await?;
         if let Some(policy) = self.pull {
-            application.set_pull(policy);
+            application.set_pull_policy(policy);
         }
         let connection = &application.connection;
         let project = &application.project;
-        let service = select(project, &self.service)?;
-        let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-        let has_terminal = has_terminal && self.tty && !self.no_tty && !self.detach;
+        let service = find_service(project, &self.service)?;
+        let is_on_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+        let has_terminal = is_on_terminal && self.tty && !self.no_tty && !self.detach;
         let mut container = project.container(service, 1);
         self.set_connections(project, &mut container)?;
         self.set_program(&mut container, has_terminal)?;
-        let needed = selected(project, &services, !self.no_deps);
+        let needed_services = selected_services(project, &services, !self.no_deps);
         if !self.no_build {
             let is_quiet = self.quiet || self.quiet_build;
-            application.build(&needed, self.build, is_quiet).await?;
+            application.build(&needed_services, self.build, is_quiet).await?;
         }
         application.prepare().await?;
         let mut interrupts = Interrupts::new()?;
         if !self.no_deps || self.remove_orphans {
-            self.start_others(&application, needed, &mut interrupts).await?;
+            self.start_dependencies(&application, needed_services, &mut interrupts).await?;
         }
         for dependency in service.dependencies().iter().filter(|_| !self.no_deps) {
-            interrupts.cancel(application.wait_for(dependency)).await?;
+            interrupts.cancellable(application.wait_for(dependency)).await?;
         }
-        complete(project, service, &mut container)?;
+        finish_spec(project, service, &mut container)?;
         let image = application.image(service, self.quiet || self.quiet_pull)?;
-        interrupts.cancel(image.pull_always()).await?;
-        let created = interrupts.cancel(application.create(&image, container));
+        interrupts.cancellable(image.pull_if_always()).await?;
+        let created = interrupts.cancellable(application.create(&image, container));
         let id = created.await?.id;
         if self.detach {
             foreground::start(connection, &id).await?;
@@ -167,26 +167,27 @@ impl Run {
             detach_keys: self.detach_keys,
             forwards_signals: !has_terminal,
         };
-        let end = foreground::end(self.rm, false);
+        let restarts = false;
+        let end = foreground::final_state(self.rm, restarts);
         let ended = foreground::run(connection, &id, options, vec![], end).await?;
         ended.into_exit()
     }
 
     /// Starts the dependencies, and removes orphans if the user asks for it.
-    async fn start_others(
+    async fn start_dependencies(
         &self,
         application: &Application,
-        mut needed: Vec<&Service>,
+        mut needed_services: Vec<&Service>,
         interrupts: &mut Interrupts,
     ) -> Result<(), Error> {
-        needed.retain(|other| other.name != self.service);
-        let _turn = interrupts.cancel(application.take_turn()).await?;
+        needed_services.retain(|other| other.name != self.service);
+        let _lock = interrupts.cancellable(application.lock_project()).await?;
         let mut options =
             UpOptions { is_quiet: self.quiet || self.quiet_pull, ..UpOptions::default() };
         if self.remove_orphans {
             options.orphans = application.orphans().await?;
         }
-        application.up(&needed, &options, interrupts).await
+        application.up(&needed_services, &options, interrupts).await
     }
 
     /// Gives a container of the service its own name, ports and addresses, and more mounts.
@@ -249,8 +250,8 @@ impl Run {
             task.capability_drop.remove(&Text::from(name.as_str()));
             task.capability_add.insert(name.as_str().into());
         }
-        let given = env::all(&self.env_from_file, &self.env, |name| std::env::var(name).ok())?;
-        task.env = env::merge(std::mem::take(&mut task.env).into_iter().chain(given));
+        let from_flags = env::all(&self.env_from_file, &self.env, |name| std::env::var(name).ok())?;
+        task.env = env::merge(std::mem::take(&mut task.env).into_iter().chain(from_flags));
         Ok(())
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use proto::local::Container;
 
-use super::application::{Application, Timeout, UnnamedVolumes, discard, displaced_name};
+use super::application::{AnonymousVolumes, Application, Timeout, discard, displaced_name};
 use super::plan::Step;
 use crate::commands::container::ls::is_running;
 use crate::error::Error;
@@ -30,7 +30,7 @@ impl Progress {
     }
 
     /// The complete steps that are not undone.
-    pub(super) fn staying<'a, 's>(
+    pub(super) fn kept_steps<'a, 's>(
         &self,
         steps: &'a [Step<'s>],
         undone: &BTreeSet<usize>,
@@ -39,18 +39,21 @@ impl Progress {
     }
 }
 
-/// The steps that are not complete, and the complete ones that share namespaces with them. The
-/// complete steps are not undone if any of them has data, because a program that has run may have
-/// changed it for the new version.
-pub(super) fn undone(steps: &[Step], progress: &Progress) -> BTreeSet<usize> {
+/// The indexes of the steps to undo: the incomplete ones, and the complete ones that share
+/// namespaces with them. If any of those complete steps has data, none of them is undone, because
+/// its new program may already have migrated the data.
+pub(super) fn steps_to_undo(steps: &[Step], progress: &Progress) -> BTreeSet<usize> {
     let mut undone: BTreeSet<usize> = (progress.done..steps.len()).collect();
     let mut pending: Vec<usize> = undone.iter().copied().collect();
     while let Some(step) = pending.pop().map(|index| &steps[index]) {
         for (index, other) in steps.iter().enumerate().take(progress.done) {
+            // The old container of `step` needs the old container that owns its namespaces.
             let is_needed = step.was_running()
-                && other.hosts(step.service)
+                && other.owns_namespaces_of(step.service)
                 && progress.set_aside_by(other).is_some();
-            let is_cut_off = step.new_container().is_some() && step.hosts(other.service);
+            // `other` has joined the namespaces of a new container that is removed.
+            let is_cut_off =
+                step.new_container().is_some() && step.owns_namespaces_of(other.service);
             if (is_needed || is_cut_off) && undone.insert(index) {
                 pending.push(index);
             }
@@ -72,14 +75,14 @@ impl Application {
         undone: &BTreeSet<usize>,
         progress: &Progress,
     ) -> Vec<Error> {
-        let mut replaced = progress.staying(steps, undone);
+        let mut replaced = progress.kept_steps(steps, undone);
         replaced.retain(|step| progress.set_aside_by(step).is_some());
         let undone: Vec<&Step> = undone.iter().map(|index| &steps[*index]).collect();
         let mut errors = vec![];
         for new in undone.iter().rev().filter_map(|step| step.new_container()) {
-            // The unnamed volumes of a container that has not run are empty, or have a name in its
-            // spec.
-            errors.extend(discard(&self.connection, &new.id, UnnamedVolumes::Remove).await.err());
+            // No data is lost: the anonymous volumes of a container that has not run are empty, and
+            // inherited volumes are named in its spec, so they are not removed.
+            errors.extend(discard(&self.connection, &new.id, AnonymousVolumes::Remove).await.err());
         }
         let mut restored: Vec<&Step> = vec![];
         for step in undone {
@@ -88,8 +91,11 @@ impl Application {
             if is_set_aside {
                 errors.extend(self.rename(&old.id, &old.name).await.err());
             }
-            let is_cut_off = restored.iter().any(|owner| owner.hosts(step.service));
-            if let Some(owner) = replaced.iter().find(|owner| owner.hosts(step.service)) {
+            // A restarted owner has new namespaces, so the containers that join them restart too.
+            let is_cut_off = restored.iter().any(|owner| owner.owns_namespaces_of(step.service));
+            if let Some(owner) =
+                replaced.iter().find(|owner| owner.owns_namespaces_of(step.service))
+            {
                 errors.push(Error::Failed(format!(
                     "container {} is down until the next successful \"up\": it needs the previous container \
                      of {}, whose data may have changed",
@@ -104,8 +110,8 @@ impl Application {
         errors
     }
 
-    /// Returns its name to an orphan, and starts it if it ran and no new container can be in its
-    /// way.
+    /// Gives an orphan its name back, and starts it again if it was running. It stays stopped if a
+    /// new container has taken its name or may use its data.
     pub(super) async fn restore_orphan(
         &self,
         orphan: &Container,
@@ -115,7 +121,7 @@ impl Application {
     ) -> Result<(), Error> {
         let name = &orphan.name;
         let has_its_name = |step: &&Step| step.new_container().is_some_and(|new| new.name == *name);
-        if let Some(successor) = progress.staying(steps, undone).into_iter().find(has_its_name) {
+        if let Some(successor) = progress.kept_steps(steps, undone).into_iter().find(has_its_name) {
             let displaced = displaced_name(name, &orphan.id);
             self.rename(&orphan.id, &displaced).await?;
             return Err(Error::Failed(format!(
@@ -128,7 +134,7 @@ impl Application {
         if !is_running(orphan) {
             return Ok(());
         }
-        // A service that was only renamed has the volumes of its orphan.
+        // If a service was renamed in the files, its new container uses the orphan's volumes.
         if steps[..progress.done].iter().any(Step::has_new_data) {
             return Err(Error::Failed(format!(
                 "container {name} stays stopped, because a new one may use its data: if not, run \
@@ -169,8 +175,8 @@ services:
         Machine::default().load(&input).unwrap()
     }
 
-    /// The step for `SERVICE[:DETAIL]`. Without a detail, it replaces a running container that has
-    /// no data.
+    /// The step for `SERVICE[:DETAIL]`, which replaces a running container. Details: the old one is
+    /// `stopped`, there is none (`added`), it is `kept`, or the new one has `data`.
     fn step<'a>(project: &'a Project, text: &str) -> Step<'a> {
         let (name, detail) = text.split_once(':').unwrap_or((text, ""));
         let state = if detail == "stopped" { State::Exited } else { State::Running };
@@ -179,7 +185,7 @@ services:
             id: format!("new {name}"),
             number: 1,
             name: name.to_owned(),
-            has_name: false,
+            has_final_name: false,
             has_data: detail == "data",
         };
         let mut services = project.services.iter();
@@ -201,7 +207,7 @@ services:
             ("vpn web", 0, "vpn web"),
             ("db vpn web", 1, "vpn web"),
             ("vpn web db", 2, "db"),
-            // The old container of a guest needs the old container of its host.
+            // The old `web` needs the old `vpn`, whose network namespace it joins.
             ("vpn web", 1, "vpn web"),
             ("vpn web:data", 1, "vpn web"),
             ("db:data vpn web", 2, "vpn web"),
@@ -210,7 +216,7 @@ services:
             ("vpn web:stopped", 1, "web"),
             ("vpn web:added", 1, "web"),
             ("vpn:kept web", 1, "web"),
-            // The other guests lose the new container of their host.
+            // `api` has joined the new `vpn`, which is removed.
             ("vpn api web", 2, "vpn api web"),
             ("vpn api:added web", 2, "vpn api web"),
             // A new container that has run may have changed its data.
@@ -225,7 +231,7 @@ services:
                 .filter(|step| step.new_container().is_some())
                 .filter_map(|step| Some(step.old.as_ref()?.id.clone()))
                 .collect();
-            let names: Vec<&str> = undone(&steps, &Progress { done, set_aside })
+            let names: Vec<&str> = steps_to_undo(&steps, &Progress { done, set_aside })
                 .into_iter()
                 .map(|index| steps[index].service.name.as_str())
                 .collect();

@@ -8,7 +8,7 @@ use super::application::{Timeout, warn_of_orphan};
 use super::foreground::Foreground;
 use super::interrupts::Interrupts;
 use super::plan::UpOptions;
-use super::project::{ProjectFlags, select, selected};
+use super::project::{ProjectFlags, find_service, selected_services};
 use crate::commands::container::new::PullPolicy;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -89,9 +89,9 @@ impl Up {
         let mut application = flags.open(host, &self.services).await?;
         self.set_scales(&mut application.project)?;
         if let Some(policy) = self.pull {
-            application.set_pull(policy);
+            application.set_pull_policy(policy);
         }
-        let services = selected(&application.project, &self.services, !self.no_deps);
+        let services = selected_services(&application.project, &self.services, !self.no_deps);
         if let Some(name) = &self.foreground.exit_code_from
             && services.iter().all(|service| service.name != *name || service.scale() == 0)
         {
@@ -103,7 +103,7 @@ impl Up {
         }
         application.prepare().await?;
         let mut interrupts = Interrupts::new()?;
-        let turn = interrupts.cancel(application.take_turn()).await?;
+        let lock = interrupts.cancellable(application.lock_project()).await?;
         let mut orphans = application.orphans().await?;
         if !self.remove_orphans {
             orphans.drain(..).for_each(|orphan| warn_of_orphan(&orphan));
@@ -116,23 +116,24 @@ impl Up {
             timeout: self.timeout,
             orphans,
         };
-        let since = Timestamp::now();
+        let started_at = Timestamp::now();
         application.up(&services, &options, &mut interrupts).await?;
-        drop(turn);
+        drop(lock);
         if self.wait {
             let ready = application.wait_until_ready(&services);
-            return interrupts.cancel(self.wait_timeout.limit(ready, "compose ps")).await;
+            return interrupts.cancellable(self.wait_timeout.limit(ready, "compose ps")).await;
         }
         if self.detach {
             return Ok(());
         }
-        let shown = self.foreground.run(&application, &services, since, self.timeout, interrupts);
-        Box::pin(shown).await
+        let foreground =
+            self.foreground.run(&application, &services, started_at, self.timeout, interrupts);
+        Box::pin(foreground).await
     }
 
     fn set_scales(&self, project: &mut Project) -> Result<(), Error> {
         for (name, count) in &self.scale {
-            select(project, name)?;
+            find_service(project, name)?;
             let services = project.services.iter_mut();
             for service in services.filter(|service| service.name == *name) {
                 let invalid = |problem| Error::Usage(format!("--scale {name}={count}: {problem}"));

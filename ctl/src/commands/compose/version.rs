@@ -18,7 +18,7 @@ pub(super) struct Version {
 
 impl Version {
     pub(super) fn run(self) -> Result<(), Error> {
-        let start = if self.short { "" } else { "swarmctl compose version " };
-        Ok(output::line(format_args!("{start}{RELEASE}"))?)
+        let prefix = if self.short { "" } else { "swarmctl compose version " };
+        Ok(output::line(format_args!("{prefix}{RELEASE}"))?)
     }
 }

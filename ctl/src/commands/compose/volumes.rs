@@ -8,7 +8,7 @@ use types::container_spec::{Mount, MountKind, clean_path, plain_path};
 use types::local::LocalSpec;
 use types::volume::ANONYMOUS_LABEL;
 
-use super::application::is_of;
+use super::application::is_of_project;
 use crate::commands::container::new::Image;
 use crate::connection::connect::Connection;
 use crate::error::Error;
@@ -37,8 +37,8 @@ pub(super) async fn check_external(
     Ok(())
 }
 
-/// Gives a container the unnamed volumes of the one that it replaces, where it would get empty
-/// ones.
+/// Gives a new container the anonymous volumes of the container that it replaces, at each path
+/// where it would otherwise get a new, empty volume.
 pub(super) async fn inherit(
     connection: &Connection,
     old_id: &str,
@@ -52,17 +52,18 @@ pub(super) async fn inherit(
         .flatten()
         .map(|(path, _)| clean_path(path))
         .collect();
+    // Paths that `volumes_from` provides get no anonymous volume, even if the image declares one.
     for source in &spec.volumes_from {
         let key = source.split(':').next().unwrap_or_default();
         for (target, _) in mounts_of(connection, key).await? {
             declared.remove(&target);
         }
     }
-    let mut unnamed = list(connection).await?;
-    unnamed.retain(is_unnamed);
+    let mut anonymous = list(connection).await?;
+    anonymous.retain(is_anonymous);
     let mounts = &mut std::sync::Arc::make_mut(&mut spec.task).container.mounts;
     for (target, name) in mounts_of(connection, old_id).await? {
-        if unnamed.iter().all(|volume| volume.name != name) {
+        if anonymous.iter().all(|volume| volume.name != name) {
             continue;
         }
         match mounts.iter_mut().find(|mount| plain_path(&mount.target) == target) {
@@ -81,7 +82,7 @@ pub(super) async fn inherit(
     Ok(())
 }
 
-/// The paths of the mounts in a container, with the names of those that are volumes.
+/// The target path and the volume name of each mount. The name is empty for other kinds of mounts.
 async fn mounts_of(connection: &Connection, key: &str) -> Result<Vec<(String, String)>, Error> {
     let document = object::described(&connection.container(key)?).await?;
     let mounts =
@@ -89,13 +90,13 @@ async fn mounts_of(connection: &Connection, key: &str) -> Result<Vec<(String, St
     Ok(mounts.collect())
 }
 
-fn is_unnamed(volume: &Volume) -> bool {
+fn is_anonymous(volume: &Volume) -> bool {
     volume.labels.contains_key(ANONYMOUS_LABEL)
 }
 
 /// Removes the volumes that a project has created and that its enabled services use; without files,
-/// all that it has created. Also removes the unnamed ones that were `mounted` in its containers and
-/// are unused now. Those of `users` and those in `shared` stay.
+/// all that it has created. Also removes anonymous volumes in `mounted` that are unused now. A
+/// volume stays if a container in `users` mounts it, or if `shared` lists it for another service.
 pub(super) async fn remove(
     connection: &Connection,
     name: &str,
@@ -107,15 +108,15 @@ pub(super) async fn remove(
     let used = project.map(Project::local_volumes).unwrap_or_default();
     let mut errors = vec![];
     for volume in list(connection).await? {
-        let is_own = is_of(name, volume.labels.get(PROJECT_LABEL));
+        let is_own = is_of_project(name, volume.labels.get(PROJECT_LABEL));
         let is_removed = match used.iter().find(|(name, _)| *name == volume.name) {
-            Some((_, false)) if !is_own => {
+            Some((_, is_external)) if !is_external && !is_own => {
                 let reason = "the project has not created it";
                 output::note(format_args!("Volume {} remains: {reason}", volume.name));
                 false
             }
             Some((_, is_external)) => !is_external,
-            None if is_unnamed(&volume) => {
+            None if is_anonymous(&volume) => {
                 mounted.contains(&volume.name) && volume.tasks.is_empty()
             }
             None => is_own && project.is_none(),

@@ -13,16 +13,16 @@ use crate::error::Error;
 use crate::output;
 
 /// Maximum number of requests at the same time, as in Docker.
-const AT_ONCE_MAX: usize = 50;
+const CONCURRENT_REQUESTS_MAX: usize = 50;
 
 /// The behavior of a command if a key selects no local container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Otherwise {
+pub(super) enum Fallback {
     Fail,
-    /// It succeeds, unless there is such a task.
+    /// Ignores a missing container, but fails like `Fail` if the key selects a task.
     Skip,
     KillTask(Signal),
-    /// With a signal and a grace period instead of those of the task.
+    /// Stops the task. A signal or a grace period overrides the task's own.
     StopTask(Option<Signal>, Option<Duration>),
 }
 
@@ -31,18 +31,18 @@ pub(super) enum Otherwise {
 pub(super) async fn each<T>(
     connection: &Connection,
     keys: Vec<String>,
-    otherwise: Otherwise,
+    fallback: Fallback,
     request: impl AsyncFn(LocalContainersClient, String) -> Result<T, Status>,
 ) -> Result<(), Error> {
     let results = keys.iter().map(async |key| {
         let local = async { Ok(request(connection.local_containers()?, key.clone()).await?) };
         let is_done = match local.await {
             Ok(_) => true,
-            Err(error) => otherwise.perform(connection, key, error).await?,
+            Err(error) => fallback.apply(connection, key, error).await?,
         };
         Ok(is_done.then_some(key))
     });
-    let mut results = futures::stream::iter(results).buffered(AT_ONCE_MAX);
+    let mut results = futures::stream::iter(results).buffered(CONCURRENT_REQUESTS_MAX);
     let mut errors = vec![];
     while let Some(result) = results.next().await {
         match result {
@@ -54,10 +54,10 @@ pub(super) async fn each<T>(
     Error::join(errors)
 }
 
-impl Otherwise {
-    /// Continues after the `error` of a request to the local containers. Returns false if it skips
-    /// the key.
-    pub(super) async fn perform(
+impl Fallback {
+    /// Handles the `error` of a request to the local containers. If the container is missing or the
+    /// client is remote, the key can still select a task. Returns false if the key is skipped.
+    pub(super) async fn apply(
         self,
         connection: &Connection,
         key: &str,

@@ -133,7 +133,7 @@ pub(super) struct SpecFlags {
     rates: RateFlags,
 }
 
-/// Lists the value, so that help and completion show it.
+/// A parser that accepts only `host`, and lists that value in help and completion.
 fn host_mode() -> impl TypedValueParser<Value = HostMode> {
     PossibleValuesParser::new(["host"]).try_map(|text| text.parse())
 }
@@ -158,10 +158,10 @@ impl SpecFlags {
         self.container.streams()
     }
 
-    /// Converts the flags. `local` returns the value of a local environment variable.
+    /// Converts the flags. `variable` looks up an environment variable of this process.
     pub(super) fn into_spec(
         mut self,
-        local: impl Fn(&str) -> Option<String>,
+        variable: impl Fn(&str) -> Option<String>,
     ) -> Result<LocalSpec, Error> {
         if self.rm && self.restarts() {
             let problem = "--rm cannot be combined with --restart";
@@ -200,7 +200,7 @@ impl SpecFlags {
             annotations: std::mem::take(&mut self.annotation).into_iter().collect(),
             volumes_from: std::mem::take(&mut self.volumes_from),
             requested: types::local::Requested::new(),
-            task: Arc::new(self.into_task(local)?),
+            task: Arc::new(self.into_task(variable)?),
         };
         for ports in network.publish {
             spec.publish(ports);
@@ -208,7 +208,7 @@ impl SpecFlags {
         Ok(spec)
     }
 
-    fn into_task(mut self, local: impl Fn(&str) -> Option<String>) -> Result<TaskSpec, Error> {
+    fn into_task(mut self, variable: impl Fn(&str) -> Option<String>) -> Result<TaskSpec, Error> {
         let mut task = TaskSpec::default();
         self.limits.apply(&mut task.resources)?;
         self.rates.apply(&mut task.resources);
@@ -227,7 +227,7 @@ impl SpecFlags {
         container.groups = self.group_add;
         container.stop_grace_period = self.stop_timeout;
         for path in &self.label_file {
-            // A label without a value is an empty one.
+            // A line without `=` is a label with an empty value.
             let labels = env::file(path, |_| Some(String::new()))?;
             let pairs = labels
                 .iter()
@@ -238,7 +238,7 @@ impl SpecFlags {
         container.labels.extend(self.label);
         self.container.apply(container);
         self.lists.complete_volumes(self.volume_driver.as_deref());
-        self.lists.apply(container, local)?;
+        self.lists.apply(container, variable)?;
         container.mounts.extend(self.tmpfs);
         if let Some(name) = self.domainname {
             container.sysctls.insert(DOMAIN_NAME.into(), name);

@@ -10,8 +10,8 @@ use crate::connection::session::{Session, SessionEnd, SessionOptions};
 use crate::error::{Error, NOT_EXECUTED};
 use crate::output::Stream;
 
-/// Starts a container, and waits until its program ends or the user detaches from it. The user does
-/// not see the `hidden` streams. `end` is the state of the container to wait for after its program.
+/// Starts a container, and waits until its program ends or the user detaches. The `hidden` streams
+/// are not shown. After an exit, it also waits for the state `end`, see [`final_state`].
 pub(crate) async fn run(
     connection: &Connection,
     id: &str,
@@ -26,7 +26,8 @@ pub(crate) async fn run(
     start(connection, id).await?;
     let result = session.run().await?;
     if let (SessionEnd::Exited(_), Some(condition)) = (&result, end) {
-        // Otherwise, the next command could find a running container, or its name in use.
+        // Without this wait, the user's next command could find the container still running, or its
+        // name still in use.
         let condition = condition.into();
         match containers.wait(WaitRequest { condition }).await {
             Err(status) if status.code() != Code::NotFound => return Err(status.into()),
@@ -36,8 +37,8 @@ pub(crate) async fn run(
     Ok(result)
 }
 
-/// The state of a container after its program, unless it starts again.
-pub(crate) fn end(is_removed: bool, restarts: bool) -> Option<WaitCondition> {
+/// The state that a container reaches after its program exits; `None` if it may restart instead.
+pub(crate) fn final_state(is_removed: bool, restarts: bool) -> Option<WaitCondition> {
     match (is_removed, restarts) {
         (true, _) => Some(WaitCondition::Removed),
         (false, true) => None,
@@ -45,14 +46,14 @@ pub(crate) fn end(is_removed: bool, restarts: bool) -> Option<WaitCondition> {
     }
 }
 
-/// Starts a container.
 pub(crate) async fn start(connection: &Connection, id: &str) -> Result<(), Error> {
     let request = StartRequest { key: id.to_owned() };
     let started = connection.local_containers()?.start(request).await;
     started.map(drop).map_err(|status| not_started(&status))
 }
 
-/// The error with the exit code of a shell if the program does not exist or cannot be executed.
+/// The error for a failed start. As in a shell, the daemon reports the exit code 127 for a missing
+/// program and 126 for one that cannot be executed; other failures get [`NOT_EXECUTED`].
 fn not_started(status: &Status) -> Error {
     let code = status.metadata().get(EXIT_CODE_KEY);
     let code = code.and_then(|code| code.to_str().ok()?.parse().ok());

@@ -4,7 +4,7 @@ use clap::Args;
 use proto::local::KillRequest;
 use types::container_spec::Signal;
 
-use super::each::{Otherwise, each};
+use super::each::{Fallback, each};
 use crate::connection::connect::Host;
 use crate::error::Error;
 
@@ -26,8 +26,8 @@ pub(crate) struct Kill {
 impl Kill {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let otherwise = Otherwise::KillTask(signal(&self.signal)?);
-        each(&connection, self.containers, otherwise, async |local, key| {
+        let fallback = Fallback::KillTask(signal(&self.signal)?);
+        each(&connection, self.containers, fallback, async |local, key| {
             let signal = self.signal.clone();
             local.kill(KillRequest { key, signal }).await
         })

@@ -59,6 +59,7 @@ fn memory_and_swap(text: &str) -> Result<MemoryAndSwap, String> {
     }
 }
 
+/// Parses `--cpu-rt-period` and `--cpu-rt-runtime`, which only accept 0 for no limit.
 fn real_time(text: &str) -> Result<u64, String> {
     match count(text)? {
         0 => Ok(0),
@@ -70,7 +71,7 @@ fn real_time(text: &str) -> Result<u64, String> {
     }
 }
 
-/// A number, or 0 for no limit.
+/// Parses a number. Docker's -1 for no limit becomes 0, as in the spec.
 fn limit(text: &str) -> Result<u64, String> {
     match text {
         "-1" => Ok(0),
@@ -92,7 +93,7 @@ impl LimitFlags {
     }
 
     /// The request to change only the given limits of a container.
-    pub(super) fn update(self) -> Result<UpdateRequest, Error> {
+    pub(super) fn into_update_request(self) -> Result<UpdateRequest, Error> {
         Ok(UpdateRequest {
             nano_cpus: self.nano_cpus(),
             cpu_period_us: self.cpu_period,
@@ -110,15 +111,16 @@ impl LimitFlags {
 
     /// CPU time in billionths of a CPU.
     fn nano_cpus(&self) -> Option<u64> {
-        let of_quota = self.cpu_quota.map(|quota| {
+        let from_quota = self.cpu_quota.map(|quota| {
             let period = self.cpu_period.unwrap_or(CPU_PERIOD_DEFAULT);
             let nanos = u128::from(quota) * 1_000_000_000 / u128::from(period);
             u64::try_from(nanos).unwrap_or(u64::MAX)
         });
-        self.cpus.or(of_quota)
+        self.cpus.or(from_quota)
     }
 
-    /// Swap in addition to the memory limit. Docker's flag also includes the memory.
+    /// Swap in addition to the memory limit, or -1 for unlimited; Docker's flag includes the
+    /// memory. As in Docker, `--memory-swap 0` counts as unset.
     fn swap_bytes(&self) -> Result<Option<i64>, Error> {
         let usage = |problem: &str| Err(Error::Usage(problem.to_owned()));
         match (self.memory_swap, self.memory) {
@@ -153,15 +155,15 @@ mod tests {
     fn update(line: &str) -> Result<UpdateRequest, String> {
         let words = ["update"].into_iter().chain(line.split_whitespace());
         let line = Line::try_parse_from(words).map_err(|error| error.to_string())?;
-        line.limits.update().map_err(|error| error.to_string())
+        line.limits.into_update_request().map_err(|error| error.to_string())
     }
 
     #[test]
     fn limits_have_dockers_units() {
         let cpus =
             |nano_cpus| UpdateRequest { nano_cpus: Some(nano_cpus), ..UpdateRequest::default() };
-        let memory = |memory_bytes: Option<u64>, swap_bytes| UpdateRequest {
-            memory_bytes: memory_bytes.map(|memory| memory << 20),
+        let memory = |memory_mib: Option<u64>, swap_bytes| UpdateRequest {
+            memory_bytes: memory_mib.map(|mib| mib << 20),
             swap_bytes,
             ..UpdateRequest::default()
         };

@@ -16,7 +16,7 @@ use crate::output::format::{Column, Row, hidden, labels, row, shown, table_only}
 use crate::output::human;
 use crate::output::task_list::{truncate, without_digest};
 
-/// The column `Size` follows with `--size`.
+/// `Size` must stay the last column, because `--size` shows it by its position.
 const COLUMNS: [Column; 17] = [
     shown("ID", "CONTAINER ID"),
     shown("Image", "IMAGE"),
@@ -143,7 +143,8 @@ impl Ls {
         };
         let client = connection.local_containers()?;
         let messages = client.list(request).await?.containers;
-        let mut containers = messages.into_iter().map(listed).collect::<Result<Vec<_>, _>>()?;
+        let mut containers =
+            messages.into_iter().map(container_from_message).collect::<Result<Vec<_>, _>>()?;
         selection.apply(&mut containers)?;
         Ok(containers)
     }
@@ -177,13 +178,14 @@ impl Ls {
             Some(digits) => short_id(digits),
             None => without_digest(&container.image),
         };
-        let marked = if container.is_task {
+        let marked_name = if container.is_task {
             format!("{} (task)", container.name)
         } else {
             container.name.clone()
         };
         let created = container.created;
         let mounts = container.mounts.iter().map(|mount| cut(mount, MOUNT_LEN));
+        // A bind mount is listed by its absolute path, and a volume by its name.
         let volumes = container.mounts.iter().filter(|mount| !mount.starts_with('/'));
         let cells = [
             id.into(),
@@ -192,7 +194,7 @@ impl Ls {
             human::ago(now, created).into(),
             container.status(now).into(),
             ports::summary(&container.ports).into(),
-            marked.into(),
+            marked_name.into(),
             container.name.clone().into(),
             created.to_string().into(),
             container.state.name().into(),
@@ -225,7 +227,7 @@ pub(crate) fn state(state: wire::State) -> State {
     }
 }
 
-fn listed(message: wire::Container) -> Result<Container, Error> {
+fn container_from_message(message: wire::Container) -> Result<Container, Error> {
     Ok(Container {
         state: state(message.state()),
         ports: message.ports.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
@@ -252,12 +254,12 @@ fn listed(message: wire::Container) -> Result<Container, Error> {
     })
 }
 
-/// The size of the written files, and that of the image with them.
+/// The size of the writable layer, and as "virtual" the total with the image.
 fn size(container: &Container) -> String {
-    let own = human::size(container.size_bytes);
+    let written = human::size(container.size_bytes);
     match container.total_size_bytes {
-        0 => own,
-        total => format!("{own} (virtual {})", human::size(total)),
+        0 => written,
+        total => format!("{written} (virtual {})", human::size(total)),
     }
 }
 

@@ -12,8 +12,9 @@ use crate::error::Error;
 use crate::flags::parse::csv;
 use crate::flags::parse::port::{exposed, ports};
 
-/// The default network, also under the name in Docker's API.
-const DEFAULT: [&str; 2] = ["bridge", "default"];
+/// The default network, and its other name in Docker's API.
+const BRIDGE: &str = "bridge";
+const BRIDGE_ALIAS: &str = "default";
 
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct NetworkFlags {
@@ -51,7 +52,8 @@ pub(super) struct NetworkFlags {
 }
 
 impl NetworkFlags {
-    /// The networks: a mode, or endpoints.
+    /// Takes the network flags. A single predefined network or `container:…` without settings
+    /// yields only a mode; everything else yields [`NetworkMode::Listed`] and the endpoints.
     pub(super) fn take_networks(&mut self) -> Result<(NetworkMode, Vec<NetworkEndpoint>), Error> {
         let ipv4 = self.ip.map(IpAddr::from);
         let settings = NetworkEndpoint {
@@ -63,17 +65,19 @@ impl NetworkFlags {
         };
         let mut networks = take(&mut self.network);
         if networks.is_empty() {
-            networks.push(named(DEFAULT[0]));
+            networks.push(endpoint_on(BRIDGE));
         }
         for endpoint in &mut networks {
             // The ID of a predefined network selects a mode, like its name.
             endpoint.network = canonical_key(&endpoint.network).to_owned();
         }
-        // As in Docker, these flags are for the first network.
+        // As in Docker, separate flags such as `--ip` apply to the first network.
         merge(&mut networks[0], settings)?;
-        let first = NetworkMode::new(&networks[0].network);
-        if networks == [named(&networks[0].network)] && !matches!(first, NetworkMode::Named(_)) {
-            return Ok((first, vec![]));
+        let first_mode = NetworkMode::new(&networks[0].network);
+        if networks == [endpoint_on(&networks[0].network)]
+            && !matches!(first_mode, NetworkMode::Named(_))
+        {
+            return Ok((first_mode, vec![]));
         }
         let mut modes = networks.iter().map(|endpoint| NetworkMode::new(&endpoint.network));
         match modes.find(NetworkMode::is_exclusive) {
@@ -85,7 +89,7 @@ impl NetworkFlags {
     }
 }
 
-fn named(network: &str) -> NetworkEndpoint {
+fn endpoint_on(network: &str) -> NetworkEndpoint {
     NetworkEndpoint { network: network.to_owned(), ..NetworkEndpoint::default() }
 }
 
@@ -111,7 +115,7 @@ fn merge(endpoint: &mut NetworkEndpoint, flags: NetworkEndpoint) -> Result<(), E
     Ok(())
 }
 
-/// Parses a name, or comma-separated keys.
+/// Parses a value of `--network`: a name, or comma-separated `KEY=VALUE` fields.
 fn endpoint(text: &str) -> Result<NetworkEndpoint, String> {
     let mut endpoint = NetworkEndpoint::default();
     if text.contains('=') {
@@ -154,8 +158,8 @@ fn endpoint(text: &str) -> Result<NetworkEndpoint, String> {
     if endpoint.network.is_empty() {
         return Err("a network is required: use its name, or name=NAME".to_owned());
     }
-    if DEFAULT.contains(&endpoint.network.as_str()) {
-        DEFAULT[0].clone_into(&mut endpoint.network);
+    if endpoint.network == BRIDGE_ALIAS {
+        BRIDGE.clone_into(&mut endpoint.network);
     }
     Ok(endpoint)
 }
@@ -190,7 +194,7 @@ mod tests {
         NetworkEndpoint {
             aliases: alias.split_whitespace().map(str::to_owned).collect(),
             ips: ip.split_whitespace().map(|ip| ip.parse().unwrap()).collect(),
-            ..named(name)
+            ..endpoint_on(name)
         }
     }
 
@@ -200,9 +204,11 @@ mod tests {
             ("", "bridge"),
             ("--network default", "bridge"),
             ("--net host", "host"),
+            // The short ID of the predefined network `host`.
             ("--network 111111111111", "host"),
             ("--network none", "none"),
             ("--network container:web", "container:web"),
+            // `NetworkMode::Listed` is displayed as an empty text.
             ("--network front", ""),
         ] {
             let spec = spec(line).unwrap();
@@ -216,7 +222,7 @@ mod tests {
         for (line, expected) in [
             (
                 "--network a --network b --network-alias x --ip 10.0.0.5 --ip6 fd00::5",
-                vec![attached("a", "x", "10.0.0.5 fd00::5"), named("b")],
+                vec![attached("a", "x", "10.0.0.5 fd00::5"), endpoint_on("b")],
             ),
             (
                 "--network name=a,alias=x,alias=y,ip=10.0.0.5 --network-alias z",
@@ -226,7 +232,7 @@ mod tests {
                 "--mac-address 92-D0-c6-0a-29-33",
                 vec![NetworkEndpoint {
                     mac_address: "92:d0:c6:0a:29:33".to_owned(),
-                    ..named("bridge")
+                    ..endpoint_on("bridge")
                 }],
             ),
         ] {
@@ -248,7 +254,7 @@ mod tests {
 
     #[test]
     fn ports_are_published_on_this_node() {
-        let given =
+        let parsed =
             spec("-p 127.0.0.1:8080:80 -p 53/udp -P --expose 90-91/udp --expose 99").unwrap();
         let port = |target_port, published_port, host_ip: &str, protocol| PublishedPort {
             target_port,
@@ -259,13 +265,13 @@ mod tests {
             ..PublishedPort::default()
         };
         let expected = [port(80, 8080, "127.0.0.1", Protocol::Tcp), port(53, 0, "", Protocol::Udp)];
-        assert_eq!(given.ports, expected);
-        assert!(given.publish_all);
-        assert_eq!(given.exposed_ports, ["90/udp", "91/udp", "99/tcp"]);
-        let given = spec("-p 9100-9102:80 -p 81-82:81-82").unwrap();
-        assert_eq!(given.ports.len(), 2);
-        let [range] = &given.port_ranges[..] else {
-            panic!("{given:?}");
+        assert_eq!(parsed.ports, expected);
+        assert!(parsed.publish_all);
+        assert_eq!(parsed.exposed_ports, ["90/udp", "91/udp", "99/tcp"]);
+        let parsed = spec("-p 9100-9102:80 -p 81-82:81-82").unwrap();
+        assert_eq!(parsed.ports.len(), 2);
+        let [range] = &parsed.port_ranges[..] else {
+            panic!("{parsed:?}");
         };
         let first = range.port.published_port;
         assert_eq!((first, range.last), (9100, 9102));

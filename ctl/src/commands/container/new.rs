@@ -55,7 +55,6 @@ pub(crate) enum PullPolicy {
 }
 
 impl NewFlags {
-    /// Creates the container.
     pub(super) async fn create(self, connection: &Connection) -> Result<CreateResponse, Error> {
         let image = Image::new(connection, self.spec.image(), self.pull, self.quiet)?;
         let mut spec = self.spec.into_spec(|name| std::env::var(name).ok())?;
@@ -68,9 +67,9 @@ impl NewFlags {
         let request =
             CreateRequest { name: self.name.unwrap_or_default(), spec: Some((&spec).into()) };
         let id_file = self.cidfile.map(IdFile::create).transpose()?;
-        image.pull_always().await?;
+        image.pull_if_always().await?;
         if self.platform.wanted().is_some() {
-            image.pull_missing().await?;
+            image.pull_if_missing().await?;
             self.platform.check_image(connection, &image.name).await?;
         }
         if self.kernel_memory.is_some_and(|bytes| bytes > 0) {
@@ -113,8 +112,8 @@ impl Image {
     ) -> Result<CreateResponse, Error> {
         let containers = connection.local_containers()?;
         let result = match containers.create(request.clone()).await {
-            // Something else than the image can be missing.
-            Err(status) if status.code() == Code::NotFound && self.pull_missing().await? => {
+            // `NotFound` can also mean another object, so retry only if the image was pulled.
+            Err(status) if status.code() == Code::NotFound && self.pull_if_missing().await? => {
                 containers.create(request).await
             }
             result => result,
@@ -126,8 +125,8 @@ impl Image {
         Ok(created)
     }
 
-    /// Downloads the image if the policy requires it for each container.
-    pub(crate) async fn pull_always(&self) -> Result<(), Error> {
+    /// Downloads the image if the policy is `Always`.
+    pub(crate) async fn pull_if_always(&self) -> Result<(), Error> {
         match self.policy {
             PullPolicy::Always => self.pull().await,
             PullPolicy::Missing | PullPolicy::Never => Ok(()),
@@ -136,16 +135,16 @@ impl Image {
 
     /// Downloads the image as the policy requires, before a container needs it.
     pub(crate) async fn obtain(&self) -> Result<(), Error> {
-        self.pull_always().await?;
-        self.pull_missing().await.map(drop)
+        self.pull_if_always().await?;
+        self.pull_if_missing().await.map(drop)
     }
 
     async fn pull(&self) -> Result<(), Error> {
         image::pull(&self.images, &self.name, self.is_quiet).await
     }
 
-    /// Downloads the image if it is missing. Returns whether it did.
-    async fn pull_missing(&self) -> Result<bool, Error> {
+    /// Downloads a missing image if the policy is `Missing`. Returns whether it did.
+    async fn pull_if_missing(&self) -> Result<bool, Error> {
         let is_missing = self.policy == PullPolicy::Missing && self.inspect().await?.is_none();
         if is_missing {
             if !self.is_quiet {
@@ -196,7 +195,7 @@ impl IdFile {
 impl Drop for IdFile {
     fn drop(&mut self) {
         if !self.is_written {
-            // An empty file is harmless.
+            // A failure is ignored, because it only leaves an empty file.
             let _ = std::fs::remove_file(&self.path);
         }
     }

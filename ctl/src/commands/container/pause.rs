@@ -3,7 +3,7 @@
 use clap::Args;
 use proto::local::PauseRequest;
 
-use super::each::{Otherwise, each};
+use super::each::{Fallback, each};
 use crate::connection::connect::Host;
 use crate::error::Error;
 
@@ -45,6 +45,6 @@ async fn send(
     request: fn(String) -> PauseRequest,
 ) -> Result<(), Error> {
     let connection = host.connect().await?;
-    each(&connection, keys, Otherwise::Fail, async |local, key| local.pause(request(key)).await)
+    each(&connection, keys, Fallback::Fail, async |local, key| local.pause(request(key)).await)
         .await
 }

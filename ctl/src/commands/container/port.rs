@@ -40,7 +40,7 @@ impl Port {
     }
 }
 
-/// The addresses of all published ports with the ports of the container, or those of one port.
+/// One line `PORT -> ADDRESS` per binding. With `only`, just the addresses of that container port.
 fn lines(ports: &PortMap, only: Option<&str>) -> Vec<String> {
     let only =
         only.map(|port| if port.contains('/') { port.to_owned() } else { format!("{port}/tcp") });

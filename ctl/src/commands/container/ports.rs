@@ -5,14 +5,16 @@ use std::net::IpAddr;
 
 use types::network::{Protocol, PublishedPort};
 
-/// Addresses of a port that is published on all of them.
-const ALL: [&str; 2] = ["0.0.0.0", "[::]"];
+/// The IPv4 and IPv6 wildcard addresses, shown for a port without a host address.
+const WILDCARD_ADDRESSES: [&str; 2] = ["0.0.0.0", "[::]"];
 
 /// The ports in a list: `0.0.0.0:8080->80/tcp, 443/tcp`. Consecutive ports are shown as a range if
 /// they are only exposed, or published under their own numbers.
 pub(super) fn summary(ports: &[PublishedPort]) -> String {
+    // The first and last port of each range, by host address and protocol. A port that is only
+    // exposed has the published port 0, and an empty address here.
     let mut ranges: BTreeMap<(String, &str), Vec<(u16, u16)>> = BTreeMap::new();
-    let mut others = vec![];
+    let mut remapped = vec![];
     let mut sorted: Vec<&PublishedPort> = ports.iter().collect();
     sorted.sort_by_key(|port| (port.target_port, port.published_port));
     for port in sorted {
@@ -20,7 +22,7 @@ pub(super) fn summary(ports: &[PublishedPort]) -> String {
         let target = port.target_port;
         if port.published_port != 0 && port.published_port != target {
             let addresses = addresses(port.host_ip).into_iter();
-            others.extend(
+            remapped.extend(
                 addresses.map(|address| {
                     format!("{address}:{}->{target}/{protocol}", port.published_port)
                 }),
@@ -50,7 +52,7 @@ pub(super) fn summary(ports: &[PublishedPort]) -> String {
         });
         shown.collect::<Vec<_>>()
     });
-    ranges.chain(others).collect::<Vec<_>>().join(", ")
+    ranges.chain(remapped).collect::<Vec<_>>().join(", ")
 }
 
 fn protocol(port: &PublishedPort) -> &'static str {
@@ -64,7 +66,7 @@ fn protocol(port: &PublishedPort) -> &'static str {
 /// The addresses on which a port is published, as in URLs.
 fn addresses(host_ip: Option<IpAddr>) -> Vec<String> {
     match host_ip {
-        None => ALL.map(str::to_owned).to_vec(),
+        None => WILDCARD_ADDRESSES.map(str::to_owned).to_vec(),
         Some(IpAddr::V6(ip)) => vec![format!("[{ip}]")],
         Some(IpAddr::V4(ip)) => vec![ip.to_string()],
     }

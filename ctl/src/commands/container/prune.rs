@@ -23,9 +23,10 @@ pub(crate) struct Prune {
 
 impl Prune {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        // Reject invalid filters before the prompt. The daemon applies them.
         self.flags.filters(selection::prune::KEYS)?;
-        let what = "This will remove all stopped containers.";
-        if !self.flags.confirm(what)? {
+        let warning = "This will remove all stopped containers.";
+        if !self.flags.confirm(warning)? {
             return Ok(());
         }
         let containers = self.node.connect(host).await?.local_containers()?;

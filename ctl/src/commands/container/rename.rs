@@ -3,7 +3,7 @@
 use clap::Args;
 use proto::local::RenameRequest;
 
-use super::each::Otherwise;
+use super::each::Fallback;
 use crate::connection::connect::Host;
 use crate::error::Error;
 
@@ -26,7 +26,8 @@ impl Rename {
         let key = self.container;
         let request = RenameRequest { key: key.clone(), name: self.name };
         if let Err(status) = connection.local_containers()?.rename(request).await {
-            Otherwise::Fail.perform(&connection, &key, status.into()).await?;
+            // This always fails, but with a better message if the key selects a task.
+            Fallback::Fail.apply(&connection, &key, status.into()).await?;
         }
         Ok(())
     }

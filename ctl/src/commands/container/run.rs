@@ -49,6 +49,7 @@ enum StreamFlag {
 
 impl Run {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        // Failures of `swarmctl` exit with 125, to tell them from exit codes of the program.
         Box::pin(self.execute(host)).await.map_err(|error| match error {
             Error::Program { .. } | Error::Interrupted(_) | Error::Output(_) => error,
             error => Error::Program { code: NOT_EXECUTED, reason: error.to_string() },
@@ -57,7 +58,7 @@ impl Run {
 
     async fn execute(self, host: &Host) -> Result<(), Error> {
         let (options, hidden) = self.session()?;
-        let end = foreground::end(self.new.spec.rm, self.new.spec.restarts());
+        let end = foreground::final_state(self.new.spec.rm, self.new.spec.restarts());
         let connection = host.connect().await?;
         let id = self.new.create(&connection).await?.id;
         if self.detach {
@@ -70,20 +71,20 @@ impl Run {
         ended.into_exit()
     }
 
-    /// The user's side of the container, and the streams that the user does not see.
+    /// The options for attaching to the container, and the output streams that `--attach` omits.
     fn session(&self) -> Result<(SessionOptions, Vec<Stream>), Error> {
         if self.detach && !self.attach.is_empty() {
             let problem = "--attach cannot be combined with --detach";
             return Err(Error::Usage(problem.to_owned()));
         }
         let is_attached = |stream| self.attach.is_empty() || self.attach.contains(&stream);
-        let (is_open, has_terminal) = self.new.spec.streams();
-        let has_input = is_open && is_attached(StreamFlag::Stdin);
+        let (has_open_stdin, has_terminal) = self.new.spec.streams();
+        let has_input = has_open_stdin && is_attached(StreamFlag::Stdin);
         let options = SessionOptions {
             has_input,
             has_terminal,
             detach_keys: self.detach_keys.clone(),
-            // With a terminal, the program receives the keys instead.
+            // With terminal input, keys such as Ctrl-C reach the container as input instead.
             forwards_signals: self.sig_proxy && !(has_input && has_terminal),
         };
         if !self.detach {

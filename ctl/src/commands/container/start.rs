@@ -4,7 +4,7 @@ use clap::Args;
 use proto::local::StartRequest;
 use types::local::RestartCondition;
 
-use super::each::{Otherwise, each};
+use super::each::{Fallback, each};
 use super::foreground;
 use crate::connection::connect::Host;
 use crate::connection::session::{DetachKeys, SessionOptions};
@@ -35,7 +35,7 @@ impl Start {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         if !self.attach && !self.interactive {
-            return each(&connection, self.containers, Otherwise::Fail, async |local, key| {
+            return each(&connection, self.containers, Fallback::Fail, async |local, key| {
                 local.start(StartRequest { key }).await
             })
             .await;
@@ -51,11 +51,12 @@ impl Start {
             has_input,
             has_terminal,
             detach_keys: self.detach_keys,
+            // With terminal input, keys such as Ctrl-C reach the container as input instead.
             forwards_signals: !(has_input && has_terminal),
         };
         options.check("omit --interactive")?;
         let policy = document.host_config.restart().ok().flatten();
-        let end = foreground::end(
+        let end = foreground::final_state(
             document.host_config.auto_remove,
             policy.is_some_and(|policy| policy.condition != RestartCondition::No),
         );

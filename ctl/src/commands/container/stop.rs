@@ -6,7 +6,7 @@ use clap::Args;
 use proto::local::{RestartRequest, StopRequest};
 use syntax::duration::grace_period;
 
-use super::each::{Otherwise, each};
+use super::each::{Fallback, each};
 use super::kill::signal;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -49,7 +49,7 @@ struct StopFlags {
 }
 
 impl StopFlags {
-    fn nanos(&self) -> Option<u64> {
+    fn timeout_nanos(&self) -> Option<u64> {
         let nanos = self.timeout.map(|timeout| timeout.as_nanos());
         nanos.map(|nanos| u64::try_from(nanos).unwrap_or(u64::MAX))
     }
@@ -60,11 +60,11 @@ impl Stop {
         let connection = host.connect().await?;
         let flags = self.flags;
         let signal = flags.signal.as_deref().map(signal).transpose()?;
-        let otherwise = Otherwise::StopTask(signal, flags.timeout);
-        each(&connection, self.containers, otherwise, async |local, key| {
+        let fallback = Fallback::StopTask(signal, flags.timeout);
+        each(&connection, self.containers, fallback, async |local, key| {
             let request = StopRequest {
                 key,
-                grace_period: flags.nanos(),
+                grace_period: flags.timeout_nanos(),
                 signal: flags.signal.clone().unwrap_or_default(),
             };
             local.stop(request).await
@@ -77,10 +77,10 @@ impl Restart {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let flags = self.flags;
-        each(&connection, self.containers, Otherwise::Fail, async |local, key| {
+        each(&connection, self.containers, Fallback::Fail, async |local, key| {
             let request = RestartRequest {
                 key,
-                grace_period: flags.nanos(),
+                grace_period: flags.timeout_nanos(),
                 signal: flags.signal.clone().unwrap_or_default(),
             };
             local.restart(request).await

@@ -19,7 +19,7 @@ use crate::output::object::described;
 /// The container of a task, on any node.
 pub(crate) struct TaskContainer {
     containers: ContainersClient,
-    /// The key of the user.
+    /// The name or ID with which the user has selected the task.
     key: String,
     service: String,
     is_running: bool,
@@ -58,7 +58,7 @@ impl TaskContainer {
         }))
     }
 
-    /// The error for a change that only its service can have.
+    /// The error for an operation that must be made on the service instead of its task.
     pub(super) fn refusal(&self) -> Error {
         let Self { key, service, .. } = self;
         Error::Failed(format!(
@@ -69,9 +69,10 @@ impl TaskContainer {
 
     /// Sends a signal to its program. Waits for the end after SIGKILL.
     pub(super) async fn kill(&self, signal: Signal) -> Result<(), Error> {
-        self.check_is_no_service()?;
+        self.check_key_is_not_service()?;
         let request = KillRequest { signal: signal.number() };
         match self.containers.kill(request).await {
+            // A node of an earlier version lacks this RPC, so a session sends the signal below.
             Err(status) if is_unknown_rpc(&status) => {}
             killed => return Ok(killed.map(drop)?),
         }
@@ -91,7 +92,7 @@ impl TaskContainer {
         if !self.is_running {
             return Ok(());
         }
-        self.check_is_no_service()?;
+        self.check_key_is_not_service()?;
         let request = StopRequest {
             signal: signal.map(Signal::number),
             grace_period: grace.map(|grace| u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX)),
@@ -104,9 +105,9 @@ impl TaskContainer {
         }
     }
 
-    /// Fails if the key is the name of the service. Such a user expects the service to stay
-    /// stopped, but it would replace the task.
-    fn check_is_no_service(&self) -> Result<(), Error> {
+    /// Fails if the key is the name of the service. The user then expects the service to stay
+    /// stopped, but the service would replace the task.
+    fn check_key_is_not_service(&self) -> Result<(), Error> {
         if self.key == self.service {
             return Err(self.refusal());
         }
@@ -132,8 +133,7 @@ impl TaskContainer {
         self.wait().await
     }
 
-    /// Sends a signal through a short session. It has the permission and the audit event of
-    /// `swarmctl attach`.
+    /// Sends a signal through a short session, which is authorized and audited as an `attach`.
     async fn signal(&self, signal: Signal) -> Result<(), Error> {
         let requests = [
             Request::Attach(StartAttach::default()),
@@ -155,14 +155,14 @@ impl TaskContainer {
     }
 }
 
-/// Whether a daemon of an earlier version can have refused a request: it denies each RPC without a
-/// rule. If the caller lacks the permission, the older way fails too.
+/// Whether the daemon may lack this RPC. An earlier version denies RPCs that it does not know,
+/// which looks like a missing permission. If one is really missing, the fallback fails too.
 fn is_unknown_rpc(status: &Status) -> bool {
     matches!(status.code(), Code::PermissionDenied | Code::Unimplemented)
 }
 
-/// Sends a request about the files of a container to this node, and then to the node of a task with
-/// this key. Also returns whether the container is on this node.
+/// Sends a request about the files of a container to this node. If the container is not here, sends
+/// it to the node of the task with this key. The flag is true if this node has answered.
 pub(crate) async fn on_its_node<T>(
     connection: &Connection,
     key: &str,
@@ -179,9 +179,9 @@ pub(crate) async fn on_its_node<T>(
     let response = request(connection.files_of_task(key)?).await;
     match (response, missing) {
         (Ok(response), _) => Ok((response, false)),
-        // A daemon of an earlier version has looked at its own containers again.
+        // An earlier daemon does not forward the request, and has searched its own node again.
         (Err(status), Some(missing)) if status.code() == Code::NotFound => {
-            Err(Box::pin(not_here(connection, key, missing.into())).await)
+            Err(Box::pin(explain_missing(connection, key, missing.into())).await)
         }
         (Err(status), _) => Err(status.into()),
     }
@@ -189,7 +189,7 @@ pub(crate) async fn on_its_node<T>(
 
 /// Explains why a request to the containers of this node has failed, if another node has the
 /// container.
-async fn not_here(connection: &Connection, key: &str, error: Error) -> Error {
+async fn explain_missing(connection: &Connection, key: &str, error: Error) -> Error {
     if error.is_missing()
         && let Ok(Some(_)) = TaskContainer::find(connection, key).await
     {

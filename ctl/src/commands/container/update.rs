@@ -4,7 +4,7 @@ use clap::Args;
 use proto::local::UpdateRequest;
 use types::local::RestartPolicy;
 
-use super::each::{Otherwise, each};
+use super::each::{Fallback, each};
 use super::limits::LimitFlags;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -33,14 +33,14 @@ impl Update {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let request = UpdateRequest {
             restart: self.restart.as_ref().map(Into::into),
-            ..self.limits.update()?
+            ..self.limits.into_update_request()?
         };
         if request == UpdateRequest::default() {
             let problem = "nothing to change: use one or more flags";
             return Err(Error::Usage(problem.to_owned()));
         }
         let connection = host.connect().await?;
-        each(&connection, self.containers, Otherwise::Fail, async |local, key| {
+        each(&connection, self.containers, Fallback::Fail, async |local, key| {
             let request = UpdateRequest { key, ..request.clone() };
             local.update(request).await
         })

@@ -8,7 +8,7 @@ use proto::control::{Filter as WireFilter, ServiceSelection};
 use types::secret::{Content, ContentId, ContentSpec};
 use types::{Service, Timestamp, filter};
 
-use super::{COLUMNS, RestartFlags, change_labels, read, rows, show, wait};
+use super::{COLUMNS, RestartFlags, change_labels, read, rows, show, wait_for_services};
 use crate::commands::service::WaitFlags;
 use crate::connection::connect::{Connection, Host};
 use crate::error::{Error, retry_if_stale};
@@ -63,36 +63,36 @@ pub(crate) trait ContentKind: Copy + Display + Into<ContentId> {
 pub(crate) enum Command<Id: ContentKind> {
     Create(Id::Create),
     #[command(
-        about = text::<Id>("Display detailed information on one or more {kind}s"),
+        about = help_text::<Id>("Display detailed information on one or more {kind}s"),
         mut_arg("keys", |keys| keys.value_name(Id::VALUE_NAME)),
-        after_help = text::<Id>("Examples:
+        after_help = help_text::<Id>("Examples:
   swarmctl {kind} inspect {name}
   swarmctl {kind} inspect --pretty {name}
   swarmctl {kind} inspect --format '{{.Spec.Labels}}' {name}")
     )]
     Inspect(Inspect),
     #[command(
-        about = text::<Id>("List {kind}s"),
+        about = help_text::<Id>("List {kind}s"),
         alias = "list",
-        after_help = text::<Id>("Examples:
+        after_help = help_text::<Id>("Examples:
   swarmctl {kind} ls
   swarmctl {kind} ls --filter label=owner=ops
   swarmctl {kind} ls --format '{{.Name}} {{.Version}}'")
     )]
     Ls(Ls),
     #[command(
-        about = text::<Id>("Remove one or more {kind}s"),
+        about = help_text::<Id>("Remove one or more {kind}s"),
         alias = "remove",
         mut_arg("keys", |keys| keys.value_name(Id::VALUE_NAME)),
-        after_help = text::<Id>("Examples:
+        after_help = help_text::<Id>("Examples:
   swarmctl {kind} rm {name}
   swarmctl {kind} rm one two")
     )]
     Rm(Rm),
     #[command(
-        about = text::<Id>("Update a {kind}'s labels, or its content and the services that use it"),
+        about = help_text::<Id>("Update a {kind}'s labels, or its content and the services that use it"),
         mut_arg("key", |key| key.value_name(Id::VALUE_NAME)),
-        after_help = text::<Id>("Examples:
+        after_help = help_text::<Id>("Examples:
   swarmctl {kind} update {name} new.txt         Create a version and restart the services
   swarmctl {kind} update --detach {name} -      Read standard input and do not wait
   swarmctl {kind} update --no-restart {name} new.txt
@@ -118,8 +118,8 @@ impl<Id: ContentKind> Command<Id> {
     }
 }
 
-/// A text of the help for secrets or for configs.
-fn text<Id: ContentKind>(template: &str) -> String {
+/// Fills `{kind}` and `{name}` in a help text with the words for secrets or for configs.
+fn help_text<Id: ContentKind>(template: &str) -> String {
     template.replace("{kind}", Id::COMMAND).replace("{name}", Id::EXAMPLE)
 }
 
@@ -223,6 +223,6 @@ impl Update {
         })
         .await?;
         output::line(&self.key)?;
-        wait(&connection, self.wait, services).await
+        wait_for_services(&connection, self.wait, services).await
     }
 }

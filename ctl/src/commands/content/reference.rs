@@ -10,7 +10,7 @@ use crate::flags::parse::csv;
 
 const MODE_DEFAULT: u32 = 0o444;
 
-/// Parsed value of a flag.
+/// A value of `--secret` or `--config`: the object's name, and where the container receives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reference {
     source: String,
@@ -25,13 +25,13 @@ pub(crate) fn reference(text: &str) -> Result<Reference, String> {
     {
         return Ok(Reference {
             source: name.clone(),
-            target: ReferenceTarget::File(file(name.clone())),
+            target: ReferenceTarget::File(default_file_target(name.clone())),
         });
     }
     let mut source = None;
-    let mut file_target = file(String::new());
+    let mut file_target = default_file_target(String::new());
     let mut env = None;
-    let mut file_key = None;
+    let mut file_only_key = None;
     for field in &fields {
         let (key, value) = field
             .split_once('=')
@@ -54,12 +54,12 @@ pub(crate) fn reference(text: &str) -> Result<Reference, String> {
             }
         }
         if matches!(key.as_str(), "target" | "uid" | "gid" | "mode") {
-            file_key = Some(key);
+            file_only_key = Some(key);
         }
     }
     let source =
         source.filter(|name| !name.is_empty()).ok_or_else(|| "source is required".to_owned())?;
-    let target = match (env, file_key) {
+    let target = match (env, file_only_key) {
         (Some(name), None) => ReferenceTarget::Env(name),
         (Some(_), Some(key)) => {
             return Err(format!("{key} cannot be used with env: it applies only to files"));
@@ -74,7 +74,7 @@ pub(crate) fn reference(text: &str) -> Result<Reference, String> {
     Ok(Reference { source, target })
 }
 
-fn file(name: String) -> FileTarget {
+fn default_file_target(name: String) -> FileTarget {
     FileTarget { name, uid: "0".to_owned(), gid: "0".to_owned(), mode: MODE_DEFAULT }
 }
 
@@ -123,7 +123,8 @@ impl Changes {
         self
     }
 
-    /// Removes before it adds, so that -rm and -add of the same object replace the reference.
+    /// Applies the changes. Removals come first, so that `--secret-rm` and `--secret-add` of the
+    /// same secret replace its reference, and likewise for configs.
     pub(crate) fn apply(&self, spec: &mut ServiceSpec) {
         let container = &spec.task.container;
         let mut secrets = container.secrets.clone();
@@ -153,7 +154,7 @@ mod tests {
     fn short_and_long_syntax() {
         let short = reference("db.pw").unwrap();
         assert_eq!(short.source, "db.pw");
-        assert_eq!(short.target, ReferenceTarget::File(file("db.pw".into())));
+        assert_eq!(short.target, ReferenceTarget::File(default_file_target("db.pw".into())));
         assert_eq!(reference("source=db.pw").unwrap(), short);
         let long = reference("source=db,target=/etc/pw,uid=33,gid=34,mode=0440").unwrap();
         let expected =

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 /// Maximum number of queued chunks.
 const CHUNKS_MAX: usize = 4;
 
-/// Number of copied bytes.
+/// A shared counter of the bytes sent so far, for the progress display.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Copied(Arc<AtomicU64>);
 
@@ -23,14 +23,14 @@ impl Copied {
     }
 }
 
-/// The sending side. Dropping it ends the archive.
+/// The sending side. Dropping it ends the archive. Its `Write` implementation blocks.
 #[derive(Debug)]
 pub(super) struct Feed {
     sender: mpsc::Sender<Vec<u8>>,
     copied: Copied,
 }
 
-/// The receiving side.
+/// The receiving side. Its `Read` implementation blocks.
 #[derive(Debug)]
 pub(super) struct Chunks {
     pub(super) receiver: mpsc::Receiver<Vec<u8>>,
@@ -76,10 +76,10 @@ impl Write for Feed {
 }
 
 impl Read for Chunks {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            match self.rest.read(into)? {
-                0 if !into.is_empty() => match self.receiver.blocking_recv() {
+            match self.rest.read(buffer)? {
+                0 if !buffer.is_empty() => match self.receiver.blocking_recv() {
                     Some(chunk) => self.rest = io::Cursor::new(chunk),
                     None => return Ok(0),
                 },

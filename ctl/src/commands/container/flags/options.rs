@@ -39,7 +39,8 @@ impl Source for File {
 }
 
 fn project(keys: &str, dialect: Dialect) -> Result<Project, compose::Errors> {
-    // `run` has the default bridge, not a network of the project.
+    // `run` uses the default bridge, while compose uses a network of the project. So the bridge is
+    // selected unless the row sets a network itself; the `swarm.network-*` labels do not count.
     let mode = if keys.replace("swarm.network", "").contains("network") {
         ""
     } else {
@@ -59,50 +60,52 @@ fn project(keys: &str, dialect: Dialect) -> Result<Project, compose::Errors> {
     compose::load(&input, &File(file))
 }
 
-fn of_flags(flags: &str) -> LocalSpec {
+fn flags_spec(flags: &str) -> LocalSpec {
     let image = if flags.contains(IMAGE) { "" } else { IMAGE };
     let parsed = try_spec(&format!("{flags} {image}"));
-    with_defaults(parsed.unwrap_or_else(|error| panic!("{flags}: {error}")).0)
+    normalized(parsed.unwrap_or_else(|error| panic!("{flags}: {error}")).0)
 }
 
 /// The container without the labels and the alias that compose adds.
-fn of_compose(keys: &str) -> LocalSpec {
+fn compose_spec(keys: &str) -> LocalSpec {
     let project =
         project(keys, Dialect::Compose).unwrap_or_else(|errors| panic!("{keys}: {errors}"));
     let mut spec = project.container(&project.services[0], 1).spec;
     let task = Arc::make_mut(&mut spec.task);
-    // Only services use it. It must stay in the spec, because the hash of a container includes it.
+    // Compose sets the task's restart policy, which only services use. It cannot omit it, because
+    // the hash of existing containers includes it.
     task.restart_policy = types::task::RestartPolicy::default();
     let labels = &mut task.container.labels;
     labels.retain(|name, _| !name.starts_with("com.docker.compose."));
     for endpoint in &mut spec.networks {
         endpoint.aliases.retain(|alias| alias != "app");
     }
-    with_defaults(spec)
+    normalized(spec)
 }
 
-fn of_request(mut body: Value) -> LocalSpec {
+fn request_spec(mut body: Value) -> LocalSpec {
     body["Image"] = IMAGE.into();
     let request = convert::<NewContainer>(body.clone()).map_err(|error| error.to_string());
     let spec = request.and_then(|request| request.into_spec().map_err(|error| error.to_string()));
-    with_defaults(spec.unwrap_or_else(|error| panic!("{body}: {error}")))
+    normalized(spec.unwrap_or_else(|error| panic!("{body}: {error}")))
 }
 
-/// Removes the difference between a default and its value, which descriptions show.
-fn with_defaults(mut spec: LocalSpec) -> LocalSpec {
+/// Normalizes explicit default values to unset ones, because `inspect` shows defaults explicitly.
+fn normalized(mut spec: LocalSpec) -> LocalSpec {
     if spec.ipc_mode == IpcMode::Private {
         spec.ipc_mode = IpcMode::Unset;
     }
-    // Only Docker's clients choose it.
+    // Only Docker's API can set this field.
     spec.stdin_once = None;
     let resources = &mut Arc::make_mut(&mut spec.task).resources;
     let memory = resources.limits.memory_bytes.cast_signed();
+    // By default, a container may swap as much as its memory limit.
     resources.swap_bytes.take_if(|swap| *swap == memory);
     spec
 }
 
-/// The request of a client that copies a container from its description.
-fn copy(spec: &LocalSpec) -> Value {
+/// The create request of a client that clones a container from the output of `inspect`.
+fn request_from_inspect(spec: &LocalSpec) -> Value {
     let mut document = ContainerDocument {
         config: Config::from(&spec.task.container),
         host_config: HostConfig::of_task(&spec.task, &spec.ports),
@@ -123,6 +126,7 @@ fn values(spec: &LocalSpec) -> BTreeSet<String> {
     let mut values = BTreeSet::new();
     for line in format!("{spec:#?}").lines().skip(1) {
         let text = line.trim_start();
+        // The debug output is indented by four spaces per level.
         path.truncate(((line.len() - text.len()) / 4).saturating_sub(1));
         match text.strip_suffix(',') {
             Some(")" | "]" | "}") => {}
@@ -135,12 +139,14 @@ fn values(spec: &LocalSpec) -> BTreeSet<String> {
     values
 }
 
-/// Compares the spec of each row's flags with another form, and reports all rows that differ.
-fn assert_same(other: impl Fn(&LocalSpec, &str, &str) -> Option<LocalSpec>) {
+/// Compares the spec from each row's flags with `other_spec(spec, compose keys, request body)`, and
+/// reports all rows that differ. `None` skips a row.
+fn assert_same(other_spec: impl Fn(&LocalSpec, &str, &str) -> Option<LocalSpec>) {
     let mut differences = vec![];
     for (flags, keys, request) in OPTIONS {
-        let expected = of_flags(flags);
-        if let Some(found) = other(&expected, keys, request).filter(|found| *found != expected) {
+        let expected = flags_spec(flags);
+        if let Some(found) = other_spec(&expected, keys, request).filter(|found| *found != expected)
+        {
             let expected = values(&expected);
             let found = values(&found);
             let missing = &expected - &found;
@@ -155,7 +161,7 @@ fn assert_same(other: impl Fn(&LocalSpec, &str, &str) -> Option<LocalSpec>) {
 fn every_field_of_the_spec_has_a_row() {
     let mut unchanged = values(&LocalSpec::default());
     for (flags, ..) in OPTIONS {
-        unchanged = &unchanged & &values(&of_flags(flags));
+        unchanged = &unchanged & &values(&flags_spec(flags));
     }
     unchanged.retain(|value| !OF_SERVICES.iter().any(|field| value.starts_with(field)));
     assert!(unchanged.is_empty(), "no row of OPTIONS changes {unchanged:#?}");
@@ -163,26 +169,26 @@ fn every_field_of_the_spec_has_a_row() {
 
 #[test]
 fn every_row_has_an_effect() {
-    let default = of_flags("");
+    let default = flags_spec("");
     assert_eq!(default.network_mode, NetworkMode::Bridge);
     for (flags, ..) in OPTIONS {
-        assert_ne!(of_flags(flags), default, "{flags}");
+        assert_ne!(flags_spec(flags), default, "{flags}");
     }
 }
 
 #[test]
 fn compose_keys_give_the_spec_of_the_flags() {
-    assert_same(|_, keys, _| (keys != NO_KEY).then(|| of_compose(keys)));
+    assert_same(|_, keys, _| (keys != NO_KEY).then(|| compose_spec(keys)));
 }
 
 #[test]
 fn dockers_request_gives_the_spec_of_the_flags() {
-    assert_same(|_, _, request| Some(of_request(serde_json::from_str(request).expect(request))));
+    assert_same(|_, _, request| Some(request_spec(serde_json::from_str(request).expect(request))));
 }
 
 #[test]
 fn description_creates_the_same_container() {
-    assert_same(|spec, _, _| Some(of_request(copy(spec))));
+    assert_same(|spec, _, _| Some(request_spec(request_from_inspect(spec))));
 }
 
 #[test]

@@ -13,13 +13,14 @@ struct Line {
     flags: SpecFlags,
 }
 
-/// Parses a command line that is split like in a shell.
+/// Parses a command line that is split like in a shell. Returns the spec and a copy of its task.
+/// The only environment variable is `HOME=/root`.
 pub(crate) fn try_spec(line: &str) -> Result<(LocalSpec, TaskSpec), String> {
     let words = crate::flags::parse::words::words(line).unwrap();
     let words = std::iter::once("run".to_owned()).chain(words);
     let line = Line::try_parse_from(words).map_err(|error| error.to_string())?;
-    let local = |name: &str| (name == "HOME").then(|| "/root".to_owned());
-    let spec = line.flags.into_spec(local).map_err(|error| error.to_string())?;
+    let variable = |name: &str| (name == "HOME").then(|| "/root".to_owned());
+    let spec = line.flags.into_spec(variable).map_err(|error| error.to_string())?;
     let task = TaskSpec::clone(&spec.task);
     Ok((spec, task))
 }
@@ -72,6 +73,7 @@ fn flags_have_the_names_of_docker() {
     let resources = &task.resources;
     assert_eq!(resources.limits.memory_bytes, 64 << 20);
     assert_eq!(resources.limits.nano_cpus, 1_500_000_000);
+    // `--memory-swap` includes the memory, so 128m leaves 64m of swap.
     assert_eq!(resources.swap_bytes, Some(64 << 20));
     assert_eq!((resources.cpu.shares, resources.limits.pids), (512, 100));
 }
@@ -83,16 +85,16 @@ fn mounts_are_on_this_machine() {
          --mount type=bind,source=/srv,target=/srv --volumes-from db:ro web:1",
     );
     let mounts = &task.container.mounts;
-    let of = |target: &str| {
+    let mount_at = |target: &str| {
         let mut mounts = mounts.iter();
         mounts.find(|mount| &*mount.target == target).unwrap()
     };
     let here = std::env::current_dir().unwrap().join("src");
-    assert_eq!(of("/src").source, here.to_str().unwrap());
+    assert_eq!(mount_at("/src").source, here.to_str().unwrap());
     // As in Docker, only `--volume` creates a missing directory.
-    assert!(of("/src").bind.create_mountpoint && !of("/srv").bind.create_mountpoint);
-    assert_eq!(of("/data").volume.driver_config.name, "nfs");
-    assert_eq!(of("/run").kind, MountKind::Tmpfs);
+    assert!(mount_at("/src").bind.create_mountpoint && !mount_at("/srv").bind.create_mountpoint);
+    assert_eq!(mount_at("/data").volume.driver_config.name, "nfs");
+    assert_eq!(mount_at("/run").kind, MountKind::Tmpfs);
     assert_eq!(spec.volumes_from, ["db:ro"]);
 }
 
@@ -104,7 +106,8 @@ fn entrypoint_is_a_single_program() {
         ("--entrypoint 'a b' web", &["a b"]),
         ("--entrypoint '' web sh", &[""]),
     ] {
-        assert_eq!(spec(line).1.container.command, expected, "{line}");
+        let (_, task) = spec(line);
+        assert_eq!(task.container.command, expected, "{line}");
     }
 }
 
@@ -121,7 +124,7 @@ fn namespaces_can_be_shared() {
 
 #[test]
 fn invalid_flags_are_rejected() {
-    for (line, words) in [
+    for (line, expected) in [
         ("", "required"),
         ("--rm --restart always web", "--rm cannot be combined"),
         ("--restart any web", "it must be no, on-failure"),
@@ -134,7 +137,7 @@ fn invalid_flags_are_rejected() {
         ("--replicas 3 web", "unexpected argument '--replicas'"),
     ] {
         let problem = try_spec(line).unwrap_err();
-        assert!(problem.contains(words), "{line}: {problem}");
+        assert!(problem.contains(expected), "{line}: {problem}");
     }
 }
 

@@ -11,6 +11,9 @@ struct Line {
     ls: Ls,
 }
 
+/// The time at which the tables are printed: one minute after `web` has started.
+const NOW_SECONDS: u64 = 170;
+
 fn at(seconds: u64) -> Timestamp {
     Timestamp::from_secs(seconds)
 }
@@ -33,7 +36,7 @@ fn web() -> Container {
 fn show(flags: &str, container: &Container) -> String {
     let words = ["ls"].into_iter().chain(flags.split_whitespace());
     let ls = Line::parse_from(words).ls;
-    let rows = vec![ls.row(container, Timestamp::from_secs(170))];
+    let rows = vec![ls.row(container, at(NOW_SECONDS))];
     list(&COLUMNS, rows, ls.list.format.as_ref(), ls.list.quiet).unwrap()
 }
 
@@ -64,8 +67,8 @@ fn templates_can_select_a_label() {
     let show = |text: &str| {
         let format: Format = text.parse().unwrap();
         let ls = Line::parse_from(["ls"]).ls;
-        let rows = vec![ls.row(&container, Timestamp::from_secs(170))];
-        list(&COLUMNS, rows, Some(&format), false).unwrap()
+        let rows = vec![ls.row(&container, at(NOW_SECONDS))];
+        list(&COLUMNS, rows, Some(&format), ls.list.quiet).unwrap()
     };
     assert_eq!(show("{{.Label \"tier\"}}|{{.Label \"x\"}}"), "front|\n");
     assert_eq!(show("{{.Labels}}"), "tier=front\n");
@@ -93,7 +96,7 @@ fn status_names_state_and_duration() {
             finished: at(165),
             ..web()
         };
-        assert_eq!(container.status(Timestamp::from_secs(170)), expected);
+        assert_eq!(container.status(at(NOW_SECONDS)), expected);
     }
     let sized = Container { size_bytes: 1234, total_size_bytes: 5_000_000, ..web() };
     assert_eq!(size(&sized), "1.23kB (virtual 5MB)");

@@ -3,7 +3,7 @@
 /// The option has no key in the Compose Specification.
 pub(super) const NO_KEY: &str = "-";
 
-/// The fields of the spec that no flag of `run` sets.
+/// The fields of the spec that no flag of `run` sets. Most of them only apply to services.
 pub(super) const OF_SERVICES: &[&str] = &[
     "task.container.stop_delay:",
     "task.container.secrets:",
@@ -17,7 +17,7 @@ pub(super) const OF_SERVICES: &[&str] = &[
     "stdin_once:",
     "shell:",
     "console_size:",
-    // It is not an option.
+    // This field only records the original request.
     "requested:",
 ];
 

@@ -33,7 +33,10 @@ async fn export(
     request: wire::ExportVolumeRequest,
 ) -> Reply<Responses<wire::ExportVolumeResponse>> {
     // An unknown volume fails the request itself, before any response.
-    api.get(request.name.clone()).await.map_err(status::of)?;
+    api.get(request.name.clone()).await.map_err(|error| match error.kind {
+        worker_api::ErrorKind::NotFound => proto::Reason::NoVolume.attach(status::of(error)),
+        _ => status::of(error),
+    })?;
     Ok(archives::export(api.clone(), request))
 }
 

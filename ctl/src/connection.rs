@@ -1,4 +1,4 @@
-//! The way to a daemon, and to the programs in its containers.
+//! Connections to a daemon, and to the programs in its containers.
 
 pub(crate) mod connect;
 pub(crate) mod context;

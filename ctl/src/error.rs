@@ -42,8 +42,8 @@ pub(crate) enum Error {
     /// Some of several operations failed. The others succeeded.
     #[error("{}", lines(.0))]
     Several(Vec<Error>),
-    /// A program in a container has exited with a code other than 0. The text is empty if it was
-    /// executed, because it reports its own errors.
+    /// A program in a container has exited with a code other than 0. `reason` says why it could not
+    /// be executed. It is empty if the program ran, because that reports its own errors.
     #[error("{reason}")]
     Program { code: u8, reason: String },
     /// The user stopped waiting (exit code 130). The operation continues.
@@ -150,7 +150,7 @@ fn message(status: &tonic::Status) -> String {
         );
     }
     // Only a status that the transport has created on this side has a source.
-    let is_of_connection = std::error::Error::source(status).is_some()
+    let is_transport_error = std::error::Error::source(status).is_some()
         && matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Unknown);
     match status.message() {
         "" => format!("the daemon returned {:?} without a message", status.code()),
@@ -160,7 +160,7 @@ fn message(status: &tonic::Status) -> String {
         message if texts::is_denied_to_reader(status) => {
             format!("{message}: use a client with the role operator, or run it on a manager")
         }
-        message if is_of_connection => format!("lost the connection to the daemon: {message}"),
+        message if is_transport_error => format!("lost the connection to the daemon: {message}"),
         message => message.to_owned(),
     }
 }

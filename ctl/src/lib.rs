@@ -25,7 +25,7 @@ use trace::Span;
 use crate::cli::{command_line, completion, docker};
 use crate::error::Error;
 
-/// Runs the command of the arguments.
+/// Runs the command line, in the syntax of Docker if the program was invoked as `docker`.
 #[must_use]
 pub fn main() -> ExitCode {
     completion::complete();
@@ -46,7 +46,7 @@ fn run() -> Result<(), Error> {
         if let Err(error) = trace::start("swarmctl") {
             output::note(format_args!("warning: this command is not traced: {error}"));
         }
-        let span = Span::command(|| name(&matches));
+        let span = Span::command(|| command_name(&matches));
         let result = span.run(Box::pin(cli.run())).await;
         trace::finish().await;
         result
@@ -60,13 +60,13 @@ fn block_on(command: impl Future<Output = Result<(), Error>>) -> Result<(), Erro
         .build()
         .map_err(|error| Error::Failed(format!("failed to start the runtime: {error}")))?;
     let result = runtime.block_on(command);
-    // A thread may still read standard input, which is no longer needed.
+    // A normal shutdown would wait for a thread that may still be blocked on standard input.
     runtime.shutdown_background();
     result
 }
 
 /// The command without its arguments, such as `swarmctl service create`.
-fn name(mut matches: &ArgMatches) -> String {
+fn command_name(mut matches: &ArgMatches) -> String {
     let mut name = "swarmctl".to_owned();
     while let Some((command, arguments)) = matches.subcommand() {
         name = format!("{name} {command}");

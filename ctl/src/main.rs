@@ -1,5 +1,5 @@
-//! The program `swarmctl`. Its commands are in the library, because this file is compiled after
-//! each commit.
+//! The program `swarmctl`. This file embeds the version with the commit, so every commit recompiles
+//! it. The commands are in the library, which is not recompiled for that.
 
 fn main() -> std::process::ExitCode {
     this_process::use_builtin_name_services();

@@ -65,25 +65,26 @@ pub(crate) async fn each<T>(
     Error::join(errors)
 }
 
-/// Prompts the user for confirmation, which `--force` replaces.
-pub(crate) fn confirm(what: &str) -> Result<bool, Error> {
-    confirm_or(what, "--force")
+/// Prompts the user for confirmation. Without a terminal, it fails and recommends `--force`.
+pub(crate) fn confirm(warning: &str) -> Result<bool, Error> {
+    confirm_or(warning, "--force")
 }
 
-/// Prompts the user for confirmation, which `flag` replaces.
-pub(crate) fn confirm_or(what: &str, flag: &str) -> Result<bool, Error> {
+/// Like [`confirm`], for a command in which `flag` skips the prompt.
+pub(crate) fn confirm_or(warning: &str, flag: &str) -> Result<bool, Error> {
     if !io::stdin().is_terminal() {
         let problem = format!("cannot prompt for confirmation: use {flag}");
         return Err(Error::Usage(problem));
     }
-    note(format!("{what} Continue? [y/N]"));
+    note(format!("{warning} Continue? [y/N]"));
     let mut response = String::new();
     // A read error counts as no.
     let _ = io::stdin().lock().read_line(&mut response);
     Ok(matches!(response.trim(), "y" | "Y" | "yes"))
 }
 
-/// Replaces the last `drawn` lines on a terminal of this width.
+/// Replaces the last `drawn` lines on a terminal of this width. The escape sequences move the
+/// cursor up (`A`), erase a line (`2K`) and erase the rest of the screen (`J`).
 pub(crate) fn redraw(stream: Stream, drawn: usize, lines: &[String], width: usize) {
     let mut out = String::new();
     if drawn > 0 {
@@ -94,7 +95,6 @@ pub(crate) fn redraw(stream: Stream, drawn: usize, lines: &[String], width: usiz
         let line: String = escape::value(line).chars().take(width.saturating_sub(1)).collect();
         out.push_str(&format!("\x1b[2K{line}\n"));
     }
-    // Clears the rest if there were more lines before.
     out.push_str("\x1b[J");
     drop(program(stream, out.as_bytes()));
 }
@@ -109,7 +109,8 @@ pub(crate) enum Stream {
 /// Writes a line of container output behind a prefix. A terminal receives colors but no other
 /// control sequences. Files and pipes receive the exact bytes.
 pub(crate) fn container_line(stream: Stream, prefix: &str, line: &[u8]) -> io::Result<()> {
-    container_text(stream, prefix, line, "\n", false)
+    let raw = false;
+    container_text(stream, prefix, line, "\n", raw)
 }
 
 /// Like [`container_line`], with `end` instead of the line break. With `raw`, a terminal also
@@ -154,7 +155,7 @@ fn write_all(stream: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
     stream.flush()
 }
 
-/// Adds a line to a page, such as that of `inspect --pretty`. The line stays one line.
+/// Appends a line to a text such as that of `inspect --pretty`. Line breaks in it are escaped.
 pub(crate) fn push_line(page: &mut String, line: impl Display) {
     page.push_str(&escape::line(&line.to_string()));
     page.push('\n');
@@ -166,6 +167,7 @@ mod tests {
 
     #[test]
     fn container_output_is_escaped_on_terminals_only() {
+        // Green text, a sequence that clears the screen, and invalid UTF-8. Only the color passes.
         let line = b"\x1b[32mok\x1b[0m \x1b[2J\xff";
         let shown = container_bytes("web.1@a\x1b[2J | ", line, "\n", true);
         assert_eq!(

@@ -63,7 +63,7 @@ impl Command {
     }
 }
 
-/// The services of a stack that match further filters.
+/// The services of a stack that also match `filters`.
 async fn services(
     connection: &Connection,
     stack: &str,
@@ -74,7 +74,7 @@ async fn services(
     Ok(connection.control().list_services(request).await?.into_views()?)
 }
 
-/// The IDs of all services of a stack.
+/// The IDs of all services of a stack. Fails if it has none.
 async fn service_ids(connection: &Connection, stack: &str) -> Result<Vec<String>, Error> {
     let views = services(connection, stack, vec![]).await?;
     let ids: Vec<String> = views.iter().map(|view| view.service.id.to_string()).collect();

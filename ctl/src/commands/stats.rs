@@ -72,8 +72,8 @@ impl Stats {
                     Event::Ended(node, result) => {
                         table.remove(&node, self.no_stream);
                         problems.extend(result.err().map(|error| (node, error)));
-                        let is_over = sources.is_over();
-                        if is_over && (self.no_stream || table.is_empty()) {
+                        // A live view that still has rows waits for the next search.
+                        if sources.is_over() && (self.no_stream || table.is_empty()) {
                             if !table.is_empty() || problems.is_empty() {
                                 output::write(&self.text(&table)?)?;
                             }
@@ -90,7 +90,8 @@ impl Stats {
     }
 
     fn text(&self, table: &Table) -> Result<String, Error> {
-        list(&table.columns(), table.rows(), self.format.as_ref(), false)
+        let quiet = false;
+        list(&table.columns(), table.rows(), self.format.as_ref(), quiet)
     }
 }
 

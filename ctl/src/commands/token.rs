@@ -83,11 +83,15 @@ impl Create {
         if !self.quiet {
             output::text(format!("Join token {} created.\n", view.name))?;
         }
-        print(&connection, &view, self.quiet).await
+        print_token(&connection, &view, self.quiet).await
     }
 }
 
-async fn print(connection: &Connection, view: &JoinTokenView, quiet: bool) -> Result<(), Error> {
+async fn print_token(
+    connection: &Connection,
+    view: &JoinTokenView,
+    quiet: bool,
+) -> Result<(), Error> {
     if quiet {
         return Ok(output::line(&view.token)?);
     }
@@ -131,16 +135,16 @@ impl Ls {
     async fn run(self, host: &Host) -> Result<(), Error> {
         let tokens = list(&host.connect().await?).await?;
         let now = Timestamp::now();
-        let rows = tokens.iter().map(|view| listed(view, now)).collect();
+        let rows = tokens.iter().map(|view| token_row(view, now)).collect();
         print_list(&COLUMNS, rows, self.format.as_ref(), self.quiet)
     }
 }
 
-fn listed(view: &JoinTokenView, now: Timestamp) -> crate::output::format::Row {
+fn token_row(view: &JoinTokenView, now: Timestamp) -> crate::output::format::Row {
     let expires = match (view.invalid_reason.as_str(), view.expires_at.map(Timestamp)) {
         ("", Some(at)) => format!("in {}", human::duration(at.since(now))),
         ("", None) => "never".to_owned(),
-        (ended, _) => ended.to_owned(),
+        (invalid_reason, _) => invalid_reason.to_owned(),
     };
     let uses =
         view.uses_max.map_or("unlimited".to_owned(), |max| format!("{} of {max}", view.uses));
@@ -179,11 +183,12 @@ impl Show {
             .into_iter()
             .find(|view| view.name == self.name)
             .ok_or_else(|| Error::Failed(format!("join token {} not found", self.name)))?;
+        // The manager redacts the token for callers whose role may not read it.
         if view.token.is_empty() {
             let text = "permission denied: join tokens require the operator role";
             return Err(Error::Failed(text.to_owned()));
         }
-        print(&connection, &view, self.quiet).await
+        print_token(&connection, &view, self.quiet).await
     }
 }
 

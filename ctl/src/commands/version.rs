@@ -34,8 +34,8 @@ impl Version {
             Err(error) => Err(error),
         };
         // Without a daemon, the version of the client is still useful.
-        let client = self.shown(this_process::version());
-        let daemon = server.as_deref().ok().map(|release| self.shown(release));
+        let client = self.displayed_version(this_process::version());
+        let daemon = server.as_deref().ok().map(|release| self.displayed_version(release));
         match &self.format {
             None => output::write(&page(&client, daemon.as_deref()))?,
             Some(format) => {
@@ -46,9 +46,10 @@ impl Version {
         server.map(drop)
     }
 
-    fn shown(&self, version: &str) -> String {
+    /// The version as it is, or with `--docker` in the form in which Docker reports its own.
+    fn displayed_version(&self, version: &str) -> String {
         if self.docker {
-            // A semantic version has only one `+`.
+            // `engine_version` adds build metadata, and a semantic version has only one `+`.
             engine_version(version.split('+').next().unwrap_or(version))
         } else {
             version.to_owned()

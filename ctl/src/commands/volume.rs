@@ -66,15 +66,15 @@ pub(crate) fn candidate(volume: &Volume) -> Candidate<'_> {
 /// The names of the prunable volumes that no task uses and that match the filters.
 pub(crate) async fn unused(
     connection: &Connection,
-    all: bool,
+    includes_named: bool,
     filters: &Filters<'_>,
 ) -> Result<Vec<String>, Error> {
     let mut volumes = connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes;
-    volumes.retain(|volume| candidate(volume).is_pruned(all, filters));
+    volumes.retain(|volume| candidate(volume).is_pruned(includes_named, filters));
     Ok(volumes.into_iter().map(|volume| volume.name).collect())
 }
 
-/// Docker's name for the nodes that reach the data.
+/// Docker's scope of a volume: `global` if all nodes can reach its data, otherwise `local`.
 fn scope(volume: &Volume) -> &'static str {
     if volume.is_shared { "global" } else { "local" }
 }

@@ -35,8 +35,8 @@ use crate::error::Error;
 /// Maximum size of a response, in bytes. A list of 100 000 tasks fits.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
-/// Maximum size of the responses that were not read yet, in bytes. Each stream has its own smaller
-/// limit, so that a slow one does not delay the others.
+/// The HTTP/2 connection window: the maximum size of unread responses, in bytes. Each stream has
+/// its own smaller window, so that a slow one does not delay the others.
 const UNREAD_BYTES_MAX: u32 = 1 << 30;
 
 /// The server for the requests of a command. Connects only when needed, so that usage errors are
@@ -82,7 +82,7 @@ impl Host {
         Self { transport, permits_stale: false, node: None }
     }
 
-    /// Sets whether managers answer without asking the others.
+    /// Sets whether a manager may answer from its own, possibly stale, copy of the state.
     pub(crate) fn with_stale(self, permits_stale: bool) -> Self {
         Self { permits_stale, ..self }
     }
@@ -162,8 +162,8 @@ impl Interceptor for Traced {
     }
 }
 
-/// Selects the container or the node of a request. Without a header, it is the node that receives
-/// it.
+/// The header that routes a request to a container or node, with its value. With `None`, the node
+/// that receives the request handles it.
 #[derive(Clone, Debug)]
 pub(crate) struct Target(Option<(&'static str, MetadataValue<Ascii>)>);
 
@@ -226,10 +226,11 @@ impl Connection {
     async fn open(host: &str) -> Result<Self, Error> {
         let connected = match DaemonAddress::parse(host)? {
             DaemonAddress::Socket(path) => {
-                let first = open_socket(&path).await?;
-                connect_with(first, move || UnixStream::connect(path.clone())).await
+                let stream = open_socket(&path).await?;
+                connect_with(stream, move || UnixStream::connect(path.clone())).await
             }
             DaemonAddress::Ssh(host) => {
+                // An SSH connection is not opened again after an interruption.
                 let closed = || std::future::ready(Err(ErrorKind::ConnectionAborted.into()));
                 connect_with(host.connect().await?, closed).await
             }
@@ -247,7 +248,7 @@ impl Connection {
             .max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 
-    /// The same connection, on which managers answer without asking the others.
+    /// The same connection, on which a manager may answer from its own, possibly stale, state.
     pub(crate) fn with_stale(self) -> Self {
         Self { permits_stale: true, ..self }
     }
@@ -257,8 +258,8 @@ impl Connection {
         self.remote.is_some()
     }
 
-    /// Fails if the daemon would ignore the selection of a node, and change its own objects
-    /// instead. Remote managers of such a version deny the requests.
+    /// Fails if the daemon is too old to forward requests to other nodes: it would change its own
+    /// objects instead. Remote managers need no check, because old ones deny such requests.
     pub(crate) async fn check_reaches_nodes(&self) -> Result<(), Error> {
         if self.is_remote() {
             return Ok(());
@@ -272,8 +273,8 @@ impl Connection {
         Err(Error::Failed(problem.to_owned()))
     }
 
-    /// The same connection for the containers, images, volumes and networks of a node, after
-    /// [`Self::check_reaches_nodes`].
+    /// The same connection, for the containers, images, volumes and networks of another node. Call
+    /// [`Self::check_reaches_nodes`] first.
     pub(crate) fn on_node(&self, node: &str) -> Self {
         Self { node: Some(node.to_owned()), ..self.clone() }
     }
@@ -285,13 +286,13 @@ impl Connection {
 
     /// Client for the local node.
     pub(crate) fn daemon(&self) -> Result<DaemonClient, Error> {
-        self.local()?;
+        self.check_is_local()?;
         Ok(DaemonClient::new(self.channel.clone()))
     }
 
     /// Client for the images of the node.
     pub(crate) fn images(&self) -> Result<ImagesClient, Error> {
-        let client = ImagesClient::new(self.channel_to(self.machine()?));
+        let client = ImagesClient::new(self.channel_to(self.machine_target()?));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
@@ -304,29 +305,29 @@ impl Connection {
 
     /// Client for the build cache of the node.
     pub(crate) fn build_cache(&self) -> Result<BuildsClient, Error> {
-        Ok(BuildsClient::new(self.channel_to(self.machine()?)))
+        Ok(BuildsClient::new(self.channel_to(self.machine_target()?)))
     }
 
     /// Client for the volumes of the node.
     pub(crate) fn volumes(&self) -> Result<VolumesClient, Error> {
-        let client = VolumesClient::new(self.channel_to(self.machine()?));
+        let client = VolumesClient::new(self.channel_to(self.machine_target()?));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
     /// Client for the plugins of the node.
     pub(crate) fn plugins(&self) -> Result<PluginsClient, Error> {
-        let client = PluginsClient::new(self.channel_to(self.machine()?));
+        let client = PluginsClient::new(self.channel_to(self.machine_target()?));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
     /// Client for the networks of the node.
     pub(crate) fn local_networks(&self) -> Result<LocalNetworksClient, Error> {
-        Ok(LocalNetworksClient::new(self.channel_to(self.machine()?)))
+        Ok(LocalNetworksClient::new(self.channel_to(self.machine_target()?)))
     }
 
     /// Client for the containers of the node that belong to no task.
     pub(crate) fn local_containers(&self) -> Result<LocalContainersClient, Error> {
-        Ok(self.local_containers_at(self.machine()?))
+        Ok(self.local_containers_at(self.machine_target()?))
     }
 
     /// Client for `commit` and `export` of the container of a task, wherever it runs.
@@ -372,9 +373,9 @@ impl Connection {
         rpc::Channel::new(InterceptedService::new(self.channel.clone(), target))
     }
 
-    /// The selected node, or the machine of the daemon. A context has several managers, so it has
-    /// no default.
-    fn machine(&self) -> Result<Target, Error> {
+    /// The selected node, or else the machine of the daemon. A remote context has several managers
+    /// and therefore no default node, so it fails without a selected one.
+    fn machine_target(&self) -> Result<Target, Error> {
         match (&self.node, &self.remote) {
             (Some(node), _) => Target::new(proto::NODE_KEY, node),
             (None, None) => Ok(Target(None)),
@@ -385,8 +386,8 @@ impl Connection {
         }
     }
 
-    /// Requests about the daemon must be sent to its socket.
-    fn local(&self) -> Result<(), Error> {
+    /// Fails for a remote context, because requests about the daemon must be sent to its socket.
+    fn check_is_local(&self) -> Result<(), Error> {
         match &self.remote {
             None => Ok(()),
             Some(context) => Err(Error::Usage(format!(
@@ -397,23 +398,23 @@ impl Connection {
     }
 }
 
-/// Uses an open connection to a daemon. `again` replaces it after an interruption.
+/// Creates a channel on an open connection. After an interruption, it calls `reconnect`.
 async fn connect_with<S, F>(
-    first: S,
-    again: impl Fn() -> F + Send + 'static,
+    initial_stream: S,
+    reconnect: impl Fn() -> F + Send + 'static,
 ) -> Result<Channel, tonic::transport::Error>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     F: Future<Output = std::io::Result<S>> + Send + 'static,
 {
-    let first = Arc::new(Mutex::new(Some(first)));
+    let initial_stream = Arc::new(Mutex::new(Some(initial_stream)));
     let connect = move |_: tonic::transport::Uri| {
-        let taken = first.lock().take();
-        let new = taken.is_none().then(&again);
+        let initial = initial_stream.lock().take();
+        let reconnected = initial.is_none().then(&reconnect);
         async move {
-            match (taken, new) {
+            match (initial, reconnected) {
                 (Some(stream), _) => Ok(TokioIo::new(stream)),
-                (None, Some(new)) => new.await.map(TokioIo::new),
+                (None, Some(reconnected)) => reconnected.await.map(TokioIo::new),
                 (None, None) => Err(ErrorKind::NotConnected.into()),
             }
         }
@@ -427,10 +428,10 @@ where
 
 /// Connects to the socket of the daemon on this machine.
 pub(crate) async fn open_socket(path: &Path) -> Result<UnixStream, Error> {
-    UnixStream::connect(path).await.map_err(|error| explain(path, &error))
+    UnixStream::connect(path).await.map_err(|error| socket_error(path, &error))
 }
 
-fn explain(path: &Path, error: &std::io::Error) -> Error {
+fn socket_error(path: &Path, error: &std::io::Error) -> Error {
     let path = path.display();
     Error::Connect(match error.kind() {
         ErrorKind::NotFound => format!(

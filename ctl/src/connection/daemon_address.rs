@@ -55,28 +55,33 @@ impl FromStr for SshHost {
             ))
         };
         let rest = text.strip_prefix("ssh://").ok_or_else(invalid)?;
-        let (target, socket) = match rest.find('/') {
-            Some(at) => (&rest[..at], Some(rest[at..].to_owned()).filter(|path| path != "/")),
+        let (authority, socket) = match rest.find('/') {
+            Some(slash) => {
+                (&rest[..slash], Some(rest[slash..].to_owned()).filter(|path| path != "/"))
+            }
             None => (rest, None),
         };
-        let (user, address) = match target.rsplit_once('@') {
+        let (user, address) = match authority.rsplit_once('@') {
             Some((user, address)) => (Some(user.to_owned()), address),
-            None => (None, target),
+            None => (None, authority),
         };
-        let (host, after) = match address.strip_prefix('[') {
+        let (host, port_suffix) = match address.strip_prefix('[') {
             Some(address) => address.split_once(']').ok_or_else(invalid)?,
             None => address.split_at(address.find(':').unwrap_or(address.len())),
         };
-        let port = match after.strip_prefix(':') {
+        let port = match port_suffix.strip_prefix(':') {
             Some(port) => Some(port.parse().map_err(|_| invalid())?),
-            None if after.is_empty() => None,
+            None if port_suffix.is_empty() => None,
             None => return Err(invalid()),
         };
         // `ssh` must not read these parts as options, nor the remote shell as commands.
-        let is_word = |word: &str, also: &str| {
-            let fits = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c) || also.contains(c);
-            !word.is_empty() && !word.starts_with('-') && word.chars().all(fits)
+        let is_word = |word: &str, extra_chars: &str| {
+            let is_allowed =
+                |c: char| c.is_ascii_alphanumeric() || "._-".contains(c) || extra_chars.contains(c);
+            !word.is_empty() && !word.starts_with('-') && word.chars().all(is_allowed)
         };
+        // Hosts can be IPv6 addresses with a zone, and users can have a domain, as in
+        // `DOMAIN\user`.
         let is_valid = is_word(host, ":%")
             && user.as_deref().is_none_or(|user| is_word(user, "+\\"))
             && socket.as_deref().is_none_or(|path| is_word(path, "/"));

@@ -40,10 +40,10 @@ pub(crate) use terminal::size;
 use terminal::{Notice, Notices, RawTerminal};
 
 /// Bytes per read of standard input.
-const INPUT_BYTES: usize = 32 << 10;
+const READ_BYTES: usize = 32 << 10;
 
-/// Number of signals after which the user no longer waits for the program.
-const SIGNALS_MAX: u32 = 2;
+/// Number of interrupts, such as Ctrl-C, that are forwarded. The next one ends the session.
+const INTERRUPTS_MAX: u32 = 2;
 
 /// The user's side of a [`Session`].
 #[derive(Clone, Debug)]
@@ -64,8 +64,8 @@ impl SessionOptions {
         self.has_input && self.has_terminal
     }
 
-    /// Checks that the program's terminal can be that of the user. `advice` is how to do without
-    /// it.
+    /// Fails if the session needs raw mode, but standard input is not a terminal. `advice` says how
+    /// to run the command without a terminal.
     pub(crate) fn check(&self, advice: &str) -> Result<(), Error> {
         if self.is_raw() && !std::io::stdin().is_terminal() {
             let problem = format!("standard input is not a terminal: {advice}");
@@ -79,7 +79,7 @@ impl SessionOptions {
 pub(crate) struct Session {
     options: SessionOptions,
     requests: mpsc::Sender<ExecRequest>,
-    /// Requests that the daemon does not accept yet. Waiting for it would also delay the output.
+    /// Requests that wait for room in `requests`. Blocking on that channel would delay the output.
     pending: VecDeque<Request>,
     responses: Streaming<ExecResponse>,
     /// Output that the user does not see.
@@ -87,10 +87,11 @@ pub(crate) struct Session {
     /// Whether standard input is read.
     has_input: bool,
     /// Size of the input that the program has not received yet.
-    input_bytes: usize,
+    unconfirmed_bytes: usize,
     /// Whether the user has pressed the detach keys.
     is_detached: bool,
-    signals: u32,
+    /// Number of [`Notice::Interrupt`]s so far.
+    interrupts: u32,
 }
 
 /// The end of a [`Session`].
@@ -109,7 +110,7 @@ impl Session {
         start: StartExec,
         options: SessionOptions,
     ) -> Result<Self, Error> {
-        let (requests, queue) = begin(Request::Start(start));
+        let (requests, queue) = request_channel(Request::Start(start));
         let responses = containers.exec(queue).await?;
         Ok(Self::new(options, requests, responses))
     }
@@ -120,7 +121,7 @@ impl Session {
         containers: &ContainersClient,
         options: SessionOptions,
     ) -> Result<Self, Error> {
-        let (requests, queue) = begin(Request::Attach(StartAttach {
+        let (requests, queue) = request_channel(Request::Attach(StartAttach {
             has_input: options.has_input,
             terminal: options.has_terminal.then(size),
             with_logs: false,
@@ -135,7 +136,7 @@ impl Session {
         key: &str,
         options: SessionOptions,
     ) -> Result<Self, Error> {
-        let (requests, queue) = begin(if options.has_terminal {
+        let (requests, queue) = request_channel(if options.has_terminal {
             Request::Resize(size())
         } else {
             Request::Input(Vec::new())
@@ -159,42 +160,42 @@ impl Session {
             pending: VecDeque::new(),
             responses,
             hidden: vec![],
-            input_bytes: 0,
+            unconfirmed_bytes: 0,
             is_detached: false,
-            signals: 0,
+            interrupts: 0,
         }
     }
 
-    /// Discards output.
+    /// Discards the output of the program on these streams.
     pub(crate) fn hide(&mut self, streams: Vec<Stream>) {
         self.hidden = streams;
     }
 
-    /// Makes a program that draws the whole terminal do so again. Programs only notice changes of
-    /// the size, so the size changes twice.
+    /// Makes a full-screen program redraw its screen. Programs only do so when the size changes, so
+    /// this adds a row and removes it again.
     pub(crate) fn redraw(&mut self) {
         if self.options.has_terminal {
             let size = size();
-            let other = proto::containers::TerminalSize { rows: size.rows + 1, ..size };
-            self.pending.extend([other, size].map(Request::Resize));
+            let taller = proto::containers::TerminalSize { rows: size.rows + 1, ..size };
+            self.pending.extend([taller, size].map(Request::Resize));
         }
     }
 
     /// Transfers input and output until the program has exited or the user detaches from it.
     pub(crate) async fn run(mut self) -> Result<SessionEnd, Error> {
         let failed = |error| Error::Failed(format!("failed to use the terminal: {error}"));
-        // A terminal that is closed must end the session.
-        let with_others = self.options.forwards_signals && !self.options.is_raw();
-        let mut notices = Notices::new(with_others).map_err(failed)?;
+        // In raw mode, SIGHUP is not forwarded, so that closing the terminal ends this process.
+        let handles_other_signals = self.options.forwards_signals && !self.options.is_raw();
+        let mut notices = Notices::new(handles_other_signals).map_err(failed)?;
         let terminal = self.options.is_raw().then(RawTerminal::enter).transpose();
         let _terminal = terminal.map_err(failed)?;
         let mut stdin = tokio::io::stdin();
-        let mut input = vec![0; INPUT_BYTES];
+        let mut input = vec![0; READ_BYTES];
         let requests = self.requests.clone();
         loop {
             let reads_input = self.has_input
                 && self.pending.is_empty()
-                && self.input_bytes < EXEC_INPUT_BYTES_MAX;
+                && self.unconfirmed_bytes < EXEC_INPUT_BYTES_MAX;
             tokio::select! {
                 response = self.responses.message() => {
                     if let Some(result) = self.receive(response?)? {
@@ -231,7 +232,7 @@ impl Session {
             Some(Response::Errors(bytes)) => self.print(Stream::Stderr, &bytes)?,
             Some(Response::InputWritten(bytes)) => {
                 let written = usize::try_from(bytes).unwrap_or(usize::MAX);
-                self.input_bytes = self.input_bytes.saturating_sub(written);
+                self.unconfirmed_bytes = self.unconfirmed_bytes.saturating_sub(written);
             }
             Some(Response::Result(result)) => return Ok(Some(result)),
             // A response of a newer daemon.
@@ -252,7 +253,7 @@ impl Session {
             (input.to_owned(), false)
         };
         if !input.is_empty() {
-            self.input_bytes += input.len();
+            self.unconfirmed_bytes += input.len();
             self.pending.push_back(Request::Input(input));
         }
         if is_detached {
@@ -262,15 +263,14 @@ impl Session {
         }
     }
 
-    /// Passes a signal or a new size on. It overtakes pending input, which the program may never
-    /// read.
+    /// Forwards a signal or a new size, ahead of pending input, which the program may never read.
     fn handle(&mut self, notice: Notice) -> Result<(), Error> {
         let request = match notice {
             Notice::Resized => Request::Resize(size()),
             Notice::Signal(signal) => Request::Signal(signal),
             Notice::Interrupt(signal) => {
-                self.signals += 1;
-                if !self.options.forwards_signals || self.signals > SIGNALS_MAX {
+                self.interrupts += 1;
+                if !self.options.forwards_signals || self.interrupts > INTERRUPTS_MAX {
                     let text = "disconnected from the program";
                     return Err(Error::Interrupted(text.to_owned()));
                 }
@@ -282,8 +282,8 @@ impl Session {
     }
 }
 
-/// Creates the requests of a session. The first one is sent with the call.
-fn begin(first: Request) -> (mpsc::Sender<ExecRequest>, ReceiverStream<ExecRequest>) {
+/// Creates the channel for the requests of a session, with `first` already in it.
+fn request_channel(first: Request) -> (mpsc::Sender<ExecRequest>, ReceiverStream<ExecRequest>) {
     let (requests, queue) = mpsc::channel(1);
     drop(requests.try_send(message(first)));
     (requests, ReceiverStream::new(queue))
@@ -294,7 +294,7 @@ pub(crate) fn message(request: Request) -> ExecRequest {
 }
 
 impl SessionEnd {
-    /// Converts the end of a program to that of this command.
+    /// Converts the end of the session to the result and exit code of this command.
     pub(crate) fn into_exit(self) -> Result<(), Error> {
         match self {
             Self::Detached => {

@@ -14,13 +14,13 @@ use crate::connection::daemon_address::SshHost;
 use crate::error::Error;
 
 /// Sent by `dial-stdio` once it is connected. A login script may print something before it.
-const CONNECTED: &[u8] = b"\0swarmctl connected\0";
+const CONNECTED_MARKER: &[u8] = b"\0swarmctl connected\0";
 /// Maximum size of the output of login scripts, in bytes.
 const GREETING_BYTES_MAX: usize = 64 << 10;
 /// Exit code of `ssh` if the connection fails.
 const SSH_FAILED: i32 = 255;
 /// Exit code of a shell that does not find a program.
-const NOT_FOUND: i32 = 127;
+const COMMAND_NOT_FOUND: i32 = 127;
 
 /// The standard input and output of a remote daemon.
 pub(crate) type SshStream = tokio::io::Join<ChildStdout, ChildStdin>;
@@ -53,9 +53,10 @@ impl SshHost {
             })?;
         match status.code() {
             Some(0) => Ok(()),
-            // The program has already printed the reason.
+            // These are the exit codes of the remote `swarmctl`, which has printed its error. An
+            // empty list makes this command fail without another message.
             Some(1 | 2) => Err(Error::Several(vec![])),
-            code => Err(self.explain(code)),
+            code => Err(self.exit_error(code)),
         }
     }
 
@@ -73,25 +74,25 @@ impl SshHost {
             return Err(Error::Connect("ssh has no standard output".to_owned()));
         };
         let mut greeting = vec![];
-        while !greeting.ends_with(CONNECTED) {
+        while !greeting.ends_with(CONNECTED_MARKER) {
             match stdout.read_u8().await {
                 Ok(byte) if greeting.len() < GREETING_BYTES_MAX => greeting.push(byte),
                 Ok(_) | Err(_) => {
                     drop((stdin, stdout));
                     let status = ssh.wait().await.map_err(failed)?;
-                    return Err(self.explain(status.code()));
+                    return Err(self.exit_error(status.code()));
                 }
             }
         }
-        // `ssh` exits when its standard input is closed.
+        // The child needs no owner: `ssh` exits when dropping the stream closes its standard input.
         Ok(tokio::io::join(stdout, stdin))
     }
 
-    fn explain(&self, code: Option<i32>) -> Error {
+    fn exit_error(&self, code: Option<i32>) -> Error {
         let host = &self.host;
         Error::Connect(match code {
             Some(SSH_FAILED) => format!("cannot connect to {host} with ssh: try `ssh {host}`"),
-            Some(NOT_FOUND) => format!("swarmctl is not installed on {host}"),
+            Some(COMMAND_NOT_FOUND) => format!("swarmctl is not installed on {host}"),
             _ => format!(
                 "cannot connect to the daemon on {host}: log in as root or as a member of the \
                  group in `swarmd --group`"
@@ -103,11 +104,11 @@ impl SshHost {
 /// Connects standard input and output to the daemon's socket until one side closes.
 pub(crate) async fn serve_stdio(mut daemon: UnixStream) -> Result<(), Error> {
     let mut stdout = tokio::io::stdout();
-    stdout.write_all(CONNECTED).await?;
+    stdout.write_all(CONNECTED_MARKER).await?;
     stdout.flush().await?;
     let (mut from_daemon, mut to_daemon) = daemon.split();
     let mut stdin = tokio::io::stdin();
-    // Neither side needs the other after it has closed the connection.
+    // As soon as one side closes, the copy in the other direction is canceled.
     tokio::select! {
         copied = tokio::io::copy(&mut stdin, &mut to_daemon) => copied?,
         copied = tokio::io::copy(&mut from_daemon, &mut stdout) => copied?,

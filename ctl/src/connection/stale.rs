@@ -1,5 +1,5 @@
-//! Answers from a manager's own copy of the state: on request, or with a warning if it has no
-//! leader.
+//! Stale reads, which a manager answers from its own copy of the state. The user can request them.
+//! A manager without a leader also answers so, and the user then gets one warning.
 
 use std::sync::Once;
 use std::task::{Context, Poll};
@@ -19,7 +19,7 @@ use crate::output::human;
 #[derive(Clone, Debug)]
 pub(crate) struct ControlChannel {
     pub(crate) channel: Channel,
-    /// Whether the manager answers without asking the others.
+    /// Whether the manager may answer from its own state, without consulting the other managers.
     pub(crate) permits_stale: bool,
 }
 
@@ -53,6 +53,8 @@ impl Service<Request<Body>> for ControlChannel {
     }
 }
 
+/// The warning about stale data. `age` is the time for which the manager has had no leader, or zero
+/// if it has a leader that does not respond.
 pub(crate) fn warning(age: Duration) -> String {
     let cause = if age.is_zero() {
         "the leader does not respond".to_owned()

@@ -1,7 +1,7 @@
-//! All decisions by the text of an error.
+//! The only module whose decisions depend on the text of an error.
 //!
-//! They are for errors without a [`Reason`]: those of earlier daemons, of the authorization of
-//! requests, and of libraries. For a new decision, add a reason instead.
+//! Texts are only matched for errors without a [`Reason`]: errors of older daemons, of the
+//! authorization of requests, and of libraries. For a new decision, add a reason instead.
 
 use proto::Reason;
 use tonic::{Code, Status};
@@ -21,8 +21,8 @@ pub(super) fn reason(status: &Status) -> Option<Reason> {
 
 /// The RPC that a daemon has denied because its version does not know it.
 pub(super) fn unknown_operation(status: &Status) -> Option<&str> {
-    // Local users may call every RPC that the daemon knows. Operators may call every RPC that
-    // swarmctl sends to nodes.
+    // Local users may call every RPC that the daemon knows, and operators every RPC that swarmctl
+    // sends to nodes. These denials can therefore only mean that the RPC is unknown.
     const DENIALS: [&str; 4] = [
         "a local user may not call ",
         "a remote operator may not call /swarm.containers.",

@@ -56,19 +56,19 @@ pub(crate) struct ContainerFlags {
     network_send_bps: Option<String>,
 }
 
-/// Checks a rate. Its label keeps the spelling.
+/// Validates a rate, and returns it as the user wrote it, because the label stores that text.
 fn rate(text: &str) -> Result<String, String> {
     bytes(text).map(|_| text.to_owned())
 }
 
-/// Parses an option, which can name a file of this machine.
+/// Parses `--security-opt`. A seccomp profile is read from a file on the machine of the client.
 fn security_option(text: &str) -> Result<SecurityOption, String> {
     security::security_option(text, |path| {
         std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))
     })
 }
 
-/// Parses an option of a container without a service.
+/// Parses `--security-opt` for a local container, which can also have unconfined system paths.
 pub(crate) fn local_security_option(text: &str) -> Result<SecurityOption, String> {
     match text {
         security::UNCONFINED_PATHS => Ok(SecurityOption::UnconfinedPaths),
@@ -77,6 +77,7 @@ pub(crate) fn local_security_option(text: &str) -> Result<SecurityOption, String
 }
 
 impl ContainerFlags {
+    /// Empty lists of masked and read-only paths for `systempaths=unconfined`, otherwise `None`.
     pub(crate) fn system_paths(&self) -> Option<SystemPaths> {
         let is_unconfined = self.security_opt.contains(&SecurityOption::UnconfinedPaths);
         is_unconfined.then(SystemPaths::default)
@@ -89,7 +90,7 @@ impl ContainerFlags {
 
     /// Applies the given flags to the spec.
     pub(crate) fn apply(self, container: &mut ContainerSpec) {
-        // The complete pattern makes sure that a new option gets a flag.
+        // The pattern has no `..`, so that a new field of the spec cannot be forgotten here.
         let ContainerSpec {
             user,
             dir,

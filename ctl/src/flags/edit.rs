@@ -1,9 +1,9 @@
 //! Edits of fields and lists of a spec by flags.
 
 /// Sets a field if its flag is given.
-pub(crate) fn set<T>(field: &mut T, given: Option<T>) {
-    if let Some(given) = given {
-        *field = given;
+pub(crate) fn set<T>(field: &mut T, flag_value: Option<T>) {
+    if let Some(flag_value) = flag_value {
+        *field = flag_value;
     }
 }
 
@@ -26,8 +26,8 @@ pub(crate) fn replace<T: Clone, K: PartialEq>(
 ) {
     items.retain(|item| !removed.contains(key(item)));
     for item in new {
-        match items.iter_mut().find(|known| key(known) == key(item)) {
-            Some(known) => *known = item.clone(),
+        match items.iter_mut().find(|existing| key(existing) == key(item)) {
+            Some(existing) => *existing = item.clone(),
             None => items.push(item.clone()),
         }
     }

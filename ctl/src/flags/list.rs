@@ -14,7 +14,7 @@ pub(crate) struct ListFlags {
     #[arg(long)]
     pub(crate) format: Option<Format>,
     /// Only display IDs
-    // The last flag, also of commands with more flags.
+    // The high order puts it last in the help, also in commands that add their own flags.
     #[arg(short, long, display_order = 100)]
     pub(crate) quiet: bool,
 }

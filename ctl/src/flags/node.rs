@@ -13,11 +13,11 @@ use crate::output::format::{Column, Row, shown};
 use crate::output::natural;
 
 /// Maximum number of nodes that are queried at the same time.
-const AT_ONCE_MAX: usize = 32;
+const CONCURRENT_NODES_MAX: usize = 32;
 /// Time limit for each node of a list.
-const RESPONSE_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for each node that must add up the sizes of files.
-const SIZES_MAX: Duration = Duration::from_secs(120);
+const SIZES_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The flag of commands that manage one node.
 #[derive(Args, Debug, Default)]
@@ -62,8 +62,8 @@ impl Sizes {
 }
 
 impl NodesFlags {
-    /// Reads the rows of each selected node, and prints them. Nodes that do not respond are errors
-    /// after the list of the others.
+    /// Reads the rows of each selected node, and prints them. If some nodes fail, it prints the
+    /// rows of the others and then returns the errors.
     pub(crate) async fn list(
         &self,
         host: &Host,
@@ -80,15 +80,15 @@ impl NodesFlags {
         connection.check_reaches_nodes().await?;
         let nodes = nodes(&connection).await?;
         let limit = match sizes {
-            Sizes::Omitted => RESPONSE_MAX,
-            Sizes::Computed => SIZES_MAX,
+            Sizes::Omitted => RESPONSE_TIMEOUT,
+            Sizes::Computed => SIZES_TIMEOUT,
         };
         let results = nodes.iter().map(async |node| {
             let connection = connection.on_node(node.id.as_str());
-            let rows = within(limit, Box::pin(read(&connection))).await;
+            let rows = with_timeout(limit, Box::pin(read(&connection))).await;
             (node.hostname(), rows)
         });
-        let results = futures::stream::iter(results).buffer_unordered(AT_ONCE_MAX);
+        let results = futures::stream::iter(results).buffer_unordered(CONCURRENT_NODES_MAX);
         let (rows, errors) = combine(results.collect().await);
         columns.insert(0, shown("Node", "NODE"));
         print(&columns, rows)?;
@@ -96,8 +96,8 @@ impl NodesFlags {
     }
 }
 
-/// A node can accept a request and never respond, for example because of its disk.
-async fn within(
+/// Limits the wait for rows: a node can accept a request and then hang, for example on its disk.
+async fn with_timeout(
     limit: Duration,
     rows: impl Future<Output = Result<Vec<Row>, Error>>,
 ) -> Result<Vec<Row>, Error> {
@@ -122,8 +122,8 @@ fn combine(mut results: Vec<(String, Result<Vec<Row>, Error>)>) -> (Vec<Row>, Ve
     let mut errors = vec![];
     for (hostname, result) in results {
         match result {
-            Ok(own) => {
-                for mut row in own {
+            Ok(node_rows) => {
+                for mut row in node_rows {
                     row.insert("Node".to_owned(), hostname.as_str().into());
                     row.sort_keys();
                     rows.push(row);
@@ -142,7 +142,7 @@ mod tests {
 
     #[tokio::test]
     async fn node_that_never_responds_is_an_error() {
-        let rows = within(Duration::ZERO, std::future::pending()).await;
+        let rows = with_timeout(Duration::ZERO, std::future::pending()).await;
         assert!(rows.unwrap_err().to_string().contains("did not respond"));
     }
 

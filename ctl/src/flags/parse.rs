@@ -13,8 +13,8 @@ use types::preference::Preference;
 /// Parses `spread=node.labels.X` and returns the label.
 pub(crate) fn placement_preference(text: &str) -> Result<Preference, String> {
     match text.split_once('=') {
-        Some((strategy, over)) if strategy.eq_ignore_ascii_case("spread") && !over.is_empty() => {
-            Ok(over.into())
+        Some((strategy, label)) if strategy.eq_ignore_ascii_case("spread") && !label.is_empty() => {
+            Ok(label.into())
         }
         Some((strategy, _)) if !strategy.eq_ignore_ascii_case("spread") => Err(format!(
             "unknown strategy {strategy:?}: use spread=node.labels.NAME or \

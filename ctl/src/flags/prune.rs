@@ -19,29 +19,30 @@ pub(crate) struct PruneFlags {
 
 impl PruneFlags {
     /// The filters. An unknown key is an error.
-    pub(crate) fn filters(&self, known: &[&str]) -> Result<Filters<'_>, Error> {
-        Ok(Filters::new(&self.filters, known)?)
+    pub(crate) fn filters(&self, valid_keys: &[&str]) -> Result<Filters<'_>, Error> {
+        Ok(Filters::new(&self.filters, valid_keys)?)
     }
 
-    /// The filters as the services of the local node expect them.
+    /// The filters as `KEY=VALUE`, the form in which requests to the daemon contain them.
     pub(crate) fn texts(&self) -> Vec<String> {
         self.filters.iter().map(|Filter { key, value }| format!("{key}={value}")).collect()
     }
 
     /// Prompts the user for confirmation, unless `--force` is set.
-    pub(crate) fn confirm(&self, what: &str) -> Result<bool, Error> {
-        Ok(self.force || output::confirm(what)?)
+    pub(crate) fn confirm(&self, warning: &str) -> Result<bool, Error> {
+        Ok(self.force || output::confirm(warning)?)
     }
 }
 
-/// Combines `--all` with a filter that has the same effect if its value is `value_for_all`.
+/// Whether the user has selected everything, with `--all` or with the filter `key=value_for_all`,
+/// such as `dangling=false`. Fails if the flag and the filters contradict each other.
 pub(crate) fn selects_all(
-    flag: bool,
+    has_all_flag: bool,
     filters: &Filters<'_>,
     key: &str,
     value_for_all: bool,
 ) -> Result<bool, Error> {
-    let mut selected = flag.then_some(true);
+    let mut selected = has_all_flag.then_some(true);
     for text in filters.values(key) {
         let invalid = |problem| Error::Usage(format!("invalid filter {key}={text}: {problem}"));
         let is_all = match text.to_ascii_lowercase().as_str() {

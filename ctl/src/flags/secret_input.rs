@@ -1,5 +1,5 @@
-//! Input of tokens and keys from files, standard input or a terminal without echo. Other processes
-//! can read command-line arguments.
+//! Input of tokens and keys from files, standard input or a terminal without echo. These are safer
+//! than command-line arguments, which other processes can read.
 
 use std::io::{IsTerminal as _, Read as _};
 use std::path::Path;
@@ -26,22 +26,22 @@ const INTERRUPT: char = '\x03';
 
 /// Reads a token or key that is given as a value (`-` for standard input) or a file.
 pub(crate) fn secret(
-    what: &str,
+    input_name: &str,
     value: Option<String>,
     file: Option<&Path>,
 ) -> Result<String, Error> {
     match (value, file) {
         (Some(value), _) if value != "-" => Ok(value),
-        (Some(_), _) => standard_input(what),
-        (None, Some(path)) if path == Path::new("-") => standard_input(what),
+        (Some(_), _) => standard_input(input_name),
+        (None, Some(path)) if path == Path::new("-") => standard_input(input_name),
         (None, Some(path)) => {
             let file = std::fs::File::open(path);
-            let read = file.and_then(read);
+            let read = file.and_then(read_bounded);
             let text = read.map_err(|source| Error::File { path: path.to_owned(), source })?;
-            one_line(what, &text)
+            single_word(input_name, &text)
         }
         (None, None) => Err(Error::Usage(format!(
-            "a {what} is required: use --{what} TEXT, --{what} - or --{what}-file FILE"
+            "a {input_name} is required: use --{input_name} TEXT, --{input_name} - or --{input_name}-file FILE"
         ))),
     }
 }
@@ -74,7 +74,7 @@ pub(crate) fn backup_key(
     file: Option<&Path>,
     purpose: KeyUse,
 ) -> Result<Zeroizing<Vec<u8>>, Error> {
-    let is_new = purpose == KeyUse::Encrypt;
+    let encrypts = purpose == KeyUse::Encrypt;
     let mut key = Zeroizing::new(Vec::new());
     match file {
         Some(path) if path == Path::new("-") => {
@@ -92,7 +92,7 @@ pub(crate) fn backup_key(
         }
         None => {
             key.extend(prompt("passphrase")?.into_bytes());
-            if is_new && *key != prompt("passphrase again")?.into_bytes() {
+            if encrypts && *key != prompt("passphrase again")?.into_bytes() {
                 return Err(Error::Usage("the passphrases differ".to_owned()));
             }
         }
@@ -100,7 +100,7 @@ pub(crate) fn backup_key(
     while key.last().is_some_and(|byte| matches!(byte, b'\r' | b'\n')) {
         key.pop();
     }
-    if key.is_empty() || (is_new && key.len() < KEY_LEN_MIN) {
+    if key.is_empty() || (encrypts && key.len() < KEY_LEN_MIN) {
         return Err(Error::Usage(format!(
             "the passphrase has {} characters: use at least {KEY_LEN_MIN}",
             key.len()
@@ -124,18 +124,18 @@ pub(crate) fn password() -> Result<String, Error> {
 }
 
 /// Reads a token or key from a terminal without echo, or from standard input.
-pub(crate) fn hidden(what: &str) -> Result<String, Error> {
+pub(crate) fn hidden(input_name: &str) -> Result<String, Error> {
     if !std::io::stdin().is_terminal() {
-        return standard_input(what);
+        return standard_input(input_name);
     }
-    one_line(what, &prompt(what)?)
+    single_word(input_name, &prompt(input_name)?)
 }
 
 /// Prompts for a line and reads it without echo.
-pub(crate) fn prompt(what: &str) -> Result<String, Error> {
-    let failed = |error| unreadable(what, &error);
+pub(crate) fn prompt(input_name: &str) -> Result<String, Error> {
+    let failed = |error| unreadable(input_name, &error);
     let mut input = std::io::stdin();
-    output::prompt(format!("Enter {what}: "));
+    output::prompt(format!("Enter {input_name}: "));
     let no_echo = NoEcho::new().map_err(failed)?;
     // A terminal returns one line at a time.
     let mut line = vec![0; usize::try_from(LEN_MAX).expect("it fits")];
@@ -150,59 +150,62 @@ pub(crate) fn prompt(what: &str) -> Result<String, Error> {
     Ok(line)
 }
 
-fn unreadable(what: &str, error: &std::io::Error) -> Error {
-    Error::Failed(format!("failed to read the {what} from standard input: {error}"))
+fn unreadable(input_name: &str, error: &std::io::Error) -> Error {
+    Error::Failed(format!("failed to read the {input_name} from standard input: {error}"))
 }
 
 /// Disables the echo of the terminal until it is dropped.
 struct NoEcho {
-    before: Termios,
+    original: Termios,
 }
 
 impl NoEcho {
     fn new() -> std::io::Result<Self> {
-        let before = tcgetattr(std::io::stdin())?;
-        let mut silent = before.clone();
+        let original = tcgetattr(std::io::stdin())?;
+        let mut silent = original.clone();
         // Ctrl-C is read as a character that ends the line, because the signal would leave the
         // terminal without echo.
         silent.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
         silent.special_codes[SpecialCodeIndex::VEOL] = INTERRUPT as u8;
         tcsetattr(std::io::stdin(), OptionalActions::Flush, &silent)?;
-        Ok(Self { before })
+        Ok(Self { original })
     }
 }
 
 impl Drop for NoEcho {
     fn drop(&mut self) {
         // This fails only if the terminal was closed.
-        let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, &self.before);
+        let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, &self.original);
     }
 }
 
-fn standard_input(what: &str) -> Result<String, Error> {
+fn standard_input(input_name: &str) -> Result<String, Error> {
     let input = std::io::stdin();
     if input.is_terminal() {
-        output::note(format!("Paste the {what} and press Enter, then Ctrl-D:"));
+        output::note(format!("Paste the {input_name} and press Enter, then Ctrl-D:"));
     }
-    let text = read(input).map_err(|error| {
-        Error::Failed(format!("failed to read the {what} from standard input: {error}"))
+    let text = read_bounded(input).map_err(|error| {
+        Error::Failed(format!("failed to read the {input_name} from standard input: {error}"))
     })?;
-    one_line(what, &text)
+    single_word(input_name, &text)
 }
 
-fn read(from: impl std::io::Read) -> std::io::Result<String> {
+fn read_bounded(from: impl std::io::Read) -> std::io::Result<String> {
     let mut text = String::new();
     from.take(LEN_MAX).read_to_string(&mut text)?;
     Ok(text)
 }
 
-fn one_line(what: &str, text: &str) -> Result<String, Error> {
+/// Strips a byte order mark and surrounding whitespace, and checks that one word remains.
+fn single_word(input_name: &str, text: &str) -> Result<String, Error> {
     let text = without_mark(text).trim();
     if text.is_empty() {
-        return Err(Error::Usage(format!("the {what} is empty")));
+        return Err(Error::Usage(format!("the {input_name} is empty")));
     }
     if text.contains(char::is_whitespace) {
-        return Err(Error::Usage(format!("the {what} must not contain spaces or line breaks")));
+        return Err(Error::Usage(format!(
+            "the {input_name} must not contain spaces or line breaks"
+        )));
     }
     Ok(text.to_owned())
 }
@@ -213,11 +216,11 @@ mod tests {
 
     #[test]
     fn input_must_be_one_word() {
-        assert_eq!(one_line("token", " SWMTKN-1\n").unwrap(), "SWMTKN-1");
+        assert_eq!(single_word("token", " SWMTKN-1\n").unwrap(), "SWMTKN-1");
         let text = "\u{feff}SWMTKN-1\r\n";
-        assert_eq!(one_line("token", text).unwrap(), "SWMTKN-1");
-        assert!(one_line("token", "\n").is_err());
-        assert!(one_line("token", "a\nb").is_err());
+        assert_eq!(single_word("token", text).unwrap(), "SWMTKN-1");
+        assert!(single_word("token", "\n").is_err());
+        assert!(single_word("token", "a\nb").is_err());
     }
 
     #[test]
@@ -234,6 +237,7 @@ mod tests {
             let key = backup_key(Some(&path), KeyUse::Encrypt).ok();
             assert_eq!(key.as_ref().map(|key| &***key), expected.map(str::as_bytes));
         }
+        // The minimum length only applies to encryption.
         std::fs::write(&path, "short").unwrap();
         assert_eq!(**backup_key(Some(&path), KeyUse::Decrypt).unwrap(), *b"short");
     }

@@ -12,23 +12,23 @@ use crate::error::Error;
 use crate::flags::secret_input;
 
 /// The variable with the password of a private key, as for cosign.
-const PASSWORD: &str = "COSIGN_PASSWORD";
-/// Number of bytes that are read of a key file.
+const PASSWORD_VARIABLE: &str = "COSIGN_PASSWORD";
+/// Maximum number of bytes that are read from a key file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 pub(crate) fn public(path: &Path) -> Result<PublicKey, Error> {
     parse(path)
 }
 
-/// Reads a private key. Asks for its password if there is no variable with it.
+/// Reads a private key. Prompts for the password of an encrypted key unless the variable is set.
 pub(crate) fn private(path: &Path) -> Result<PrivateKey, Error> {
     let file: KeyFile = parse(path)?;
-    let password = Zeroizing::new(match std::env::var(PASSWORD) {
+    let password = Zeroizing::new(match std::env::var(PASSWORD_VARIABLE) {
         Ok(password) => password,
         Err(_) if !file.is_encrypted() => String::new(),
         Err(_) if std::io::stdin().is_terminal() => secret_input::prompt("password of the key")?,
         Err(_) => {
-            let problem = format!("{} is encrypted: set {PASSWORD}", path.display());
+            let problem = format!("{} is encrypted: set {PASSWORD_VARIABLE}", path.display());
             return Err(Error::Usage(problem));
         }
     });

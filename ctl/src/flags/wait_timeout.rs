@@ -21,11 +21,12 @@ impl WaitTimeout {
         self.wait_timeout.is_some()
     }
 
-    /// Waits until the time is over. `check` is the command that shows the progress afterwards.
+    /// Awaits `wait`, and fails if the time limit expires first. The error then recommends
+    /// `progress_command`, such as `service ps web`.
     pub(crate) async fn limit<T>(
         self,
         wait: impl Future<Output = Result<T, Error>>,
-        check: &str,
+        progress_command: &str,
     ) -> Result<T, Error> {
         // A command that waits for several services has one limit for all of them.
         static START: OnceLock<Instant> = OnceLock::new();
@@ -33,10 +34,10 @@ impl WaitTimeout {
         let Some(limit) = self.wait_timeout.filter(|limit| !limit.is_zero()) else {
             return wait.await;
         };
-        let left = limit.saturating_sub(START.get_or_init(Instant::now).elapsed());
-        tokio::time::timeout(left, wait).await.unwrap_or_else(|_| {
+        let remaining = limit.saturating_sub(START.get_or_init(Instant::now).elapsed());
+        tokio::time::timeout(remaining, wait).await.unwrap_or_else(|_| {
             Err(Error::Failed(format!(
-                "timed out after {}: the operation continues; use `swarmctl {check}` to check progress",
+                "timed out after {}: the operation continues; use `swarmctl {progress_command}` to check progress",
                 go_duration(limit)
             )))
         })

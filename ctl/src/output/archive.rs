@@ -21,13 +21,13 @@ impl ArchiveOutput {
         Ok(Self(path))
     }
 
-    /// Writes all chunks that `next` returns.
+    /// Writes all chunks that `next_chunk` returns.
     pub(crate) async fn write(
         self,
-        mut next: impl AsyncFnMut() -> Result<Option<Vec<u8>>, Error>,
+        mut next_chunk: impl AsyncFnMut() -> Result<Option<Vec<u8>>, Error>,
     ) -> Result<(), Error> {
-        // Unknown objects are reported before the file is created.
-        let mut chunk = next().await?;
+        // The first chunk is read before the file is created, so a failed request leaves no file.
+        let mut chunk = next_chunk().await?;
         let path = self.0.unwrap_or_else(|| PathBuf::from("/dev/stdout"));
         let failed = |source| Error::File { path: path.clone(), source };
         let mut output: Box<dyn AsyncWrite + Unpin> = if path.as_os_str() == "/dev/stdout" {
@@ -37,7 +37,7 @@ impl ArchiveOutput {
         };
         while let Some(data) = chunk {
             output.write_all(&data).await.map_err(failed)?;
-            chunk = next().await?;
+            chunk = next_chunk().await?;
         }
         output.flush().await.map_err(failed)
     }

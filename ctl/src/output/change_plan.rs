@@ -72,8 +72,8 @@ fn text(plan: &ChangePlan) -> String {
     let starts = count(TaskEffect::Start);
     let waits = count(TaskEffect::Wait);
     let kept = plan.kept_tasks;
-    let sum = format!("\nTasks: {starts} start, {stops} stop, {waits} wait, {kept} continue.");
-    page.push_str(&sum);
+    let summary = format!("\nTasks: {starts} start, {stops} stop, {waits} wait, {kept} continue.");
+    page.push_str(&summary);
     page.push_str(" Nothing was changed.\n");
     page
 }

@@ -109,7 +109,7 @@ pub(crate) fn print_rows(
     print_list(columns, rows, format, false)
 }
 
-/// Whether a list is printed as the table for people, which may have more than programs expect.
+/// Whether a list is printed as the default table. Only that contains [`table_only`] columns.
 pub(crate) fn is_default_table(format: Option<&Format>) -> bool {
     matches!(format, None | Some(Format::Table(None)))
 }
@@ -141,10 +141,10 @@ pub(crate) fn list(
     };
     let lines = |lines: Vec<String>| lines.into_iter().map(|line| line + "\n").collect();
     if quiet {
-        let has = |name: &&str| columns.iter().any(|column| column.name == *name);
-        // Some objects have no ID, and registries have no name either.
-        let first = columns.first().map_or("", |column| column.name);
-        let key = ["ID", "Name"].into_iter().find(has).unwrap_or(first);
+        let has_column = |name: &&str| columns.iter().any(|column| column.name == *name);
+        // `--quiet` prints the ID, or else the name, or else the first column, as for registries.
+        let first_column = columns.first().map_or("", |column| column.name);
+        let key = ["ID", "Name"].into_iter().find(has_column).unwrap_or(first_column);
         return Ok(lines(rows.iter().map(|row| cell(row, key)).collect()));
     }
     match format {
@@ -245,6 +245,7 @@ mod tests {
         ]
     }
 
+    /// The list in this format, which is empty for the default. An error is shown as `! MESSAGE`.
     fn show(format: &str) -> String {
         let format = (!format.is_empty()).then(|| format.parse::<Format>());
         match format.transpose() {

@@ -26,16 +26,17 @@ pub(crate) async fn print_each(
     Error::join(errors)
 }
 
-/// Describes a container, wherever it runs.
+/// Inspects a container, wherever it runs, and returns the typed document.
 pub(crate) async fn described(containers: &ContainersClient) -> Result<ContainerDocument, Error> {
-    docker_wire::json::convert(container(containers, false).await?).map_err(|error| {
+    let with_size = false;
+    docker_wire::json::convert(container(containers, with_size).await?).map_err(|error| {
         Error::Failed(format!(
             "invalid description of a container in the daemon's response: {error}"
         ))
     })
 }
 
-/// The description of a container for output, also with the fields that only a newer daemon knows.
+/// Inspects a container, and returns untyped JSON, which keeps the fields of newer daemons.
 pub(crate) async fn container(
     containers: &ContainersClient,
     with_size: bool,

@@ -74,7 +74,7 @@ impl TaskListOptions {
     }
 
     fn rows(&self, tasks: Vec<Task>, nodes: &Nodes, trials: &Trials, now: Timestamp) -> Vec<Row> {
-        // Unassigned tasks of a global service have the same name.
+        // Tasks are grouped by name. All unassigned tasks of a global service form one group.
         let mut tasks: Vec<(String, Task)> =
             tasks.into_iter().map(|task| (task.name(), task)).collect();
         tasks.sort_by(|(name_a, a), (name_b, b)| {
@@ -84,25 +84,32 @@ impl TaskListOptions {
                 .then(b.meta.created_at.cmp(&a.meta.created_at))
                 .then(b.meta.version.cmp(&a.meta.version))
         });
-        let mut previous = None;
+        let mut previous_name = None;
         let mut rows = vec![];
         for (name, task) in tasks {
-            let is_older = previous.as_ref() == Some(&name);
-            let mut row = self.row(&task, &name, is_older, nodes, now);
-            if let Some((side, Value::String(state))) =
-                side(&task, trials).zip(row.get_mut("CurrentState"))
+            let continues_slot = previous_name.as_ref() == Some(&name);
+            let mut row = self.row(&task, &name, continues_slot, nodes, now);
+            if let Some((remark, Value::String(state))) =
+                trial_remark(&task, trials).zip(row.get_mut("CurrentState"))
             {
-                *state += &side;
+                *state += &remark;
             }
             rows.push(row);
-            previous = Some(name);
+            previous_name = Some(name);
         }
         rows
     }
 
-    fn row(&self, task: &Task, name: &str, is_older: bool, nodes: &Nodes, now: Timestamp) -> Row {
+    fn row(
+        &self,
+        task: &Task,
+        name: &str,
+        continues_slot: bool,
+        nodes: &Nodes,
+        now: Timestamp,
+    ) -> Row {
         // Templates receive the name without prefix.
-        let indent = is_older && matches!(self.list.format, None | Some(Format::Table(_)));
+        let indent = continues_slot && matches!(self.list.format, None | Some(Format::Table(_)));
         let node = match task.node_id {
             Some(id) if self.no_resolve => id.to_string(),
             Some(id) => nodes.name(id),
@@ -130,14 +137,14 @@ impl TaskListOptions {
                 image.into(),
                 node.into(),
                 capital(task.desired_state.as_str()).into(),
-                format!("{}{}", state.trim_end(), nodes.doubt(task)).into(),
-                self.error(&task.status.err).into(),
+                format!("{}{}", state.trim_end(), nodes.stale_state_remark(task)).into(),
+                self.error_cell(&task.status.err).into(),
                 ports(task).into(),
             ],
         )
     }
 
-    fn error(&self, err: &str) -> String {
+    fn error_cell(&self, err: &str) -> String {
         let err = err.replace(['\n', '\r'], " ");
         match err.chars().count() {
             0 => String::new(),
@@ -147,7 +154,7 @@ impl TaskListOptions {
     }
 }
 
-/// Services with an open trial.
+/// The services that have a trial.
 type Trials = BTreeMap<ServiceId, Service>;
 
 async fn trials(connection: &Connection) -> Result<Trials, Error> {
@@ -161,7 +168,7 @@ async fn trials(connection: &Connection) -> Result<Trials, Error> {
 }
 
 /// A remark with the side of an active task in a trial, and the share of that side.
-fn side(task: &Task, trials: &Trials) -> Option<String> {
+fn trial_remark(task: &Task, trials: &Trials) -> Option<String> {
     let service = trials.get(&task.service_id).filter(|_| task.is_runnable())?;
     match service.side(task) {
         Side::Stable => {
@@ -178,12 +185,12 @@ fn ports(task: &Task) -> String {
     let opened = container.flat_map(|container| &container.ports);
     let texts: Vec<String> = opened
         .map(|port| {
-            let at = port.host_ip.map_or("*".to_owned(), |ip| match ip {
+            let host_ip = port.host_ip.map_or("*".to_owned(), |ip| match ip {
                 std::net::IpAddr::V4(ip) => ip.to_string(),
                 std::net::IpAddr::V6(ip) => format!("[{ip}]"),
             });
             let PublishedPort { published_port, target_port, protocol, .. } = port;
-            format!("{at}:{published_port}->{target_port}/{protocol}")
+            format!("{host_ip}:{published_port}->{target_port}/{protocol}")
         })
         .collect();
     texts.join(",")
@@ -200,8 +207,8 @@ impl Nodes {
         node.map_or_else(|| id.to_string(), |(name, _)| name.clone())
     }
 
-    /// A remark if the state of a task is only the last one that its node has reported.
-    fn doubt(&self, task: &Task) -> &'static str {
+    /// A remark if the state of a task may be outdated, because its node is no longer reporting.
+    fn stale_state_remark(&self, task: &Task) -> &'static str {
         let node = task.node_id.and_then(|id| self.0.get(&id));
         let Some((_, status)) = node.filter(|_| task.holds_resources()) else {
             return "";

@@ -22,6 +22,7 @@ pub(crate) fn run_with_home(home: &Path, line: &str) -> Output {
         .expect("swarmctl runs")
 }
 
+/// Like [`run_with_home`], for a command that must succeed. Returns its output.
 pub(crate) fn home_ok(home: &Path, line: &str) -> String {
     let output = run_with_home(home, line);
     assert!(output.status.success(), "{line}: {}", err(&output));
@@ -33,8 +34,8 @@ fn tokens_are_created_listed_shown_and_revoked() {
     let daemon = Daemon::start();
     let line = "token create rack7 --role manager --expires 24h --uses 3";
     let created = ok(&daemon, line);
-    let begin = "Join token rack7 created.\n\nTo add a manager";
-    assert!(created.starts_with(begin), "{created}");
+    let expected_start = "Join token rack7 created.\n\nTo add a manager";
+    assert!(created.starts_with(expected_start), "{created}");
     assert!(created.contains("swarmctl join --token SWMTKN-1-"), "{created}");
     let listed = ok(&daemon, "token ls");
     assert!(listed.contains("rack7     manager"), "{listed}");
@@ -104,12 +105,13 @@ fn context_flag_overrides_environment_and_current_context() {
     home_ok(home, "context create here --from first");
     home_ok(home, "context rm first");
     home_ok(home, "context create nowhere --host unix:///nowhere.sock");
+    // The current context does not work, so a command only succeeds if something overrides it.
     home_ok(home, "context use nowhere");
     let selected = err(&run_with_home(home, "node ls -q"));
     assert!(selected.contains("/nowhere.sock"), "{selected}");
     assert!(home_ok(home, "-c here node ls -q").contains('\n'));
     assert!(home_ok(home, &format!("-H {host} node ls -q")).contains('\n'));
-    let by_name = Command::new(env!("CARGO_BIN_EXE_swarmctl"))
+    let from_environment = Command::new(env!("CARGO_BIN_EXE_swarmctl"))
         .env("HOME", home)
         .env_remove("SWARM_HOST")
         .env_remove("SWARMCTL_HOST")
@@ -117,7 +119,7 @@ fn context_flag_overrides_environment_and_current_context() {
         .args(["node", "ls", "-q"])
         .output()
         .unwrap();
-    assert!(by_name.status.success(), "{}", err(&by_name));
+    assert!(from_environment.status.success(), "{}", err(&from_environment));
     home_ok(home, &format!("context update nowhere --docker host={host}"));
     assert!(home_ok(home, "node ls -q").contains('\n'));
     let both = run_with_home(home, "-c here -H unix:///x node ls");
@@ -131,7 +133,7 @@ fn doctor_checks_this_machine_only_if_its_daemon_is_missing() {
     let daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();
     let home = dir.path();
-    // A remote swarm whose managers are off.
+    // A remote swarm whose managers are unreachable: nothing listens on port 1.
     let file = home.join("ci.context");
     let output = file.display();
     ok(&daemon, &format!("client create ci --output {output}"));
@@ -142,18 +144,21 @@ fn doctor_checks_this_machine_only_if_its_daemon_is_missing() {
     assert_eq!((remote.status.code(), out(&remote)), (Some(1), String::new()));
     assert!(err(&remote).contains("manager of context prod"), "{}", err(&remote));
 
-    // Another user than that of the daemon.
+    // A user without access to the socket of the daemon. Switching users needs root.
     if !rustix::process::geteuid().is_root() {
         println!("skipped: needs root");
         return;
     }
     let program = home.join("swarmctl");
-    // Not by this process: children of other tests would inherit the open file, and keep it busy.
+    // The user needs a copy that it may execute. If this process wrote it, children of other tests
+    // would inherit the open file, and executing it would fail with ETXTBSY.
     let copy = Command::new("cp").arg(env!("CARGO_BIN_EXE_swarmctl")).arg(&program).status();
     assert!(copy.unwrap().success());
     std::fs::set_permissions(home, PermissionsExt::from_mode(0o755)).unwrap();
-    let mut other = Command::new(program);
-    let denied = other.args(["-H", &daemon.host(), "doctor"]).uid(65534).output().unwrap();
+    let mut unprivileged = Command::new(program);
+    let unprivileged_uid = 65534;
+    let denied =
+        unprivileged.args(["-H", &daemon.host(), "doctor"]).uid(unprivileged_uid).output().unwrap();
     assert_eq!((denied.status.code(), out(&denied)), (Some(1), String::new()));
     assert!(err(&denied).contains("run swarmctl as root"), "{}", err(&denied));
 }

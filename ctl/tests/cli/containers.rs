@@ -1,10 +1,14 @@
-//! Commands for containers without a service.
+//! Commands for containers without a service, against the fake in `daemon/containers.rs`. It has
+//! the running container `web` and the exited `old`, and lacks the container `nope` and the image
+//! `missing`. Starting a container with a number as its name fails with that exit code.
 
 use super::*;
 
 #[test]
 fn containers_are_managed_by_name() {
     let daemon = Daemon::start();
+    // A recorded request has the operation, its arguments and the container: `stop` has the signal
+    // and the grace period in nanoseconds, `remove` has `force` and `with_volumes`.
     for (line, printed, request) in [
         ("create --name a busybox:1 sh -c x", "a\n", "create a [\"sh\", \"-c\", \"x\"]"),
         ("start web", "web\n", "start web"),
@@ -72,6 +76,7 @@ fn run_has_the_exit_codes_of_docker() {
         let error = fails(&daemon, line, code);
         assert!(error.contains(words), "{line}: {error}");
     }
+    // `--cidfile` is only written on success, and never overwritten.
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("id");
     let line = format!("run -d --cidfile {} --name", path.display());

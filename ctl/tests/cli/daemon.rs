@@ -39,8 +39,9 @@ use types::{
 
 /// Settings of the test daemon and the requests that it received.
 struct Shared {
+    /// The state and the error of new tasks.
     task_state: Mutex<(TaskState, String)>,
-    pause: Mutex<Option<String>>,
+    pause_reason: Mutex<Option<String>>,
     requests: Mutex<Vec<String>>,
     archive: Mutex<Vec<u8>>,
     /// Container output and the name of a node that does not respond.
@@ -71,23 +72,23 @@ impl Daemon {
         let store = Store::new();
         let shared = Arc::new(Shared {
             task_state: Mutex::new((TaskState::Running, String::new())),
-            pause: Mutex::new(None),
+            pause_reason: Mutex::new(None),
             requests: Mutex::new(vec![]),
             archive: Mutex::new(vec![]),
             logs: Mutex::new(("hello".to_owned(), "n2".to_owned())),
         });
         let proposer = Arc::new(LocalProposer::new(store.clone()));
-        runtime.block_on(fill(&proposer, suffix));
-        let logs = Arc::new(FakeLogs(store.clone(), shared.clone()));
+        runtime.block_on(create_cluster_and_nodes(&proposer, suffix));
+        let logs = Arc::new(FakeLogs { store: store.clone(), shared: shared.clone() });
         let api = ControlApi::new(store.clone(), proposer.clone(), Arc::new(SingleManager), logs);
         let path = dir.path().join("s");
         let recorder = Recorder(shared.clone());
         {
-            let _inside = runtime.enter();
+            let _runtime_context = runtime.enter();
             let listener = transport::unix::bind(&path, None).expect("the socket is free");
-            let everything = proto::rpc_paths().map(|path| (path, &[Caller::Local][..]));
-            let tls = Tls::new(None).expect("no identity is none that fails");
-            let layer = Authorize::new(everything, tls, Arc::new(|_| CertificateStatus::Removed));
+            let local_rpcs = proto::rpc_paths().map(|path| (path, &[Caller::Local][..]));
+            let tls = Tls::new(None).expect("TLS without an identity is valid");
+            let layer = Authorize::new(local_rpcs, tls, Arc::new(|_| CertificateStatus::Removed));
             let router = Server::builder()
                 .layer(layer.expect("each RPC is listed once"))
                 .add_routes(ControlService::routes(api))
@@ -123,12 +124,12 @@ impl Daemon {
 
     /// Pauses all new updates with this reason.
     pub(crate) fn pause_updates(&self, reason: &str) {
-        *self.shared.pause.lock() = Some(reason.to_owned());
+        *self.shared.pause_reason.lock() = Some(reason.to_owned());
     }
 
     /// Sets the container output and the name of a node that does not respond.
-    pub(crate) fn set_logs(&self, line: &str, absent: &str) {
-        *self.shared.logs.lock() = (line.to_owned(), absent.to_owned());
+    pub(crate) fn set_logs(&self, line: &str, unavailable_node: &str) {
+        *self.shared.logs.lock() = (line.to_owned(), unavailable_node.to_owned());
     }
 
     /// Requests to the fakes, in order.
@@ -142,9 +143,8 @@ impl Daemon {
     }
 }
 
-async fn fill(proposer: &LocalProposer, suffix: &str) {
-    let root = ca_root();
-    let mut objects = vec![Object::from(root)];
+async fn create_cluster_and_nodes(proposer: &LocalProposer, suffix: &str) {
+    let mut objects = vec![Object::from(cluster_with_root_ca())];
     for (number, role) in [(1, NodeRole::Manager), (2, NodeRole::Worker)] {
         let manager = role == NodeRole::Manager;
         objects.push(Object::from(Node {
@@ -161,10 +161,10 @@ async fn fill(proposer: &LocalProposer, suffix: &str) {
         }));
     }
     let actions = objects.into_iter().map(Action::Create).collect();
-    proposer.propose(actions).await.expect("an empty store takes them");
+    proposer.propose(actions).await.expect("an empty store accepts the objects");
 }
 
-fn ca_root() -> Cluster {
+fn cluster_with_root_ca() -> Cluster {
     let root = identity::RootCa::generate(Timestamp::now()).expect("a root can be made");
     let token = || {
         let token = identity::JoinToken::generate(root.bundle()).expect("a token can be made");
@@ -195,7 +195,8 @@ async fn orchestrate(
         for service in state.services() {
             let actions = reconcile(&state, service, &shared);
             if !actions.is_empty() {
-                // The service changed concurrently. Another event follows.
+                // This fails if the service has changed meanwhile. That change wakes the loop
+                // again.
                 drop(proposer.propose(actions).await);
             }
         }
@@ -206,8 +207,8 @@ fn reconcile(state: &State, service: &Service, shared: &Shared) -> Vec<Action> {
     let ServiceMode::Replicated { replicas } = service.spec.mode else {
         return vec![];
     };
-    let updates = service.previous_spec.is_some() && service.update_status.is_none();
-    if let (true, Some(reason)) = (updates, shared.pause.lock().clone()) {
+    let starts_update = service.previous_spec.is_some() && service.update_status.is_none();
+    if let (true, Some(reason)) = (starts_update, shared.pause_reason.lock().clone()) {
         let status =
             UpdateStatus { state: UpdateState::Paused, message: reason, ..UpdateStatus::default() };
         let service = Service { update_status: Some(status), ..service.clone() };
@@ -277,7 +278,10 @@ impl MembershipStatus for SingleManager {
 }
 
 /// Logs with one line per output stream, and a node that does not respond.
-struct FakeLogs(Store, Arc<Shared>);
+struct FakeLogs {
+    store: Store,
+    shared: Arc<Shared>,
+}
 
 #[boxed::future]
 impl LeaderRequests for FakeLogs {
@@ -290,9 +294,9 @@ impl LeaderRequests for FakeLogs {
     }
 
     async fn logs(&self, _: LogSelector, _: LogOptions) -> Result<LogStream, Error> {
-        let state = self.0.state();
+        let state = self.store.state();
         let task = state.tasks().next().ok_or_else(|| Error::Logs("no task".to_owned()))?;
-        let (stdout, absent) = self.1.logs.lock().clone();
+        let (stdout, unavailable_node) = self.shared.logs.lock().clone();
         let line = |stream, text: String| TaskLogLine {
             service_id: task.service_id,
             task_id: task.id,
@@ -311,7 +315,10 @@ impl LeaderRequests for FakeLogs {
         ];
         let batches = [
             LogBatch { lines, incomplete: vec![] },
-            LogBatch { lines: vec![], incomplete: vec![format!("node {absent} is not available")] },
+            LogBatch {
+                lines: vec![],
+                incomplete: vec![format!("node {unavailable_node} is not available")],
+            },
         ];
         Ok(futures::stream::iter(batches.map(Ok)).boxed())
     }
@@ -322,8 +329,8 @@ impl LeaderRequests for FakeLogs {
 struct Recorder(Arc<Shared>);
 
 impl Recorder {
-    fn record(&self, what: String) {
-        self.0.requests.lock().push(what);
+    fn record(&self, request: String) {
+        self.0.requests.lock().push(request);
     }
 }
 
@@ -436,7 +443,7 @@ impl wire::daemon_server::Daemon for Recorder {
         &self,
         _: Request<Streaming<wire::RestoreRequest>>,
     ) -> GrpcResult<wire::RestoreResponse> {
-        // This node is in a swarm, which the program notices first.
+        // No test gets here: `swarmctl restore` first checks the status, which shows a swarm.
         self.record("restore".to_owned());
         Ok(Response::new(wire::RestoreResponse::default()))
     }

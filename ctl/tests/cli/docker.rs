@@ -1,11 +1,11 @@
-//! Command lines of people who know Docker.
+//! Compatibility with Docker's command line: the syntax of flags, and invocation as `docker`.
 
 use super::*;
 
 /// Runs a command line whose last argument can contain spaces, and returns its output.
-fn ok_with(daemon: &Daemon, line: &str, last: &str) -> String {
-    let output = command(daemon, line).arg(last).output().expect("swarmctl runs");
-    assert!(output.status.success(), "{line} {last}: {}", err(&output));
+fn ok_with(daemon: &Daemon, line: &str, last_argument: &str) -> String {
+    let output = command(daemon, line).arg(last_argument).output().expect("swarmctl runs");
+    assert!(output.status.success(), "{line} {last_argument}: {}", err(&output));
     out(&output)
 }
 
@@ -41,11 +41,13 @@ fn flags_are_read_as_by_docker() {
     }
     let created = run(&daemon, &format!("{create} -e SWARM_UNSET web:1"));
     assert!(err(&created).contains("warning: variable SWARM_UNSET is not set"));
+    // As in Docker, `index` yields an empty text for a missing label.
     let label = |name: &str| {
         let format = format!("<{{{{index .Spec.Labels {name:?}}}}}>");
         ok_with(&daemon, "service inspect web --format", &format)
     };
     assert_eq!((label("zone"), label("x")), ("<a>\n".into(), "<>\n".into()));
+    // Only `--force=true` increments the counter.
     ok(&daemon, "service update -d --force=true web");
     ok(&daemon, "service update -d --force=false web");
     let forced = "service inspect web --format {{.Spec.TaskTemplate.ForceUpdate}}";

@@ -33,8 +33,10 @@ fn swarm_is_initialized_joined_and_left() {
         "{output}"
     );
     assert!(output.contains("    swarmctl join --token SWMTKN-1-w 10.0.0.1:2377\n"), "{output}");
+    // The fake records the protobuf number of the availability, which is 1 for `pause`.
     assert_eq!(daemon.requests(), ["init 10.0.0.1 availability 1 heartbeat 1s"]);
 
+    // Joining reads the token from a file or from standard input.
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, "SWMTKN-1-file\n").unwrap();
@@ -52,6 +54,7 @@ fn swarm_is_initialized_joined_and_left() {
         daemon.requests()[1..],
         ["join 10.0.0.1:2377 SWMTKN-1-file", "join 10.0.0.1:99 SWMTKN-1-pipe", "leave force true"]
     );
+    // Rotation replaces the join token.
     let token = ok(&daemon, "join-token -q worker");
     assert!(token.starts_with("SWMTKN-1-") && token.len() > 80, "{token}");
     let rotated = ok(&daemon, "swarm join-token --rotate worker");

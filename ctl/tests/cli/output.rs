@@ -7,6 +7,7 @@ fn partial_archives_are_never_accepted() {
     let daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("image.tar");
+    // The content spans several chunks, and varies, so that a lost or reordered chunk is noticed.
     let content: Vec<u8> = (0..3_500_000_u32).map(|n| n.to_le_bytes()[n as usize % 3]).collect();
     std::fs::write(&file, &content).unwrap();
     let file = file.display();
@@ -19,17 +20,18 @@ fn partial_archives_are_never_accepted() {
     assert_eq!(ok(&daemon, &line), "sha256:11\n");
     assert_eq!(daemon.requests().last().unwrap(), "import base:1 [\"WORKDIR=/srv\"]");
     assert_eq!(daemon.archive(), content);
-    // A directory can be opened but not read.
-    let before = daemon.requests().len();
+    // A directory can be opened but not read, so the upload fails after it has started.
+    let request_count = daemon.requests().len();
     let error = fails(&daemon, &format!("image load {}", dir.path().display()), 1);
     assert!(error.contains("Is a directory"), "{error}");
-    assert_eq!(daemon.requests().len(), before, "no load was finished");
+    assert_eq!(daemon.requests().len(), request_count, "no load was finished");
 }
 
 #[test]
 fn logs_have_prefixes_and_report_missing_nodes() {
     let daemon = Daemon::start();
     ok(&daemon, "service create --name web --update-monitor 0s web:1");
+    // The fake logs have a fixed time, "hello" on stdout, "oops" on stderr, and lack node n2.
     let logs = run(&daemon, "service logs --no-task-ids -t web");
     assert!(logs.status.success(), "{}", err(&logs));
     assert_eq!(out(&logs), "2023-11-14T22:13:20.500000000Z web.1@n1 | hello\n");

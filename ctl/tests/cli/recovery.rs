@@ -15,13 +15,15 @@ fn lost_managers_are_replaced_after_confirmation() {
     {
         assert!(error.contains(words), "{error}");
     }
-    let examined = r#"force new cluster dry_run=true force=false listen="" advertise="""#;
-    assert_eq!(daemon.requests(), [examined]);
+    let dry_run_request = r#"force new cluster dry_run=true force=false listen="" advertise="""#;
+    assert_eq!(daemon.requests(), [dry_run_request]);
     let done = ok(&daemon, "init --force-new-cluster --yes --force --advertise-addr 10.0.0.9");
     assert!(done.starts_with("Swarm recovered: current node (node-id)"), "{done}");
     let requests = daemon.requests();
-    let replaced = r#"force new cluster dry_run=false force=true listen="" advertise="10.0.0.9""#;
-    assert_eq!(requests.last().unwrap(), replaced);
+    let recovery_request =
+        r#"force new cluster dry_run=false force=true listen="" advertise="10.0.0.9""#;
+    assert_eq!(requests.last().unwrap(), recovery_request);
+    // `--yes` and `--force` require `--force-new-cluster`, and settings conflict with it.
     for line in ["init --yes", "init --force", "init --force-new-cluster --autolock"] {
         fails(&daemon, line, 2);
     }
@@ -47,9 +49,9 @@ fn backups_are_written_and_verified() {
     let daemon = Daemon::start();
     let files = Files::new();
     let key = files.path("key");
-    let wrong = files.path("wrong");
+    let wrong_key = files.path("wrong");
     let file = files.path("swarm.backup");
-    std::fs::write(&wrong, "battery staple\n").unwrap();
+    std::fs::write(&wrong_key, "battery staple\n").unwrap();
     let error = fails(&daemon, &format!("backup {file}"), 2);
     assert!(error.contains("use --key-file FILE"), "{error}");
     let written = ok(&daemon, &format!("backup --key-file {key} {file}"));
@@ -57,12 +59,13 @@ fn backups_are_written_and_verified() {
     let verify = format!("backup verify --key-file {key} {file}");
     let verified = ok(&daemon, &verify);
     assert!(verified.contains("valid, created"), "{verified}");
-    let error = fails(&daemon, &format!("backup verify --key-file {wrong} {file}"), 1);
+    let error = fails(&daemon, &format!("backup verify --key-file {wrong_key} {file}"), 1);
     assert!(error.contains("wrong passphrase"), "{error}");
     let error = fails(&daemon, &format!("restore --key-file {key} {file}"), 1);
     assert!(error.contains("this node is part of swarm"), "{error}");
     assert!(daemon.requests().is_empty(), "{:?}", daemon.requests());
 
+    // A truncated backup is detected, and a backup does not overwrite another kind of file.
     let complete = std::fs::read(&file).unwrap();
     std::fs::write(&file, &complete[..complete.len() - 3]).unwrap();
     let error = fails(&daemon, &verify, 1);
@@ -95,8 +98,8 @@ fn repeated_backups_replace_the_oldest_ones() {
             .collect();
         names
     };
-    let first = names();
-    assert_eq!(first.len(), 1);
+    let first_backups = names();
+    assert_eq!(first_backups.len(), 1);
     let mut repeating = program()
         .args(["-H", &daemon.host(), "backup", "--key-file", &key])
         .args(["--every", "1s", "--keep", "1", &series])
@@ -110,7 +113,7 @@ fn repeated_backups_replace_the_oldest_ones() {
     assert_eq!(written.count(), 3);
     repeating.kill().unwrap();
     repeating.wait().unwrap();
-    assert!(!names().contains(&first[0]), "{:?}", names());
+    assert!(!names().contains(&first_backups[0]), "{:?}", names());
 }
 
 #[test]

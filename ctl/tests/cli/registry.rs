@@ -28,7 +28,7 @@ fn manifests_of_all_platforms_are_shown() {
     let found = list["manifests"].as_array().unwrap();
     let platforms: Vec<_> =
         found.iter().filter_map(|manifest| manifest["platform"]["architecture"].as_str()).collect();
-    // The first one describes how the image was built.
+    // `push_index` adds an attestation manifest first, which has the platform "unknown".
     assert_eq!(platforms, ["unknown", "amd64", "arm64"]);
     assert_eq!(inspect("-v", "2").as_array().unwrap().len(), 3);
     let missing = format!("manifest inspect {}/team/nope", registry.host());
@@ -41,34 +41,34 @@ fn manifest_list_combines_images_of_several_repositories() {
     let registry = runtime.block_on(Registry::start(Settings::default())).unwrap();
     let image = |architecture| TestImage::new().platform("linux", architecture, "");
     registry.push("team/web", "amd64", &image("amd64"));
-    let arm = registry.push("other/web", "arm", &image("arm"));
+    let arm_digest = registry.push("other/web", "arm", &image("arm"));
     registry.push_index("other/web", "index", &[image("s390x")]);
     let home = tempfile::tempdir().unwrap();
     let line = |text: &str| format!("manifest {}", text.replace("REGISTRY", &registry.host()));
-    let done = |text: &str| home_ok(home.path(), &line(text));
-    let refused = |text: &str, reason: &str| {
+    let succeeds = |text: &str| home_ok(home.path(), &line(text));
+    let fails_with = |text: &str, reason: &str| {
         let error = err(&run_with_home(home.path(), &line(text)));
         assert!(error.contains(reason), "{text}: {error}");
     };
-    refused("create REGISTRY/team/web:1 REGISTRY/team/web:amd64 REGISTRY/nope", "not found");
-    refused("push REGISTRY/team/web:1", "does not exist");
-    done("create REGISTRY/team/web:1 REGISTRY/team/web:amd64 REGISTRY/other/web:arm");
-    refused("create REGISTRY/team/web:1 REGISTRY/other/web:index", "--amend");
-    done("create -a REGISTRY/team/web:1 REGISTRY/other/web:index REGISTRY/team/web:amd64");
-    done("annotate --variant v7 REGISTRY/team/web:1 REGISTRY/other/web:arm");
-    refused("annotate --os linux REGISTRY/team/web:1 REGISTRY/nope", "not in the list");
-    refused("annotate --arch aarch64 REGISTRY/team/web:1 REGISTRY/other/web:arm", "arm64");
-    let local: Value = serde_json::from_str(&done("inspect REGISTRY/team/web:1")).unwrap();
+    fails_with("create REGISTRY/team/web:1 REGISTRY/team/web:amd64 REGISTRY/nope", "not found");
+    fails_with("push REGISTRY/team/web:1", "does not exist");
+    succeeds("create REGISTRY/team/web:1 REGISTRY/team/web:amd64 REGISTRY/other/web:arm");
+    fails_with("create REGISTRY/team/web:1 REGISTRY/other/web:index", "--amend");
+    succeeds("create -a REGISTRY/team/web:1 REGISTRY/other/web:index REGISTRY/team/web:amd64");
+    succeeds("annotate --variant v7 REGISTRY/team/web:1 REGISTRY/other/web:arm");
+    fails_with("annotate --os linux REGISTRY/team/web:1 REGISTRY/nope", "not in the list");
+    fails_with("annotate --arch aarch64 REGISTRY/team/web:1 REGISTRY/other/web:arm", "arm64");
+    let local: Value = serde_json::from_str(&succeeds("inspect REGISTRY/team/web:1")).unwrap();
     let entries = local["manifests"].as_array().unwrap();
     let architectures =
         entries.iter().filter_map(|entry| entry["platform"]["architecture"].as_str());
     assert_eq!(architectures.collect::<Vec<_>>(), ["arm", "s390x", "amd64"]);
     assert_eq!(entries[0]["platform"]["variant"], "v7");
-    assert_eq!(entries[0]["digest"], arm.to_string());
+    assert_eq!(entries[0]["digest"], arm_digest.to_string());
 
-    let printed = done("push --purge REGISTRY/team/web:1");
+    let printed = succeeds("push --purge REGISTRY/team/web:1");
     let (_, pushed) = registry.manifest("team/web", "1").unwrap();
     assert_eq!(serde_json::from_slice::<Value>(&pushed).unwrap(), local);
     assert!(printed.ends_with(&format!("\n{}\n", oci::Digest::of(&pushed))), "{printed}");
-    refused("rm REGISTRY/team/web:1", "does not exist");
+    fails_with("rm REGISTRY/team/web:1", "does not exist");
 }

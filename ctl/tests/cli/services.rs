@@ -8,7 +8,8 @@ fn create_waits_and_prints_only_id() {
     let line = "service create --name web --replicas 3 --update-monitor 0s web:1 serve --loud";
     let created = run(&daemon, line);
     assert!(created.status.success(), "{}", err(&created));
-    assert_eq!(out(&created).trim().len(), 25, "{}", out(&created));
+    let id_len = 25;
+    assert_eq!(out(&created).trim().len(), id_len, "{}", out(&created));
     assert!(err(&created).contains("overall progress: 3 out of 3 tasks"), "{}", err(&created));
     assert!(err(&created).ends_with("verify: Service web converged\n"), "{}", err(&created));
     let id = out(&created).trim().to_owned();
@@ -30,6 +31,7 @@ fn create_waits_and_prints_only_id() {
 fn scale_update_and_rollback_wait_for_convergence() {
     let daemon = Daemon::start();
     ok(&daemon, "service create -d --name web --update-monitor 0s --rollback-monitor 0s web:1");
+    // As in Docker, the last value of a repeated flag applies.
     ok(&daemon, "service update -d --replicas 2 --replicas 3 web");
     assert_eq!(ok(&daemon, "service ls --format {{.Replicas}}"), "3/3\n");
     assert_eq!(ok(&daemon, "service scale web=4"), "web scaled to 4\n");
@@ -43,6 +45,7 @@ fn scale_update_and_rollback_wait_for_convergence() {
     );
     ok(&daemon, "service rollback web");
     assert_eq!(ok(&daemon, "service ls --format {{.Image}}"), "web:1\n");
+    // A second rollback restores the update.
     ok(&daemon, "service update --rollback -q web");
     assert_eq!(ok(&daemon, "service ls --format {{.Image}}"), "web:2\n");
     let history = ok(&daemon, "service ps web");
@@ -97,11 +100,11 @@ fn missing_credential_helper_only_matters_if_credentials_are_sent() {
             .output()
             .expect("swarmctl runs")
     };
-    const MISSING: &str = "docker-credential-gone: the program is not installed";
+    const HELPER_MISSING: &str = "docker-credential-gone: the program is not installed";
     let created = create("--name public");
     assert!(created.status.success(), "{}", err(&created));
-    assert!(err(&created).contains(MISSING), "{}", err(&created));
+    assert!(err(&created).contains(HELPER_MISSING), "{}", err(&created));
     let refused = create("--name private --with-registry-auth");
     assert!(!refused.status.success());
-    assert!(err(&refused).contains(MISSING), "{}", err(&refused));
+    assert!(err(&refused).contains(HELPER_MISSING), "{}", err(&refused));
 }

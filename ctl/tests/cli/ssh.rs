@@ -11,11 +11,11 @@ use crate::{err, ok, out};
 
 const SERVER: &str = "/usr/sbin/sshd";
 
-/// Configuration of a client that connects to this machine, whatever the name of the host is.
+/// A directory with keys and configurations, with which `ssh` reaches this machine under any name.
 struct Ssh(tempfile::TempDir);
 
 impl Ssh {
-    /// Prints why the test is skipped if SSH is missing.
+    /// Returns `None`, and prints why the test is skipped, without root or without an SSH server.
     fn new() -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             println!("skipped: needs root");
@@ -25,11 +25,11 @@ impl Ssh {
             println!("missing: needs {SERVER} (package openssh-server)");
             return None;
         }
-        // The server refuses to start without it.
+        // sshd refuses to start without its privilege separation directory.
         std::fs::create_dir_all("/run/sshd").unwrap();
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: String| std::fs::write(dir.path().join(name), text).unwrap();
-        let here = dir.path().display();
+        let dir_path = dir.path().display();
         for key in ["host", "user"] {
             let mut generate = Command::new("ssh-keygen");
             generate.args(["-q", "-t", "ed25519", "-N", "", "-f"]);
@@ -39,7 +39,7 @@ impl Ssh {
         write(
             "sshd_config",
             format!(
-                "HostKey {here}/host\nAuthorizedKeysFile {here}/user.pub\nStrictModes no\n\
+                "HostKey {dir_path}/host\nAuthorizedKeysFile {dir_path}/user.pub\nStrictModes no\n\
                  PermitRootLogin yes\nSetEnv PATH={}:/usr/bin:/bin\n",
                 programs.display()
             ),
@@ -47,12 +47,12 @@ impl Ssh {
         write(
             "config",
             format!(
-                "ProxyCommand {SERVER} -i -f {here}/sshd_config\nIdentityFile {here}/user\n\
+                "ProxyCommand {SERVER} -i -f {dir_path}/sshd_config\nIdentityFile {dir_path}/user\n\
                  StrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel ERROR\n"
             ),
         );
-        // The configuration of the user who runs the test must not matter.
-        write("ssh", format!("#!/bin/sh\nexec /usr/bin/ssh -F {here}/config \"$@\"\n"));
+        // This wrapper comes first in `PATH`, so that `ssh` ignores the configuration of the user.
+        write("ssh", format!("#!/bin/sh\nexec /usr/bin/ssh -F {dir_path}/config \"$@\"\n"));
         let program = dir.path().join("ssh");
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         std::fs::set_permissions(program, mode).unwrap();
@@ -112,6 +112,6 @@ fn version_shows_client_and_daemon() {
     let version = ok(&daemon, "version");
     assert!(version.contains("Client:\n Version: "), "{version}");
     assert!(version.contains("Server:\n Version: "), "{version}");
-    let json = ok(&daemon, "version --format {{.Client.Version}}");
-    assert_eq!(json.trim().split('+').next(), Some(env!("CARGO_PKG_VERSION")));
+    let client_version = ok(&daemon, "version --format {{.Client.Version}}");
+    assert_eq!(client_version.trim().split('+').next(), Some(env!("CARGO_PKG_VERSION")));
 }

@@ -12,7 +12,7 @@ use crate::{err, ok, out, run};
 const HOSTILE: &str = "\x1b[2J\x1b]52;c;eA==\x07\u{202e}x\r\nforged\tReady\u{9b}2J";
 
 #[track_caller]
-fn check(line: &str, text: &str) {
+fn assert_escaped(line: &str, text: &str) {
     for c in ['\x1b', '\x07', '\u{202e}', '\r', '\u{9b}'] {
         assert!(!text.contains(c), "{line} printed {c:?}: {text:?}");
     }
@@ -35,6 +35,7 @@ fn untrusted_text_is_escaped_in_every_command() {
         "node ls",
         "node ls --format json",
         "node ls --format {{.Hostname}}",
+        // Both nodes have this ID prefix, so the error about the ambiguity is checked.
         "node inspect --pretty 000",
         "node inspect 000000000000000000000000",
         "node inspect self",
@@ -46,7 +47,7 @@ fn untrusted_text_is_escaped_in_every_command() {
         "info",
     ] {
         let output = run(&daemon, line);
-        check(line, &(out(&output) + &err(&output)));
+        assert_escaped(line, &(out(&output) + &err(&output)));
     }
     // A single field may have several lines, for scripts, but still no escape sequences.
     let hostname = ok(&daemon, "node inspect --format {{.Description.Hostname}} self");
@@ -62,14 +63,15 @@ fn untrusted_text_is_escaped_in_every_command() {
     daemon.pause_updates(HOSTILE);
     let update = run(&daemon, "service update --image web:2 web");
     assert!(err(&update).contains(r"paused: \u001b[2J"), "{}", err(&update));
-    check("service update", &err(&update));
-    check("service inspect", &ok(&daemon, "service inspect --pretty web"));
+    assert_escaped("service update", &err(&update));
+    assert_escaped("service inspect", &ok(&daemon, "service inspect --pretty web"));
 }
 
 #[test]
 fn logs_on_a_terminal_have_colors_but_no_other_control_sequences() {
     let daemon = Daemon::start();
     ok(&daemon, "service create -d --name web web:1");
+    // A color, a query of the cursor position, and a sequence that clears the screen.
     let line = "\x1b[31mred\x1b[6n\x1b[2Jend";
     daemon.set_logs(line, "n2");
     let on_terminal = |flags: &str| {

@@ -36,14 +36,14 @@ impl Promote {
     }
 }
 
-/// Promotes trials, and prints the names of their services.
+/// Promotes the trials of a service or stack, and prints and returns the promoted services.
 pub(crate) async fn promote(
     connection: &Connection,
-    of: Of,
-    all: bool,
+    target: Of,
+    skips_all_steps: bool,
 ) -> Result<Vec<Service>, Error> {
-    let response = connection.control().promote(PromoteRequest { of: Some(of), all }).await?;
-    let services = response.into_services()?;
+    let request = PromoteRequest { of: Some(target), all: skips_all_steps };
+    let services = connection.control().promote(request).await?.into_services()?;
     for service in &services {
         output::line(&service.spec.name)?;
     }

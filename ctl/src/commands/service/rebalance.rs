@@ -33,12 +33,12 @@ impl Rebalance {
         let connection = host.connect().await?;
         let request = RebalanceRequest { keys: self.services, dry_run: self.plan };
         let plan = connection.control().rebalance(request).await?;
-        let name = |planned: &PlannedMove| format!("{}.{}", planned.service, planned.slot);
-        let width = plan.moves.iter().map(|planned| name(planned).len()).max().unwrap_or(0);
+        let task_name = |planned: &PlannedMove| format!("{}.{}", planned.service, planned.slot);
+        let width = plan.moves.iter().map(|planned| task_name(planned).len()).max().unwrap_or(0);
         for planned in &plan.moves {
             output::line(format!(
                 "{:<width$}   {} -> {}",
-                name(planned),
+                task_name(planned),
                 planned.from,
                 planned.to
             ))?;
@@ -56,6 +56,7 @@ impl Rebalance {
         for name in plan.moves.iter().map(|planned| &planned.service).collect::<BTreeSet<_>>() {
             let service = read(&connection, name).await?;
             match self.wait.wait(&connection, &service, Operation::Rebalance).await {
+                // Ctrl-C ends the command. After other errors, it waits for the next service.
                 Err(error @ Error::Interrupted(_)) => return Err(error),
                 result => errors.extend(result.err()),
             }

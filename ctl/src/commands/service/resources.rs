@@ -35,6 +35,7 @@ pub(super) struct ResourceFlags {
     weights: WeightFlags,
 }
 
+/// Parses a size in bytes, or -1 for unlimited swap.
 fn swap(text: &str) -> Result<i64, String> {
     if text == "-1" {
         return Ok(-1);

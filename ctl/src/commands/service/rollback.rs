@@ -31,7 +31,7 @@ impl Rollback {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         if self.to.is_some() {
-            // An earlier daemon would ignore the number.
+            // An older daemon would ignore `--to`. It has no history, so this request fails there.
             deployments(&connection, Of::Service(self.service.clone())).await?;
         }
         let update = self.to.map_or(SpecUpdate::Previous, SpecUpdate::Deployment);

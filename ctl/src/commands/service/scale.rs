@@ -60,7 +60,7 @@ impl Scale {
 async fn scale(connection: &Connection, key: &str, replicas: u64) -> Result<Service, Error> {
     let change = |spec: &mut ServiceSpec| set_replicas(spec, replicas);
     let service = read(connection, key).await?;
-    // A write without changes would try a paused update again.
+    // Writing an unchanged spec would resume a paused update, so the write is skipped.
     if service.is_paused() && service.spec.mode.replicas() == Some(replicas) {
         super::settings::check_scalable(&service.spec)?;
         return Ok(service);
@@ -75,7 +75,7 @@ pub(crate) fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Err
             *replicas = count;
             Ok(())
         }
-        // As with the flag `--replicas`, equal numbers stay equal.
+        // A job that runs all its tasks at once continues to do so, as with `--replicas`.
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             if max_concurrent == total_completions {
                 *max_concurrent = count;

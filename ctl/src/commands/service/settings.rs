@@ -39,6 +39,7 @@ pub(crate) struct SettingFlags {
     rebalance: Option<String>,
 }
 
+/// A parser for a flag that accepts the valid values of the label `key`.
 fn label(key: &'static str) -> impl Fn(&str) -> Result<String, String> + Clone {
     move |value| labels::check(key, value).map(|()| value.trim().to_owned())
 }
@@ -55,6 +56,7 @@ impl SettingFlags {
         ] {
             match value.as_deref() {
                 None => {}
+                // An empty value, or `--rebalance=false`, turns the setting off.
                 Some("" | "false") => drop(spec.labels.remove(key)),
                 Some(value) => drop(spec.labels.insert(key.to_owned(), value.to_owned())),
             }
@@ -62,8 +64,7 @@ impl SettingFlags {
     }
 }
 
-/// Removes routes by host and path, and adds others. A new one replaces that with its host and
-/// path.
+/// Removes and adds routes. An added route replaces an existing one with the same host and path.
 pub(super) fn change_routes(
     spec: &mut ServiceSpec,
     removed: &[String],
@@ -101,8 +102,8 @@ pub(super) fn check_scalable(spec: &ServiceSpec) -> Result<(), Error> {
     }
 }
 
-/// Fails if a manager would store these settings as labels without any effect, and update all tasks
-/// at once.
+/// Fails if a manager is too old for the settings in `specs`. It would store them as labels without
+/// any effect, and, for example, update all tasks at once instead of in steps.
 pub(crate) async fn check_managers(
     connection: &Connection,
     specs: &[ServiceSpec],
@@ -112,6 +113,7 @@ pub(crate) async fn check_managers(
         return Ok(());
     }
     let nodes = nodes(connection).await?;
+    // A node without a description has not registered yet, so its feature level is unknown.
     match unsupporting_manager(nodes.iter().filter(|node| node.description.is_some()), level) {
         None => Ok(()),
         Some(manager) => Err(Error::Failed(format!(

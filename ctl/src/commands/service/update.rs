@@ -196,16 +196,16 @@ impl Update {
         self.wait.wait(&connection, &service, operation).await
     }
 
-    /// Replaces network names by IDs, because specs contain only IDs.
+    /// Replaces network names by IDs, as in stored specs. Predefined networks keep their names.
     async fn resolve_networks(&mut self, connection: &Connection) -> Result<(), Error> {
         let added = self.network_add.iter_mut().map(|network| &mut network.target);
         for key in self.network_rm.iter_mut().chain(added) {
-            let given = key.to_string();
-            let request = GetNetworkRequest { key: given.clone() };
+            let name_or_id = key.to_string();
+            let request = GetNetworkRequest { key: name_or_id.clone() };
             let response = connection.control().get_network(request).await?;
             let view = response.network.unwrap_or_default();
             if view.predefined {
-                *key = given.into();
+                *key = name_or_id.into();
             } else {
                 *key = view.network.unwrap_or_default().id.into();
             }
@@ -222,9 +222,10 @@ impl Update {
         change_ports(&mut spec.endpoint.ports, removed.flatten(), new.flatten());
         let task = Arc::make_mut(&mut spec.task);
         self.apply_to_task(task)?;
-        let mode = spec.mode;
+        let old_mode = spec.mode;
         self.spec.clone().apply(spec)?;
-        if spec.mode != mode {
+        // The mode contains the number of replicas, which the autoscaler may own.
+        if spec.mode != old_mode {
             super::settings::check_scalable(spec)?;
         }
         Ok(())
@@ -247,11 +248,11 @@ impl Update {
         change_labels(&mut container.labels, &self.container_label_rm, &self.container_label_add);
         container
             .env
-            .retain(|known| !self.env_rm.iter().any(|removed| env::name(known) == removed));
-        let local = |name: &str| std::env::var(name).ok();
+            .retain(|variable| !self.env_rm.iter().any(|removed| env::name(variable) == removed));
+        let own_variable = |name: &str| std::env::var(name).ok();
         let mut variables = std::mem::take(&mut container.env);
         for flag in &self.env_add {
-            variables.push(env::variable(flag, local).map_err(Error::Usage)?);
+            variables.push(env::variable(flag, own_variable).map_err(Error::Usage)?);
         }
         container.env = env::merge(variables);
         replace(
@@ -279,9 +280,9 @@ fn change_labels(labels: &mut Labels, removed: &[String], new: &[(String, String
     labels.extend(new.iter().cloned());
 }
 
-/// Removes and adds published ports. A port to remove matches by target port and protocol, by
-/// published port if it has one, and by mode, unless only ports with another mode match. A new port
-/// replaces one with the same published port.
+/// Removes and adds published ports. A removal selects ports by target port and protocol, and by
+/// published port unless that is 0 (not specified). If some selected ports have the mode of the
+/// removal, only those are removed. A new port replaces one with the same published port.
 fn change_ports<'a>(
     ports: &mut Vec<PublishedPort>,
     removed: impl Iterator<Item = &'a PublishedPort>,
@@ -289,23 +290,24 @@ fn change_ports<'a>(
 ) {
     for removed in removed {
         let matches = |port: &PublishedPort| {
-            let same_number =
+            let same_published_port =
                 removed.published_port == 0 || removed.published_port == port.published_port;
-            same_number
+            same_published_port
                 && removed.target_port == port.target_port
                 && removed.protocol == port.protocol
         };
         let same_mode = |port: &PublishedPort| port.mode == removed.mode;
-        let has_mode = ports.iter().any(|port| matches(port) && same_mode(port));
-        ports.retain(|port| !matches(port) || has_mode && !same_mode(port));
+        let any_has_same_mode = ports.iter().any(|port| matches(port) && same_mode(port));
+        ports.retain(|port| !matches(port) || any_has_same_mode && !same_mode(port));
     }
     for new in new {
-        let same = |port: &&mut PublishedPort| {
-            let published = new.published_port != 0 && port.published_port == new.published_port;
-            port.protocol == new.protocol && (published || **port == *new)
+        let is_replaced = |port: &&mut PublishedPort| {
+            let same_published_port =
+                new.published_port != 0 && port.published_port == new.published_port;
+            port.protocol == new.protocol && (same_published_port || **port == *new)
         };
-        match ports.iter_mut().find(same) {
-            Some(known) => *known = new.clone(),
+        match ports.iter_mut().find(is_replaced) {
+            Some(existing) => *existing = new.clone(),
             None => ports.push(new.clone()),
         }
     }

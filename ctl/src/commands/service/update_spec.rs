@@ -15,6 +15,7 @@ use crate::output;
 pub(crate) enum SpecUpdate<'a> {
     /// The current spec with a change.
     Change(&'a dyn Fn(&mut ServiceSpec) -> Result<(), Error>),
+    /// The spec before the last update.
     Previous,
     /// The spec of the earlier deployment with this number.
     Deployment(u64),
@@ -37,11 +38,11 @@ pub(crate) async fn write(
     }
     // The boxes keep the future of this function small.
     let service = Box::new(response.into_service()?);
-    let before = service.previous_spec.as_ref();
-    if before.is_none_or(|before| before.endpoint.ports != service.spec.endpoint.ports) {
+    let previous = service.previous_spec.as_ref();
+    if previous.is_none_or(|previous| previous.endpoint.ports != service.spec.endpoint.ports) {
         local_ports::warn(connection, &service).await;
     }
-    if before.is_none_or(|before| before.routes() != service.spec.routes()) {
+    if previous.is_none_or(|previous| previous.routes() != service.spec.routes()) {
         route::report(connection, std::slice::from_ref(&service.spec)).await;
     }
     Ok(*service)

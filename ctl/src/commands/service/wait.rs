@@ -33,6 +33,8 @@ use crate::output::human::go_duration;
 
 /// Maximum number of slots that are shown individually.
 const SLOTS_SHOWN_MAX: usize = 20;
+/// Maximum number of reasons below the first line of a summary.
+const REASONS_SHOWN_MAX: usize = 3;
 /// Terminal width if it is unknown.
 const WIDTH_DEFAULT: usize = 80;
 /// Time for which a command waits for the leader to store the result of its deployment.
@@ -60,13 +62,13 @@ pub(crate) enum Operation {
     Update,
     /// A rollback to the previous spec.
     Rollback,
-    /// Another number of replicas. It does not wait for a deployment.
+    /// A change of the number of replicas. It does not wait for an update that is in progress.
     Scale,
-    /// Moves of tasks.
+    /// A rebalancing, which moves tasks to nodes with fewer tasks.
     Rebalance,
     /// A run of a job.
     JobRun,
-    /// No change, but an earlier one may still be in progress.
+    /// The command has not changed the service, but an earlier update may still be in progress.
     Unchanged,
 }
 
@@ -91,8 +93,8 @@ impl WaitFlags {
         service: &Service,
         operation: Operation,
     ) -> Result<(), Error> {
-        // A job with a schedule runs later.
-        let is_later = service.spec.schedule.is_some() && operation != Operation::JobRun;
+        // A job with a schedule only starts at its next time, so there are no tasks to wait for.
+        let runs_later = service.spec.schedule.is_some() && operation != Operation::JobRun;
         if self.detach {
             return Ok(());
         }
@@ -104,15 +106,15 @@ impl WaitFlags {
         }
         let mut display = ProgressOutput::new(self.quiet);
         let watch = async {
-            if !is_later {
+            if !runs_later {
                 Box::pin(watch(connection, service, operation, &mut display)).await?;
             }
             let images = Vec::from_iter(service.spec.task.image_without_registry().cloned());
             Box::pin(image_copies::wait(connection, images, self.quiet)).await
         };
-        let check = format!("service ps {}", service.spec.name);
+        let progress_command = format!("service ps {}", service.spec.name);
         tokio::select! {
-            result = self.timeout.limit(watch, &check) => result,
+            result = self.timeout.limit(watch, &progress_command) => result,
             _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(format!(
                 "\nOperation continuing in background.\nUse `swarmctl service ps {}` to check \
                  progress.",
@@ -146,17 +148,17 @@ pub(crate) async fn watch(
         Operation::Rollback => service.spec.rollback_config.monitor,
         _ => service.spec.update_config.monitor,
     };
-    // The time since when the service is stable, with its state and progress.
+    // While the service is `Stable` or `Ended`: since when, which of both, and its last progress.
     let mut steady: Option<(Instant, Convergence, Progress)> = None;
     // A service that has been running all along needs no monitoring.
     let mut is_settled = operation == Operation::Unchanged;
     loop {
-        let until = steady.as_ref().map_or(NO_DEADLINE, |(since, _, progress)| {
+        let timeout = steady.as_ref().map_or(NO_DEADLINE, |(since, _, progress)| {
             time_to_result(progress, monitor).saturating_sub(since.elapsed())
         });
         let message = tokio::select! {
             message = views.message() => message,
-            () = tokio::time::sleep(until) => match steady.take() {
+            () = tokio::time::sleep(timeout) => match steady.take() {
                 Some((_, convergence, progress)) => {
                     return finish(convergence, &progress, operation, display);
                 }
@@ -169,6 +171,7 @@ pub(crate) async fn watch(
         let Some(progress) = Progress::read(view)? else {
             return Err(Error::Failed(format!("service {name} was removed")));
         };
+        // The message shows the service as it was before the change of this command.
         if progress.service.meta.version < service.meta.version {
             continue;
         }
@@ -176,8 +179,9 @@ pub(crate) async fn watch(
         if let Some(result) = early_result(&progress, operation) {
             return result;
         }
-        let is_held = progress.service.trial.is_some() || progress.service.is_paused();
-        if operation == Operation::Rebalance || operation == Operation::Scale && is_held {
+        // Only `early_result` ends a rebalancing, or scaling during a trial or a paused update.
+        let is_update_held = progress.service.trial.is_some() || progress.service.is_paused();
+        if operation == Operation::Rebalance || operation == Operation::Scale && is_update_held {
             continue;
         }
         let convergence = progress.convergence();
@@ -203,8 +207,8 @@ pub(crate) async fn watch(
     }
 }
 
-/// The time for which a service must stay as it is. The history shows the result as soon as the
-/// command has ended.
+/// The time for which a service must stay as it is. While the leader has not stored the outcome of
+/// the deployment, the time is longer, so that `service history` shows it once the command ends.
 fn time_to_result(progress: &Progress, monitor: Duration) -> Duration {
     let outcome = progress.service.rollout.map(|rollout| rollout.outcome);
     match outcome {
@@ -227,6 +231,7 @@ fn early_result(progress: &Progress, operation: Operation) -> Option<Result<(), 
             })
         }
         Operation::Scale => {
+            // An update can last long, so scaling only waits for the number of running tasks.
             let is_deploying = service.is_changing() && service.trial == service.open_trial();
             (is_deploying && progress.stable == progress.desired).then_some(Ok(()))
         }
@@ -274,11 +279,11 @@ fn finish(
             progress.update_message()
         ))),
         Convergence::Paused => {
-            let what = match operation {
+            let action = match operation {
                 Operation::Rollback => "rollback",
                 _ => "update",
             };
-            Err(Error::Failed(format!("service {what} paused: {}", progress.update_message())))
+            Err(Error::Failed(format!("service {action} paused: {}", progress.update_message())))
         }
         Convergence::RolledBack => match operation {
             Operation::Rollback | Operation::Unchanged => {
@@ -338,11 +343,11 @@ impl ProgressOutput {
     /// Prints the summary if it changed, and each reason once.
     fn print_changes(&mut self, lines: Vec<String>) {
         let mut lines = lines.into_iter();
-        if let Some(sum) = lines.next() {
-            if self.printed.first() != Some(&sum) {
-                output::note(&sum);
+        if let Some(headline) = lines.next() {
+            if self.printed.first() != Some(&headline) {
+                output::note(&headline);
             }
-            self.printed.splice(..self.printed.len().min(1), [sum]);
+            self.printed.splice(..self.printed.len().min(1), [headline]);
         }
         for reason in lines {
             if !self.printed.contains(&reason) {
@@ -368,9 +373,10 @@ impl ProgressOutput {
 impl Display for ProgressOutput {
     fn show(&mut self, progress: &Progress) -> Result<(), Error> {
         let mut lines = summary(progress);
-        let is_short =
+        let has_few_slots =
             progress.slots.len() <= SLOTS_SHOWN_MAX && progress.desired <= SLOTS_SHOWN_MAX;
-        if self.kind == DisplayKind::Terminal && is_short && progress.trial_or_move().is_none() {
+        if self.kind == DisplayKind::Terminal && has_few_slots && progress.trial_or_move().is_none()
+        {
             lines.truncate(1);
             lines.extend(slots(progress));
         }
@@ -396,7 +402,7 @@ impl Display for ProgressOutput {
 /// The number of running tasks, and reasons why others are not running.
 fn summary(progress: &Progress) -> Vec<String> {
     let desired = progress.desired;
-    let sum = if let Some(text) = progress.trial_or_move() {
+    let headline = if let Some(text) = progress.trial_or_move() {
         text
     } else if progress.service.spec.mode.is_job() {
         let ended = progress.ended();
@@ -406,8 +412,8 @@ fn summary(progress: &Progress) -> Vec<String> {
     } else {
         format!("overall progress: {} out of {desired} tasks", progress.running())
     };
-    let mut lines = vec![sum];
-    let reasons = progress.reasons().into_iter().take(3);
+    let mut lines = vec![headline];
+    let reasons = progress.reasons().into_iter().take(REASONS_SHOWN_MAX);
     lines.extend(reasons.map(|(stage, reason)| format!("  {}", labeled(stage, reason))));
     lines
 }

@@ -36,12 +36,12 @@ impl Deploy {
         let connection = host.connect().await?;
         let mut spec = project.stack();
         let mut built = BuiltServices::default();
-        for (service, spec) in project.services.iter().zip(&mut spec.services) {
+        for (service, service_spec) in project.services.iter().zip(&mut spec.services) {
             if !self.no_build
                 && needs_build(&connection, service).await?
                 && let Some(digest) = build(&connection, &project, service, &[], &mut built).await?
             {
-                self.deploy.pin(spec, &digest);
+                self.deploy.pin(service_spec, &digest);
             }
         }
         let services = spec.services.clone();
@@ -53,6 +53,7 @@ impl Deploy {
         route::report(&connection, &services).await;
         let wait = self.wait.wait(&connection, name, &plan, Operation::Update);
         Box::pin(wait).await?;
+        // A route is only usable once it has a certificate, so the wait includes certificates.
         self.wait.wait_for(route::wait(&connection, &services), "route ls").await
     }
 }

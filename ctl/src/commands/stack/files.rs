@@ -20,8 +20,8 @@ pub(crate) struct FileFlags {
 }
 
 impl FileFlags {
-    /// Reads the application. Its name is the given one, that in the files or that of the
-    /// directory.
+    /// Reads the application. Without `name`, it is named by the files or else by the directory.
+    /// With `keeps_variables`, variables such as `${TAG}` are not interpolated.
     pub(crate) fn load(
         &self,
         name: Option<String>,

@@ -26,8 +26,7 @@ pub(crate) struct History {
 impl History {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let of = Of::Stack(self.name.clone());
-        self.flags.run(&connection, of).await?;
+        self.flags.run(&connection, Of::Stack(self.name.clone())).await?;
         if self.flags.is_table() {
             // The history is complete without these warnings, so an error is ignored.
             let _ = warn_of_certificates(&connection, &self.name).await;

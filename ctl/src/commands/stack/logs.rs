@@ -24,6 +24,7 @@ impl Logs {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let mut services = vec![];
+        // The flags are those of `service logs`, whose arguments here name stacks.
         for stack in self.logs.keys() {
             services.extend(service_ids(&connection, stack).await?);
         }

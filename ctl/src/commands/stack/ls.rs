@@ -33,7 +33,7 @@ impl Ls {
     }
 }
 
-/// The stacks to which services belong, as in Docker.
+/// One row per stack. As in Docker, the stacks are derived from the labels of the services.
 fn rows(views: Vec<ServiceView>) -> Vec<Row> {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for view in views {

@@ -16,8 +16,8 @@ use crate::error::Error;
 use crate::output::change_plan;
 use crate::output::format::Format;
 
-/// A label that stands for the digest of an image that is not built yet, so that managers plan new
-/// tasks.
+/// A container label for services whose image would be built. The new digest is not known yet, so
+/// the label changes the task spec instead, and the managers plan new tasks.
 const BUILD_LABEL: &str = "swarm-pending-build";
 const IMAGE_FIELD: &str = "TaskTemplate.ContainerSpec.Image";
 
@@ -42,12 +42,12 @@ impl Plan {
         let project = self.deploy.load()?;
         let connection = host.connect().await?;
         let mut spec = project.stack();
-        let mut built = BTreeMap::new();
-        for (service, spec) in project.services.iter().zip(&mut spec.services) {
+        let mut images_to_build = BTreeMap::new();
+        for (service, service_spec) in project.services.iter().zip(&mut spec.services) {
             if !self.no_build && needs_build(&connection, service).await? {
-                let labels = &mut Arc::make_mut(&mut spec.task).container.labels;
+                let labels = &mut Arc::make_mut(&mut service_spec.task).container.labels;
                 labels.insert(BUILD_LABEL.to_owned(), String::new());
-                built.insert(spec.name.clone(), service.image());
+                images_to_build.insert(service_spec.name.clone(), service.image());
             }
         }
         let mut request = self.deploy.request(&connection, spec).await?;
@@ -55,10 +55,13 @@ impl Plan {
         let control = connection.control();
         let mut response = control.deploy_stack(request.clone()).await?;
         let is_unbuilt = |problem: &ObjectProblem| {
-            built.contains_key(&problem.name) && problem.field.ends_with("ContainerSpec.Image")
+            images_to_build.contains_key(&problem.name)
+                && problem.field.ends_with("ContainerSpec.Image")
         };
         let lacks_images =
             !response.problems.is_empty() && response.problems.iter().all(is_unbuilt);
+        // Images that are not built yet cannot be resolved, so the plan is repeated without
+        // digests.
         if lacks_images {
             request.set_resolve_images(ResolveImages::Never);
             response = control.deploy_stack(request).await?;
@@ -68,15 +71,15 @@ impl Plan {
             let warning = "tags are not resolved to digests, because some images are not built yet";
             plan.warnings.push(warning.to_owned());
         }
-        show_builds(&mut plan, &built);
+        show_builds(&mut plan, &images_to_build);
         change_plan::print(&plan, self.format.as_ref())
     }
 }
 
-/// Replaces the label by a change of the image. `built` has the images by service.
-fn show_builds(plan: &mut ChangePlan, built: &BTreeMap<String, &str>) {
+/// Shows [`BUILD_LABEL`] as a change of the image. `images_to_build` is keyed by service name.
+fn show_builds(plan: &mut ChangePlan, images_to_build: &BTreeMap<String, &str>) {
     for object in plan.objects.iter_mut().filter(|object| is_service(object)) {
-        let Some(image) = built.get(&object.name) else {
+        let Some(image) = images_to_build.get(&object.name) else {
             continue;
         };
         let mut fields = object.fields.iter();

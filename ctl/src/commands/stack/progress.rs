@@ -21,8 +21,8 @@ use crate::error::Error;
 
 /// Maximum number of services that are shown individually.
 const SERVICES_SHOWN_MAX: usize = 20;
-/// Number of tasks that may fail one after the other in a slot. Programs often end until their
-/// database responds.
+/// Number of failed tasks in one slot at which the wait fails. A few failures are normal, because
+/// programs often exit until their database responds.
 const FAILURES_MAX: usize = 5;
 
 #[derive(Args, Clone, Copy, Debug)]
@@ -48,19 +48,19 @@ impl WaitFlags {
     }
 
     /// Waits for a part of the operation within the time limit, unless the user wants to return
-    /// immediately. `check` is the command that shows its progress.
+    /// immediately. `progress_command` shows its progress.
     pub(super) async fn wait_for(
         self,
         watch: impl Future<Output = Result<(), Error>>,
-        check: &str,
+        progress_command: &str,
     ) -> Result<(), Error> {
         if !self.detach.waits() {
             return Ok(());
         }
         tokio::select! {
-            result = self.detach.timeout.limit(watch, check) => result,
+            result = self.detach.timeout.limit(watch, progress_command) => result,
             _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(format!(
-                "\nOperation continuing in background.\nUse `swarmctl {check}` to check progress."
+                "\nOperation continuing in background.\nUse `swarmctl {progress_command}` to check progress."
             ))),
         }
     }
@@ -81,18 +81,18 @@ impl WaitFlags {
             let service = view.service;
             images.extend(service.spec.task.image_without_registry().cloned());
             match effects.get(service.spec.name.as_str()) {
-                // A job with a schedule runs later.
+                // A job with a schedule has no tasks to wait for until its next time.
                 _ if service.spec.schedule.is_some() => {}
                 Some(ObjectEffect::Keep) => pending.push((service, Operation::Unchanged)),
                 Some(ObjectEffect::Update) => pending.push((service, operation)),
                 Some(_) => pending.push((service, Operation::Update)),
-                // The service belongs to an earlier deployment.
+                // The plan does not contain the service, so this command does not wait for it.
                 None => {}
             }
         }
         let board = RefCell::new(Board::new(self.quiet, &pending));
         let watches = pending.iter().enumerate().map(|(index, (service, operation))| {
-            let mut line = Line { board: &board, index, failures: BTreeMap::new() };
+            let mut line = ServiceLine { board: &board, index, failures: BTreeMap::new() };
             async move {
                 let result = watch(connection, service, *operation, &mut line).await;
                 let name = &service.spec.name;
@@ -106,9 +106,11 @@ impl WaitFlags {
         let mut watches = std::pin::pin!(watches.try_collect::<()>());
         let watched = std::future::poll_fn(|context| {
             let result = watches.as_mut().poll(context);
-            board.borrow_mut().start();
+            board.borrow_mut().show_once_complete();
             match result {
-                Poll::Pending if board.borrow().is_held(&pending) => Poll::Ready(Ok(())),
+                Poll::Pending if board.borrow().only_awaits_promotion(&pending) => {
+                    Poll::Ready(Ok(()))
+                }
                 result => result,
             }
         });
@@ -116,13 +118,13 @@ impl WaitFlags {
             return Box::pin(image_copies::wait(connection, images, self.quiet)).await;
         };
         let mut objects = plan.objects.iter();
-        let way_back = if objects.all(|object| object.effect == ObjectEffect::Create) {
+        let remedy = if objects.all(|object| object.effect == ObjectEffect::Create) {
             format!("remove them with `swarmctl stack rm {stack}`")
         } else {
             format!("return to the last one that worked with `swarmctl stack rollback {stack}`")
         };
-        let way_back = Error::Failed(format!("the deployment is incomplete: {way_back}"));
-        Err(Error::Several(vec![error, way_back]))
+        let remedy = Error::Failed(format!("the deployment is incomplete: {remedy}"));
+        Err(Error::Several(vec![error, remedy]))
     }
 }
 
@@ -131,13 +133,13 @@ struct Board {
     output: ProgressOutput,
     /// The lines of the services that do not run yet, by the index of the service.
     lines: BTreeMap<usize, String>,
-    count: usize,
-    /// Names of the services that wait for a promotion, with their lines.
-    held: BTreeMap<String, String>,
-    /// The services that are in a rolling update.
+    service_count: usize,
+    /// The lines of the services that wait for a promotion, by the name of the service.
+    awaiting_promotion: BTreeMap<String, String>,
+    /// The indexes of the services that are in a rolling update.
     rolling: BTreeSet<usize>,
-    /// The services whose state has arrived.
-    known: BTreeSet<usize>,
+    /// The indexes of the services whose first progress has arrived.
+    reported: BTreeSet<usize>,
     is_shown: bool,
 }
 
@@ -147,18 +149,18 @@ impl Board {
         Self {
             output: ProgressOutput::new(quiet),
             lines: names.enumerate().collect(),
-            count: services.len(),
-            held: BTreeMap::new(),
+            service_count: services.len(),
+            awaiting_promotion: BTreeMap::new(),
             rolling: BTreeSet::new(),
-            known: BTreeSet::new(),
+            reported: BTreeSet::new(),
             is_shown: false,
         }
     }
 
-    /// Shows the board once the state of all services is known. Earlier, it would not count all
-    /// services that run.
-    fn start(&mut self) {
-        if !self.is_shown && self.count > 0 && self.known.len() == self.count {
+    /// Shows the board once all services have reported. Before that, its count of running services
+    /// would be too low.
+    fn show_once_complete(&mut self) {
+        if !self.is_shown && self.service_count > 0 && self.reported.len() == self.service_count {
             self.is_shown = true;
             self.show();
         }
@@ -174,17 +176,19 @@ impl Board {
         self.show();
     }
 
-    /// Whether all remaining services restart with one that waits for a promotion, and so wait too.
-    fn is_held(&self, services: &[(Service, Operation)]) -> bool {
+    /// Whether the remaining services cannot finish before a promotion: each is in a rolling update
+    /// and restarts with a dependency that awaits its promotion or is unfinished itself.
+    fn only_awaits_promotion(&self, services: &[(Service, Operation)]) -> bool {
         let remaining = || self.lines.keys().map(|index| &services[*index].0.spec);
-        let is_open = |name: &String| {
-            self.held.contains_key(name) || remaining().any(|service| service.name == *name)
+        let is_unfinished = |name: &String| {
+            self.awaiting_promotion.contains_key(name)
+                || remaining().any(|service| service.name == *name)
         };
         self.lines.keys().all(|index| self.rolling.contains(index))
             && remaining().all(|spec| {
                 spec.depends_on
                     .iter()
-                    .any(|dependency| dependency.restart && is_open(&dependency.service))
+                    .any(|dependency| dependency.restart && is_unfinished(&dependency.service))
             })
     }
 
@@ -192,27 +196,27 @@ impl Board {
         if !self.is_shown {
             return;
         }
-        let running = self.count - self.lines.len();
-        let sum = format!("{running} of {} services run", self.count);
+        let running = self.service_count - self.lines.len();
+        let headline = format!("{running} of {} services run", self.service_count);
         let lines = self
             .lines
             .values()
-            .chain(self.held.values())
+            .chain(self.awaiting_promotion.values())
             .take(SERVICES_SHOWN_MAX)
             .map(|line| format!("  {line}"));
-        self.output.show_lines(std::iter::once(sum).chain(lines).collect());
+        self.output.show_lines(std::iter::once(headline).chain(lines).collect());
     }
 }
 
 /// The progress of one service.
-struct Line<'b> {
+struct ServiceLine<'b> {
     board: &'b RefCell<Board>,
     index: usize,
-    /// Failed tasks by slot.
+    /// The IDs of the failed tasks, by slot.
     failures: BTreeMap<String, BTreeSet<String>>,
 }
 
-impl Display for Line<'_> {
+impl Display for ServiceLine<'_> {
     fn show(&mut self, progress: &Progress) -> Result<(), Error> {
         let reasons = progress.reasons();
         let reason = reasons.first().map_or("", |(_, reason)| reason);
@@ -232,7 +236,7 @@ impl Display for Line<'_> {
             line += &format!(", {reason}");
         }
         let mut board = self.board.borrow_mut();
-        board.known.insert(self.index);
+        board.reported.insert(self.index);
         if progress.service.is_changing()
             && progress.service.trial.is_none()
             && !progress.is_rolling_back()
@@ -240,7 +244,7 @@ impl Display for Line<'_> {
             board.rolling.insert(self.index);
         }
         if progress.awaits_promotion() {
-            board.held.insert(name.clone(), line);
+            board.awaiting_promotion.insert(name.clone(), line);
         } else {
             board.set(self.index, line);
         }

@@ -31,6 +31,7 @@ impl Promote {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let services = promote(&connection, Of::Stack(self.name.clone()), self.all).await?;
+        // The wait selects its services from a plan, so this one lists the promoted services.
         let objects = services.into_iter().map(|service| ObjectPlan {
             kind: "service".to_owned(),
             name: service.spec.name,

@@ -19,6 +19,7 @@ pub(super) async fn changes(
     for warning in &plan.warnings {
         output::note(format!("warning: {warning}"));
     }
+    // Only the line of an updated service has an ID, which the plan does not contain.
     let mut objects = plan.objects.iter();
     let mut ids = BTreeMap::new();
     if objects.any(|object| object.effect == ObjectEffect::Update && is_service(object)) {

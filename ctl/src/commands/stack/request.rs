@@ -20,7 +20,7 @@ use crate::error::Error;
 
 /// Maximum size of a request that managers accept, in bytes.
 const REQUEST_BYTES_MAX: usize = 3 << 20;
-/// The text to which credentials in requests are bound.
+/// The associated data for sealing credentials. The manager needs the same text to open them.
 const SEAL_CONTEXT: &str = "registry credentials";
 
 #[derive(Args, Debug)]
@@ -51,7 +51,8 @@ enum ResolveImage {
 
 impl DeployFlags {
     pub(super) fn load(&self) -> Result<Project, Error> {
-        self.files.load(self.name.clone(), false)
+        let keeps_variables = false;
+        self.files.load(self.name.clone(), keeps_variables)
     }
 
     /// The request for the objects of a stack, with sealed secrets.
@@ -61,7 +62,7 @@ impl DeployFlags {
         mut spec: StackSpec,
     ) -> Result<DeployStackRequest, Error> {
         let credentials = self.credentials(&spec)?;
-        let mut sealed = BTreeMap::new();
+        let mut sealed_credentials = BTreeMap::new();
         if !spec.secrets.is_empty() || !credentials.is_empty() {
             let key = seal_key(connection).await?;
             for secret in &mut spec.secrets {
@@ -70,7 +71,7 @@ impl DeployFlags {
                 secret.data = data.transpose()?.map(types::SecretBytes::new);
             }
             for (registry, json) in credentials {
-                sealed.insert(registry, seal_with(key, SEAL_CONTEXT, json)?);
+                sealed_credentials.insert(registry, seal_with(key, SEAL_CONTEXT, json)?);
             }
         }
         let resolve_images = match self.resolve_image {
@@ -84,7 +85,7 @@ impl DeployFlags {
             prune: self.prune,
             dry_run: false,
             resolve_images: resolve_images.into(),
-            credentials: sealed,
+            credentials: sealed_credentials,
             store_credentials: self.with_registry_auth,
         };
         let size = request.encoded_len();
@@ -99,7 +100,8 @@ impl DeployFlags {
         Ok(request)
     }
 
-    /// Selects an image that was just built, which a registry with the same name must not replace.
+    /// Pins the image of a service to the digest that was just built, so that the managers do not
+    /// resolve its tag to another image in a registry.
     pub(super) fn pin(&self, service: &mut ServiceSpec, digest: &str) {
         let image = &mut Arc::make_mut(&mut service.task).container.image;
         let Ok(ImageName::Reference(name)) = image.value() else {
@@ -108,12 +110,12 @@ impl DeployFlags {
         let pinned = format!("{}@{digest}", name.clone().with_default_tag());
         *image = pinned.as_str().into();
         if matches!(self.resolve_image, ResolveImage::Changed) {
-            // The label shows whether the image has changed.
+            // Managers compare this label with the stored one to detect a changed image.
             service.labels.insert(STACK_IMAGE_LABEL.to_owned(), pinned);
         }
     }
 
-    /// The user's credentials for the registries of the images.
+    /// The user's credentials for the registries of the images, as JSON by registry.
     fn credentials(&self, spec: &StackSpec) -> Result<BTreeMap<String, Vec<u8>>, Error> {
         let mut registries = BTreeSet::new();
         for service in &spec.services {
@@ -141,14 +143,14 @@ pub(super) fn outcome(
 ) -> Result<ChangePlan, Error> {
     if !response.problems.is_empty() {
         let problems = response.problems.iter();
-        let errors = problems.map(|problem| Error::Failed(located(project, problem)));
+        let errors = problems.map(|problem| Error::Failed(with_position(project, problem)));
         return Err(Error::Several(errors.collect()));
     }
     Ok(response.into_plan()?)
 }
 
 /// A problem with its position in the files.
-fn located(project: &Project, problem: &ObjectProblem) -> String {
+fn with_position(project: &Project, problem: &ObjectProblem) -> String {
     let ObjectProblem { kind, name, field, value, problem } = problem;
     match Object::named(kind).and_then(|object| project.origin(object, name, field, value)) {
         Some(origin) => format!("{origin}: {problem}"),

@@ -52,9 +52,9 @@ impl Rm {
             let request = RemoveStackRequest { name: name.clone(), wait: self.detach.waits() };
             let control = connection.control();
             let removal = async { Ok(control.remove_stack(request).await?) };
-            let check = format!("stack ps {name}");
+            let progress_command = format!("stack ps {name}");
             let removed = tokio::select! {
-                removed = self.detach.timeout.limit(removal, &check) => removed,
+                removed = self.detach.timeout.limit(removal, &progress_command) => removed,
                 _ = tokio::signal::ctrl_c() => {
                     let text = "\nOperation continuing in background.".to_owned();
                     return Err(Error::Interrupted(text));

@@ -25,8 +25,8 @@ use crate::error::Error;
 const NODES_MAX: usize = 100;
 /// Time limit for the next measurement of a node.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Time between the two measurements of a single result.
-const SINGLE_PERIOD: Duration = Duration::from_millis(500);
+/// Time between the two measurements from which `--no-stream` computes the CPU usage.
+const NO_STREAM_PERIOD: Duration = Duration::from_millis(500);
 
 /// The measurements of all nodes, each with a stream of its own.
 pub(super) struct Sources {
@@ -34,20 +34,19 @@ pub(super) struct Sources {
     /// Whether the daemon knows the other nodes.
     is_manager: bool,
     keys: Vec<String>,
-    /// Whether each node only sends the two measurements of a single result.
-    is_single: bool,
-    slots: Arc<Semaphore>,
+    /// Set by `--no-stream`: each node only sends two measurements, which yield one CPU usage.
+    no_stream: bool,
+    stream_permits: Arc<Semaphore>,
     streams: JoinSet<(Source, Result<(), Error>)>,
-    /// IDs of the nodes with a stream.
-    open: BTreeSet<String>,
+    streaming_nodes: BTreeSet<String>,
     sender: mpsc::Sender<Event>,
     events: mpsc::Receiver<Event>,
 }
 
 pub(super) enum Event {
-    /// All selected containers of a node.
+    /// A measurement of all selected containers of the node with this hostname.
     Measured(String, Vec<ContainerStatistics>),
-    /// The stream of a node has ended.
+    /// The stream of the node with this hostname has ended.
     Ended(String, Result<(), Error>),
 }
 
@@ -65,7 +64,7 @@ impl Sources {
     pub(super) async fn open(
         host: &Host,
         keys: Vec<String>,
-        is_single: bool,
+        no_stream: bool,
     ) -> Result<Self, Error> {
         let connection = host.connect().await?;
         let is_manager = connection.is_remote() || {
@@ -77,10 +76,10 @@ impl Sources {
             connection,
             is_manager,
             keys,
-            is_single,
-            slots: Arc::new(Semaphore::new(NODES_MAX)),
+            no_stream,
+            stream_permits: Arc::new(Semaphore::new(NODES_MAX)),
             streams: JoinSet::new(),
-            open: BTreeSet::new(),
+            streaming_nodes: BTreeSet::new(),
             sender,
             events,
         })
@@ -113,7 +112,7 @@ impl Sources {
             let keys = self.keys.join(", ");
             return Err(Error::Failed(format!("no task of {keys} is running")));
         }
-        if found.len() > NODES_MAX && !self.is_single {
+        if found.len() > NODES_MAX && !self.no_stream {
             return Err(Error::Failed(format!(
                 "the containers run on {} nodes, and {NODES_MAX} can be shown: select services or \
                  tasks, or use --no-stream",
@@ -121,19 +120,19 @@ impl Sources {
             )));
         }
         for source in found {
-            if !self.open.insert(source.id.clone()) {
+            if !self.streaming_nodes.insert(source.id.clone()) {
                 continue;
             }
             let client = match source.id.as_str() {
                 "" => self.connection.containers_here(),
                 id => self.connection.containers_of(id)?,
             };
-            let slots = self.slots.clone();
+            let stream_permits = self.stream_permits.clone();
             let sender = self.sender.clone();
-            let is_single = self.is_single;
+            let no_stream = self.no_stream;
             self.streams.spawn(async move {
-                let _slot = slots.acquire().await;
-                let result = source.watch(client, &sender, is_single).await;
+                let _permit = stream_permits.acquire().await;
+                let result = source.watch(client, &sender, no_stream).await;
                 (source, result)
             });
         }
@@ -150,7 +149,7 @@ impl Sources {
                     Ok(ended) => ended,
                     Err(panic) => std::panic::resume_unwind(panic),
                 };
-                self.open.remove(&source.id);
+                self.streaming_nodes.remove(&source.id);
                 Event::Ended(source.hostname, result)
             }
             else => std::future::pending().await,
@@ -187,17 +186,17 @@ impl Sources {
             let is_running = |task: &&Task| {
                 (TaskState::Starting..=TaskState::Running).contains(&task.status.state)
             };
-            let mut on: BTreeSet<String> = tasks
+            let mut node_ids: BTreeSet<String> = tasks
                 .iter()
                 .flatten()
                 .filter(is_running)
                 .filter_map(|task| Some(task.node_id?.to_string()))
                 .collect();
             if tasks.is_none() {
-                // This node can have a container without a task.
-                on.insert(self_id.clone());
+                // The key is no service or task, but can name a local container of this node.
+                node_ids.insert(self_id.clone());
             }
-            for id in on {
+            for id in node_ids {
                 if let Some(source) = sources.get_mut(&id) {
                     source.keys.push(key.clone());
                 }
@@ -206,7 +205,7 @@ impl Sources {
         Ok(sources.into_values().filter(|source| !source.keys.is_empty()).collect())
     }
 
-    /// The tasks of a service, or a single one. `None` if there is neither.
+    /// The tasks of the service `key`, or else the task `key`. `None` if neither exists.
     async fn tasks(&self, key: &str) -> Result<Option<Vec<Task>>, Error> {
         let control = self.connection.control();
         let request =
@@ -228,9 +227,9 @@ impl Source {
         &self,
         client: ContainersClient,
         events: &mpsc::Sender<Event>,
-        is_single: bool,
+        no_stream: bool,
     ) -> Result<(), Error> {
-        let period = if is_single { SINGLE_PERIOD } else { PERIOD };
+        let period = if no_stream { NO_STREAM_PERIOD } else { PERIOD };
         let request = WatchStatisticsRequest {
             containers: self.keys.clone(),
             interval: u64::try_from(period.as_nanos()).unwrap_or(u64::MAX),
@@ -239,17 +238,17 @@ impl Source {
             "" => "the daemon".to_owned(),
             hostname => format!("node {hostname}"),
         };
-        let silent = |_| Error::Failed(format!("{node} does not respond"));
+        let no_response = |_| Error::Failed(format!("{node} does not respond"));
         let mut responses =
-            timeout(SILENCE_MAX, client.watch_statistics(request)).await.map_err(silent)??;
+            timeout(SILENCE_MAX, client.watch_statistics(request)).await.map_err(no_response)??;
         let mut count = 0;
         while let Some(response) =
-            timeout(SILENCE_MAX, responses.message()).await.map_err(silent)??
+            timeout(SILENCE_MAX, responses.message()).await.map_err(no_response)??
         {
             let measured = Event::Measured(self.hostname.clone(), response.containers);
             drop(events.send(measured).await);
             count += 1;
-            if is_single && count == 2 {
+            if no_stream && count == 2 {
                 break;
             }
         }

@@ -24,6 +24,9 @@ const COLUMNS: [Column; 10] = [
     hidden("Container", "CONTAINER"),
 ];
 
+/// The position of the column `Node` in [`COLUMNS`].
+const NODE_COLUMN: usize = 8;
+
 /// The latest usage of containers by node.
 pub(super) struct Table {
     nodes: BTreeMap<String, Vec<Usage>>,
@@ -68,13 +71,13 @@ impl Table {
 
     /// Removes a node that no longer sends measurements, unless its last measurement is the result
     /// of `--no-stream`.
-    pub(super) fn remove(&mut self, node: &str, is_result: bool) {
-        if !is_result {
+    pub(super) fn remove(&mut self, node: &str, no_stream: bool) {
+        if !no_stream {
             self.nodes.remove(node);
         }
     }
 
-    /// Usage with hostnames, which are empty for this node.
+    /// The containers whose CPU usage is known, with their hostnames (empty for this node).
     fn usages(&self) -> impl Iterator<Item = (&str, &Usage)> {
         let nodes = self.nodes.iter();
         let running = nodes
@@ -87,13 +90,13 @@ impl Table {
         self.usages().next().is_none()
     }
 
-    /// Shows the nodes if there are several.
+    /// The columns, which include the node only if the containers run on several nodes.
     pub(super) fn columns(&self) -> [Column; 10] {
         let mut columns = COLUMNS;
         let mut nodes = self.usages().map(|(node, _)| node).filter(|node| !node.is_empty());
         let first = nodes.next();
         if nodes.any(|node| Some(node) != first) {
-            columns[8] = shown("Node", "NODE");
+            columns[NODE_COLUMN] = shown("Node", "NODE");
         }
         columns
     }
@@ -101,10 +104,10 @@ impl Table {
     /// The rows, beginning with the highest use.
     pub(super) fn rows(&self) -> Vec<Row> {
         let mut usages: Vec<_> = self.usages().collect();
-        let use_of = |usage: &Usage| Reverse((usage.cpu, usage.latest.memory_bytes));
+        let sort_key = |usage: &Usage| Reverse((usage.cpu, usage.latest.memory_bytes));
         usages.sort_by(|(_, a), (_, b)| {
             let by_name = || natural::order(&a.latest.name, &b.latest.name);
-            use_of(a).cmp(&use_of(b)).then_with(by_name)
+            sort_key(a).cmp(&sort_key(b)).then_with(by_name)
         });
         let rows = usages.into_iter();
         rows.map(|(node, usage)| self.row(node, usage)).collect()
@@ -117,14 +120,14 @@ impl Table {
         } else {
             (latest.id.clone(), &*latest.name)
         };
-        let used = share(latest.memory_bytes, latest.memory_limit_bytes);
+        let memory_share = share(latest.memory_bytes, latest.memory_limit_bytes);
         let pair = |a: String, b: String| format!("{a} / {b}");
         let values = [
             id.into(),
             name.into(),
             percent(usage.cpu.unwrap_or(0)).into(),
             pair(memory(latest.memory_bytes), memory(latest.memory_limit_bytes)).into(),
-            percent(used).into(),
+            percent(memory_share).into(),
             pair(size(latest.received_bytes), size(latest.sent_bytes)).into(),
             pair(size(latest.read_bytes), size(latest.written_bytes)).into(),
             latest.processes.to_string().into(),
@@ -143,7 +146,7 @@ fn short_name(name: &str) -> &str {
     }
 }
 
-/// A part in hundredths of a percent.
+/// `part / whole` in hundredths of a percent, or 0 if `whole` is 0.
 fn share(part: u64, whole: u64) -> u64 {
     let share = (u128::from(part) * 10_000).checked_div(whole.into());
     u64::try_from(share.unwrap_or(0)).unwrap_or(u64::MAX)
@@ -158,6 +161,7 @@ mod tests {
     use super::*;
     use crate::output::format::list;
 
+    /// A measurement at the time `secs`, by which the container has used `cpu_millis` of CPU time.
     fn statistics(name: &str, secs: u64, cpu_millis: u64) -> ContainerStatistics {
         ContainerStatistics {
             id: format!("{name}-0123456789"),
@@ -182,7 +186,7 @@ mod tests {
         let second = vec![
             statistics("web.1", 12, 530),
             statistics("web.2", 12, 3000),
-            // It has just started.
+            // This container has no first measurement, so it is not shown.
             statistics("web.3", 12, 0),
         ];
         table.update("n1".to_owned(), second);
@@ -197,12 +201,14 @@ web.1-012345   web.1     1.50%     3MiB / 64MiB        4.68%     1.23kB / 0B   0
         let stopped =
             ContainerStatistics { name: "old".to_owned(), ..ContainerStatistics::default() };
         table.add_stopped(vec![stopped]);
+        // With `--no-stream`, the rows of a node remain after the end of its stream.
         table.remove("n1", true);
         let shown = show(&table);
         assert_eq!(shown.lines().count(), 4);
         let last = shown.lines().last().unwrap();
         let words: Vec<&str> = last.split_ascii_whitespace().collect();
         assert_eq!(words.join(" "), "old 0.00% 0B / 0B 0.00% 0B / 0B 0B / 0B 0");
+        // In a live view they disappear, and only the stopped container remains.
         table.remove("n1", false);
         assert_eq!(table.rows().len(), 1);
     }

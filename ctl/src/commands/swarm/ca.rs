@@ -71,8 +71,8 @@ impl Ca {
             .cert_expiry
             .map_or(0, |expiry| u64::try_from(expiry.as_nanos()).unwrap_or(u64::MAX));
         let request = RotateRootRequest {
-            ca_cert_pem: read(self.ca_cert.as_deref())?,
-            ca_key_pem: read(self.ca_key.as_deref())?,
+            ca_cert_pem: read_pem(self.ca_cert.as_deref())?,
+            ca_key_pem: read_pem(self.ca_key.as_deref())?,
             external_cas: self.external_ca.iter().map(Into::into).collect(),
             node_cert_expiry: expiry,
             skip_unreachable: self.skip_unreachable,
@@ -84,9 +84,9 @@ impl Ca {
             return Ok(());
         }
         let target = TargetRoot::of(&cluster);
-        let follow = follow(&connection, &target, ProgressOutput::new(self.quiet));
+        let rotation = wait_for_rotation(&connection, &target, ProgressOutput::new(self.quiet));
         tokio::select! {
-            cluster = self.timeout.limit(follow, "swarm ca") => Ok(output::write(&cluster?.root_cert_pem)?),
+            cluster = self.timeout.limit(rotation, "swarm ca") => Ok(output::write(&cluster?.root_cert_pem)?),
             _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(
                 "root rotation continues in the background; to cancel it, run `swarmctl swarm ca \
                  --rotate` with the current root CA"
@@ -96,7 +96,7 @@ impl Ca {
     }
 }
 
-/// Replaces the root CA with which a swarm begins by that of an external CA.
+/// Rotates from the generated root CA of a new swarm to the root of an external CA, and waits.
 pub(super) async fn change_to(
     connection: &Connection,
     external: &ExternalCa,
@@ -108,9 +108,8 @@ pub(super) async fn change_to(
     let response = connection.control().rotate_root(request).await?;
     let target = TargetRoot::of(&response.cluster.unwrap_or_default());
     let quiet = ProgressOutput { is_quiet: true, ..ProgressOutput::default() };
-    let changed =
-        tokio::time::timeout(FIRST_CERTIFICATE_TIMEOUT, follow(connection, &target, quiet));
-    changed.await.unwrap_or_else(|_| {
+    let rotation = wait_for_rotation(connection, &target, quiet);
+    tokio::time::timeout(FIRST_CERTIFICATE_TIMEOUT, rotation).await.unwrap_or_else(|_| {
         Err(Error::Failed(format!(
             "the external CA {} did not sign a valid certificate: the log of swarmd has the reason",
             external.url
@@ -119,13 +118,13 @@ pub(super) async fn change_to(
 }
 
 /// Shows the progress until all nodes trust only the new root CA.
-async fn follow(
+async fn wait_for_rotation(
     connection: &Connection,
     target: &TargetRoot,
     mut display: ProgressOutput,
 ) -> Result<ClusterView, Error> {
     display.line(&format!("desired root digest: {}", target.digest));
-    let mut is_reported = false;
+    let mut has_reported_down_nodes = false;
     loop {
         let cluster = cluster(connection).await?;
         let list = connection.control().list_nodes(ListNodesRequest::default()).await?;
@@ -143,8 +142,9 @@ async fn follow(
         if rotation.is_none() && count.is_done() {
             return Ok(cluster);
         }
-        if !count.down.is_empty() && count.pending == 0 && rotation.is_some() && !is_reported {
-            is_reported = true;
+        let only_down_nodes_remain = !count.down.is_empty() && count.pending == 0;
+        if only_down_nodes_remain && rotation.is_some() && !has_reported_down_nodes {
+            has_reported_down_nodes = true;
             output::note(format!(
                 "the old root CA is kept for nodes that are down: {}",
                 count.down.join(", ")
@@ -167,18 +167,18 @@ struct TargetRoot {
 
 /// Progress of the nodes.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Count {
+struct NodeCounts {
     /// Nodes with a certificate of the new root CA.
     certified: usize,
     /// Nodes that trust only the new root CA.
     trusting: usize,
-    /// Connected nodes that lack one of the two.
+    /// Connected nodes that are not yet both certified and trusting.
     pending: usize,
     /// Nodes that are down and have no certificate of the new root CA.
     down: Vec<String>,
 }
 
-impl Count {
+impl NodeCounts {
     fn is_done(&self) -> bool {
         self.pending == 0
     }
@@ -200,8 +200,8 @@ impl TargetRoot {
         }
     }
 
-    fn count(&self, nodes: &[Node]) -> Count {
-        let mut count = Count::default();
+    fn count(&self, nodes: &[Node]) -> NodeCounts {
+        let mut count = NodeCounts::default();
         for node in nodes {
             let description = node.description.clone().unwrap_or_default();
             let tls: TlsInfo = description.tls.unwrap_or_default();
@@ -241,7 +241,7 @@ impl ProgressOutput {
         }
     }
 
-    fn bars(&mut self, count: &Count, nodes: usize) {
+    fn bars(&mut self, count: &NodeCounts, nodes: usize) {
         let lines = vec![
             format!("  rotated TLS certificates:  {}", bar(count.certified, nodes)),
             format!("  rotated CA certificates:   {}", bar(count.trusting, nodes)),
@@ -271,7 +271,8 @@ async fn cluster(connection: &Connection) -> Result<ClusterView, Error> {
     Ok(response.cluster.unwrap_or_default())
 }
 
-fn read(path: Option<&Path>) -> Result<String, Error> {
+/// The content of a file, or an empty text, which means "not set" in the request.
+fn read_pem(path: Option<&Path>) -> Result<String, Error> {
     path.map_or(Ok(String::new()), |path| {
         std::fs::read_to_string(path)
             .map_err(|source| Error::File { path: path.to_owned(), source })
@@ -315,12 +316,12 @@ mod tests {
 
     #[test]
     fn external_cas_are_parsed() {
-        let read = external_ca("protocol=cfssl,url=https://ca:8888/sign,profile=node").unwrap();
+        let parsed = external_ca("protocol=cfssl,url=https://ca:8888/sign,profile=node").unwrap();
         assert_eq!(
-            (read.protocol, read.url.as_str()),
+            (parsed.protocol, parsed.url.as_str()),
             (ExternalCaProtocol::Cfssl, "https://ca:8888/sign")
         );
-        assert_eq!(read.options["profile"], "node");
+        assert_eq!(parsed.options["profile"], "node");
         for bad in [
             "",
             "cfssl",

@@ -15,8 +15,8 @@ pub(super) async fn run(
     is_confirmed: bool,
 ) -> Result<(), Error> {
     let daemon = host.connect().await?.daemon()?;
-    let examination = ForceNewClusterRequest { dry_run: true, ..request.clone() };
-    let consequences = daemon.force_new_cluster(examination).await?;
+    let preview = ForceNewClusterRequest { dry_run: true, ..request.clone() };
+    let consequences = daemon.force_new_cluster(preview).await?;
     output::note_text(describe(&consequences, Timestamp::now()));
     if !is_confirmed && !output::confirm_or("Replace the lost managers.", "--yes")? {
         return Ok(output::line("canceled")?);

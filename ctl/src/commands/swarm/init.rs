@@ -86,7 +86,8 @@ pub(crate) struct Init {
     yes: bool,
 }
 
-/// Settings of a new swarm. A recovered one keeps its own.
+/// The flags that configure a new swarm. A swarm that `--force-new-cluster` recovers keeps its
+/// settings, so they conflict with that flag.
 const SETTINGS: [&str; 12] = [
     "autolock",
     "cert_expiry",
@@ -120,7 +121,8 @@ impl Init {
             let request = ForceNewClusterRequest {
                 dry_run: false,
                 force,
-                // The default would replace the address of the node.
+                // An empty address keeps the one that the node has. The default of the flag must
+                // not replace it, so it is not sent.
                 listen_addr: Some(self.listen_addr)
                     .filter(|addr| addr != LISTEN_ADDR)
                     .unwrap_or_default(),
@@ -137,7 +139,7 @@ impl Init {
             match super::ca::change_to(&connection, external).await {
                 Ok(cluster) => response.worker_token = cluster.worker_token,
                 Err(error) => {
-                    // No other node can have joined: the token was not printed.
+                    // Leaving undoes the init. No other node has joined: no token was printed.
                     let leave = LeaveRequest { force: true };
                     connection.daemon()?.leave(leave).await?;
                     return Err(error);
@@ -192,6 +194,7 @@ impl Init {
             spec.network.pools.push(SubnetPool { base, size });
         }
         let port = &mut spec.network.data_path_port;
+        // Port 0 selects the default.
         *port = self.data_path_port.filter(|port| *port != 0).unwrap_or(*port);
         spec.network.encrypt_all = self.encrypt_all;
         InitRequest {

@@ -34,8 +34,8 @@ impl JoinToken {
         let role = NodeRole::from(self.role);
         let control = connection.control();
         if self.rotate {
-            let number = proto::objects::NodeRole::from(role).into();
-            control.rotate_join_token(RotateJoinTokenRequest { role: number }).await?;
+            let wire_role = proto::objects::NodeRole::from(role).into();
+            control.rotate_join_token(RotateJoinTokenRequest { role: wire_role }).await?;
             if !self.quiet {
                 output::text(format!("Successfully rotated {role} join token.\n"))?;
             }
@@ -45,6 +45,7 @@ impl JoinToken {
             NodeRole::Worker => cluster.worker_token,
             NodeRole::Manager => cluster.manager_token,
         };
+        // The manager redacts the tokens for callers whose role may not read them.
         if token.is_empty() {
             let text = "permission denied: join tokens require the operator role";
             return Err(Error::Failed(text.to_owned()));
@@ -52,15 +53,15 @@ impl JoinToken {
         if self.quiet {
             return Ok(output::line(token)?);
         }
-        let own = if connection.is_remote() {
+        let own_addr = if connection.is_remote() {
             None
         } else {
             let daemon = connection.daemon()?;
             let status = daemon.get_status(GetStatusRequest {}).await?;
             Some(status.advertise_addr)
         };
-        let own = own.filter(|addr| !addr.is_empty());
-        let addr = own.or_else(|| cluster.managers.into_iter().next()).unwrap_or_default();
+        let own_addr = own_addr.filter(|addr| !addr.is_empty());
+        let addr = own_addr.or_else(|| cluster.managers.into_iter().next()).unwrap_or_default();
         Ok(output::text(join_instructions(&role.to_string(), &token, &addr))?)
     }
 }

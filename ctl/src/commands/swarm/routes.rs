@@ -51,6 +51,7 @@ impl RouteFlags {
     }
 }
 
+/// Parses `--acme` into the URL of an ACME directory, which is empty if ACME is off.
 fn directory(text: &str) -> Result<String, &'static str> {
     Ok(match text {
         "letsencrypt" => "https://acme-v02.api.letsencrypt.org/directory",
@@ -62,7 +63,8 @@ fn directory(text: &str) -> Result<String, &'static str> {
     .to_owned())
 }
 
-/// Reads a root certificate. The limit is above that of the managers, which then report the error.
+/// Reads at most 128 KiB of a root certificate. Managers accept less, so they reject a file that
+/// was truncated here.
 fn root(path: &str) -> std::io::Result<String> {
     let text = std::io::read_to_string(std::io::Read::take(std::fs::File::open(path)?, 128 << 10))?;
     if text.is_empty() { Err(std::io::Error::other("the file is empty")) } else { Ok(text) }
@@ -84,7 +86,8 @@ fn subnets(text: &str) -> Result<Vec<IpNet>, &'static str> {
         .map_err(|_| "it must be an address or a subnet, such as 10.0.0.0/24")
 }
 
-/// Fails if the manager has ignored the settings, and prints new terms of service.
+/// Checks the settings `new` that the manager returned after the update. Fails if they are missing,
+/// because the manager is too old for routes. Prints the terms of service if they have changed.
 pub(super) fn confirm(
     old: Option<&RouteSettings>,
     new: Option<proto::objects::RouteSettings>,

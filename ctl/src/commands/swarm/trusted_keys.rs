@@ -21,6 +21,7 @@ pub(super) struct TrustedKeyFlags {
 #[derive(Clone, Debug)]
 struct Scoped {
     scope: Option<String>,
+    /// The path of the key file for `--trusted-key`, and the ID of the key for `--trusted-key-rm`.
     key: String,
 }
 
@@ -40,12 +41,12 @@ impl TrustedKeyFlags {
 
     pub(super) fn apply(&self, keys: &mut Vec<TrustedKey>) -> Result<(), Error> {
         for Scoped { scope, key: id } in &self.trusted_key_rm {
-            let before = keys.len();
+            let old_count = keys.len();
             keys.retain(|key| {
                 signing_keys::id(key) != *id
                     || scope.as_ref().is_some_and(|scope| !has_scope(key, scope))
             });
-            if keys.len() == before {
+            if keys.len() == old_count {
                 let scope = scope.as_ref().map_or(String::new(), |scope| format!(" for {scope:?}"));
                 let problem =
                     format!("no trusted key{scope} has the ID {id:?}: see `swarmctl info`");
@@ -64,7 +65,7 @@ impl TrustedKeyFlags {
     }
 }
 
-/// Compares values, because a scope has several spellings.
+/// Compares parsed scopes instead of texts, because a scope has several spellings.
 fn has_scope(key: &TrustedKey, scope: &str) -> bool {
     key.scope.value() == scope.parse::<Scope>().as_ref()
 }

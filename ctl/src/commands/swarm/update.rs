@@ -76,7 +76,8 @@ pub(crate) struct Update {
 impl Update {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        // The leader changes the same object, for example when it raises the feature level.
+        // The version can be stale, because the leader also writes the cluster object, for example
+        // when it raises the feature level.
         retry_if_stale(async || self.update(&connection).await).await
     }
 
@@ -108,7 +109,7 @@ impl Update {
             if spec.routes.is_some() {
                 super::routes::confirm(stored.routes.as_ref(), updated.routes.clone())?;
             }
-            self.confirm(&spec, &updated)?;
+            self.check_stored(&spec, &updated)?;
         }
         if self.replace_after.or(self.disconnect_grace).is_some() {
             replace_after_warning(&spec).into_iter().for_each(output::note);
@@ -135,7 +136,7 @@ impl Update {
     }
 
     /// Fails if an older manager has dropped a setting.
-    fn confirm(
+    fn check_stored(
         &self,
         spec: &ClusterSpec,
         updated: &proto::objects::ClusterSpec,
@@ -171,8 +172,8 @@ impl Update {
     }
 }
 
-/// Gives the current root CA to the external CAs that name none, so that they do not have to sign
-/// for a later root CA.
+/// Binds the external CAs that have no root certificate to the current root CA. Otherwise they
+/// would also be expected to sign for the root of a later rotation.
 fn with_root(mut external_cas: Vec<ExternalCa>, root_pem: &str) -> Vec<ExternalCa> {
     for external in &mut external_cas {
         if external.ca_cert_pem.trim().is_empty() {
@@ -182,7 +183,7 @@ fn with_root(mut external_cas: Vec<ExternalCa>, root_pem: &str) -> Vec<ExternalC
     external_cas
 }
 
-/// A warning if the grace ends before the time for replacements, which then has no effect.
+/// A warning if `--replace-after` exceeds `--disconnect-grace`, and therefore has no effect.
 pub(super) fn replace_after_warning(spec: &ClusterSpec) -> Option<String> {
     let grace = spec.disconnect_grace;
     let time = spec.replace_after.filter(|time| *time > grace)?;

@@ -48,9 +48,9 @@ impl Df {
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
         if self.verbose {
             let connection = self.nodes.one.connect(host).await?;
-            let found = Box::pin(Objects::read(&connection)).await?;
-            output::write(&details(&found.images.images, &found.containers, &found.volumes))?;
-            let size = human::size(found.cache.bytes);
+            let objects = Box::pin(Objects::read(&connection)).await?;
+            output::write(&details(&objects.images.images, &objects.containers, &objects.volumes))?;
+            let size = human::size(objects.cache.bytes);
             return Ok(output::line(format!("Build cache usage: {size}"))?);
         }
         let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
@@ -84,10 +84,10 @@ impl Objects {
         let Self { images, containers, volumes, cache } = self;
         let (running, stopped): (Vec<_>, Vec<_>) =
             containers.iter().partition(|container| is_running(container));
-        let written = |containers: &[&Container]| -> u64 {
+        let layer_bytes = |containers: &[&Container]| -> u64 {
             containers.iter().map(|container| container.size_bytes).sum()
         };
-        let active = images.images.iter().filter(|image| image.in_use).count();
+        let active_images = images.images.iter().filter(|image| image.in_use).count();
         let (used, unused): (Vec<_>, Vec<_>) =
             volumes.iter().partition(|volume| !volume.tasks.is_empty());
         let bytes = |volumes: &[&Volume]| -> u64 {
@@ -98,13 +98,13 @@ impl Objects {
         vec![
             usage(
                 "Images",
-                [images.images.len(), active],
+                [images.images.len(), active_images],
                 [images.disk_bytes, images.reclaimable_bytes],
             ),
             usage(
                 "Containers",
                 [containers.len(), running.len()],
-                [written(&running) + written(&stopped), written(&stopped)],
+                [layer_bytes(&running) + layer_bytes(&stopped), layer_bytes(&stopped)],
             ),
             usage(
                 "Local Volumes",
@@ -116,8 +116,7 @@ impl Objects {
     }
 }
 
-/// The row of a kind of objects, with the number of all and of used objects, and the size of all
-/// and of unused objects.
+/// The row for one kind of object, such as images. `reclaimable` is the size of the unused ones.
 fn usage(kind: &str, [count, active]: [usize; 2], [bytes, reclaimable]: [u64; 2]) -> Row {
     let share = (100 * reclaimable).checked_div(bytes).unwrap_or_default();
     let cells = [

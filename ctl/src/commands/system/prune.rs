@@ -24,7 +24,7 @@ use crate::flags::prune::{PruneFlags, help, print_deleted, print_reclaimed};
 use crate::output;
 use crate::output::human;
 
-/// Maximum number of names of each kind before the confirmation.
+/// Maximum number of names of each kind that the confirmation prompt lists.
 const NAMES_MAX: usize = 20;
 
 /// Remove unused data
@@ -128,7 +128,7 @@ struct Unused {
     networks: Vec<String>,
     images: Vec<String>,
     volumes: Vec<String>,
-    /// The size of the build cache, unless it stays.
+    /// The size of the build cache as the only entry. Empty if no cache will be removed.
     cache: Vec<String>,
 }
 
@@ -171,13 +171,13 @@ impl Unused {
                 && selection.matches(&container.labels, Timestamp(container.created))
         };
         let containers = objects.containers.iter();
-        let (stopped, others): (Vec<_>, Vec<_>) = containers.partition(is_stopped);
+        let (stopped, kept): (Vec<_>, Vec<_>) = containers.partition(is_stopped);
         let stopped_names: BTreeSet<&str> =
             stopped.iter().map(|container| container.name.as_str()).collect();
         // An object that only stopped containers use is unused after their removal.
         let is_unused_image = |image: &&ImageSummary| {
             let uses = |container: &&Container| container.image_id == image.id;
-            let is_free = !image.in_use || (stopped.iter().any(uses) && !others.iter().any(uses));
+            let is_free = !image.in_use || (stopped.iter().any(uses) && !kept.iter().any(uses));
             is_free
                 && (prune.all || image.names.is_empty())
                 && selection.matches(&image.labels, Timestamp(image.created))
@@ -220,13 +220,13 @@ impl Unused {
         ]
         .into_iter()
         .filter(|(_, names)| !names.is_empty())
-        .map(|(what, names)| {
+        .map(|(kind, names)| {
             let shown = names[..names.len().min(NAMES_MAX)].join(", ");
             let more = match names.len().saturating_sub(NAMES_MAX) {
                 0 => String::new(),
                 count => format!(" and {count} more"),
             };
-            format!("\n  {what}: {shown}{more}")
+            format!("\n  {kind}: {shown}{more}")
         })
         .collect();
         let node = node.map_or_else(|| "this node".to_owned(), |node| format!("node {node}"));
@@ -263,6 +263,7 @@ mod tests {
         }
     }
 
+    /// A network with this number of endpoints. The name `bridge` makes it predefined.
     fn network(name: &str, endpoints: usize) -> LocalNetwork {
         let spec =
             objects::NetworkSpec { name: name.to_owned(), ..objects::NetworkSpec::default() };
@@ -278,6 +279,7 @@ mod tests {
         let containers =
             vec![container("job", State::Exited, "old"), container("web", State::Running, "web")];
         let networks = vec![network("bridge", 0), network("shop", 0), network("front", 1)];
+        // Only the stopped container uses the image "old". "spare" has a name, so it needs `--all`.
         let image = |id: &str, name: &str, in_use| ImageSummary {
             id: id.to_owned(),
             names: name.split_whitespace().map(str::to_owned).collect(),
@@ -286,16 +288,17 @@ mod tests {
         };
         let images =
             vec![image("old", "", true), image("web", "", true), image("spare", "spare:1", false)];
-        let volume = |name: &str, user: &str, is_anonymous: bool| Volume {
+        let volume = |name: &str, users: &str, is_anonymous: bool| Volume {
             name: name.to_owned(),
             driver: LOCAL_DRIVER.to_owned(),
-            tasks: user.split_whitespace().map(str::to_owned).collect(),
+            tasks: users.split_whitespace().map(str::to_owned).collect(),
             labels: is_anonymous
                 .then(|| (ANONYMOUS_LABEL.to_owned(), String::new()))
                 .into_iter()
                 .collect(),
             ..Volume::default()
         };
+        // "1a" is only used by the stopped container, "2b" also by the running one.
         let volumes = vec![
             volume("data", "", false),
             volume("1a", "job", true),

@@ -32,7 +32,8 @@ pub(crate) struct Export {
 impl Export {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let output = self.output.clone().filter(|path| path.as_os_str() != "-");
-        // An export that fails must not destroy the archive of an earlier one.
+        // A failed export must not destroy an earlier archive, so a regular file is written under a
+        // temporary name and renamed at the end.
         let Some(path) = output.as_deref().filter(|path| is_replaceable(path)) else {
             return self.write(host, output.clone()).await;
         };
@@ -40,7 +41,7 @@ impl Export {
         let mut partial = path.as_os_str().to_owned();
         partial.push(format!(".{}.partial", std::process::id()));
         let partial = files::RemoveOnDrop::new(partial.into());
-        // Only its owner may read it, like the volume.
+        // The archive contains the data of the volume, so only its owner may read it.
         files::create(partial.path(), b"").map_err(failed)?;
         tokio::select! {
             written = self.write(host, Some(partial.path().to_owned())) => written?,
@@ -67,16 +68,17 @@ impl Export {
         };
         let progress = Progress::new();
         let activity = format!("exporting volume {}", self.name);
-        let next = async || -> Result<Option<Vec<u8>>, Error> {
+        let next_chunk = async || -> Result<Option<Vec<u8>>, Error> {
             let chunk = chunks.message().await?.map(|message| message.chunk);
             progress.count(&activity, chunk.as_ref().map_or(0, Vec::len));
             Ok(chunk)
         };
-        output.write(next).await
+        output.write(next_chunk).await
     }
 }
 
-/// Whether a new file can take this name. Devices, pipes and links receive the archive themselves.
+/// Whether the path is missing or a regular file. Devices, pipes and symbolic links must not be
+/// replaced by a rename, so the archive is written into them directly.
 fn is_replaceable(path: &Path) -> bool {
     path.symlink_metadata().ok().is_none_or(|metadata| metadata.is_file())
 }

@@ -17,8 +17,8 @@ use crate::error::Error;
 use crate::flags::node::nodes;
 use crate::output;
 
-/// How long the managers may take to name the other copies.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// Time limit for listing the nodes, to find other volumes with the same name.
+const NODE_LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Create a volume from a tar archive
 #[derive(Args, Debug)]
@@ -47,6 +47,7 @@ impl Import {
         let progress = Progress::new();
         let activity = format!("importing volume {}", self.name);
         let message = |chunk: Option<Bytes>| match chunk {
+            // The first message names the volume, and has no chunk.
             None => ImportVolumeRequest {
                 name: self.name.clone(),
                 replace: self.replace,
@@ -59,10 +60,11 @@ impl Import {
         };
         upload.run(message, async |messages| volumes.import(messages).await).await?;
         drop(progress);
-        // An import also works on a worker, without a swarm and without a leader.
-        let others = tokio::time::timeout(ANSWER_MAX, other_nodes(&connection)).await;
+        // An import also works on a worker, without a swarm and without a leader. The nodes cannot
+        // be listed then, so a failure only skips the warning.
+        let others = tokio::time::timeout(NODE_LIST_TIMEOUT, other_nodes(&connection)).await;
         if let Ok(Ok(others)) = others
-            && let Some(warning) = other_copy(&self.name, &others)
+            && let Some(warning) = other_copy_warning(&self.name, &others)
         {
             output::note(warning);
         }
@@ -79,9 +81,9 @@ async fn other_nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
     Ok(nodes)
 }
 
-/// The warning about a copy on another node, which its tasks keep using. The tasks of a node that
-/// is down use the imported volume instead.
-fn other_copy(name: &str, others: &[Node]) -> Option<String> {
+/// A warning if another node has a volume with this name, because the tasks there keep using that
+/// copy. Nodes that are down are ignored: their tasks use the imported volume instead.
+fn other_copy_warning(name: &str, others: &[Node]) -> Option<String> {
     let holder = others.iter().find(|node| {
         let mut volumes = node.description.iter().flat_map(|description| &description.volumes);
         node.status.state != NodeState::Down
@@ -113,9 +115,9 @@ mod tests {
             node.status.state = state;
             node.description.as_mut().unwrap().volumes =
                 vec![NodeVolume { name: name.to_owned(), ..NodeVolume::default() }];
-            let warning = other_copy("db", &[node]);
-            let names_it = warning.map(|text| text.contains("--node n4 --replace"));
-            assert_eq!(names_it, expected, "{name} {state}");
+            let warning = other_copy_warning("db", &[node]);
+            let names_node = warning.map(|text| text.contains("--node n4 --replace"));
+            assert_eq!(names_node, expected, "{name} {state}");
         }
     }
 }

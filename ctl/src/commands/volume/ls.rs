@@ -25,7 +25,7 @@ const COLUMNS: [Column; 7] = [
 /// List volumes
 #[derive(Args, Debug)]
 #[command(mut_args(help("dangling, driver, label or name", "{{.Name}} {{.Size}}")))]
-#[command(mut_arg("quiet", |it| it.help("Only display volume names")))]
+#[command(mut_arg("quiet", |flag| flag.help("Only display volume names")))]
 #[command(after_help = "Examples:
   swarmctl volume ls
   swarmctl volume ls --all-nodes
@@ -41,14 +41,14 @@ pub(crate) struct Ls {
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = Filters::new(&self.list.filters, selection::volume::KEYS)?;
-        let is_default = matches!(self.list.format, None | Some(Format::Table(None)));
-        // The default table has no sizes.
-        let with_sizes = !self.list.quiet && !is_default;
+        let is_default_table = matches!(self.list.format, None | Some(Format::Table(None)));
+        // Sizes take long to compute, and only other formats than the default table can show them.
+        let with_sizes = !self.list.quiet && !is_default_table;
         let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
             let request = ListVolumesRequest { with_sizes };
             let list = connection.volumes()?.list(request).await?;
             let selected = select(list.volumes, &filters);
-            Ok(selected.iter().map(columns).collect())
+            Ok(selected.iter().map(volume_row).collect())
         };
         let print = |columns: &[Column], rows| self.list.print(columns, rows);
         self.nodes.list(host, COLUMNS.into(), Sizes::computed_if(with_sizes), read, print).await
@@ -61,7 +61,7 @@ fn select(mut volumes: Vec<Volume>, filters: &Filters<'_>) -> Vec<Volume> {
     volumes
 }
 
-fn columns(volume: &Volume) -> Row {
+fn volume_row(volume: &Volume) -> Row {
     let size = volume.size_bytes.map(human::size);
     row(
         &COLUMNS,
@@ -83,11 +83,11 @@ mod tests {
     use crate::flags::filter::Filter;
     use crate::output::format::list;
 
-    fn volume(name: &str, driver: &str, label: &str, task: Option<&str>) -> Volume {
+    fn volume(name: &str, driver: &str, team: &str, task: Option<&str>) -> Volume {
         Volume {
             name: name.to_owned(),
             driver: driver.to_owned(),
-            labels: [("team".to_owned(), label.to_owned())].into(),
+            labels: [("team".to_owned(), team.to_owned())].into(),
             tasks: task.map(str::to_owned).into_iter().collect(),
             is_shared: driver != "local",
             ..Volume::default()
@@ -100,10 +100,10 @@ mod tests {
             volume("db2", "local", "blog", None),
             volume("media", "nfs", "shop", None),
         ];
-        let given: Vec<Filter> = filters.iter().map(|text| text.parse().unwrap()).collect();
-        let known = ["dangling", "driver", "label", "label!", "name"];
-        let filters = Filters::new(&given, &known).unwrap();
-        let rows = select(volumes, &filters).iter().map(columns).collect();
+        let parsed: Vec<Filter> = filters.iter().map(|text| text.parse().unwrap()).collect();
+        let keys = ["dangling", "driver", "label", "label!", "name"];
+        let filters = Filters::new(&parsed, &keys).unwrap();
+        let rows = select(volumes, &filters).iter().map(volume_row).collect();
         list(&COLUMNS, rows, Some(&format.parse().unwrap()), false).unwrap()
     }
 

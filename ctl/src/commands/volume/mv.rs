@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::output::{self, human};
 
 /// Time between two requests for the progress.
-const INTERVAL: Duration = Duration::from_millis(40);
+const POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// How long requests for the progress may fail, for example during an election.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
@@ -77,8 +77,8 @@ pub(crate) async fn needed_volumes(
     Ok(needed.volumes)
 }
 
-/// Moves all volumes that services need away from a node, one after the other, and returns them. A
-/// failure does not prevent the other moves.
+/// Moves all volumes that services need away from a node, one after the other, and returns their
+/// names. A failure does not prevent the other moves.
 pub(crate) async fn empty_node(
     connection: &Connection,
     key: &str,
@@ -91,6 +91,7 @@ pub(crate) async fn empty_node(
             return Error::join(errors).map(|()| tried);
         };
         tried.insert(volume.clone());
+        // With an empty `to`, the managers select the target node.
         let request =
             MoveVolumeRequest { volume, from: key.to_owned(), to: String::new(), cancel: false };
         match move_volume(connection, request, &mut tried).await {
@@ -101,8 +102,8 @@ pub(crate) async fn empty_node(
     }
 }
 
-/// Starts a move and waits for its end. Returns its volumes, and also adds them to `tried` if it
-/// fails.
+/// Starts a move, waits for its end, and returns the moved volumes. A move can include further
+/// volumes of the same tasks. All are added to `tried`, also if the move is canceled.
 async fn move_volume(
     connection: &Connection,
     request: MoveVolumeRequest,
@@ -130,6 +131,7 @@ async fn move_volume(
             "volume {name} is on node {to}; node {from} keeps the old copy as {old}"
         ));
     }
+    // The move has ended, but the target has not confirmed its last phase.
     if moved.pending.contains(&moved.to) {
         output::note(format!("warning: node {to} is not connected, and the tasks wait for it"));
     }
@@ -159,7 +161,7 @@ async fn wait(connection: &Connection, id: u64) -> Result<MoveView, Error> {
             }
             Err(_) => {}
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

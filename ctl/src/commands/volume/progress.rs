@@ -9,14 +9,14 @@ use tokio::time::Instant;
 use crate::output::{self, Stream, human};
 
 /// Minimum time between two lines that count bytes.
-const INTERVAL: Duration = Duration::from_millis(200);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Shows nothing unless standard error is a terminal. The line disappears when it is dropped.
+/// A progress line, shown only if standard error is a terminal. Dropping it erases the line.
 pub(super) struct Progress {
     is_terminal: bool,
     is_drawn: Cell<bool>,
     bytes: Cell<u64>,
-    next_at: Cell<Instant>,
+    next_draw_at: Cell<Instant>,
 }
 
 impl Progress {
@@ -25,15 +25,15 @@ impl Progress {
             is_terminal: std::io::stderr().is_terminal(),
             is_drawn: Cell::new(false),
             bytes: Cell::new(0),
-            next_at: Cell::new(Instant::now() + INTERVAL),
+            next_draw_at: Cell::new(Instant::now() + REDRAW_INTERVAL),
         }
     }
 
     /// Adds transferred bytes, and shows their sum behind `activity`.
     pub(super) fn count(&self, activity: &str, bytes: usize) {
         self.bytes.set(self.bytes.get() + bytes as u64);
-        if self.next_at.get() <= Instant::now() {
-            self.next_at.set(Instant::now() + INTERVAL);
+        if self.next_draw_at.get() <= Instant::now() {
+            self.next_draw_at.set(Instant::now() + REDRAW_INTERVAL);
             self.show(format!("{activity}: {}", human::size(self.bytes.get())));
         }
     }

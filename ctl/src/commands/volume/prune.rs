@@ -28,14 +28,14 @@ pub(crate) struct Prune {
 impl Prune {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = self.flags.filters(&["all", "label", "label!"])?;
-        // Docker also has a filter for this.
+        // As in Docker, the filter `all=true` has the same effect as `--all`.
         let all = selects_all(self.all, &filters, "all", true)?;
-        let what = if all {
+        let warning = if all {
             "This will remove all local volumes that no task on the node uses, with their data."
         } else {
             "This will remove all local volumes without a name that no task on the node uses."
         };
-        if !self.flags.confirm(what)? {
+        if !self.flags.confirm(warning)? {
             return Ok(());
         }
         let connection = host.connect().await?;

@@ -98,12 +98,12 @@ impl Endpoint {
         let Self::Remote { root, certificate, key, .. } = self else {
             return Ok(None);
         };
-        let broken =
+        let invalid =
             |error: identity::Error| Error::Failed(format!("invalid context credentials: {error}"));
-        let key = identity::PrivateKey::from_pem(key).map_err(broken)?;
-        let roots = identity::RootBundle::from_pem(root.as_str()).map_err(broken)?;
+        let key = identity::PrivateKey::from_pem(key).map_err(invalid)?;
+        let roots = identity::RootBundle::from_pem(root.as_str()).map_err(invalid)?;
         let credential =
-            identity::ClientCredential::new(key, certificate, roots).map_err(broken)?;
+            identity::ClientCredential::new(key, certificate, roots).map_err(invalid)?;
         Ok(Some(credential))
     }
 }
@@ -125,10 +125,11 @@ mod tests {
     #[test]
     fn socket_context_is_parsed() {
         let text = r#"{"Name":"here","Host":"unix:///run/x.sock"}"#;
+        // The byte order mark that some editors write is ignored.
         let document = Document::parse(&format!("\u{feff}{text}")).unwrap();
         assert_eq!(document.address(), "unix:///run/x.sock");
-        let again = Document::parse(&document.text()).unwrap();
-        assert_eq!(again.name, "here");
+        let reparsed = Document::parse(&document.text()).unwrap();
+        assert_eq!(reparsed.name, "here");
     }
 
     #[test]

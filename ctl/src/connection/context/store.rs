@@ -36,7 +36,7 @@ impl ContextStore {
 
     /// Names of all contexts except the default one, sorted.
     pub(crate) fn names(&self) -> Result<Vec<String>, Error> {
-        let dir = self.contexts();
+        let dir = self.contexts_dir();
         let entries = match std::fs::read_dir(&dir) {
             Ok(entries) => entries,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(vec![]),
@@ -106,8 +106,8 @@ impl ContextStore {
         replaced.map_err(|source| Error::File { path, source })
     }
 
-    /// Removes a context. The current context requires `force` and is replaced by the default
-    /// context.
+    /// Removes a context. The current one requires `force`; the default context then becomes
+    /// current.
     pub(crate) fn remove(&self, name: &str, force: bool) -> Result<(), Error> {
         check_name(name)?;
         if name == DEFAULT {
@@ -150,22 +150,23 @@ impl ContextStore {
         if name == DEFAULT {
             return files::remove(&path).map_err(failed);
         }
+        // A missing or invalid context must not become the current one.
         self.read(name)?;
         self.make_dirs()?;
         files::replace(&path, format!("{name}\n").as_bytes()).map_err(failed)
     }
 
-    fn contexts(&self) -> PathBuf {
+    fn contexts_dir(&self) -> PathBuf {
         self.dir.join("contexts")
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.contexts().join(format!("{name}.json"))
+        self.contexts_dir().join(format!("{name}.json"))
     }
 
     /// Creates the directories, and restricts their permissions if they exist.
     fn make_dirs(&self) -> Result<(), Error> {
-        for path in [self.dir.clone(), self.contexts()] {
+        for path in [self.dir.clone(), self.contexts_dir()] {
             let made = files::create_private_dir(&path);
             made.map_err(|source| Error::File { path, source })?;
         }
@@ -176,9 +177,9 @@ impl ContextStore {
 /// Checks a context name. Names are file names, so only letters, digits, `.`, `-` and `_` are
 /// valid, and the first character must be a letter or digit.
 pub(super) fn check_name(name: &str) -> Result<(), Error> {
-    let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    let begins = name.starts_with(|c: char| c.is_ascii_alphanumeric());
-    if begins && name.len() <= 63 && name.chars().all(inner) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    let has_valid_start = name.starts_with(|c: char| c.is_ascii_alphanumeric());
+    if has_valid_start && name.len() <= 63 && name.chars().all(is_allowed) {
         return Ok(());
     }
     Err(Error::Usage(format!(
@@ -211,7 +212,7 @@ mod tests {
 
     use super::*;
 
-    fn socket(name: &str) -> Document {
+    fn socket_context(name: &str) -> Document {
         Document {
             version: FormatVersion,
             name: name.to_owned(),
@@ -225,8 +226,8 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let store = ContextStore::at(home.path().join(".swarm"));
         assert!(store.names().unwrap().is_empty());
-        store.create(&socket("b")).unwrap();
-        store.create(&socket("a")).unwrap();
+        store.create(&socket_context("b")).unwrap();
+        store.create(&socket_context("a")).unwrap();
         assert_eq!(store.names().unwrap(), ["a", "b"]);
         let mode = |path: &str| {
             let path = home.path().join(path);
@@ -235,7 +236,7 @@ mod tests {
         assert_eq!(mode(".swarm"), 0o700);
         assert_eq!(mode(".swarm/contexts"), 0o700);
         assert_eq!(mode(".swarm/contexts/a.json"), 0o600);
-        let twice = store.create(&socket("a")).unwrap_err();
+        let twice = store.create(&socket_context("a")).unwrap_err();
         assert!(twice.to_string().contains("already exists"), "{twice}");
     }
 
@@ -243,18 +244,19 @@ mod tests {
     fn removing_current_context_requires_force() {
         let home = tempfile::tempdir().unwrap();
         let store = ContextStore::at(home.path().to_owned());
-        store.create(&socket("a")).unwrap();
+        store.create(&socket_context("a")).unwrap();
         assert_eq!(store.current().unwrap(), None);
         assert!(store.use_context("nope").is_err());
         store.use_context("a").unwrap();
         assert_eq!(store.current().unwrap().as_deref(), Some("a"));
-        store.create(&socket("a2")).unwrap();
-        assert!(store.remove("a", false).is_err());
-        store.remove("a", true).unwrap();
+        store.create(&socket_context("a2")).unwrap();
+        let force = true;
+        assert!(store.remove("a", !force).is_err());
+        store.remove("a", force).unwrap();
         store.read("a2").unwrap();
         assert_eq!(store.current().unwrap(), None);
-        assert!(store.remove("default", true).is_err());
-        assert!(store.create(&socket("default")).is_err());
+        assert!(store.remove("default", force).is_err());
+        assert!(store.create(&socket_context("default")).is_err());
     }
 
     #[test]

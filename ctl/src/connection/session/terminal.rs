@@ -14,17 +14,17 @@ pub(super) struct RawTerminal(Termios);
 
 impl RawTerminal {
     pub(super) fn enter() -> io::Result<Self> {
-        let before = tcgetattr(stdin())?;
-        let mut raw = before.clone();
+        let original = tcgetattr(stdin())?;
+        let mut raw = original.clone();
         raw.make_raw();
         tcsetattr(stdin(), OptionalActions::Now, &raw)?;
-        Ok(Self(before))
+        Ok(Self(original))
     }
 }
 
 impl Drop for RawTerminal {
     fn drop(&mut self) {
-        // The terminal may be closed.
+        // This fails if the terminal was closed, and then there is nothing to restore.
         let _ = tcsetattr(stdin(), OptionalActions::Now, &self.0);
     }
 }
@@ -52,13 +52,14 @@ pub(super) struct Notices(Vec<(SignalKind, Signal)>);
 
 const INTERRUPTS: [SignalKind; 3] =
     [SignalKind::interrupt(), SignalKind::quit(), SignalKind::terminate()];
-const OTHERS: [SignalKind; 3] =
+const OTHER_SIGNALS: [SignalKind; 3] =
     [SignalKind::hangup(), SignalKind::user_defined1(), SignalKind::user_defined2()];
 
 impl Notices {
-    /// Without `with_others`, there is no [`Notice::Signal`], and such signals keep their effect.
-    pub(super) fn new(with_others: bool) -> io::Result<Self> {
-        let others = OTHERS.into_iter().filter(|_| with_others);
+    /// Installs the signal handlers. Without `handles_other_signals`, SIGHUP, SIGUSR1 and SIGUSR2
+    /// keep their default effect on this process, and there is no [`Notice::Signal`].
+    pub(super) fn new(handles_other_signals: bool) -> io::Result<Self> {
+        let others = OTHER_SIGNALS.into_iter().filter(|_| handles_other_signals);
         let kinds = [SignalKind::window_change()].into_iter().chain(INTERRUPTS);
         let signals = kinds.chain(others).map(|kind| Ok((kind, signal(kind)?)));
         signals.collect::<Result<_, _>>().map(Self)
@@ -74,7 +75,7 @@ impl Notices {
         });
         match received.await {
             kind if INTERRUPTS.contains(&kind) => Notice::Interrupt(kind.as_raw_value()),
-            kind if OTHERS.contains(&kind) => Notice::Signal(kind.as_raw_value()),
+            kind if OTHER_SIGNALS.contains(&kind) => Notice::Signal(kind.as_raw_value()),
             _ => Notice::Resized,
         }
     }

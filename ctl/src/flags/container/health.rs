@@ -56,22 +56,22 @@ impl HealthFlags {
             };
         } else if check.test == ["NONE"] && check != Healthcheck::default() {
             // Any other health flag enables the image's health check again.
-            let is_enabled = self.health_interval.is_some()
+            let has_other_flag = self.health_interval.is_some()
                 || self.health_timeout.is_some()
                 || self.health_retries.is_some()
                 || self.health_start_period.is_some()
                 || self.health_start_interval.is_some();
-            if is_enabled {
+            if has_other_flag {
                 check.test = vec![];
             }
         }
-        for (field, given) in [
+        for (field, flag_value) in [
             (&mut check.interval, self.health_interval),
             (&mut check.timeout, self.health_timeout),
             (&mut check.start_period, self.health_start_period),
             (&mut check.start_interval, self.health_start_interval),
         ] {
-            *field = given.unwrap_or(*field);
+            *field = flag_value.unwrap_or(*field);
         }
         if let Some(retries) = self.health_retries {
             check.retries = u32::try_from(retries).map_err(|_| {
@@ -102,12 +102,12 @@ mod tests {
         let check = container.healthcheck.clone().unwrap();
         assert_eq!(check.test, ["CMD-SHELL", "curl -f localhost"]);
         assert_eq!(check.retries, 2);
-        let none = HealthFlags { no_healthcheck: true, ..HealthFlags::default() };
-        none.apply(&mut container).unwrap();
+        let disable = HealthFlags { no_healthcheck: true, ..HealthFlags::default() };
+        disable.apply(&mut container).unwrap();
         assert_eq!(container.healthcheck.clone().unwrap().test, ["NONE"]);
-        let again =
+        let reenable =
             HealthFlags { health_interval: Some(Duration::from_secs(1)), ..HealthFlags::default() };
-        again.apply(&mut container).unwrap();
+        reenable.apply(&mut container).unwrap();
         assert_eq!(container.healthcheck.unwrap().test, Vec::<String>::new());
     }
 }

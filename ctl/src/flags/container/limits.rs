@@ -60,7 +60,8 @@ pub(crate) struct RateFlags {
 
 impl RateFlags {
     pub(crate) fn apply(self, resources: &mut ResourceRequirements) {
-        let swappiness = self.memory_swappiness.map(|given| u8::try_from(given).ok());
+        // -1 does not fit into a `u8`, and so becomes `None`, the value of the node.
+        let swappiness = self.memory_swappiness.map(|percent| u8::try_from(percent).ok());
         set(&mut resources.memory_swappiness, swappiness);
         for (kind, limits) in [
             (BlockIoKind::ReadBytes, self.device_read_bps),
@@ -70,15 +71,16 @@ impl RateFlags {
             (BlockIoKind::Weight, self.blkio_weight_device),
         ] {
             for (path, rate) in limits {
-                limit(&mut resources.block_io, BlockIoLimit { path, kind, rate });
+                set_limit(&mut resources.block_io, BlockIoLimit { path, kind, rate });
             }
         }
     }
 }
 
-/// Replaces the limit for the same device and operations.
-fn limit(block_io: &mut BlockIo, limit: BlockIoLimit) {
-    let is_other = |known: &BlockIoLimit| known.path != limit.path || known.kind != limit.kind;
+/// Replaces the limit of the same kind for the same device. A rate of 0 only removes it.
+fn set_limit(block_io: &mut BlockIo, limit: BlockIoLimit) {
+    let is_other =
+        |existing: &BlockIoLimit| existing.path != limit.path || existing.kind != limit.kind;
     block_io.limits.retain(is_other);
     if limit.rate > 0 {
         block_io.limits.push(limit);

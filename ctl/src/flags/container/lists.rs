@@ -44,6 +44,7 @@ pub(crate) struct ContainerLists {
     device_cgroup_rule: Vec<Text<DeviceRule>>,
     /// NVIDIA GPUs: all, a number, or device=0,1
     #[arg(long, value_name = "GPUS", value_parser = gpus)]
+    // The full path keeps clap from treating the `Vec` as several values of the flag.
     gpus: Option<std::vec::Vec<Device>>,
     /// Kernel parameter of the container, such as net.core.somaxconn=1024
     #[arg(long, value_name = "NAME=VALUE", value_parser = key_value)]
@@ -51,14 +52,13 @@ pub(crate) struct ContainerLists {
 }
 
 impl ContainerLists {
-    /// Replaces the lists of a container. `local` returns the value of a local environment
-    /// variable.
+    /// Replaces the lists of a container. `local_variable` reads the environment of the client.
     pub(crate) fn apply(
         self,
         container: &mut ContainerSpec,
-        local: impl Fn(&str) -> Option<String>,
+        local_variable: impl Fn(&str) -> Option<String>,
     ) -> Result<(), Error> {
-        container.env = env::all(&self.env_file, &self.env, local)?;
+        container.env = env::all(&self.env_file, &self.env, local_variable)?;
         container.mounts = [self.mount, self.volume].concat();
         container.ulimits = self.ulimit;
         container.capability_add = self.cap_add.into_iter().collect();
@@ -70,8 +70,8 @@ impl ContainerLists {
         Ok(())
     }
 
-    /// Makes `--volume` behave as for single containers: a missing path of the host becomes a
-    /// directory, and volumes can have a default driver.
+    /// Makes `--volume` behave as in `docker run`: a missing source of a bind mount is created as a
+    /// directory, and volumes use `driver`, the value of `--volume-driver`.
     pub(crate) fn complete_volumes(&mut self, driver: Option<&str>) {
         for mount in &mut self.volume {
             match mount.kind {
@@ -87,6 +87,6 @@ impl ContainerLists {
 }
 
 /// Kernel parameters with their values.
-pub(crate) fn sysctls(given: &[(String, String)]) -> impl Iterator<Item = (Text<Sysctl>, String)> {
-    given.iter().map(|(name, value)| (name.as_str().into(), value.clone()))
+pub(crate) fn sysctls(pairs: &[(String, String)]) -> impl Iterator<Item = (Text<Sysctl>, String)> {
+    pairs.iter().map(|(name, value)| (name.as_str().into(), value.clone()))
 }

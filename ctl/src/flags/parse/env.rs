@@ -11,14 +11,14 @@ use crate::output;
 pub(crate) fn all(
     files: &[PathBuf],
     flags: &[String],
-    local: impl Fn(&str) -> Option<String>,
+    local_variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Vec<String>, Error> {
     let mut variables = vec![];
     for path in files {
-        variables.extend(file(path, &local)?);
+        variables.extend(file(path, &local_variable)?);
     }
     for flag in flags {
-        variables.push(variable(flag, &local).map_err(Error::Usage)?);
+        variables.push(variable(flag, &local_variable).map_err(Error::Usage)?);
     }
     Ok(merge(variables))
 }
@@ -37,13 +37,13 @@ pub(crate) fn warn_unset(flags: &[String]) {
 /// start with `#`, and leading spaces.
 pub(crate) fn file(
     path: &Path,
-    local: impl Fn(&str) -> Option<String>,
+    local_variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Vec<String>, Error> {
     let bytes =
         std::fs::read(path).map_err(|source| Error::File { path: path.to_owned(), source })?;
     let text = types::text_file::decode(&bytes)
         .map_err(|problem| Error::Usage(format!("{}: {problem}", path.display())))?;
-    let variables = syntax::env::lines(&text, local);
+    let variables = syntax::env::lines(&text, local_variable);
     variables.map_err(|(line, problem)| {
         Error::Usage(format!("{}, line {line}: {problem}", path.display()))
     })

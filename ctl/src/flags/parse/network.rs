@@ -45,6 +45,7 @@ pub(crate) struct PoolFlags {
     pub(crate) subnets: Vec<IpNet>,
     pub(crate) ranges: Vec<IpNet>,
     pub(crate) gateways: Vec<IpAddr>,
+    /// Auxiliary addresses with their names, from `--aux-address`.
     pub(crate) aux: Vec<(String, IpAddr)>,
 }
 
@@ -55,26 +56,26 @@ pub(crate) fn pools(flags: PoolFlags) -> Result<Vec<AddressPool>, String> {
         .into_iter()
         .map(|subnet| AddressPool { subnet, range: None, gateway: None, aux: [].into() })
         .collect();
-    let of = |pools: &[AddressPool], what: &str, address: IpAddr| {
+    let pool_index = |pools: &[AddressPool], kind: &str, address: IpAddr| {
         let found = pools.iter().position(|pool| pool.subnet.contains(&address));
         found.ok_or_else(|| {
-            format!("no matching subnet for {what} {address}: add a --subnet that contains it")
+            format!("no matching subnet for {kind} {address}: add a --subnet that contains it")
         })
     };
     for range in flags.ranges {
-        let index = of(&pools, "range", range.network())?;
+        let index = pool_index(&pools, "range", range.network())?;
         if pools[index].range.replace(range).is_some() {
             return Err(format!("more than one --ip-range for subnet {}", pools[index].subnet));
         }
     }
     for gateway in flags.gateways {
-        let index = of(&pools, "gateway", gateway)?;
+        let index = pool_index(&pools, "gateway", gateway)?;
         if pools[index].gateway.replace(gateway).is_some() {
             return Err(format!("more than one --gateway for subnet {}", pools[index].subnet));
         }
     }
     for (name, address) in flags.aux {
-        let index = of(&pools, "aux-address", address)?;
+        let index = pool_index(&pools, "aux-address", address)?;
         pools[index].aux.insert(name, address);
     }
     Ok(pools)
@@ -99,8 +100,9 @@ mod tests {
     #[test]
     fn attachments_have_short_and_long_syntax() {
         assert_eq!(attachment("web").unwrap().target, "web".into());
-        let listed = attachment("111111111111").unwrap();
-        assert_eq!(listed.target, NetworkTarget::Host);
+        // This is the short ID that `network ls` shows for the predefined network `host`.
+        let by_short_id = attachment("111111111111").unwrap();
+        assert_eq!(by_short_id.target, NetworkTarget::Host);
         let long = attachment("name=web,alias=a,alias=b,\"driver-opt=x=y,z\"").unwrap();
         assert_eq!((long.target, long.aliases.len()), ("web".into(), 2));
         assert_eq!(long.driver_options["x"], "y,z");

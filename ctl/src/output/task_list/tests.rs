@@ -9,6 +9,8 @@ use types::{
 use super::*;
 use crate::output::format::list;
 
+/// A task of `web`, created at second `created`. Even numbers run on node 1, odd ones on node 2.
+/// The shift moves `number` into the first 12 digits of the ID, so that short IDs differ.
 fn task(number: u128, slot: u64, created: u64, state: TaskState, desired: TaskState) -> Task {
     let at = Timestamp::from_secs(created);
     let container = ContainerSpec { image: "web:1@sha256:00".into(), ..ContainerSpec::default() };
@@ -23,14 +25,14 @@ fn task(number: u128, slot: u64, created: u64, state: TaskState, desired: TaskSt
     }
 }
 
-fn options(no_trunc: bool, format: Option<&str>) -> TaskListOptions {
+fn options(format: Option<&str>) -> TaskListOptions {
     TaskListOptions {
         list: ListFlags {
             format: format.map(|format| format.parse().unwrap()),
             ..ListFlags::default()
         },
         no_resolve: false,
-        no_trunc,
+        no_trunc: false,
     }
 }
 
@@ -47,6 +49,7 @@ fn tasks() -> Vec<Task> {
     ]
 }
 
+/// Only node 1 is known, so lists show the ID of node 2.
 fn nodes() -> Nodes {
     Nodes(BTreeMap::from([(NodeId::from_number(1), ("alpha".to_owned(), NodeStatus::default()))]))
 }
@@ -58,8 +61,7 @@ fn show(options: &TaskListOptions) -> String {
 
 #[test]
 fn slots_show_their_newest_task_first() {
-    let shown = show(&options(false, None));
-    // The first digits of the test IDs are equal.
+    let shown = show(&options(None));
     let id = |number: u128| truncate(TaskId::from_number(number << 70).as_str(), 12);
     let expected = [
         "ID             NAME        IMAGE     NODE                        DESIRED STATE   \
@@ -91,7 +93,7 @@ fn slots_show_their_newest_task_first() {
 
 #[test]
 fn no_trunc_shows_full_text() {
-    let shown = show(&options(true, None));
+    let shown = show(&TaskListOptions { no_trunc: true, ..options(None) });
     assert!(shown.contains("web:1@sha256:00"), "{shown}");
     assert!(shown.contains("the kernel ran out of memory"), "{shown}");
     assert!(shown.contains(TaskId::from_number(1 << 70).as_str()), "{shown}");
@@ -99,7 +101,7 @@ fn no_trunc_shows_full_text() {
 
 #[test]
 fn template_names_have_no_prefix() {
-    let shown = show(&options(false, Some("{{.Name}} {{.CurrentState}}")));
+    let shown = show(&options(Some("{{.Name}} {{.CurrentState}}")));
     assert_eq!(
         shown,
         "web.1 Running 40 seconds ago\nweb.2 Running 50 seconds ago\nweb.2 Failed about a minute \
@@ -109,7 +111,7 @@ fn template_names_have_no_prefix() {
 
 #[test]
 fn running_task_heads_its_slot_and_shows_a_lost_node() {
-    let options = options(false, Some("{{.CurrentState}}"));
+    let options = options(Some("{{.CurrentState}}"));
     for (state, is_unreachable, remark) in [
         (NodeState::Ready, false, ""),
         (NodeState::Unknown, false, ""),
@@ -119,7 +121,7 @@ fn running_task_heads_its_slot_and_shows_a_lost_node() {
     ] {
         let status = NodeStatus { state, is_unreachable, ..NodeStatus::default() };
         let nodes = Nodes([(NodeId::from_number(1), (String::new(), status))].into());
-        // An update has failed beside the task that it was to replace.
+        // The task of an update has failed, and the older task that it should replace still runs.
         let tasks = vec![
             task(4, 1, 140, TaskState::Failed, TaskState::Shutdown),
             task(2, 1, 120, TaskState::Running, TaskState::Running),

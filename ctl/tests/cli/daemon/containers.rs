@@ -1,5 +1,5 @@
-//! The service for local containers of the test daemon. It records requests, and has the containers
-//! `web` and `old`.
+//! The fake service for local containers. It records requests, and lists the containers `web` and
+//! `old`. The container `nope` and the image `missing` do not exist.
 
 use std::pin::Pin;
 
@@ -12,12 +12,12 @@ use types::Timestamp;
 use super::{GrpcResult, Recorder};
 
 impl Recorder {
-    /// Records a request for a container, which must exist.
-    fn request<T>(&self, what: &str, key: &str, response: T) -> GrpcResult<T> {
+    /// Records a request for a container and returns `response`. Fails for the container `nope`.
+    fn respond<T>(&self, operation: &str, key: &str, response: T) -> GrpcResult<T> {
         if key == "nope" {
             return Err(Status::not_found("No such container: nope"));
         }
-        self.record(format!("{what} {key}"));
+        self.record(format!("{operation} {key}"));
         Ok(Response::new(response))
     }
 }
@@ -58,9 +58,9 @@ impl wire::local_containers_server::LocalContainers for Recorder {
 
     async fn start(&self, request: Request<wire::StartRequest>) -> GrpcResult<wire::StartResponse> {
         let key = request.into_inner().key;
-        // A number is the exit code of a shell for the program of the container.
+        // A container with a number as its name fails to start with that exit code, such as 127.
         let Ok(code) = key.parse::<i32>() else {
-            return self.request("start", &key, wire::StartResponse {});
+            return self.respond("start", &key, wire::StartResponse {});
         };
         let mut status = Status::aborted("exec x: it cannot be executed");
         let metadata = status.metadata_mut();
@@ -70,27 +70,27 @@ impl wire::local_containers_server::LocalContainers for Recorder {
 
     async fn stop(&self, request: Request<wire::StopRequest>) -> GrpcResult<wire::StopResponse> {
         let request = request.into_inner();
-        let what = format!("stop {:?} {:?}", request.signal, request.grace_period);
-        self.request(&what, &request.key, wire::StopResponse {})
+        let operation = format!("stop {:?} {:?}", request.signal, request.grace_period);
+        self.respond(&operation, &request.key, wire::StopResponse {})
     }
 
     async fn restart(
         &self,
         request: Request<wire::RestartRequest>,
     ) -> GrpcResult<wire::RestartResponse> {
-        self.request("restart", &request.into_inner().key, wire::RestartResponse {})
+        self.respond("restart", &request.into_inner().key, wire::RestartResponse {})
     }
 
     async fn kill(&self, request: Request<wire::KillRequest>) -> GrpcResult<wire::KillResponse> {
         let request = request.into_inner();
-        let what = format!("kill {}", request.signal);
-        self.request(&what, &request.key, wire::KillResponse {})
+        let operation = format!("kill {}", request.signal);
+        self.respond(&operation, &request.key, wire::KillResponse {})
     }
 
     async fn pause(&self, request: Request<wire::PauseRequest>) -> GrpcResult<wire::PauseResponse> {
         let request = request.into_inner();
-        let what = format!("pause {}", request.is_paused);
-        self.request(&what, &request.key, wire::PauseResponse {})
+        let operation = format!("pause {}", request.is_paused);
+        self.respond(&operation, &request.key, wire::PauseResponse {})
     }
 
     async fn remove(
@@ -98,8 +98,8 @@ impl wire::local_containers_server::LocalContainers for Recorder {
         request: Request<wire::RemoveRequest>,
     ) -> GrpcResult<wire::RemoveResponse> {
         let request = request.into_inner();
-        let what = format!("remove {} {}", request.force, request.with_volumes);
-        self.request(&what, &request.key, wire::RemoveResponse {})
+        let operation = format!("remove {} {}", request.force, request.with_volumes);
+        self.respond(&operation, &request.key, wire::RemoveResponse {})
     }
 
     async fn rename(
@@ -107,8 +107,8 @@ impl wire::local_containers_server::LocalContainers for Recorder {
         request: Request<wire::RenameRequest>,
     ) -> GrpcResult<wire::RenameResponse> {
         let request = request.into_inner();
-        let what = format!("rename {}", request.name);
-        self.request(&what, &request.key, wire::RenameResponse {})
+        let operation = format!("rename {}", request.name);
+        self.respond(&operation, &request.key, wire::RenameResponse {})
     }
 
     async fn update(
@@ -116,8 +116,8 @@ impl wire::local_containers_server::LocalContainers for Recorder {
         request: Request<wire::UpdateRequest>,
     ) -> GrpcResult<wire::UpdateResponse> {
         let request = request.into_inner();
-        let what = format!("update {:?}", request.memory_bytes);
-        self.request(&what, &request.key, wire::UpdateResponse {})
+        let operation = format!("update {:?}", request.memory_bytes);
+        self.respond(&operation, &request.key, wire::UpdateResponse {})
     }
 
     async fn list(&self, request: Request<wire::ListRequest>) -> GrpcResult<wire::ListResponse> {

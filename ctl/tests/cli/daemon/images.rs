@@ -1,4 +1,4 @@
-//! The image service of the test daemon, which keeps only the last archive.
+//! The fake image service. It keeps the last archive of `load` or `import`, and has no images.
 
 use std::pin::Pin;
 
@@ -12,7 +12,7 @@ use super::{GrpcResult, Recorder};
 type Chunks = Pin<Box<dyn Stream<Item = Result<Vec<u8>, Status>> + Send>>;
 
 impl Recorder {
-    async fn receive(&self, mut chunks: Chunks) -> Result<(), Status> {
+    async fn store_archive(&self, mut chunks: Chunks) -> Result<(), Status> {
         let mut archive = vec![];
         while let Some(chunk) = chunks.next().await {
             archive.extend(chunk?);
@@ -29,7 +29,7 @@ impl wire::images_server::Images for Recorder {
         request: Request<Streaming<wire::LoadRequest>>,
     ) -> GrpcResult<wire::LoadResponse> {
         let chunks = request.into_inner().map(|message| message.map(|message| message.chunk));
-        self.receive(chunks.boxed()).await?;
+        self.store_archive(chunks.boxed()).await?;
         self.record("load".to_owned());
         let image = wire::load_response::Loaded {
             id: "sha256:00".to_owned(),
@@ -46,10 +46,10 @@ impl wire::images_server::Images for Recorder {
         request: Request<Streaming<wire::ImportRequest>>,
     ) -> GrpcResult<wire::ImportResponse> {
         let mut messages = request.into_inner();
-        let first = messages.message().await?.unwrap_or_default();
+        let header = messages.message().await?.unwrap_or_default();
         let chunks = messages.map(|message| message.map(|message| message.chunk));
-        self.receive(chunks.boxed()).await?;
-        self.record(format!("import {} {:?}", first.name, first.changes));
+        self.store_archive(chunks.boxed()).await?;
+        self.record(format!("import {} {:?}", header.name, header.changes));
         Ok(Response::new(wire::ImportResponse { id: "sha256:11".to_owned() }))
     }
 

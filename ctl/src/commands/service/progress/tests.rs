@@ -6,19 +6,24 @@ use types::{ServiceId, ServiceSpec};
 
 use super::*;
 
-fn task(slot: u64, state: TaskState, desired: TaskState, current: bool, err: &str) -> TaskProgress {
+/// A task with the current spec of its service.
+fn task(slot: u64, state: TaskState, desired: TaskState, err: &str) -> TaskProgress {
     TaskProgress {
         slot,
         state: state.number().into(),
         desired_state: desired.number().into(),
-        current,
+        current: true,
         err: err.to_owned(),
         ..TaskProgress::default()
     }
 }
 
 fn running(slot: u64) -> TaskProgress {
-    task(slot, TaskState::Running, TaskState::Running, true, "")
+    task(slot, TaskState::Running, TaskState::Running, "")
+}
+
+fn with_old_spec(task: TaskProgress) -> TaskProgress {
+    TaskProgress { current: false, ..task }
 }
 
 fn progress(replicas: u64, status: Option<UpdateState>, tasks: Vec<TaskProgress>) -> Progress {
@@ -40,7 +45,7 @@ fn progress(replicas: u64, status: Option<UpdateState>, tasks: Vec<TaskProgress>
 #[test]
 fn convergence_depends_on_tasks_and_update() {
     use TaskState::{Complete, Failed, Pending, Preparing, Ready, Running, Shutdown};
-    let stale = |slot| task(slot, Running, Running, false, "");
+    let stale = |slot| with_old_spec(running(slot));
     for (name, replicas, status, tasks, expected) in [
         ("nothing yet", 2, None, vec![], Convergence::Progressing),
         ("one of two", 2, None, vec![running(1)], Convergence::Progressing),
@@ -49,18 +54,12 @@ fn convergence_depends_on_tasks_and_update() {
         ("one above the limit", 1, None, vec![running(1), running(2)], Convergence::Progressing),
         ("old spec", 1, None, vec![stale(1)], Convergence::Progressing),
         ("old beside new", 1, None, vec![stale(1), running(1)], Convergence::Progressing),
-        (
-            "preparing",
-            1,
-            None,
-            vec![task(1, Preparing, Running, true, "")],
-            Convergence::Progressing,
-        ),
+        ("preparing", 1, None, vec![task(1, Preparing, Running, "")], Convergence::Progressing),
         (
             "replacement waits",
             1,
             None,
-            vec![task(1, Failed, Shutdown, true, "x"), task(1, Pending, Ready, true, "")],
+            vec![task(1, Failed, Shutdown, "x"), task(1, Pending, Ready, "")],
             Convergence::Progressing,
         ),
         ("updating", 1, Some(UpdateState::Updating), vec![running(1)], Convergence::Progressing),
@@ -82,19 +81,19 @@ fn convergence_depends_on_tasks_and_update() {
             Convergence::RolledBack,
         ),
         ("rollback paused", 1, Some(UpdateState::RollbackPaused), vec![], Convergence::Paused),
-        ("ended", 1, None, vec![task(1, Complete, Shutdown, true, "")], Convergence::Ended),
+        ("ended", 1, None, vec![task(1, Complete, Shutdown, "")], Convergence::Ended),
         (
             "ended, to be replaced",
             1,
             None,
-            vec![task(1, Failed, Running, true, "")],
+            vec![task(1, Failed, Running, "")],
             Convergence::Progressing,
         ),
         (
             "one ended, one starts",
             2,
             None,
-            vec![task(1, Complete, Shutdown, true, ""), task(2, Preparing, Running, true, "")],
+            vec![task(1, Complete, Shutdown, ""), task(2, Preparing, Running, "")],
             Convergence::Progressing,
         ),
     ] {
@@ -109,15 +108,15 @@ fn slots_report_why_they_do_not_run_or_restarted() {
         6,
         None,
         vec![
-            task(1, Pending, Running, true, "no suitable node"),
-            task(2, Pending, Running, true, "no suitable node"),
-            task(3, Failed, Shutdown, true, "exit 1"),
-            task(3, Ready, Ready, true, ""),
-            task(4, Running, Running, true, "was slow"),
-            task(5, Failed, Shutdown, true, "exit 2"),
-            task(5, Running, Running, true, ""),
-            task(6, Failed, Shutdown, false, "exit of the previous version"),
-            task(6, Running, Running, true, ""),
+            task(1, Pending, Running, "no suitable node"),
+            task(2, Pending, Running, "no suitable node"),
+            task(3, Failed, Shutdown, "exit 1"),
+            task(3, Ready, Ready, ""),
+            task(4, Running, Running, "was slow"),
+            task(5, Failed, Shutdown, "exit 2"),
+            task(5, Running, Running, ""),
+            with_old_spec(task(6, Failed, Shutdown, "exit of the previous version")),
+            task(6, Running, Running, ""),
         ],
     );
     let expected = [
@@ -127,13 +126,14 @@ fn slots_report_why_they_do_not_run_or_restarted() {
     ];
     assert_eq!(view.reasons(), expected);
     assert_eq!(view.running(), 3);
+    // In slot 3, the replacement represents the slot instead of the failed task.
     assert_eq!(view.slots[2].state, TaskState::Ready);
 }
 
 #[test]
 fn failed_tasks_do_not_complete_successfully() {
     use TaskState::{Complete, Failed, Shutdown};
-    let ended = |state| progress(1, None, vec![task(1, state, Shutdown, true, "")]);
+    let ended = |state| progress(1, None, vec![task(1, state, Shutdown, "")]);
     assert!(ended(Complete).completed_successfully());
     assert!(!ended(Failed).completed_successfully());
 }

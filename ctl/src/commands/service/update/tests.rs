@@ -7,12 +7,12 @@ use types::service::ServiceMode;
 use super::*;
 
 #[derive(clap::Parser)]
-struct Line {
+struct CommandLine {
     #[command(flatten)]
     update: Update,
 }
 
-fn stored() -> ServiceSpec {
+fn stored_spec() -> ServiceSpec {
     let mut spec = ServiceSpec { name: "web".into(), ..ServiceSpec::default() };
     spec.labels.insert("owner".into(), "ops".into());
     let task = Arc::make_mut(&mut spec.task);
@@ -27,14 +27,15 @@ fn stored() -> ServiceSpec {
     spec
 }
 
+/// The result of applying `flags` to [`stored_spec`].
 fn update(flags: &[&str]) -> ServiceSpec {
-    let mut spec = stored();
+    let mut spec = stored_spec();
     try_update(&mut spec, flags).unwrap_or_else(|error| panic!("{flags:?}: {error}"));
     spec
 }
 
 fn try_update(spec: &mut ServiceSpec, flags: &[&str]) -> Result<(), String> {
-    let line = Line::try_parse_from(["update"].iter().chain(flags).chain(&["web"]))
+    let line = CommandLine::try_parse_from(["update"].iter().chain(flags).chain(&["web"]))
         .map_err(|error| error.to_string())?;
     assert_eq!(line.update.service, "web");
     line.update.apply(spec).map_err(|error| error.to_string())
@@ -42,16 +43,16 @@ fn try_update(spec: &mut ServiceSpec, flags: &[&str]) -> Result<(), String> {
 
 #[test]
 fn no_flags_change_nothing() {
-    assert_eq!(update(&[]), stored());
-    assert_eq!(update(&["--detach"]), stored());
+    assert_eq!(update(&[]), stored_spec());
+    assert_eq!(update(&["--detach"]), stored_spec());
 }
 
-/// They would have no effect.
+/// A rollback restores the previous spec, so other changes would have no effect.
 #[test]
 fn changes_cannot_be_combined_with_rollback() {
     let parse = |flags: &[&str]| {
         let words = ["update", "--rollback", "web"];
-        let line = Line::try_parse_from(words.iter().chain(flags));
+        let line = CommandLine::try_parse_from(words.iter().chain(flags));
         line.map(drop).map_err(|error| error.kind())
     };
     assert_eq!(parse(&["--detach", "--quiet"]), Ok(()));
@@ -89,6 +90,7 @@ fn runtime_options_are_changed_item_by_item() {
     ]);
     assert_eq!(spec.task.container.devices.len(), 1);
     assert_eq!(spec.task.resources.swap_bytes, Some(-1));
+    // A rate of 0 and a swappiness of -1 remove these settings.
     let remove = [
         "--device-rm",
         "/dev/fuse",
@@ -154,7 +156,8 @@ fn lists_are_changed_item_by_item() {
     assert_eq!(task.placement.preferences, ["node.labels.zone"]);
     assert_eq!(task.container.mounts.len(), 1);
     assert_eq!(task.container.mounts[0].kind, MountKind::Tmpfs);
-    let limits: Vec<_> = task.container.ulimits.iter().map(|u| (&*u.name, u.soft)).collect();
+    let limits: Vec<_> =
+        task.container.ulimits.iter().map(|limit| (&*limit.name, limit.soft)).collect();
     assert_eq!(limits, [("nofile", 9), ("nproc", 7)]);
     assert_eq!(task.container.groups, ["audio"]);
     assert_eq!(task.networks[0].target, NetworkTarget::Host);
@@ -200,7 +203,7 @@ fn dns_settings_are_added_and_removed() {
 #[test]
 fn mount_with_same_target_is_replaced() {
     let spec = update(&["--mount-add", "type=bind,src=/new,dst=/b"]);
-    let sources: Vec<_> = spec.task.container.mounts.iter().map(|m| &*m.source).collect();
+    let sources: Vec<_> = spec.task.container.mounts.iter().map(|mount| &*mount.source).collect();
     assert_eq!(sources, ["/new"]);
 }
 
@@ -210,9 +213,10 @@ fn cap_add_and_cap_drop_cancel_each_other() {
         let container = update(flags).task.container.clone();
         (container.capability_add, container.capability_drop)
     };
-    let owned = |names: &[&str]| -> BTreeSet<Text<Capability>> {
+    let capabilities = |names: &[&str]| -> BTreeSet<Text<Capability>> {
         names.iter().map(|name| Text::from(*name)).collect()
     };
+    // The stored spec already drops `CAP_NET_RAW`.
     for (flags, added, dropped) in [
         (vec!["--cap-add", "net_raw"], vec![], vec![]),
         (vec!["--cap-add", "SYS_TIME"], vec!["CAP_SYS_TIME"], vec!["CAP_NET_RAW"]),
@@ -220,13 +224,13 @@ fn cap_add_and_cap_drop_cancel_each_other() {
         (vec!["--cap-drop", "RESET"], vec![], vec![]),
         (vec!["--cap-add", "RESET", "--cap-add", "ALL"], vec!["ALL"], vec![]),
     ] {
-        assert_eq!(change(&flags), (owned(&added), owned(&dropped)), "{flags:?}");
+        assert_eq!(change(&flags), (capabilities(&added), capabilities(&dropped)), "{flags:?}");
     }
 }
 
 #[test]
 fn invalid_flags_are_rejected() {
-    let mut global = ServiceSpec { mode: ServiceMode::Global {}, ..stored() };
+    let mut global = ServiceSpec { mode: ServiceMode::Global {}, ..stored_spec() };
     for (flags, words) in [
         (vec!["--replicas", "2"], "can only be used with replicated or"),
         (vec!["--args", "'x"], "invalid value \"'x\" for --args"),
@@ -240,12 +244,12 @@ fn invalid_flags_are_rejected() {
 
 #[test]
 fn log_driver_is_replaced_with_its_options() {
-    let after = |flags: &[&str]| {
+    let driver_after = |flags: &[&str]| {
         let mut spec = update(&["--log-driver", "local", "--log-opt", "max-size=1m"]);
         try_update(&mut spec, flags).unwrap();
         spec.task.log_driver.clone()
     };
-    assert_eq!(after(&["--args", "x"]).unwrap().options["max-size"], "1m");
-    assert!(after(&["--log-driver", "local"]).unwrap().options.is_empty());
-    assert_eq!(after(&["--log-driver", ""]), None);
+    assert_eq!(driver_after(&["--args", "x"]).unwrap().options["max-size"], "1m");
+    assert!(driver_after(&["--log-driver", "local"]).unwrap().options.is_empty());
+    assert_eq!(driver_after(&["--log-driver", ""]), None);
 }

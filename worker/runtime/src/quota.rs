@@ -11,7 +11,7 @@ use crate::error::{ErrorContext, Result, RuntimeError, Step};
 /// Attributes of a file, as `struct fsxattr`.
 #[derive(Default)]
 #[repr(C)]
-struct Attributes {
+struct FileAttributes {
     flags: u32,
     extent_size: u32,
     extents: u32,
@@ -27,27 +27,27 @@ struct Limits {
     /// In KiB.
     hard: u64,
     soft: u64,
-    /// Present usage, limits for files, and times.
-    others: [u64; 6],
-    /// The valid fields.
+    /// Current usage, inode limits and grace times, which this module does not set.
+    unused_fields: [u64; 6],
+    /// Bit mask of the fields that the kernel applies.
     valid: u32,
 }
 
-// From linux/fs.h.
+// `FS_IOC_FSGETXATTR` and `FS_IOC_FSSETXATTR`, from linux/fs.h.
 const GET_ATTRIBUTES: libc::c_ulong = 0x801c_581f;
 const SET_ATTRIBUTES: libc::c_ulong = 0x401c_5820;
-/// New files belong to the project of their directory.
+/// `FS_XFLAG_PROJINHERIT`: new files belong to the project of their directory.
 const INHERIT: u32 = 0x200;
 /// The system call `quotactl_fd`, with the same number on all architectures.
 const QUOTACTL_FD: libc::c_long = 443;
-/// `Q_SETQUOTA` for projects.
+/// `QCMD(Q_SETQUOTA, PRJQUOTA)`: sets the limits of a project.
 const SET_PROJECT_LIMITS: libc::c_uint = (0x80_0008 << 8) | 2;
-/// Only the limits for data are valid.
+/// `QIF_BLIMITS`: only the block limits `hard` and `soft` are applied.
 const DATA_LIMITS: u32 = 1;
 
 /// Limits the size of everything that will be in an empty directory.
 pub(crate) fn limit(dir: &Path, bytes: u64) -> Result<()> {
-    let limited = || -> std::io::Result<()> {
+    let set_limit = || -> std::io::Result<()> {
         let file = File::open(dir)?;
         let project = join_project(&file, dir)?;
         let limits = Limits {
@@ -61,7 +61,7 @@ pub(crate) fn limit(dir: &Path, bytes: u64) -> Result<()> {
         // SAFETY: the kernel reads the structure, which outlives the call.
         check(unsafe { libc::syscall(QUOTACTL_FD, file, command, project, &raw const limits) })
     };
-    limited().map_err(|error| {
+    set_limit().map_err(|error| {
         let reason = match error.raw_os_error() {
             Some(libc::ENOSYS) => "it requires Linux 5.14".to_owned(),
             _ if this_process::is_in_user_namespace() => {
@@ -76,9 +76,9 @@ pub(crate) fn limit(dir: &Path, bytes: u64) -> Result<()> {
     })
 }
 
-/// Counts an empty directory with another one, which is limited.
-pub(crate) fn share(dir: &Path, with: &Path) -> Result<()> {
-    let joined = File::open(dir).and_then(|file| join_project(&file, with));
+/// Adds the empty `dir` to the project of `limited_dir`, so that both share one quota.
+pub(crate) fn share(dir: &Path, limited_dir: &Path) -> Result<()> {
+    let joined = File::open(dir).and_then(|file| join_project(&file, limited_dir));
     joined.map(drop).during(Step::Overlay, dir.display())
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn is_limited(dir: &Path) -> bool {
     attributes.is_ok_and(|found| project_of(dir).is_ok_and(|own| found.project == own))
 }
 
-/// Makes a directory a part of the project of `owner`.
+/// Adds the open directory `file` to the project of the directory `owner`. Returns the project ID.
 fn join_project(file: &File, owner: &Path) -> std::io::Result<u32> {
     let mut attributes = attributes(file)?;
     attributes.project = project_of(owner)?;
@@ -98,15 +98,14 @@ fn join_project(file: &File, owner: &Path) -> std::io::Result<u32> {
     Ok(attributes.project)
 }
 
-/// The number of a directory's own project: that of its inode, which no other directory has at the
-/// same time.
+/// The ID of a directory's own project: the low 32 bits of its inode number.
 fn project_of(dir: &Path) -> std::io::Result<u32> {
     let [a, b, c, d, ..] = std::fs::metadata(dir)?.ino().to_le_bytes();
     Ok(u32::from_le_bytes([a, b, c, d]))
 }
 
-fn attributes(file: &File) -> std::io::Result<Attributes> {
-    let mut attributes = Attributes::default();
+fn attributes(file: &File) -> std::io::Result<FileAttributes> {
+    let mut attributes = FileAttributes::default();
     // SAFETY: the request writes exactly this structure.
     check(unsafe { libc::ioctl(file.as_raw_fd(), GET_ATTRIBUTES, &raw mut attributes) }.into())?;
     Ok(attributes)

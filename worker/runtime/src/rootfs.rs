@@ -52,7 +52,7 @@ pub use layer_mount::LayerMount;
 pub(crate) use terminal::{Terminal, open_terminal};
 pub(crate) use volume::mount_file_systems;
 
-/// The layer of [`check_user_namespace`].
+/// Directory of the empty layer that [`check_user_namespace`] mounts.
 const LAYER_DIR: &str = "layer";
 /// The group `tty` of all distributions.
 const TTY_GROUP: u32 = 5;
@@ -84,14 +84,15 @@ pub(crate) fn enter(
     let spec = &config.spec;
     let labels = config.selinux.as_ref();
     let file_label = config.file_label();
-    // Only these mounts can propagate between the container and the host.
+    // The user's mounts are opened before `/` becomes a slave, because only bind mounts may
+    // propagate in both directions between the container and the host.
     let mut mounts = open_mounts(spec, labels, config.ids)?;
     // As in Docker, volumes receive the later mounts of the host.
-    let following = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
-    mount_change("/", following).during(Step::PivotRoot, "make / a slave")?;
-    let host = (!spec.hooks.is_empty()).then(|| hooks::Host::open(config)).transpose()?;
-    let volumes = spec.volumes.iter().filter_map(|volume| volume.data.layers());
-    let layers = spec.layers.iter().chain(volumes.flatten());
+    let slave_propagation = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
+    mount_change("/", slave_propagation).during(Step::PivotRoot, "make / a slave")?;
+    let hook_host = (!spec.hooks.is_empty()).then(|| hooks::Host::open(config)).transpose()?;
+    let volume_layers = spec.volumes.iter().filter_map(|volume| volume.data.layers());
+    let layers = spec.layers.iter().chain(volume_layers.flatten());
     if let Some(labels) = labels {
         for layer in layers.clone() {
             selinux::share(layer, &labels.layers).during(Step::Overlay, layer.display())?;
@@ -113,7 +114,8 @@ pub(crate) fn enter(
     let is_replaced = |target: &str| is_replaced(spec, target);
     etc.retain(|(target, _)| !is_replaced(target));
     for (target, _) in &etc {
-        // An empty volume on `/etc` receives these files, because it can be read-only.
+        // A volume on `/etc` may be read-only, so these mount points are created in the image
+        // first, from which `volume::fill` copies them to the volume.
         root.ensure(Step::Mount, target, Leaf::File)?;
     }
     volume::fill(&root, &volumes)?;
@@ -135,14 +137,14 @@ pub(crate) fn enter(
         let at = root.mount_point(&target, leaf)?;
         attach(&source, &at).during(Step::Mount, &target)?;
     }
-    if let Some(host) = host {
-        host.run(&spec.hooks)?;
+    if let Some(hook_host) = hook_host {
+        hook_host.run(&spec.hooks)?;
     }
     Ok(Rootfs { root, proc: kernel.proc, terminal, cgroups })
 }
 
-/// Mounts a layer in `dir` whose files belong to a user namespace. The mounts end with this
-/// process.
+/// Checks that this node supports user namespaces, by mounting an idmapped layer in `dir`. The
+/// mounts end with this process.
 pub(crate) fn check_user_namespace(dir: &Path, namespace: &UserNamespace) -> Result<()> {
     let prepare = || -> std::io::Result<()> {
         syscall::unshare(UnshareFlags::NEWNS)?;
@@ -186,7 +188,8 @@ pub(crate) fn protect(rootfs: &Rootfs, config: &ShimConfig) -> Result<()> {
         matches!(mount.source, MountSource::Bind { propagation: Propagation::Shared, .. })
     });
     if has_shared_mount {
-        // As in Docker, for runtimes in the container. The root has no peer on the host.
+        // As in Docker, so that a container runtime inside the container can share mounts. The root
+        // has no peer on the host, so nothing propagates there.
         mount_change("/", MountPropagationFlags::SHARED).during(Step::Mount, "/")?;
     }
     Ok(())
@@ -223,8 +226,8 @@ fn open_etc(
     opened.collect()
 }
 
-/// Mounts for secrets, each with its target. Single files are cloned from their file system, which
-/// must be mounted for that: at a place that the container's root will cover.
+/// Mounts for secrets, each with its target. A single file can only be cloned from an attached
+/// mount, so its file system is temporarily attached to [`ROOTFS_DIR`].
 fn secret_mounts(secrets: &ContainerSecrets) -> Result<Vec<(String, OwnedFd, Leaf)>> {
     let mut mounts = vec![];
     for secret in &secrets.mounts {
@@ -236,9 +239,9 @@ fn secret_mounts(secrets: &ContainerSecrets) -> Result<Vec<(String, OwnedFd, Lea
             }
             MountTarget::Files(files) => {
                 let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-                let aside = openat(CWD, ROOTFS_DIR, flags, Mode::empty())
+                let temporary_target = openat(CWD, ROOTFS_DIR, flags, Mode::empty())
                     .during(Step::Mount, ROOTFS_DIR)?;
-                attach(&secret.mount, &aside).during(Step::Mount, ROOTFS_DIR)?;
+                attach(&secret.mount, &temporary_target).during(Step::Mount, ROOTFS_DIR)?;
                 for (path, target) in files {
                     let file = detached(&secret.mount, path).during(Step::Mount, target)?;
                     mounts.push((target.clone(), file, Leaf::File));
@@ -298,14 +301,14 @@ fn mount_kernel(
     let no_exec = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NOEXEC;
     attach_without_links(&kernel.proc, root, "/proc")?;
     device::mount(root, label)?;
-    let fresh = |target: &str, fresh: &Fresh| -> Result<Option<OwnedFd>> {
+    let mount_new = |target: &str, fresh: &Fresh| -> Result<Option<OwnedFd>> {
         (!is_replaced(target)).then(|| fresh.mount_on(root, target)).transpose()
     };
-    // A user namespace can have no other group than root.
+    // A node in a user namespace may lack the group `tty`, and then uses its highest group.
     let tty_group = TTY_GROUP.min(this_process::last_id().unwrap_or(TTY_GROUP));
     let tty_group = host_id(config.ids, tty_group)?.to_string();
-    let pts = [("ptmxmode", "0666"), ("mode", "0620"), ("gid", &tty_group)];
-    let pts = fresh("/dev/pts", &Fresh::new("devpts", no_exec).with(&pts).labeled(label))?;
+    let options = [("ptmxmode", "0666"), ("mode", "0620"), ("gid", &tty_group)];
+    let pts = mount_new("/dev/pts", &Fresh::new("devpts", no_exec).with(&options).labeled(label))?;
     let terminal = match (spec.tty, pts) {
         (false, _) => None,
         (true, Some(pts)) => Some(Terminal::new(root, &pts, spec.terminal_size)?),
@@ -315,23 +318,24 @@ fn mount_kernel(
         }
     };
     let size = spec.shm_size_bytes.to_string();
-    let shm = [("mode", "1777"), ("size", size.as_str())];
-    let shm = Fresh::new("tmpfs", RESTRICTED).with(&shm).labeled(label);
+    let shm_options = [("mode", "1777"), ("size", size.as_str())];
+    let shm = Fresh::new("tmpfs", RESTRICTED).with(&shm_options).labeled(label);
     match &kernel.shared_memory {
         Some(shared) if !is_replaced("/dev/shm") => {
             attach_without_links(shared, root, "/dev/shm")?;
         }
+        // A mount of the user replaces the shared `/dev/shm`.
         Some(_) => {}
         None if spec.without_shm => {}
-        None => drop(fresh("/dev/shm", &shm)?),
+        None => drop(mount_new("/dev/shm", &shm)?),
     }
-    if let Some(queues) = fresh("/dev/mqueue", &Fresh::new("mqueue", RESTRICTED))? {
-        // This file system has no option for the label.
-        let set = || -> rustix::io::Result<()> {
+    if let Some(queues) = mount_new("/dev/mqueue", &Fresh::new("mqueue", RESTRICTED))? {
+        // An mqueue has no mount option for the SELinux label, so its root directory is labeled.
+        let set_label = || -> rustix::io::Result<()> {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
             selinux::set_label(openat(&queues, ".", flags, Mode::empty())?, label)
         };
-        set().during(Step::Mount, "/dev/mqueue")?;
+        set_label().during(Step::Mount, "/dev/mqueue")?;
     }
     if let Some(sys) = &kernel.sys {
         attach_without_links(sys, root, "/sys")?;

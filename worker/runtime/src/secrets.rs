@@ -27,6 +27,7 @@ pub struct ContainerSecrets {
     pub mounts: Vec<SecretMount>,
 }
 
+/// A detached mount of an in-memory file system with secrets, and where the container sees it.
 #[derive(Debug)]
 pub struct SecretMount {
     pub mount: OwnedFd,
@@ -39,13 +40,14 @@ pub struct SecretMount {
 pub enum MountTarget {
     /// The whole file system at this directory.
     Directory(String),
-    /// Some of its files: path in the file system, absolute path in the container.
+    /// Single files, each as its path in the file system and its absolute path in the container.
     Files(Vec<(String, String)>),
 }
 
 #[derive(Serialize, Deserialize)]
 struct Header {
     env_bytes: u64,
+    /// One for each descriptor, in the same order.
     targets: Vec<MountTarget>,
 }
 
@@ -57,8 +59,8 @@ impl ContainerSecrets {
         let header = serde_json::to_vec(&Header { env_bytes, targets })?;
         let length = u32::try_from(header.len()).ok();
         let length = length.filter(|length| *length <= HEADER_BYTES_MAX);
-        let is_too_much = env_bytes > ENV_BYTES_MAX || self.mounts.len() > MOUNTS_MAX;
-        let (Some(length), false) = (length, is_too_much) else {
+        let exceeds_limits = env_bytes > ENV_BYTES_MAX || self.mounts.len() > MOUNTS_MAX;
+        let (Some(length), false) = (length, exceeds_limits) else {
             return Err(io::Error::other("too many secrets for one container"));
         };
         let fds: Vec<_> = self.mounts.iter().map(|mount| mount.mount.as_fd()).collect();
@@ -130,16 +132,17 @@ mod tests {
         };
         let receiver = std::thread::spawn(move || ContainerSecrets::receive(theirs).unwrap());
         sent.send(&ours).unwrap();
-        let mut got = receiver.join().unwrap();
-        assert_eq!(got.env, sent.env);
-        assert_eq!(got.mounts[0].target, target);
-        let mut file = std::fs::File::from(got.mounts.remove(0).mount);
+        let mut received = receiver.join().unwrap();
+        assert_eq!(received.env, sent.env);
+        assert_eq!(received.mounts[0].target, target);
+        let mut file = std::fs::File::from(received.mounts.remove(0).mount);
         let mut text = String::new();
         io::Seek::rewind(&mut file).unwrap();
         file.read_to_string(&mut text).unwrap();
         assert_eq!(text, "inside");
 
         let (ours, theirs) = UnixStream::pair().unwrap();
+        // Empty secrets arrive too, but a closed socket is an error.
         ContainerSecrets::default().send(&ours).unwrap();
         assert!(ContainerSecrets::receive(&theirs).unwrap().mounts.is_empty());
         drop(ours);

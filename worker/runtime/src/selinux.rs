@@ -21,10 +21,10 @@ use crate::spec::Relabel;
 
 pub(crate) use policy::{Policy, is_enabled, level_of};
 
-/// Labels that the next program and its keys get.
-const ATTRIBUTES: [&str; 2] = ["/proc/self/attr/keycreate", "/proc/self/attr/exec"];
+/// Files that set the label of the next program's kernel keyrings, and of the program itself.
+const NEXT_PROGRAM_ATTRIBUTES: [&str; 2] = ["/proc/self/attr/keycreate", "/proc/self/attr/exec"];
 /// Extended attribute with the label of a file.
-const ATTRIBUTE: &str = "security.selinux";
+const LABEL_XATTR: &str = "security.selinux";
 
 /// Directories whose labels other programs of the node need.
 const SYSTEM_DIRS: [&str; 18] = [
@@ -56,7 +56,7 @@ pub(crate) fn confine_next_program(labels: Option<&SelinuxLabels>) -> Result<()>
         let attribute = openat(CWD, path, flags, Mode::empty())?;
         rustix::io::write(&attribute, process.as_bytes()).map(drop)
     };
-    match ATTRIBUTES.into_iter().try_for_each(write) {
+    match NEXT_PROGRAM_ATTRIBUTES.into_iter().try_for_each(write) {
         Err(Errno::INVAL) => {
             let reason = "the SELinux policy of this node does not permit this label";
             Err(RuntimeError::refuse(Step::Privileges, process, reason))
@@ -67,18 +67,18 @@ pub(crate) fn confine_next_program(labels: Option<&SelinuxLabels>) -> Result<()>
 
 /// Has the next program of this process run without the label of the container.
 pub(crate) fn release_next_program() {
-    // A line break removes the attribute. There is none without SELinux.
-    let _ = std::fs::write(ATTRIBUTES[1], "\n");
+    // A line break clears `attr/exec`. Without SELinux the write fails, and nothing needs clearing.
+    let _ = std::fs::write(NEXT_PROGRAM_ATTRIBUTES[1], "\n");
 }
 
-/// Sets the label of an open file, if there is one.
+/// Sets the label of an open file. Does nothing if `label` is `None`.
 pub(crate) fn set_label(file: impl AsFd, label: Option<&str>) -> rustix::io::Result<()> {
     let Some(label) = label else { return Ok(()) };
-    without_support(fsetxattr(file, ATTRIBUTE, label.as_bytes(), XattrFlags::empty()))
+    ignore_unsupported(fsetxattr(file, LABEL_XATTR, label.as_bytes(), XattrFlags::empty()))
 }
 
-/// Not every file system stores labels.
-fn without_support(result: rustix::io::Result<()>) -> rustix::io::Result<()> {
+/// Ignores the error of a file system that stores no labels.
+fn ignore_unsupported(result: rustix::io::Result<()>) -> rustix::io::Result<()> {
     match result {
         Err(Errno::OPNOTSUPP) => Ok(()),
         result => result,
@@ -95,7 +95,7 @@ pub(crate) fn relabel(
         return Ok(());
     };
     let canonical = source.canonicalize().during(Step::Mount, source.display())?;
-    if is_of_system(&canonical) {
+    if is_system_path(&canonical) {
         let reason = "other programs of the node need the SELinux labels of this directory";
         return Err(RuntimeError::refuse(Step::Mount, source.display(), reason));
     }
@@ -105,20 +105,21 @@ pub(crate) fn relabel(
 /// Gives all containers access to a volume or a layer. Its files are relabeled only once: new ones
 /// get the label of their directory.
 pub(crate) fn share(path: &Path, label: &str) -> rustix::io::Result<()> {
-    let mut present = vec![0; label.len() + 1];
-    let length = match lgetxattr(path, ATTRIBUTE, &mut present) {
+    let mut current_label = vec![0; label.len() + 1];
+    let length = match lgetxattr(path, LABEL_XATTR, &mut current_label) {
+        // The file has a longer label, and thus another one, or none.
         Err(Errno::RANGE | Errno::NODATA) => 0,
         Err(Errno::OPNOTSUPP) => return Ok(()),
         length => length?,
     };
-    let present = &present[..length];
-    if present.strip_suffix(b"\0").unwrap_or(present) == label.as_bytes() {
+    let current_label = &current_label[..length];
+    if current_label.strip_suffix(b"\0").unwrap_or(current_label) == label.as_bytes() {
         return Ok(());
     }
     relabel_tree(path, label)
 }
 
-fn is_of_system(path: &Path) -> bool {
+fn is_system_path(path: &Path) -> bool {
     let is_below = |dir: &&str| path.starts_with(dir);
     SYSTEM_DIRS.iter().any(|dir| path == Path::new(dir)) || ["/etc", "/usr"].iter().any(is_below)
 }
@@ -139,16 +140,16 @@ impl SelinuxLabels {
 pub(crate) fn relabel_tree(path: &Path, label: &str) -> rustix::io::Result<()> {
     let set = |path: &[u8]| {
         let value = label.as_bytes();
-        without_support(lsetxattr(path, ATTRIBUTE, value, XattrFlags::empty()))
+        ignore_unsupported(lsetxattr(path, LABEL_XATTR, value, XattrFlags::empty()))
     };
-    let finish = || set(path.as_os_str().as_bytes());
+    let label_top = || set(path.as_os_str().as_bytes());
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let open = |dir: &dyn Fn() -> rustix::io::Result<OwnedFd>| {
         let dir = dir()?;
         Ok::<_, Errno>((Dir::read_from(&dir)?, dir))
     };
     let top = match open(&|| openat(CWD, path, flags, Mode::empty())) {
-        Err(Errno::NOTDIR) => return finish(),
+        Err(Errno::NOTDIR) => return label_top(),
         top => top?,
     };
     let mut levels = vec![top];
@@ -164,23 +165,23 @@ pub(crate) fn relabel_tree(path: &Path, label: &str) -> rustix::io::Result<()> {
         }
         // A path in an open directory, which no one can redirect.
         let path = format!("/proc/self/fd/{}/", dir.as_raw_fd());
-        let changed = set(&[path.as_bytes(), name.to_bytes()].concat());
-        let below = match entry.file_type() {
-            _ if changed == Err(Errno::NOENT) => continue,
+        let labeled = set(&[path.as_bytes(), name.to_bytes()].concat());
+        let subdirectory = match entry.file_type() {
+            _ if labeled == Err(Errno::NOENT) => continue,
             FileType::Directory | FileType::Unknown => {
                 open(&|| openat(&*dir, name, flags, Mode::empty()))
             }
             _other => Err(Errno::NOTDIR),
         };
-        changed?;
-        match below {
-            Ok(below) => levels.push(below),
-            // Another file, or removed or replaced in the meantime.
+        labeled?;
+        match subdirectory {
+            Ok(subdirectory) => levels.push(subdirectory),
+            // The entry is not a directory, or was removed or replaced in the meantime.
             Err(Errno::NOTDIR | Errno::NOENT | Errno::LOOP) => {}
             Err(errno) => return Err(errno),
         }
     }
-    finish()
+    label_top()
 }
 
 #[cfg(test)]
@@ -198,7 +199,7 @@ mod tests {
             ("/srv", false),
             ("/home/me/data", false),
         ] {
-            assert_eq!(is_of_system(Path::new(path)), expected, "{path}");
+            assert_eq!(is_system_path(Path::new(path)), expected, "{path}");
         }
     }
 
@@ -221,7 +222,7 @@ mod tests {
         }
         let read = |path: &Path| {
             let mut value = [0; 100];
-            let length = rustix::fs::lgetxattr(path, ATTRIBUTE, &mut value);
+            let length = rustix::fs::lgetxattr(path, LABEL_XATTR, &mut value);
             length.map_or(String::new(), |length| {
                 let text = String::from_utf8_lossy(&value[..length]);
                 text.trim_end_matches('\0').to_owned()

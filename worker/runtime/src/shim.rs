@@ -57,7 +57,7 @@ const SIGNALS: [i32; 7] = [
     libc::SIGUSR2,
 ];
 
-/// One of the last processes that the OOM killer selects: without it the container is lost too.
+/// Makes the shim one of the last victims of the OOM killer, because its container ends with it.
 const OOM_SCORE_ADJ: &str = "-999";
 
 /// The argument that has the shim program remove a directory instead of running a container.
@@ -110,7 +110,7 @@ pub fn serve_files(dir: &Path, request: &str) -> ExitCode {
     match served.and_then(|()| files::serve(request)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // The daemon may no longer wait for it.
+            // The write fails if the daemon no longer waits for the result.
             let _ = std::io::stderr().write_all(&line(&error));
             ExitCode::FAILURE
         }
@@ -120,9 +120,9 @@ pub fn serve_files(dir: &Path, request: &str) -> ExitCode {
 /// Runs the shim of the container in `dir`. Standard input is a socket to the daemon, which
 /// receives the result of creating the container.
 ///
-/// Returns immediately in the started process. Its child serves and is not waited for.
+/// Forks and returns immediately. The child is the shim, and is not waited for.
 pub fn run(dir: &Path) -> ExitCode {
-    // Descriptors of a careless parent must not reach the container.
+    // Descriptors that the parent has leaked must not reach the container.
     if syscall::close_from(3).is_err() || chdir(dir).is_err() {
         return ExitCode::FAILURE;
     }
@@ -139,7 +139,7 @@ pub fn run(dir: &Path) -> ExitCode {
     }
 }
 
-/// Detaches from the parent process. Returns its socket.
+/// Detaches from the daemon. Returns the socket to the daemon, which was standard input.
 fn detach() -> Result<OwnedFd> {
     let detach = || -> rustix::io::Result<OwnedFd> {
         setsid()?;
@@ -164,7 +164,8 @@ fn serve(socket: OwnedFd) -> Result<()> {
     let (launched, config) = match launch(&socket) {
         Ok(launched) => launched,
         Err(fault) => {
-            // If the daemon has exited, the next one finds the error.
+            // The write fails if the daemon has exited. The next daemon finds that the shim has
+            // ended.
             let _ = socket.write_all(&line(&Reply::Failed { fault: fault.clone() }));
             return Err(fault);
         }
@@ -200,8 +201,8 @@ fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
         // Only the location, because the message may contain a secret. There is no other place for
         // reporting an error.
-        let place = panic.location().map(ToString::to_string);
-        let words = format!("panicked at {}", place.unwrap_or_default());
-        let _ = std::fs::write(SHIM_LOG_FILE, words);
+        let location = panic.location().map(ToString::to_string);
+        let text = format!("panicked at {}", location.unwrap_or_default());
+        let _ = std::fs::write(SHIM_LOG_FILE, text);
     }));
 }

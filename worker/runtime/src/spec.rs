@@ -42,16 +42,15 @@ pub struct RuntimeSpec {
     pub additional_groups: Vec<String>,
     /// Hostname; with the network of the host, empty means the host's.
     pub hostname: String,
-    /// ID of the container in Docker's API, which its programs find where Docker has it. Empty for
-    /// none.
+    /// ID of the container in Docker's API. As in Docker, programs find it in the source paths of
+    /// the `/etc` mounts. Empty for none.
     pub docker_id: String,
     /// Whether the root file system is read-only (mounts in it are not).
     pub readonly_rootfs: bool,
     /// Whether the writable layer survives a crash of the machine, so that the container can start
     /// again. This slows down its exit.
     pub keeps_files: bool,
-    /// Maximum size of the files that it writes, in bytes. Requires a file system with project
-    /// quotas.
+    /// Size limit of the writable layer in bytes. Requires a file system with project quotas.
     pub storage_bytes: Option<u64>,
     /// Whether the writable layer becomes a layer of an image.
     pub makes_layer: bool,
@@ -59,8 +58,7 @@ pub struct RuntimeSpec {
     pub writable_sys: bool,
     /// Whether the cgroups are writable although `/sys` is not.
     pub writable_cgroups: bool,
-    /// Mounts in addition to `/proc`, `/sys` and `/dev`. One with the same target replaces a
-    /// default mount.
+    /// Mounts besides `/proc`, `/sys` and `/dev`. Each replaces a default mount at the same target.
     pub mounts: Vec<RuntimeMount>,
     /// Volumes, which also replace default mounts.
     pub volumes: Vec<VolumeMount>,
@@ -71,7 +69,7 @@ pub struct RuntimeSpec {
     pub seccomp: Seccomp,
     /// Whether the programs run without an AppArmor profile.
     pub without_apparmor: bool,
-    /// A profile of the user that the programs must have, whatever `without_apparmor` says.
+    /// Name of a custom AppArmor profile, which overrides `without_apparmor`. Empty for none.
     pub apparmor_profile: String,
     /// Parts of the SELinux label that replace the default ones.
     pub selinux: SelinuxContext,
@@ -79,21 +77,20 @@ pub struct RuntimeSpec {
     pub rlimits: Vec<Rlimit>,
     /// Limits of the whole container.
     pub resources: Resources,
-    /// Parent of the container's cgroup, relative to the root of each hierarchy. Empty for that of
-    /// the runtime.
+    /// Parent cgroup, relative to the root of each hierarchy. Empty means the runtime's default.
     pub cgroup_parent: String,
-    /// Whether it has the user namespace of the host although the runtime has IDs for others.
+    /// Whether it stays in the host's user namespace even if the node remaps the IDs of containers.
     pub without_user_namespace: bool,
     /// From -1000 (never killed by the OOM killer) to 1000 (first).
     pub oom_score_adj: i32,
     /// Kernel parameters of the container's namespaces, such as `net.core.somaxconn`.
     pub sysctls: BTreeMap<String, String>,
     pub network: Namespace,
-    /// Processes. Those of another container or of the host are visible and can be signaled.
+    /// PID namespace. If it is shared, its other processes are visible and can be signaled.
     pub pid: Namespace,
-    /// System V IPC, message queues and `/dev/shm`.
+    /// IPC namespace: System V IPC, message queues and `/dev/shm`.
     pub ipc: Namespace,
-    /// Whether it has the hostname of the host, also after a change.
+    /// Whether it shares the host's UTS namespace, and so follows changes of the hostname.
     pub shares_hostname: bool,
     /// Whether it has the cgroup namespace of the host.
     pub shares_cgroups: bool,
@@ -117,14 +114,14 @@ pub struct RuntimeSpec {
     pub terminal_size: Option<TerminalSize>,
     /// Whether standard input stays open for attached clients, instead of being the null device.
     pub open_stdin: bool,
-    /// Whether this input ends with that of a client. `None` means: if it has attached before the
-    /// start.
+    /// Whether standard input closes when an attached client closes its input. With `None`, this
+    /// applies only to clients that attach before the start.
     pub stdin_once: Option<bool>,
     /// Device nodes in addition to the default ones.
     pub devices: Vec<DeviceNode>,
     /// Programs of the host that prepare the container's file system.
     pub hooks: Vec<Hook>,
-    /// Arbitrary values for these programs.
+    /// OCI annotations, which the hooks receive in the state of the container.
     pub annotations: BTreeMap<String, String>,
     /// Destinations of its output.
     pub log: LogOptions,
@@ -355,11 +352,11 @@ impl CpuQuota {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Namespace {
-    /// A new namespace. A network has only a loopback interface.
+    /// A new namespace. A new network namespace has only a loopback interface.
     #[default]
     Own,
     Host,
-    /// The namespace of this file.
+    /// The existing namespace at this path, such as `/proc/PID/ns/ipc`.
     Join(PathBuf),
 }
 

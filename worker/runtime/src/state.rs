@@ -80,6 +80,7 @@ impl ShimConfig {
 /// The parts of a container's file system, for reading and writing its files while it does not run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredFiles {
+    /// Host IDs of the container's users, if it has a user namespace.
     pub ids: Option<IdRange>,
     /// The layers of the image, the topmost first.
     pub layers: Vec<PathBuf>,
@@ -87,7 +88,7 @@ pub struct StoredFiles {
     /// reveal the data of tasks. File systems that are mounted for each container are left out:
     /// their options can contain passwords.
     pub volumes: Vec<VolumeMount>,
-    /// Its bind mounts.
+    /// Bind mounts. Like volumes, they are only stored for a container that can start again.
     pub mounts: Vec<RuntimeMount>,
 }
 
@@ -122,7 +123,7 @@ pub struct ContainerProcesses {
     pub init: Process,
 }
 
-/// The first shims did not write their version.
+/// The protocol version of a shim whose state file has none.
 fn first_protocol() -> u32 {
     1
 }
@@ -155,7 +156,9 @@ impl Process {
 /// Parses the start time in `/proc/PID/stat`. The command name can contain spaces and parentheses,
 /// so fields are counted from the last `)`.
 fn start_ticks(stat: &str) -> Option<u64> {
-    stat.rsplit_once(')')?.1.split_ascii_whitespace().nth(19)?.parse().ok()
+    let (_, after_name) = stat.rsplit_once(')')?;
+    // The first field after the name is field 3, so field 22 has the index 19.
+    after_name.split_ascii_whitespace().nth(19)?.parse().ok()
 }
 
 /// Exit status of a container. The default is that of one that has not run yet.
@@ -240,6 +243,7 @@ mod tests {
 
     #[test]
     fn containers_of_earlier_versions_are_known() {
+        // Temporary copies of the container directories that each earlier version has stored.
         for (version, dir) in stored::copies(&["manager/state/worker/containers"]) {
             for entry in std::fs::read_dir(dir.path().join("containers")).unwrap() {
                 let dir = entry.unwrap().path();

@@ -34,12 +34,13 @@ pub(crate) struct FilterInstruction {
     pub(crate) operand: u32,
 }
 
-/// From linux/sched.h; `libc` has it too narrow.
+/// From linux/sched.h. The constant in `libc` has a type that is too narrow for this value.
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
 /// Result of a fork.
 pub(crate) enum Forked {
     Child,
+    /// The parent, with the PID of the child.
     Parent(i32),
 }
 
@@ -67,8 +68,7 @@ pub(crate) fn monotonic_ms() -> u64 {
     seconds.saturating_mul(1000).saturating_add(nanoseconds / 1_000_000)
 }
 
-/// Month, day, hour, minute and second of a time in the time zone of this machine. Months start at
-/// 0.
+/// Month (from 0), day, hour, minute and second of a Unix time in the time zone of this machine.
 pub(crate) fn local_time(seconds: u64) -> [i32; 5] {
     let time = libc::time_t::try_from(seconds).unwrap_or(0);
     // SAFETY: both pointers are valid, and an all-zero structure is a valid one. The C library reads
@@ -107,7 +107,7 @@ pub(crate) fn clone3(flags: i32, cgroup: Option<BorrowedFd<'_>>) -> rustix::io::
     }
 }
 
-/// Calls `fork`, for kernels and filters without `clone3`. The same conditions apply.
+/// Calls `fork`, which also works without `clone3`. The process must have a single thread.
 pub(crate) fn fork() -> rustix::io::Result<Forked> {
     // SAFETY: a process with one thread holds no lock that another would have to release.
     match check(unsafe { libc::fork() }.into())? {
@@ -178,7 +178,7 @@ pub(crate) fn watch(fd: OwnedFd) -> std::io::Result<tokio::io::unix::AsyncFd<Own
     unsafe { tokio::io::unix::AsyncFd::register(fd) }.map_err(Into::into)
 }
 
-/// Returns the error of a harmless system call whose argument can have any value.
+/// Calls `lseek` on an invalid descriptor and returns the error, for tests of seccomp filters.
 #[cfg(test)]
 pub(crate) fn seek_nowhere(offset: i64) -> Errno {
     // SAFETY: takes plain numbers, and the descriptor does not exist.
@@ -323,7 +323,7 @@ pub(crate) fn loopback_up() -> rustix::io::Result<()> {
     Ok(())
 }
 
-/// Unlocks a pseudoterminal and opens its other end, without a path.
+/// Unlocks a pseudoterminal and opens its slave side through the master side, without a path.
 pub(crate) fn open_terminal_device(controller: &OwnedFd) -> rustix::io::Result<OwnedFd> {
     // From asm-generic/ioctls.h.
     const TIOCSPTLCK: libc::c_ulong = 0x4004_5431;
@@ -467,7 +467,8 @@ pub(crate) fn release_unused_memory() {
         libc::malloc_trim(0);
     }
     let page = rustix::param::page_size();
-    // The margin is for the rest of this frame, and for the call.
+    // Releases the 128 KiB of stack below this frame. `page` is a local variable, so its address
+    // marks the frame; the margin of 1 KiB is for the rest of the frame and the `madvise` call.
     let end = ((&raw const page).addr() - 1024) & !(page - 1);
     let bytes = 128 << 10;
     let start = std::ptr::without_provenance_mut(end - bytes);

@@ -46,8 +46,8 @@ pub(crate) fn resolve(text: &str, additional: &[String], open: Open<'_>) -> Resu
         Some((user, group)) => (user, Some(group)),
         None => (text, None),
     };
-    let wanted = if user_part.is_empty() { "0" } else { user_part };
-    let number = parse_id(wanted)?;
+    let user_key = if user_part.is_empty() { "0" } else { user_part };
+    let numeric_uid = parse_id(user_key)?;
     let mut entry = None;
     each_line(open, "/etc/passwd", |line| {
         let fields: Vec<&str> = line.split(':').collect();
@@ -55,42 +55,44 @@ pub(crate) fn resolve(text: &str, additional: &[String], open: Open<'_>) -> Resu
             && let (Ok(uid), Ok(gid)) = (uid.parse::<u32>(), gid.parse::<u32>())
             && uid <= ID_MAX
             && gid <= ID_MAX
-            && number.map_or(*name == wanted, |number| number == uid)
+            && numeric_uid.map_or(*name == user_key, |numeric_uid| numeric_uid == uid)
         {
             entry = Some(((*name).to_owned(), uid, gid, (*home).to_owned()));
         }
         entry.is_none()
     })?;
-    let (name, uid, gid, home) = match (entry, number) {
+    let (name, uid, gid, home) = match (entry, numeric_uid) {
         (Some(entry), _) => entry,
+        // As in Docker, a numeric user needs no entry, and then has the group 0.
         (None, Some(uid)) => (String::new(), uid, 0, String::new()),
         (None, None) => {
             return Err(RuntimeError::refuse(
                 Step::User,
-                wanted,
+                user_key,
                 "the image's /etc/passwd has no such user",
             ));
         }
     };
     let home = if home.starts_with('/') { home } else { String::from("/") };
-    let explicit = group_part.filter(|group| !group.is_empty());
+    let explicit_group = group_part.filter(|group| !group.is_empty());
     let names: Vec<&str> =
-        explicit.into_iter().chain(additional.iter().map(String::as_str)).collect();
+        explicit_group.into_iter().chain(additional.iter().map(String::as_str)).collect();
     // With an explicit group, Docker ignores the user's group memberships.
-    let member = explicit.is_none().then_some(name.as_str());
-    let (found, member_of) = find_groups(&names, member, open)?;
-    let gid = if explicit.is_some() { found[0] } else { gid };
+    let member = explicit_group.is_none().then_some(name.as_str());
+    let (requested_gids, member_of) = find_groups(&names, member, open)?;
+    let gid = if explicit_group.is_some() { requested_gids[0] } else { gid };
     let mut groups = vec![gid];
     groups.extend(member_of);
-    groups.extend(found);
+    groups.extend(requested_gids);
     dedup(&mut groups);
     if groups.len() > GROUPS_MAX {
-        return Err(RuntimeError::refuse(Step::User, wanted, "it is in too many groups"));
+        return Err(RuntimeError::refuse(Step::User, user_key, "it is in too many groups"));
     }
     Ok(User { uid, gid, groups, home })
 }
 
-/// Returns the IDs of these groups in order, and of those that contain `member`.
+/// Returns the IDs of the groups `names`, in order, and the IDs of all groups that list the user
+/// `member` in `/etc/group`.
 fn find_groups(
     names: &[&str],
     member: Option<&str>,
@@ -132,7 +134,7 @@ fn find_groups(
     Ok((found?, member_of))
 }
 
-/// Parses a numeric ID and checks its range.
+/// Parses a numeric ID and checks its range. Returns `None` if the text is a name.
 fn parse_id(text: &str) -> Result<Option<u32>> {
     if text.is_empty() {
         return Err(RuntimeError::refuse(Step::User, "\"\"", "an empty name"));
@@ -233,6 +235,7 @@ big:x:4294967295:web
 
     #[test]
     fn users_and_groups() {
+        // Each case is the user, the additional groups, and the expected UID, GID, groups and home.
         type Expected = Option<(u32, u32, &'static [u32], &'static str)>;
         let cases: [(&str, &[&str], Expected); 17] = [
             ("", &[], Some((0, 0, &[0], "/root"))),

@@ -32,12 +32,11 @@ pub struct IdRange {
     count: u32,
 }
 
-/// Number of IDs that images expect: the last one of distributions is 65534.
+/// Number of IDs that images expect: distributions use IDs up to 65534.
 const COUNT_MIN: u32 = 1 << 16;
 
 impl Default for IdRange {
-    /// The end of the range that no distribution assigns to users, subordinate IDs or directory
-    /// services.
+    /// The highest IDs: no distribution gives them to users, subordinate IDs or directory services.
     fn default() -> Self {
         let start = 0x7800_0000;
         Self { start, count: ID_MAX - start + 1 }
@@ -144,18 +143,18 @@ impl UserNamespace {
         let has_network = network == OwnNetwork::Yes;
         let create = || -> std::io::Result<Self> {
             // A namespace needs a process until its descriptor is open.
-            let (end, ours) = pipe_with(PipeFlags::CLOEXEC)?;
+            let (child_end, parent_end) = pipe_with(PipeFlags::CLOEXEC)?;
             let pid = match clone_unlimited(has_network)? {
                 Forked::Child => {
                     // Ends when the shim closes its end of the pipe.
-                    let _ = syscall::close_all_but(&[end.as_fd()]);
-                    let _ = rustix::io::read(&end, &mut [0]);
+                    let _ = syscall::close_all_but(&[child_end.as_fd()]);
+                    let _ = rustix::io::read(&child_end, &mut [0]);
                     syscall::exit_now(0)
                 }
                 Forked::Parent(pid) => pid,
             };
             let opened = Self::open(pid, ids, has_network);
-            drop(ours);
+            drop(parent_end);
             let _ = waitpid(Pid::from_raw(pid), WaitOptions::empty());
             opened
         };
@@ -207,8 +206,7 @@ impl UserNamespace {
         mount_setattr(mount, attributes, Scope::Tree)
     }
 
-    /// Like [`Self::map_owners`]. Without support of the file system, such as NFS, its owners are
-    /// those of the host.
+    /// Like [`Self::map_owners`], but file systems without support, such as NFS, stay unmapped.
     pub(crate) fn map_owners_if_supported(&self, mount: &OwnedFd) -> rustix::io::Result<()> {
         match self.map_owners(mount) {
             Err(Errno::INVAL) => Ok(()),
@@ -233,7 +231,7 @@ impl UserNamespace {
 pub(crate) fn own_new_files(ids: IdRange) -> Result<()> {
     let own = || -> rustix::io::Result<()> {
         syscall::set_file_ids(ids.start, ids.start);
-        // The kernel has disabled the capabilities for files of other users.
+        // Changing the file system UID has cleared the effective capabilities for files.
         let permitted = capabilities(None)?.permitted.bits();
         syscall::set_capabilities(permitted, permitted, 0)
     };
@@ -247,19 +245,19 @@ pub(crate) fn join(process: &OwnedFd) -> Result<()> {
         .during(Step::Privileges, "user namespace")
 }
 
-/// Creates a process in new namespaces. The kernel limits the sum of some resources in a user
-/// namespace to the limits of its creator, which must not restrict `--ulimit`.
+/// Creates a process in a new user namespace, with some rlimits lifted meanwhile. The kernel caps
+/// their total in the namespace at the limits of its creator, which would restrict `--ulimit`.
 fn clone_unlimited(has_network: bool) -> rustix::io::Result<Forked> {
     const SUMMED: [Resource; 3] = [Resource::Memlock, Resource::Msgqueue, Resource::Sigpending];
     let unlimited = Rlimit { current: None, maximum: None };
-    let before = SUMMED.map(getrlimit);
+    let previous_limits = SUMMED.map(getrlimit);
     for resource in SUMMED {
         // Without the right to raise it, the inherited limit applies.
         let _ = setrlimit(resource, unlimited);
     }
     let network = if has_network { libc::CLONE_NEWNET } else { 0 };
     let forked = syscall::clone3(libc::CLONE_NEWUSER | network, None);
-    for (resource, limit) in SUMMED.into_iter().zip(before) {
+    for (resource, limit) in SUMMED.into_iter().zip(previous_limits) {
         let _ = setrlimit(resource, limit);
     }
     forked

@@ -10,8 +10,7 @@ pub struct VolumeMount {
     /// Absolute path in the container, created if missing.
     pub target: String,
     pub data: VolumeData,
-    /// Path in the volume that is mounted. Links cannot lead out of the volume. Empty means all of
-    /// it.
+    /// Path in the volume that is mounted; empty for all of it. Links cannot lead out of it.
     #[serde(default)]
     pub subpath: String,
     /// Whether it is read-only; an image always is.
@@ -29,8 +28,8 @@ pub struct VolumeMount {
 pub enum VolumeData {
     /// An existing directory that contains only the volume.
     Directory(PathBuf),
-    /// An existing file or directory that the host also uses. Its owners keep their IDs in a user
-    /// namespace, so that containers have no rights of the host's root.
+    /// An existing file or directory that the host also uses. It is not idmapped, so root of a
+    /// container in a user namespace does not own the files of the host's root.
     HostDirectory(PathBuf),
     /// A file system that is mounted for this container, from the network of the host.
     FileSystem(FileSystem),
@@ -40,7 +39,7 @@ pub enum VolumeData {
     /// has.
     Overlay {
         layers: Vec<PathBuf>,
-        /// Has the empty directories `upper`, `work` and `rootfs`.
+        /// Directory with the empty directories `upper`, `work` and `rootfs`, for overlayfs.
         scratch: PathBuf,
     },
 }

@@ -15,11 +15,12 @@ use types::log_driver::SyslogTls;
 #[derive(Debug)]
 pub(super) struct TlsSession {
     client: ClientConnection,
-    /// Size of the message that was encrypted and not yet sent completely.
-    encrypted: usize,
+    /// Plaintext size of the message that is encrypted but not sent completely; 0 if there is none.
+    pending_message_bytes: usize,
 }
 
-/// Checks whether the files for a server with TLS can be used. `host` is its name or address.
+/// Checks that the certificate and key files in `options` are usable, without connecting. `host` is
+/// the name or address of the server.
 pub fn check_tls(host: &str, options: &SyslogTls) -> Result<(), String> {
     TlsSession::new(host, options).map(drop)
 }
@@ -28,18 +29,18 @@ impl TlsSession {
     /// Reads the certificates, which may have been renewed since the last connection.
     pub(super) fn new(host: &str, options: &SyslogTls) -> Result<Self, String> {
         let read = |path: &String| PemFile::read(Path::new(path));
-        let text = |error: tls_client::PemFileError| error.to_string();
+        let to_message = |error: tls_client::PemFileError| error.to_string();
         let trusted = match &options.ca {
             _ if options.skip_verify => TrustedCertificates::default(),
             None => tls_client::system_certificates(),
             Some(ca) => {
                 let mut trusted = TrustedCertificates::default();
                 let added = read(ca).and_then(|ca| ca.add_to(&mut trusted));
-                added.map_err(text)?;
+                added.map_err(to_message)?;
                 trusted
             }
         };
-        let client = options
+        let client_identity = options
             .client
             .as_ref()
             .map(|(certificate, key)| {
@@ -47,14 +48,14 @@ impl TlsSession {
                     .and_then(|certificate| client_certificate(&certificate, &read(key)?))
             })
             .transpose()
-            .map_err(text)?;
-        let config = tls_client::config(trusted.into(), client, options.skip_verify);
+            .map_err(to_message)?;
+        let config = tls_client::config(trusted.into(), client_identity, options.skip_verify);
         let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
         let mut client = config
             .and_then(|config| ClientConnection::new(Arc::new(config), name))
             .map_err(|error| error.to_string())?;
         client.set_buffer_limit(None);
-        Ok(Self { client, encrypted: 0 })
+        Ok(Self { client, pending_message_bytes: 0 })
     }
 
     /// The event after which [`Self::send`] can continue.
@@ -66,7 +67,8 @@ impl TlsSession {
         }
     }
 
-    /// Sends a message. After the error `WouldBlock`, it continues with the same message.
+    /// Sends a message and returns its size. After the error `WouldBlock`, the caller must call
+    /// again with the same message, which may already be encrypted and partly sent.
     pub(super) fn send(&mut self, mut socket: &TcpStream, message: &[u8]) -> io::Result<usize> {
         loop {
             // Also detects that the server has closed the connection.
@@ -77,11 +79,11 @@ impl TlsSession {
             if self.client.is_handshaking() {
                 return Err(ErrorKind::WouldBlock.into());
             }
-            if self.encrypted > 0 {
-                return Ok(std::mem::take(&mut self.encrypted));
+            if self.pending_message_bytes > 0 {
+                return Ok(std::mem::take(&mut self.pending_message_bytes));
             }
             self.client.writer().write_all(message)?;
-            self.encrypted = message.len();
+            self.pending_message_bytes = message.len();
         }
     }
 
@@ -96,7 +98,7 @@ impl TlsSession {
             }
             match self.client.process_new_packets() {
                 Ok(state) => {
-                    // Log servers send no messages.
+                    // Log servers are not expected to send data, so any that arrives is discarded.
                     let mut ignored = vec![0; state.plaintext_bytes_to_read()];
                     self.client.reader().read_exact(&mut ignored)?;
                     if state.peer_has_closed() {
@@ -104,7 +106,7 @@ impl TlsSession {
                     }
                 }
                 Err(error) => {
-                    // Tells the server the reason.
+                    // Sends the TLS alert that rustls has queued for this error.
                     let _ = self.client.write_tls(&mut socket);
                     return Err(io::Error::new(ErrorKind::InvalidData, error));
                 }
@@ -115,7 +117,7 @@ impl TlsSession {
     /// Announces the end of the connection.
     pub(super) fn close(&mut self, mut socket: &TcpStream) {
         self.client.send_close_notify();
-        // The server also notices the closed socket.
+        // If the alert cannot be sent, the server still notices the closed socket.
         let _ = self.client.write_tls(&mut socket);
     }
 }

@@ -22,12 +22,14 @@ pub(crate) struct Writer {
     files_max: u32,
     /// Compresses complete files, if requested.
     compressor: Option<Compressor>,
-    number: u64,
-    /// The current file, if there was output.
+    /// Number of the current file, from 1; 0 before the first file.
+    file_number: u64,
+    /// The current file. `None` before the first record and after a failed write.
     file: Option<File>,
     file_bytes: u64,
     /// Size of all earlier files.
     earlier_bytes: u64,
+    /// Size of the dropped records that no notice has reported yet.
     lost_bytes: u64,
 }
 
@@ -40,7 +42,7 @@ impl Writer {
             file_bytes_max: options.file_bytes_max,
             files_max: options.files_max.max(1),
             compressor: options.compress.then(Compressor::default),
-            number: 0,
+            file_number: 0,
             file: None,
             file_bytes: 0,
             earlier_bytes: 0,
@@ -56,7 +58,7 @@ impl Writer {
         let Some(number) = file_numbers(&self.dir)?.pop() else {
             return Ok(());
         };
-        self.number = number;
+        self.file_number = number;
         let (earlier_bytes, end) = end_of_file(&self.dir, number)?;
         if end > 0 {
             let mut options = std::fs::OpenOptions::new();
@@ -96,9 +98,10 @@ impl Writer {
     fn append(&mut self, records: &[u8]) -> io::Result<usize> {
         let mut size = fitting(records, self.room());
         if self.file.is_none() || size == 0 {
-            self.next_file()?;
-            let least = first(records).map_or(records.len(), |(_, text)| HEADER_BYTES + text.len());
-            size = fitting(records, self.room()).max(least);
+            self.start_next_file()?;
+            let size_min =
+                first(records).map_or(records.len(), |(_, text)| HEADER_BYTES + text.len());
+            size = fitting(records, self.room()).max(size_min);
         }
         let file = self.file.as_mut().ok_or(io::ErrorKind::NotFound)?;
         let result = file.write_all(&records[..size]);
@@ -117,26 +120,28 @@ impl Writer {
         usize::try_from(room).unwrap_or(usize::MAX)
     }
 
-    fn next_file(&mut self) -> io::Result<()> {
-        let number = self.number + 1;
+    fn start_next_file(&mut self) -> io::Result<()> {
+        let number = self.file_number + 1;
         let mut file = std::fs::OpenOptions::new()
             .append(true)
             .create(true)
             .mode(0o600)
             .open(self.dir.join(file_name(number)))?;
         let earlier_bytes = self.earlier_bytes + self.file_bytes;
-        let mut start = Records::default();
-        start.add(0, Stream::Notice, LineEnd::Continued, &[&earlier_bytes.to_le_bytes()]);
-        file.write_all(&[MAGIC, start.as_bytes()].concat())?;
+        // The first record of a file holds the size of all earlier files, from which readers
+        // compute how much they have missed.
+        let mut size_notice = Records::default();
+        size_notice.add(0, Stream::Notice, LineEnd::Continued, &[&earlier_bytes.to_le_bytes()]);
+        file.write_all(&[MAGIC, size_notice.as_bytes()].concat())?;
         if let Some(compressor) = &mut self.compressor
-            && self.number > 0
+            && self.file_number > 0
         {
-            compressor.start(&self.dir, self.number);
+            compressor.start(&self.dir, self.file_number);
         }
-        self.number = number;
+        self.file_number = number;
         self.file = Some(file);
         self.earlier_bytes = earlier_bytes;
-        self.file_bytes = (MAGIC.len() + start.as_bytes().len()) as u64;
+        self.file_bytes = (MAGIC.len() + size_notice.as_bytes().len()) as u64;
         if let Some(oldest) = number.checked_sub(u64::from(self.files_max)) {
             // The file may already be gone.
             let _ = std::fs::remove_file(self.dir.join(file_name(oldest)));

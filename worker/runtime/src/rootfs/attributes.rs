@@ -32,6 +32,7 @@ const ST_NOSYMFOLLOW: u64 = 0x2000;
 /// A mount that is ready to be attached.
 pub(super) struct DetachedMount {
     mount: OwnedFd,
+    /// Whether it needs a file or a directory as mount point.
     pub(super) leaf: Leaf,
     /// Changes that the kernel only accepts for an attached mount.
     pending: Vec<(MountAttributes, Scope)>,
@@ -81,11 +82,12 @@ pub(super) fn change_attached(mount: &OwnedFd, attributes: MountAttributes) -> i
     }
 }
 
+/// Replaces `mount_setattr` on old kernels. The working directory is temporarily a new procfs.
 fn change_by_path(mount: &OwnedFd, attributes: MountAttributes, scope: Scope) -> io::Result<()> {
-    let home = ContainerRoot::at(".")?;
+    let previous_cwd = ContainerRoot::at(".")?;
     fchdir(Fresh::new("proc", MountAttrFlags::empty()).make()?)?;
     let changed = change_in_proc(mount, attributes, scope);
-    fchdir(home)?;
+    fchdir(previous_cwd)?;
     changed
 }
 
@@ -109,24 +111,25 @@ fn change_in_proc(mount: &OwnedFd, attributes: MountAttributes, scope: Scope) ->
 
 /// Adds restrictions to those that a mount has.
 fn restrict(mount: &OwnedFd, added: u64) -> rustix::io::Result<()> {
-    let present = fstatvfs(mount)?.f_flag.bits();
-    let bits = u32::try_from((present | added) & RESTRICTIONS).map_err(|_| Errno::INVAL)?;
+    let current_flags = fstatvfs(mount)?.f_flag.bits();
+    let bits = u32::try_from((current_flags | added) & RESTRICTIONS).map_err(|_| Errno::INVAL)?;
     let mut flags = MountFlags::BIND | MountFlags::from_bits_retain(bits);
-    flags.set(MountFlags::NOSYMFOLLOW, present & ST_NOSYMFOLLOW != 0);
+    flags.set(MountFlags::NOSYMFOLLOW, current_flags & ST_NOSYMFOLLOW != 0);
     mount_remount(path_in_proc(mount), flags, "")
 }
 
-/// Restricts the mounts below `top`. Fails if a mount is missing at its path although no other
-/// covers it, because a running container could hide a mount by renaming a directory.
-fn restrict_below(top: u64, added: u64) -> io::Result<()> {
+/// Restricts the mounts below the mount `top_id`. A mount that is not found at its path is skipped
+/// if another mount covers it. Otherwise this fails, because a running container could have hidden
+/// the mount by renaming a directory.
+fn restrict_below(top_id: u64, added: u64) -> io::Result<()> {
     let table = std::fs::read("self/mountinfo")?;
     let table: BTreeMap<_, _> =
         String::from_utf8_lossy(&table).lines().filter_map(parse_mount).collect();
     let ancestors = |id: u64| -> Vec<u64> {
-        let parent = |id: &u64| Some(table.get(id)?.0);
+        let parent = |id: &u64| table.get(id).map(|(parent_id, _)| *parent_id);
         std::iter::successors(parent(&id), parent).take(table.len()).collect()
     };
-    let below: Vec<_> = table.iter().filter(|(id, _)| ancestors(**id).contains(&top)).collect();
+    let below: Vec<_> = table.iter().filter(|(id, _)| ancestors(**id).contains(&top_id)).collect();
     for &(&id, (_, path)) in &below {
         let flags = OFlags::PATH | OFlags::CLOEXEC;
         let found = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS);
@@ -134,9 +137,9 @@ fn restrict_below(top: u64, added: u64) -> io::Result<()> {
             restrict(&mount, added)?;
             continue;
         }
-        let above = ancestors(id);
+        let ancestor_ids = ancestors(id);
         let is_covered = below.iter().any(|(other, (_, other_path))| {
-            **other != id && !above.contains(other) && path.starts_with(other_path)
+            **other != id && !ancestor_ids.contains(other) && path.starts_with(other_path)
         });
         if !is_covered {
             let path = path.display();
@@ -146,7 +149,7 @@ fn restrict_below(top: u64, added: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// The ID of a mount in `mountinfo`, with that of its parent and its path.
+/// Parses a line of `mountinfo` into `(mount ID, (parent ID, mount point))`.
 fn parse_mount(line: &str) -> Option<(u64, (u64, PathBuf))> {
     let mut fields = line.split(' ');
     let id = fields.next()?.parse().ok()?;

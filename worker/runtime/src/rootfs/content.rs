@@ -44,20 +44,22 @@ pub(crate) fn content_mount(
     ids: Option<IdRange>,
     label: Option<&str>,
 ) -> Result<OwnedFd> {
-    let mount = make(files, label).during(Step::Mount, "secrets in memory")?;
-    let root = host_id(ids, 0)?;
-    chownat(&mount, ".", Some(Uid::from_raw(root)), Some(Gid::from_raw(root)), AtFlags::empty())
+    let mount = create_mount(files, label).during(Step::Mount, "secrets in memory")?;
+    let root_id = host_id(ids, 0)?;
+    let root_uid = Some(Uid::from_raw(root_id));
+    chownat(&mount, ".", root_uid, Some(Gid::from_raw(root_id)), AtFlags::empty())
         .during(Step::Mount, "secrets in memory")?;
     for file in files {
         let owner = (host_id(ids, file.uid)?, host_id(ids, file.gid)?);
-        write(&mount, file, owner, root).during(Step::Mount, &file.path)?;
+        write_file(&mount, file, owner, root_id).during(Step::Mount, &file.path)?;
     }
     make_read_only(&mount, WRITERS_WAIT_MAX).during(Step::Mount, "secrets read-only")?;
     Ok(mount)
 }
 
-/// Makes the mount read-only. The kernel refuses this while a file is open for writing. If another
-/// thread has forked during [`write`], its child has the file open until it executes its program.
+/// Makes the mount read-only. The kernel refuses this while a file is open for writing. A child
+/// that another thread forks during [`write_file`] keeps the file open until it executes its
+/// program.
 fn make_read_only(mount: &OwnedFd, wait_max: Duration) -> rustix::io::Result<()> {
     let attributes = MountAttributes {
         set: u64::from(MountAttrFlags::MOUNT_ATTR_RDONLY.bits()),
@@ -85,7 +87,7 @@ fn make_file_system_read_only(mount: &OwnedFd) -> rustix::io::Result<()> {
     fsconfig_reconfigure(&context)
 }
 
-fn make(files: &[ContentFile<'_>], label: Option<&str>) -> rustix::io::Result<OwnedFd> {
+fn create_mount(files: &[ContentFile<'_>], label: Option<&str>) -> rustix::io::Result<OwnedFd> {
     let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID
         | MountAttrFlags::MOUNT_ATTR_NODEV
         | MountAttrFlags::MOUNT_ATTR_NOEXEC;
@@ -98,6 +100,8 @@ fn make(files: &[ContentFile<'_>], label: Option<&str>) -> rustix::io::Result<Ow
     let options = [("mode", "755"), ("size", size.as_str()), ("noswap", "")];
     let tmpfs = Fresh::new("tmpfs", attributes).with(&options);
     match tmpfs.labeled(label).make() {
+        // Before Linux 6.4, tmpfs rejects `noswap`. A ramfs is never swapped, and takes only
+        // `mode`.
         Err(Errno::INVAL) => {
             Fresh::new("ramfs", attributes).with(&options[..1]).labeled(label).make()
         }
@@ -109,11 +113,11 @@ fn chown(file: impl AsFd, uid: u32, gid: u32) -> rustix::io::Result<()> {
     fchown(file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
 }
 
-fn write(
+fn write_file(
     mount: &OwnedFd,
     file: &ContentFile<'_>,
     (uid, gid): (u32, u32),
-    root: u32,
+    root_id: u32,
 ) -> std::io::Result<()> {
     let (dirs, name) = match file.path.rsplit_once('/') {
         Some((dirs, name)) => (dirs, name),
@@ -127,7 +131,7 @@ fn write(
                 let made = openat(&dir, part, flags, Mode::empty())?;
                 // Independent of the daemon's umask.
                 fchmod(&made, Mode::from_raw_mode(0o755))?;
-                chown(&made, root, root)?;
+                chown(&made, root_id, root_id)?;
             }
             Err(Errno::EXIST) => {}
             Err(errno) => return Err(errno.into()),
@@ -154,10 +158,10 @@ mod tests {
         if !test_machine::has_containers() {
             return;
         }
-        let mount = make(&[], None).unwrap();
+        let mount = create_mount(&[], None).unwrap();
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::CLOEXEC;
         let open = || openat(&mount, "secret", flags, Mode::RUSR);
-        // It keeps the file until a moment after the end of its input.
+        // The child keeps the file open for writing until shortly after its input is closed.
         let mut child = Command::new("sh")
             .args(["-c", "cat; sleep 0.1"])
             .stdin(Stdio::piped())

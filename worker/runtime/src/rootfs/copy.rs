@@ -50,15 +50,15 @@ fn is_child(name: &CStr) -> bool {
 
 /// Copies the attributes and the content of `from` to the empty directory `to`.
 fn copy_tree(from: &OwnedFd, to: &OwnedFd) -> io::Result<()> {
-    let mut copy = Copy { volume: to.try_clone()?, links: BTreeMap::new() };
+    let mut copy = TreeCopy { volume: to.try_clone()?, hard_links: BTreeMap::new() };
     let mut levels = vec![Level::new(from.try_clone()?, to.try_clone()?, vec![])?];
     while let Some(level) = levels.last_mut() {
         match level.entries.read() {
             Some(entry) => {
                 let entry = entry?;
                 if is_child(entry.file_name()) {
-                    let below = copy.entry(level, entry.file_name())?;
-                    levels.extend(below);
+                    let subdirectory = copy.copy_entry(level, entry.file_name())?;
+                    levels.extend(subdirectory);
                 }
             }
             // The attributes are copied last, because new entries change the time of a directory.
@@ -71,15 +71,16 @@ fn copy_tree(from: &OwnedFd, to: &OwnedFd) -> io::Result<()> {
     Ok(())
 }
 
-struct Copy {
+struct TreeCopy {
     volume: OwnedFd,
-    /// Directory in the volume and name of copied files with several names, by device and inode.
-    links: BTreeMap<(u64, u64), (CString, CString)>,
+    /// For each file with several hard links, by its device and inode in the image: the directory
+    /// in the volume and the name of its first copy.
+    hard_links: BTreeMap<(u64, u64), (CString, CString)>,
 }
 
-impl Copy {
+impl TreeCopy {
     /// Copies an entry. Returns a directory whose content must be copied next.
-    fn entry(&mut self, level: &Level, name: &CStr) -> io::Result<Option<Level>> {
+    fn copy_entry(&mut self, level: &Level, name: &CStr) -> io::Result<Option<Level>> {
         let from = &level.from;
         let to = &level.to;
         let stat = statat(from, name, AtFlags::SYMLINK_NOFOLLOW)?;
@@ -91,7 +92,7 @@ impl Copy {
                 let to = openat(to, name, DIRECTORY, Mode::empty())?;
                 return Ok(Some(Level::new(from, to, path)?));
             }
-            FileType::RegularFile => self.file(level, name, &stat)?,
+            FileType::RegularFile => self.copy_file(level, name, &stat)?,
             FileType::Symlink => {
                 symlinkat(readlinkat(from, name, Vec::new())?, to, name)?;
                 copy_owner_and_times(to, name, &stat)?;
@@ -108,14 +109,15 @@ impl Copy {
         Ok(None)
     }
 
-    fn file(&mut self, level: &Level, name: &CStr, stat: &Stat) -> io::Result<()> {
+    fn copy_file(&mut self, level: &Level, name: &CStr, stat: &Stat) -> io::Result<()> {
         let key = (stat.st_dev, stat.st_ino);
-        if let Some((path, first)) = self.links.get(&key) {
+        if let Some((path, first_name)) = self.hard_links.get(&key) {
             let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
             let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
             let dir = openat2(&self.volume, path.as_c_str(), flags, Mode::empty(), resolve)?;
-            // Before Linux 6.10, only root of the host can link the descriptor of a file.
-            return Ok(linkat(dir, first, &level.to, name, AtFlags::empty())?);
+            // The link is made by name: before Linux 6.10, only root of the host can link a
+            // descriptor.
+            return Ok(linkat(dir, first_name, &level.to, name, AtFlags::empty())?);
         }
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let mut from = File::from(openat(&level.from, name, flags, Mode::empty())?);
@@ -126,7 +128,7 @@ impl Copy {
         copy_attributes(&from, &to)?;
         if stat.st_nlink > 1 {
             let dir = CString::new([level.path.as_slice(), b"."].concat())?;
-            self.links.insert(key, (dir, name.to_owned()));
+            self.hard_links.insert(key, (dir, name.to_owned()));
         }
         Ok(())
     }
@@ -153,8 +155,8 @@ fn copy_xattrs(from: impl AsFd, to: impl AsFd) -> rustix::io::Result<()> {
     let mut value = vec![0; XATTR_BYTES_MAX];
     for name in names[..length].split(|byte| *byte == 0) {
         // The node determines SELinux labels, and overlayfs its own attributes.
-        let is_own = name == b"security.selinux" || name.starts_with(b"trusted.overlay.");
-        if name.is_empty() || is_own {
+        let is_reserved = name == b"security.selinux" || name.starts_with(b"trusted.overlay.");
+        if name.is_empty() || is_reserved {
             continue;
         }
         let length = fgetxattr(&from, name, &mut value)?;

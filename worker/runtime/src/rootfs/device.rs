@@ -21,7 +21,7 @@ use crate::spec::{DeviceKind, DeviceNode};
 use crate::state::ShimConfig;
 use crate::user_namespace::{IdRange, host_id};
 
-/// Character devices with their numbers and mode 0666.
+/// The default character devices as name, major and minor number. All have the mode 0666.
 const DEVICES: [(&str, u32, u32); 6] = [
     ("null", 1, 3),
     ("zero", 1, 5),
@@ -70,8 +70,8 @@ pub(super) fn mount(root: &ContainerRoot, label: Option<&str>) -> Result<()> {
     Ok(())
 }
 
-/// Clones the node's devices for a container, with their targets. Returns none if they can be
-/// created. Called before the root is changed.
+/// On a node in a user namespace, clones the node's devices as bind mounts, each with its target.
+/// Other nodes create device nodes, so the list is empty. Called before the root is changed.
 pub(super) fn open_for_binding(added: &[DeviceNode]) -> Result<Vec<(String, OwnedFd)>> {
     if !is_in_user_namespace() {
         return Ok(Vec::new());
@@ -82,9 +82,9 @@ pub(super) fn open_for_binding(added: &[DeviceNode]) -> Result<Vec<(String, Owne
     let added = added.iter().map(|device| {
         (device.path.clone(), file_type(device), makedev(device.major, device.minor))
     });
-    let opened = defaults.into_iter().chain(added).map(|(target, kind, number)| {
-        let found = find(Path::new(&target), kind, number)
-            .or_else(|| find(Path::new("/dev"), kind, number));
+    let opened = defaults.into_iter().chain(added).map(|(target, kind, device_number)| {
+        let found = find_device(Path::new(&target), kind, device_number)
+            .or_else(|| find_device(Path::new("/dev"), kind, device_number));
         let Some(source) = found else {
             let reason = "a node in a user namespace can only use the devices in its own /dev";
             return Err(RuntimeError::refuse(Step::Device, target, reason));
@@ -96,30 +96,30 @@ pub(super) fn open_for_binding(added: &[DeviceNode]) -> Result<Vec<(String, Owne
 }
 
 /// Searches a device at a path and below it. Skips links, and directories such as `/dev/.lxc`.
-fn find(path: &Path, kind: FileType, number: u64) -> Option<PathBuf> {
+fn find_device(path: &Path, kind: FileType, device_number: u64) -> Option<PathBuf> {
     let metadata = path.symlink_metadata().ok()?;
     if !metadata.is_dir() {
         let is_wanted =
-            FileType::from_raw_mode(metadata.mode()) == kind && metadata.rdev() == number;
+            FileType::from_raw_mode(metadata.mode()) == kind && metadata.rdev() == device_number;
         return is_wanted.then(|| path.to_owned());
     }
     path.read_dir()
         .ok()?
         .flatten()
         .filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."))
-        .find_map(|entry| find(&entry.path(), kind, number))
+        .find_map(|entry| find_device(&entry.path(), kind, device_number))
 }
 
 /// Attaches the result of [`open_for_binding`], or creates the devices that a user has added.
 pub(super) fn add_all(
     root: &ContainerRoot,
     config: &ShimConfig,
-    bound: &[(String, OwnedFd)],
+    bind_mounts: &[(String, OwnedFd)],
 ) -> Result<()> {
     if !is_in_user_namespace() {
-        return config.spec.devices.iter().try_for_each(|device| add(root, device, config.ids));
+        return config.spec.devices.iter().try_for_each(|device| create(root, device, config.ids));
     }
-    for (target, mount) in bound {
+    for (target, mount) in bind_mounts {
         attach(mount, root.mount_point(target, Leaf::File)?).during(Step::Device, target)?;
     }
     Ok(())
@@ -133,7 +133,7 @@ fn file_type(device: &DeviceNode) -> FileType {
 }
 
 /// Creates a device node of the host in the container. It replaces an existing file.
-fn add(root: &ContainerRoot, device: &DeviceNode, ids: Option<IdRange>) -> Result<()> {
+fn create(root: &ContainerRoot, device: &DeviceNode, ids: Option<IdRange>) -> Result<()> {
     let (parent, name) = device.path.rsplit_once('/').unwrap_or(("", &device.path));
     let parent = if parent.is_empty() { "/" } else { parent };
     let dir = root.ensure(Step::Device, parent, Leaf::Directory)?;
@@ -148,8 +148,7 @@ fn add(root: &ContainerRoot, device: &DeviceNode, ids: Option<IdRange>) -> Resul
         }
         mknodat(&dir, name, kind, mode, makedev(device.major, device.minor))?;
         chownat(&dir, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
-        // The umask has reduced the mode. Nothing runs in the container that could replace the
-        // file.
+        // The umask has reduced the mode. No process can replace the file with a link yet.
         chmodat(&dir, name, mode, AtFlags::empty())
     };
     make().during(Step::Device, &device.path)

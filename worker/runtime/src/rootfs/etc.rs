@@ -29,8 +29,8 @@ ff02::1\tip6-allnodes
 ff02::2\tip6-allrouters
 ";
 
-/// Adds the files by which programs recognize a container of Docker. An image can have something
-/// else at these paths, and the container also runs without them.
+/// Adds `/.dockerenv` and `/etc/mtab`, as in a container of Docker. Errors are ignored: an image
+/// can have something else at these paths, and the container also runs without them.
 pub(super) fn add_markers(root: &ContainerRoot, spec: &RuntimeSpec) {
     if spec.docker_id.is_empty() {
         return;
@@ -46,19 +46,19 @@ pub(super) fn add_markers(root: &ContainerRoot, spec: &RuntimeSpec) {
 /// Writes the files to `etc/` in the working directory.
 pub(crate) fn write(config: &ShimConfig, hostname: &str) -> Result<()> {
     let spec = &config.spec;
-    let of_machine = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+    let read_host_file = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let base = match spec.network {
-        Namespace::Host => of_machine("/etc/hosts"),
+        Namespace::Host => read_host_file("/etc/hosts"),
         Namespace::Own | Namespace::Join(_) => LOOPBACK_HOSTS.to_owned(),
     };
     let resolv = match (&spec.dns, &spec.network) {
         (Some(dns), _) => dns.to_string(),
-        (None, Namespace::Host) => of_machine("/etc/resolv.conf"),
+        (None, Namespace::Host) => read_host_file("/etc/resolv.conf"),
         (None, Namespace::Own | Namespace::Join(_)) => {
-            without_loopback_servers(&of_machine("/etc/resolv.conf"))
+            without_loopback_servers(&read_host_file("/etc/resolv.conf"))
         }
     };
-    let texts = [hosts(base, spec, hostname), format!("{hostname}\n"), resolv];
+    let texts = [hosts_file(base, spec, hostname), format!("{hostname}\n"), resolv];
     for ((target, file), text) in FILES.into_iter().zip(texts) {
         let write = || -> std::io::Result<()> {
             let mut options = std::fs::OpenOptions::new();
@@ -72,14 +72,14 @@ pub(crate) fn write(config: &ShimConfig, hostname: &str) -> Result<()> {
     Ok(())
 }
 
-fn hosts(mut text: String, spec: &RuntimeSpec, hostname: &str) -> String {
+fn hosts_file(mut text: String, spec: &RuntimeSpec, hostname: &str) -> String {
     if !text.is_empty() && !text.ends_with('\n') {
         text.push('\n');
     }
     // A container without an address resolves its own name to the loopback address.
-    let is_named =
+    let has_hostname_entry =
         spec.extra_hosts.iter().any(|entry| entry.names.iter().any(|name| name == hostname));
-    if spec.network == Namespace::Own && !is_named {
+    if spec.network == Namespace::Own && !has_hostname_entry {
         let _ = writeln!(text, "127.0.0.1\t{hostname}");
     }
     for entry in &spec.extra_hosts {
@@ -88,7 +88,8 @@ fn hosts(mut text: String, spec: &RuntimeSpec, hostname: &str) -> String {
     text
 }
 
-/// Removes servers on the host's loopback interface from its `resolv.conf`.
+/// Removes name servers with loopback addresses from the host's `resolv.conf`, because another
+/// network namespace cannot reach them.
 fn without_loopback_servers(text: &str) -> String {
     let is_reachable = |line: &&str| {
         let mut words = line.split_ascii_whitespace();
@@ -116,18 +117,18 @@ mod tests {
             address: address.parse().unwrap(),
             names: names.iter().map(|name| String::from(*name)).collect(),
         };
-        let own = RuntimeSpec {
+        let without_address = RuntimeSpec {
             extra_hosts: vec![entry("10.0.0.3", &["db", "database"])],
             ..RuntimeSpec::default()
         };
-        let text = hosts(LOOPBACK_HOSTS.to_owned(), &own, "web");
+        let text = hosts_file(LOOPBACK_HOSTS.to_owned(), &without_address, "web");
         assert!(text.ends_with("127.0.0.1\tweb\n10.0.0.3\tdb database\n"), "{text}");
-        let addressed =
+        let with_address =
             RuntimeSpec { extra_hosts: vec![entry("fd00::5", &["web"])], ..RuntimeSpec::default() };
-        let text = hosts(LOOPBACK_HOSTS.to_owned(), &addressed, "web");
+        let text = hosts_file(LOOPBACK_HOSTS.to_owned(), &with_address, "web");
         assert!(text.ends_with("ff02::2\tip6-allrouters\nfd00::5\tweb\n"), "{text}");
         let host = RuntimeSpec { network: Namespace::Host, ..RuntimeSpec::default() };
-        assert_eq!(hosts("1.2.3.4 x".to_owned(), &host, "web"), "1.2.3.4 x\n");
+        assert_eq!(hosts_file("1.2.3.4 x".to_owned(), &host, "web"), "1.2.3.4 x\n");
     }
 
     #[test]

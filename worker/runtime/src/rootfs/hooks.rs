@@ -30,6 +30,7 @@ const OUTPUT_BYTES_MAX: u64 = 1000;
 pub(super) struct Host {
     /// A copy of all mounts for each hook.
     trees: Vec<OwnedFd>,
+    /// Path of the container's directory, which is the bundle in OCI terms.
     bundle: String,
     /// State of the container, for the standard input of hooks.
     state: Vec<u8>,
@@ -72,13 +73,13 @@ impl Host {
     }
 
     fn run_one(&self, hook: &Hook, tree: &OwnedFd) -> Result<()> {
-        let file = |name: &str| {
+        let memory_file = |name: &str| {
             memfd_create(name, MemfdFlags::CLOEXEC)
                 .map(std::fs::File::from)
                 .during(Step::Hook, &hook.path)
         };
-        let mut input = file("state")?;
-        let mut output = file("output")?;
+        let mut input = memory_file("state")?;
+        let mut output = memory_file("output")?;
         let filled = input.write_all(&self.state).and_then(|()| input.rewind());
         filled.during(Step::Hook, &hook.path)?;
         let pid = match syscall::fork().during(Step::Hook, &hook.path)? {
@@ -89,7 +90,7 @@ impl Host {
             }
             Forked::Parent(pid) => pid,
         };
-        let status = wait(pid, hook.timeout_seconds.unwrap_or(TIMEOUT_SECONDS));
+        let status = wait_or_kill(pid, hook.timeout_seconds.unwrap_or(TIMEOUT_SECONDS));
         let reason = match status.during(Step::Hook, &hook.path)? {
             Some(0) => return Ok(()),
             Some(code) => format!("exit code {code}"),
@@ -124,9 +125,9 @@ impl Host {
             attach(tree, &root)?;
             fchdir(tree)?;
             chroot(".")?;
-            let place = format!("{}/{ROOTFS_DIR}", self.bundle);
+            let rootfs_path = format!("{}/{ROOTFS_DIR}", self.bundle);
             let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            attach(container, openat(CWD, place, flags, Mode::empty())?)?;
+            attach(container, openat(CWD, rootfs_path, flags, Mode::empty())?)?;
             syscall::reset_signals()
         };
         if let Err(errno) = enter() {
@@ -135,11 +136,11 @@ impl Host {
         // The program is part of the host, and not confined like those of the container.
         let _ = std::fs::write("/proc/self/attr/apparmor/exec", "exec unconfined");
         selinux::release_next_program();
-        let texts = |texts: &[String]| -> std::result::Result<Vec<CString>, _> {
+        let to_c = |texts: &[String]| -> std::result::Result<Vec<CString>, _> {
             texts.iter().map(|text| CString::new(text.as_str())).collect()
         };
         let path = CString::new(hook.path.as_str());
-        let (Ok(path), Ok(args), Ok(env)) = (path, texts(&hook.args), texts(&hook.env)) else {
+        let (Ok(path), Ok(args), Ok(env)) = (path, to_c(&hook.args), to_c(&hook.env)) else {
             return RuntimeError::refuse(Step::Hook, &hook.path, "it contains a NUL byte");
         };
         let args = if args.is_empty() { vec![path.clone()] } else { args };
@@ -147,8 +148,9 @@ impl Host {
     }
 }
 
-/// Waits for the end of a process and returns its exit code, or kills it after the timeout.
-fn wait(pid: i32, seconds: u32) -> rustix::io::Result<Option<i32>> {
+/// Waits for the exit code (255 after a signal), or kills the process on timeout and returns
+/// `None`.
+fn wait_or_kill(pid: i32, seconds: u32) -> rustix::io::Result<Option<i32>> {
     let pid = Pid::from_raw(pid).ok_or(rustix::io::Errno::SRCH)?;
     let process = pidfd_open(pid, PidfdFlags::empty())?;
     let timeout = Timespec { tv_sec: seconds.into(), tv_nsec: 0 };

@@ -1,4 +1,4 @@
-//! Files of image layers for this process, at no path of the host.
+//! Gives this process access to the files of image layers, through a detached mount.
 //!
 //! Builds copy files from and to images with it. The mount ends with its descriptor, also if the
 //! process is killed.
@@ -33,17 +33,17 @@ impl LayerMount {
     pub fn read_only(layers: &[PathBuf], dir: &Path) -> Result<Self> {
         match layers {
             [only] => Self::directory(only),
-            layers => mounted(dir, || {
+            layers => in_mount_namespace(dir, || {
                 overlay::mount_read_only(layers)?;
                 mounted_root()
             }),
         }
     }
 
-    /// Mounts layers with the writable one in `upper` below `dir`, which also has empty directories
-    /// called `work` and `rootfs`. A new layer must not refer to files of others.
+    /// Mounts layers below a writable one, `dir/upper`, which can become a layer of an image. `dir`
+    /// must also contain the empty directories `work` and `rootfs`.
     pub fn writable(layers: &[PathBuf], dir: &Path) -> Result<Self> {
-        mounted(dir, || {
+        in_mount_namespace(dir, || {
             overlay::mount(layers, overlay::Upper::Image, None)?;
             mounted_root()
         })
@@ -51,7 +51,7 @@ impl LayerMount {
 
     /// Opens an existing file. Links stay below the root.
     pub fn open(&self, path: &str, flags: OFlags) -> rustix::io::Result<OwnedFd> {
-        // An empty path is invalid.
+        // The leading slash makes an empty path, which the kernel rejects, refer to the root.
         self.0.open(format!("/{path}").as_str(), flags)
     }
 
@@ -80,9 +80,9 @@ fn mounted_root() -> Result<LayerMount> {
     Ok(LayerMount(ContainerRoot::of(root)))
 }
 
-/// Mounts something in a thread with its own mounts and working directory. Only what `mount`
-/// returns stays.
-fn mounted<T: Send>(dir: &Path, mount: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+/// Runs `mount` in a thread with its own mount namespace and the working directory `dir`. Its
+/// mounts end with the thread, except for detached ones that it returns.
+fn in_mount_namespace<T: Send>(dir: &Path, mount: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let work = || {
         syscall::unshare_thread_mounts().during(Step::Mount, "namespace")?;
         make_private().during(Step::Mount, "make / private")?;
@@ -114,6 +114,7 @@ mod tests {
         }
         let dir = tempfile::tempdir().unwrap();
         let layers: Vec<PathBuf> = ["a", "b"].map(|name| dir.path().join(name)).to_vec();
+        // The user `app` has the UID 7 in the topmost layer, and 17 in the one below.
         for (number, layer) in layers.iter().enumerate() {
             std::fs::create_dir_all(layer.join("etc")).unwrap();
             std::fs::write(layer.join("etc/passwd"), format!("app:x:{number}7:8::/:\n")).unwrap();

@@ -14,9 +14,10 @@ use crate::container_root::{ContainerRoot, Leaf, is_directory};
 use crate::error::{ErrorContext, Result, Step};
 use crate::syscall::Scope;
 
-/// Makes paths appear empty. Missing ones are skipped. `*` stands for each directory in its place.
+/// Makes paths appear empty, and skips missing ones. A component `*` matches any visible directory.
 pub(super) fn mask(root: &ContainerRoot, paths: &[String], label: Option<&str>) -> Result<()> {
-    let mut empty: Option<OwnedFd> = None;
+    // One empty tmpfs covers the first directory, and clones of it cover all further ones.
+    let mut empty_dir: Option<OwnedFd> = None;
     let mut expanded = Vec::with_capacity(paths.len());
     for path in paths {
         match path.split_once("/*/") {
@@ -29,12 +30,12 @@ pub(super) fn mask(root: &ContainerRoot, paths: &[String], label: Option<&str>) 
             continue;
         };
         let cover = if is_directory(&at).during(Step::Mask, path)? {
-            match &empty {
-                Some(first) => detached_tree(first).during(Step::Mask, path)?,
+            match &empty_dir {
+                Some(existing) => detached_tree(existing).during(Step::Mask, path)?,
                 None => {
                     let made = make_empty(label).during(Step::Mask, path)?;
                     attach(&made, &at).during(Step::Mask, path)?;
-                    empty = Some(made);
+                    empty_dir = Some(made);
                     continue;
                 }
             }
@@ -47,7 +48,7 @@ pub(super) fn mask(root: &ContainerRoot, paths: &[String], label: Option<&str>) 
     Ok(())
 }
 
-/// Adds the path `rest` in each directory of `parent`.
+/// Expands `parent/*/rest`: appends one path to `paths` for each visible directory in `parent`.
 fn expand(root: &ContainerRoot, parent: &str, rest: &str, paths: &mut Vec<String>) -> Result<()> {
     let Some(directory) = root.find(Step::Mask, parent)? else {
         return Ok(());

@@ -19,7 +19,7 @@ use crate::spec::{MountSource, Propagation, RuntimeMount};
 use crate::syscall::{MountAttributes, Scope};
 use crate::user_namespace::{IdRange, host_id};
 
-/// A new instance of a file system.
+/// Builder of a new instance of a file system, as opposed to a bind mount of an existing one.
 pub(super) struct Fresh<'a> {
     fs_type: &'a str,
     options: &'a [(&'a str, &'a str)],
@@ -158,14 +158,14 @@ pub(super) fn open(
     }
 }
 
-/// Separates the attributes of a mount from the options of its file system, whose owners become
-/// those on the host.
+/// Separates the attributes of a mount from the options of its file system. The values of `uid=`
+/// and `gid=` are converted from IDs of the container to IDs of the host.
 fn split_options(
     options: &[String],
     ids: Option<IdRange>,
 ) -> Result<(MountAttrFlags, Vec<String>)> {
     let mut attributes = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NODEV;
-    let mut rest = Vec::new();
+    let mut fs_options = Vec::new();
     for option in options {
         match option.split_once('=').unwrap_or((option.as_str(), "")) {
             ("suid", "") => attributes.remove(MountAttrFlags::MOUNT_ATTR_NOSUID),
@@ -177,16 +177,16 @@ fn split_options(
             (name @ ("uid" | "gid"), id) => {
                 let invalid = |_| RuntimeError::refuse(Step::Mount, option, "it must be a number");
                 let id = host_id(ids, id.parse::<u32>().map_err(invalid)?)?;
-                rest.push(format!("{name}={id}"));
+                fs_options.push(format!("{name}={id}"));
             }
-            _ => rest.push(option.clone()),
+            _ => fs_options.push(option.clone()),
         }
     }
     // The kernel refuses `strictatime` together with `noatime`, and `mount` prefers `strictatime`.
     if attributes.contains(MountAttrFlags::MOUNT_ATTR_STRICTATIME) {
         attributes.remove(MountAttrFlags::MOUNT_ATTR_NOATIME);
     }
-    Ok((attributes, rest))
+    Ok((attributes, fs_options))
 }
 
 fn open_bind(
@@ -238,8 +238,7 @@ fn is_shared(path: &Path) -> std::io::Result<bool> {
     Ok(mount.is_some_and(|line| line.split(' ').any(|field| field.starts_with("shared:"))))
 }
 
-/// Checks the target of a mount. The root is the image, and `/proc` must remain the container's
-/// own.
+/// Rejects a target that would cover the root directory or the container's own `/proc`.
 pub(super) fn check_target(target: &str) -> Result<()> {
     let refuse = |reason: &str| Err(RuntimeError::refuse(Step::Mount, target, reason));
     if !target.starts_with('/') {
@@ -284,15 +283,16 @@ pub(super) fn mount_cgroups(
         .labeled(label)
         .mount_on(root, TARGET)?;
     for (name, controllers, mount) in &mounts {
-        let place = || -> std::io::Result<()> {
+        let attach_hierarchy = || -> std::io::Result<()> {
             mkdirat(&dir, name.as_str(), Mode::from_raw_mode(0o755))?;
             mount.attach(openat(&dir, name.as_str(), OFlags::PATH, Mode::empty())?)?;
+            // A combined hierarchy such as `cpu,cpuacct` gets a link for each of its controllers.
             for controller in controllers.iter().filter(|controller| *controller != name) {
                 symlinkat(name.as_str(), &dir, controller.as_str())?;
             }
             Ok(())
         };
-        place().during(Step::Mount, format!("{TARGET}/{name}"))?;
+        attach_hierarchy().during(Step::Mount, format!("{TARGET}/{name}"))?;
     }
     change_attached(&dir, attributes).during(Step::Mount, TARGET)
 }
@@ -308,17 +308,18 @@ mod tests {
     #[test]
     fn options_become_attributes_and_owners_on_the_host() {
         let options = ["mode=700", "noexec", "suid", "noatime", "uid=5"].map(String::from);
-        let (attributes, rest) = split_options(&options, "2013265920:65536".parse().ok()).unwrap();
+        let host_id_range = "2013265920:65536".parse().ok();
+        let (attributes, fs_options) = split_options(&options, host_id_range).unwrap();
         let expected = MountAttrFlags::MOUNT_ATTR_NODEV
             | MountAttrFlags::MOUNT_ATTR_NOEXEC
             | MountAttrFlags::MOUNT_ATTR_NOATIME;
         assert_eq!(attributes, expected);
-        assert_eq!(rest, ["mode=700", "uid=2013265925"]);
+        assert_eq!(fs_options, ["mode=700", "uid=2013265925"]);
     }
 
     #[test]
     fn mounts_over_root_and_proc_are_rejected() {
-        for (target, fine) in [
+        for (target, is_valid) in [
             ("/data", true),
             ("/dev/shm", true),
             ("/sys", true),
@@ -333,7 +334,7 @@ mod tests {
             ("data", false),
             ("", false),
         ] {
-            assert_eq!(check_target(target).is_ok(), fine, "{target}");
+            assert_eq!(check_target(target).is_ok(), is_valid, "{target}");
         }
     }
 }

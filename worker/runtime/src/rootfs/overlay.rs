@@ -31,9 +31,10 @@ pub(super) enum Upper {
     None,
     /// The layer is useless after a crash of the machine, so it is never synced.
     Volatile,
+    /// The layer is synced as usual, so it survives a crash of the machine.
     Durable,
-    /// Like [`Self::Volatile`], for a layer of an image. It contains all files that differ from
-    /// those of the lower layers, instead of references to them.
+    /// Like [`Self::Volatile`], for a layer that becomes part of an image. It holds complete copies
+    /// of changed files and renamed directories, instead of references to the lower layers.
     Image,
 }
 
@@ -45,10 +46,11 @@ impl Upper {
             options.push(("volatile", ""));
         }
         if this_process::is_in_user_namespace() {
-            // The attributes `trusted.*` belong to the host. This option also turns references off.
+            // Only root of the host can set `trusted.*` attributes, so overlayfs must use `user.*`.
+            // This option also turns off `redirect_dir` and `metacopy`.
             options.push(("userxattr", ""));
         } else if self == Self::Image {
-            options.extend(WITHOUT_REFERENCES);
+            options.extend(FULL_COPY_UP);
         }
         if self != Self::None {
             options.extend([("upperdir", UPPER_DIR), ("workdir", WORK_DIR)]);
@@ -65,8 +67,8 @@ impl Upper {
     }
 }
 
-/// Options of [`Upper::Image`].
-const WITHOUT_REFERENCES: [(&str, &str); 2] = [("redirect_dir", "off"), ("metacopy", "off")];
+/// Options of [`Upper::Image`], which turn off references to files of the lower layers.
+const FULL_COPY_UP: [(&str, &str); 2] = [("redirect_dir", "off"), ("metacopy", "off")];
 
 /// Mounts the layers, topmost first, on [`ROOTFS_DIR`] in the working directory, with [`UPPER_DIR`]
 /// as writable layer. All files get the SELinux label.
@@ -81,10 +83,11 @@ pub(super) fn mount(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Re
     }
     // Older kernels log a warning for each unknown option, so `lowerdir+` is not tried there.
     let release = rustix::system::uname();
-    if !takes_single_layers(&release.release().to_string_lossy()) {
+    if !supports_lowerdir_append(&release.release().to_string_lossy()) {
         return mount_at_once(layers, upper, label);
     }
     match mount_one_by_one(layers, upper, label) {
+        // Falls back to the older interface if the kernel rejects an option of the newer one.
         Err(fault) if fault.errno == Some(libc::EINVAL) => mount_at_once(layers, upper, label),
         result => result,
     }
@@ -95,12 +98,12 @@ pub(super) fn mount_read_only(layers: &[PathBuf]) -> Result<()> {
     mount(layers, Upper::None, None)
 }
 
-/// Covers each layer with a mount of itself in which the files belong to the container's users.
+/// Covers each layer with an idmapped mount of itself, whose files belong to the container's users.
 pub(super) fn map_owners<'a>(
     namespace: &UserNamespace,
     layers: impl Iterator<Item = &'a PathBuf>,
 ) -> Result<()> {
-    // An image can be the root file system and a volume.
+    // An image can be both the root file system and a volume, so duplicate layers are removed.
     for layer in layers.collect::<BTreeSet<_>>() {
         let cover = || -> rustix::io::Result<()> {
             let mount = detached(CWD, layer)?;
@@ -114,7 +117,7 @@ pub(super) fn map_owners<'a>(
 }
 
 /// Whether a kernel release has the option `lowerdir+`, which Linux 6.7 introduced.
-fn takes_single_layers(release: &str) -> bool {
+fn supports_lowerdir_append(release: &str) -> bool {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit());
     let mut next = || numbers.next()?.parse::<u32>().ok();
     (next(), next()) >= (Some(6), Some(7))
@@ -124,12 +127,12 @@ fn mount_one_by_one(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Re
     let context =
         fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC).during(Step::Overlay, "overlay")?;
     // Descriptors for paths that are too long; open until the mount exists.
-    let mut open = Vec::new();
+    let mut open_dirs = Vec::new();
     for layer in layers {
-        let path = short_path(layer, VALUE_BYTES_MAX, &mut open)?;
+        let path = short_path(layer, VALUE_BYTES_MAX, &mut open_dirs)?;
         fsconfig_set_string(&context, "lowerdir+", path).during(Step::Overlay, layer.display())?;
     }
-    let rest = || -> rustix::io::Result<()> {
+    let create_and_attach = || -> rustix::io::Result<()> {
         fsconfig_set_string(&context, "source", "overlay")?;
         for option in upper.options() {
             match option {
@@ -145,15 +148,16 @@ fn mount_one_by_one(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Re
         let mount = fsmount(&context, flags, MountAttrFlags::empty())?;
         move_mount(mount, "", CWD, ROOTFS_DIR, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
     };
-    rest().during(Step::Overlay, describe(layers))
+    create_and_attach().during(Step::Overlay, describe(layers))
 }
 
 fn mount_at_once(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Result<()> {
-    let mut open = Vec::new();
+    let mut open_dirs = Vec::new();
     let mut data = options(layers.iter().map(|layer| escape(layer)), upper, label);
     if data.len() > DATA_BYTES_MAX {
+        // The options exceed one page, so the limit 0 replaces every path with a short one.
         let short: Result<Vec<PathBuf>> =
-            layers.iter().map(|layer| short_path(layer, 0, &mut open)).collect();
+            layers.iter().map(|layer| short_path(layer, 0, &mut open_dirs)).collect();
         data = options(short?.iter().map(|layer| escape(layer)), upper, label);
     }
     let data = CString::new(data).map_err(|_| {
@@ -166,7 +170,7 @@ fn mount_at_once(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Resul
 fn options(layers: impl Iterator<Item = Vec<u8>>, upper: Upper, label: Option<&str>) -> Vec<u8> {
     let mut data = Vec::new();
     if let Some(label) = label {
-        // Labels contain commas.
+        // The label is quoted, because it can contain commas.
         data.extend_from_slice(format!("context=\"{label}\",").as_bytes());
     }
     for (name, value) in upper.options() {
@@ -191,14 +195,14 @@ fn escape(path: &Path) -> Vec<u8> {
 }
 
 /// Returns the path, or a short one through a descriptor if it is longer than `bytes_max`.
-fn short_path(layer: &Path, bytes_max: usize, open: &mut Vec<OwnedFd>) -> Result<PathBuf> {
+fn short_path(layer: &Path, bytes_max: usize, open_dirs: &mut Vec<OwnedFd>) -> Result<PathBuf> {
     if layer.as_os_str().len() <= bytes_max {
         return Ok(layer.to_owned());
     }
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let fd = openat(CWD, layer, flags, Mode::empty()).during(Step::Overlay, layer.display())?;
     let path = PathBuf::from(format!("/proc/self/fd/{}", fd.as_raw_fd()));
-    open.push(fd);
+    open_dirs.push(fd);
     Ok(path)
 }
 
@@ -225,7 +229,7 @@ mod tests {
             ("5.15.0-1", false),
             ("", false),
         ] {
-            assert_eq!(takes_single_layers(release), expected, "{release}");
+            assert_eq!(supports_lowerdir_append(release), expected, "{release}");
         }
     }
 
@@ -246,10 +250,11 @@ mod tests {
         assert_eq!(data(Upper::None, Some("u:r:t:s0:c1,c2")), labeled);
     }
 
-    /// Runs in a thread with its own mount namespace and working directory.
-    fn mounted(
+    /// Mounts the layers in a thread with its own mount namespace, and returns the content of the
+    /// file `which`; `None` without root.
+    fn read_through_mount(
         layers: Vec<PathBuf>,
-        way: fn(&[PathBuf], Upper, Option<&str>) -> Result<()>,
+        mount_layers: fn(&[PathBuf], Upper, Option<&str>) -> Result<()>,
         upper: Upper,
     ) -> Option<String> {
         use rustix::mount::{MountPropagationFlags, mount_change};
@@ -266,12 +271,13 @@ mod tests {
             for name in [UPPER_DIR, WORK_DIR, ROOTFS_DIR] {
                 std::fs::create_dir(name).during(Step::Overlay, name)?;
             }
-            way(&layers, upper, None)?;
+            mount_layers(&layers, upper, None)?;
             std::fs::read_to_string("rootfs/which").during(Step::Overlay, "rootfs/which")
         };
         Some(std::thread::spawn(work).join().unwrap().unwrap())
     }
 
+    /// Creates layers, each with a file `which` that contains its index. The topmost layer has 0.
     fn layers(dir: &Path, count: usize, name: &str) -> Vec<PathBuf> {
         (0..count)
             .map(|number| {
@@ -294,10 +300,10 @@ mod tests {
             (2, "c", Upper::Image),
             (40, long.as_str(), Upper::Volatile),
         ] {
-            for way in [mount_one_by_one, mount_at_once] {
+            for mount_layers in [mount_one_by_one, mount_at_once] {
                 let layers = layers(dir.path(), count, name);
-                if let Some(which) = mounted(layers, way, upper) {
-                    assert_eq!(which, "0", "{count} layers called {name}");
+                if let Some(visible_layer) = read_through_mount(layers, mount_layers, upper) {
+                    assert_eq!(visible_layer, "0", "{count} layers called {name}");
                 }
             }
         }

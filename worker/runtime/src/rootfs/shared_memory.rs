@@ -14,43 +14,44 @@ use crate::spec::Namespace;
 
 const PATH: &str = "/dev/shm";
 
-/// Clones the mount that belongs to an IPC namespace; `None` for a new one. Called before the root
-/// is changed.
+/// Clones the `/dev/shm` of the host or container whose IPC namespace is shared; `None` for a new
+/// namespace. Called before the root is changed.
 pub(super) fn open(ipc: &Namespace) -> Result<Option<OwnedFd>> {
     match ipc {
         Namespace::Own => Ok(None),
         Namespace::Host => detached(CWD, PATH).during(Step::Mount, PATH).map(Some),
         Namespace::Join(path) => {
-            // `/proc/PID/ns/ipc`
+            // The path is `/proc/PID/ns/ipc`, so the mount namespace of that process is next to it.
             let namespaces = path.parent().ok_or_else(|| {
                 let reason = "it is not the namespace of a process";
                 RuntimeError::refuse(Step::Mount, path.display(), reason)
             })?;
             let subject = format!("{PATH} of {}", path.display());
-            of_container(&namespaces.join("mnt"), &subject).map(Some)
+            clone_from_container(&namespaces.join("mnt"), &subject).map(Some)
         }
     }
 }
 
 /// Clones the mount of another container. Only a process in its mount namespace can do this.
-fn of_container(mounts: &Path, subject: &str) -> Result<OwnedFd> {
+fn clone_from_container(mount_namespace: &Path, subject: &str) -> Result<OwnedFd> {
     let open = |path: &Path, flags: OFlags| {
         let opened = openat(CWD, path, flags | OFlags::CLOEXEC, Mode::empty());
         opened.during(Step::Mount, subject)
     };
-    let own = open(Path::new("/proc/self/ns/mnt"), OFlags::RDONLY)?;
-    let theirs = open(mounts, OFlags::RDONLY)?;
-    let directory = open(Path::new("."), OFlags::PATH | OFlags::DIRECTORY)?;
-    let enter = |mounts: &OwnedFd| {
-        let entered = move_into_link_name_space(mounts.as_fd(), Some(LinkNameSpaceType::Mount));
+    let own_namespace = open(Path::new("/proc/self/ns/mnt"), OFlags::RDONLY)?;
+    let other_namespace = open(mount_namespace, OFlags::RDONLY)?;
+    let previous_cwd = open(Path::new("."), OFlags::PATH | OFlags::DIRECTORY)?;
+    let enter = |target: &OwnedFd| {
+        let entered = move_into_link_name_space(target.as_fd(), Some(LinkNameSpaceType::Mount));
         entered.during(Step::Mount, subject)
     };
-    enter(&theirs)?;
+    enter(&other_namespace)?;
     let cloned = ContainerRoot::of_current_process()
         .during(Step::Mount, subject)
         .and_then(|root| root.ensure_without_links(Step::Mount, PATH))
         .and_then(|shared| detached_tree(shared).during(Step::Mount, subject));
-    enter(&own)?;
-    fchdir(&directory).during(Step::Mount, subject)?;
+    enter(&own_namespace)?;
+    // Entering a mount namespace resets the working directory.
+    fchdir(&previous_cwd).during(Step::Mount, subject)?;
     cloned
 }

@@ -24,8 +24,8 @@ use crate::syscall;
 use crate::user_namespace::{OwnNetwork, UserNamespace};
 use crate::volume::VolumeMount;
 
-/// Directory with the mount point and the work directory of a writable view. A later container has
-/// its own.
+/// Directory with the mount point and the overlayfs work directory for writing to a stopped
+/// container. They are separate from those that the container uses when it starts.
 const COPY_DIR: &str = "copy";
 
 /// The purpose for which the files are mounted.
@@ -35,35 +35,35 @@ pub(crate) enum Access<'a> {
     Write,
     /// Fills empty volumes, and makes no mount points.
     Fill,
-    /// Makes the directories that the first start would, including this working directory.
+    /// Like [`Self::Fill`], and creates the mount points and the working directory `cwd`.
     Prepare {
         cwd: &'a str,
     },
 }
 
-/// The root directories of a container's layers.
+/// The root directories of a container's writable layer, of its image, and of both merged.
 pub(crate) struct View {
     pub(crate) upper: OwnedFd,
     pub(crate) merged: OwnedFd,
     pub(crate) image: OwnedFd,
 }
 
-/// Mounts the writable layer on those of the image, and these alone. Both are read-only.
+/// Makes two read-only mounts: the image alone, and the image with the writable layer on top.
 pub(crate) fn view(files: &StoredFiles) -> Result<View> {
     let _namespace = isolate(files, &[])?;
     let image = match files.layers.as_slice() {
-        [only] => directory(only)?,
+        [only] => open_directory(only)?,
         layers => {
             overlay::mount_read_only(layers)?;
-            let image = directory(Path::new(ROOTFS_DIR))?;
+            let image = open_directory(Path::new(ROOTFS_DIR))?;
             unmount(ROOTFS_DIR, UnmountFlags::DETACH).during(Step::Mount, ROOTFS_DIR)?;
             image
         }
     };
     overlay::mount_read_only(&all_layers(files)?)?;
     Ok(View {
-        upper: directory(Path::new(UPPER_DIR))?,
-        merged: directory(Path::new(ROOTFS_DIR))?,
+        upper: open_directory(Path::new(UPPER_DIR))?,
+        merged: open_directory(Path::new(ROOTFS_DIR))?,
         image,
     })
 }
@@ -71,26 +71,27 @@ pub(crate) fn view(files: &StoredFiles) -> Result<View> {
 /// Makes the files of a container the root of this process, with its volumes and bind mounts.
 pub(crate) fn enter(
     files: &StoredFiles,
-    given: &FileMounts,
+    file_mounts: &FileMounts,
     access: Access<'_>,
 ) -> Result<ContainerRoot> {
     // With the umask of the daemon, the users of the container could not enter new directories.
     umask(Mode::from_raw_mode(0o022));
-    let file_systems = volume::mount_file_systems(&given.volumes)?;
-    let namespace = isolate(files, &given.volumes)?;
-    let mut mounts = Vec::with_capacity(given.binds.len() + given.volumes.len());
-    for bind in &given.binds {
+    let file_systems = volume::mount_file_systems(&file_mounts.volumes)?;
+    let namespace = isolate(files, &file_mounts.volumes)?;
+    let mut mounts = Vec::with_capacity(file_mounts.binds.len() + file_mounts.volumes.len());
+    for bind in &file_mounts.binds {
         mounts.push((bind.target.as_str(), mount::open(bind, None, files.ids)?));
     }
-    let volumes = volume::open(&given.volumes, &file_systems, namespace.as_ref(), None)?;
+    let volumes = volume::open(&file_mounts.volumes, &file_systems, namespace.as_ref(), None)?;
     let root = enter_layers(files, access)?;
     if let Some(namespace) = namespace.filter(|_| access != Access::Read) {
         namespace.own_new_files()?;
     }
     let fills_etc =
         |volume: &VolumeMount| volume.copy && plain_path(&volume.target) == plain_path("/etc");
-    if access != Access::Read && given.volumes.iter().any(fills_etc) {
-        // The volume receives these mount points, because it can be read-only.
+    if access != Access::Read && file_mounts.volumes.iter().any(fills_etc) {
+        // A volume on `/etc` may be read-only, so these mount points are created in the image
+        // first, from which `volume::fill` copies them to the volume.
         for (target, _) in etc::FILES {
             root.ensure(Step::Mount, target, Leaf::File)?;
         }
@@ -102,7 +103,7 @@ pub(crate) fn enter(
     mounts.sort_by_key(|(target, ..)| target.split('/').filter(|part| !part.is_empty()).count());
     for (target, source) in mounts {
         let at = match access {
-            // A container whose start has failed can have no directory for it.
+            // The mount point can be missing if the start has failed; the mount is then skipped.
             Access::Read => root.find(Step::Mount, target)?,
             Access::Fill => None,
             Access::Write | Access::Prepare { .. } => Some(root.mount_point(target, source.leaf)?),
@@ -116,7 +117,7 @@ pub(crate) fn enter(
     {
         root.ensure(Step::Cwd, cwd, Leaf::Directory)?;
     }
-    if given.readonly_rootfs {
+    if file_mounts.readonly_rootfs {
         mask::write_protect_root().during(Step::Mask, "/")?;
     }
     Ok(root)
@@ -127,7 +128,7 @@ fn enter_layers(files: &StoredFiles, access: Access<'_>) -> Result<ContainerRoot
     let upper = match access {
         Access::Read => Upper::None,
         Access::Write => Upper::Durable,
-        // After a crash of the machine, the start makes the directories again.
+        // No sync is needed: if a crash of the machine loses the directories, the start makes them.
         Access::Fill | Access::Prepare { .. } => Upper::Volatile,
     };
     if upper == Upper::None {
@@ -144,11 +145,10 @@ fn enter_layers(files: &StoredFiles, access: Access<'_>) -> Result<ContainerRoot
     enter().during(Step::PivotRoot, ROOTFS_DIR)
 }
 
-/// Unmounts the files after a writable view, and removes its directories. `home` is the
-/// container's.
-pub(crate) fn leave(home: impl AsFd) -> std::io::Result<()> {
+/// Unmounts the files after [`enter`] for writing, and removes [`COPY_DIR`].
+pub(crate) fn leave(container_dir: impl AsFd) -> std::io::Result<()> {
     unmount("/", UnmountFlags::DETACH)?;
-    files::remove_tree_at(home.as_fd(), COPY_DIR)
+    files::remove_tree_at(container_dir.as_fd(), COPY_DIR)
 }
 
 /// Separates the mounts of this process from those of the host, and gives the layers to the
@@ -197,7 +197,7 @@ fn make_dir(path: &str) -> std::io::Result<()> {
     }
 }
 
-fn directory(path: &Path) -> Result<OwnedFd> {
+fn open_directory(path: &Path) -> Result<OwnedFd> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     openat(CWD, path, flags, Mode::empty()).during(Step::Overlay, path.display())
 }

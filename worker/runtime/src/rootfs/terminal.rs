@@ -12,9 +12,9 @@ use crate::syscall;
 
 /// Both ends of a terminal.
 pub(crate) struct Terminal {
-    /// The end of the shim.
+    /// The master side of the pseudoterminal, which the shim uses.
     pub(crate) controller: OwnedFd,
-    /// The end of the container's program.
+    /// The slave side, which the container's program uses.
     pub(crate) device: OwnedFd,
 }
 

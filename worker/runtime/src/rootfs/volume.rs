@@ -28,7 +28,7 @@ use crate::user_namespace::UserNamespace;
 use crate::volume::{FileSystem, VolumeData, VolumeMount};
 
 /// Time limit for mounting a file system. The server of a network file system may not respond.
-const MOUNT_MAX: Timespec = Timespec { tv_sec: 60, tv_nsec: 0 };
+const MOUNT_TIMEOUT: Timespec = Timespec { tv_sec: 60, tv_nsec: 0 };
 
 /// A volume that is ready to be attached.
 pub(super) struct OpenVolume<'a> {
@@ -46,7 +46,7 @@ impl<'a> OpenVolume<'a> {
         let mut mount = DetachedMount::new(self.mount, self.leaf);
         if self.spec.readonly || matches!(self.spec.data, VolumeData::Image(_)) {
             let attributes = MountAttributes {
-                // Later mounts of the node would be writable.
+                // With propagation, the node's later mounts would appear here as writable.
                 propagation: libc::MS_PRIVATE,
                 ..write_protection()
             };
@@ -62,22 +62,23 @@ pub(crate) fn mount_file_systems(volumes: &[VolumeMount]) -> Result<Vec<OwnedFd>
     for volume in volumes {
         if let VolumeData::FileSystem(file_system) = &volume.data {
             let subject = format!("{} on {}", file_system.fs_type, volume.target);
-            mounts.push(mount_in_time(file_system, &subject)?);
+            mounts.push(mount_with_timeout(file_system, &subject)?);
         }
     }
     Ok(mounts)
 }
 
 /// Mounts a file system in a process of its own, which can be killed.
-fn mount_in_time(file_system: &FileSystem, subject: &str) -> Result<OwnedFd> {
+fn mount_with_timeout(file_system: &FileSystem, subject: &str) -> Result<OwnedFd> {
     let flags = SocketFlags::CLOEXEC;
     let pair = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None);
     let (ours, theirs) = pair.during(Step::Mount, subject)?;
     let pid = match syscall::fork().during(Step::Mount, subject)? {
         Forked::Child => {
             let _ = syscall::die_with_parent();
-            // The parent notices if nothing arrives.
-            let _ = match make(file_system) {
+            // The reply is the errno (4 bytes), or 0 with the mount. The parent notices if it is
+            // lost.
+            let _ = match create_mount(file_system) {
                 Ok(mount) => fd_socket::send(&theirs, &[0; 4], &[mount.as_fd()]),
                 Err(errno) => fd_socket::send(&theirs, &errno.raw_os_error().to_le_bytes(), &[]),
             };
@@ -87,13 +88,13 @@ fn mount_in_time(file_system: &FileSystem, subject: &str) -> Result<OwnedFd> {
     };
     drop(theirs);
     let mut ready = [PollFd::new(&ours, PollFlags::IN)];
-    let responds = poll(&mut ready, Some(&MOUNT_MAX)).is_ok_and(|count| count > 0);
+    let responds = poll(&mut ready, Some(&MOUNT_TIMEOUT)).is_ok_and(|count| count > 0);
     let pid = Pid::from_raw(pid);
     if !responds {
         if let Some(pid) = pid {
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
         }
-        let reason = format!("no response within {} s", MOUNT_MAX.tv_sec);
+        let reason = format!("no response within {} s", MOUNT_TIMEOUT.tv_sec);
         return Err(RuntimeError::refuse(Step::Mount, subject, reason));
     }
     let mut errno = [0; 4];
@@ -111,7 +112,7 @@ fn mount_in_time(file_system: &FileSystem, subject: &str) -> Result<OwnedFd> {
     }
 }
 
-fn make(file_system: &FileSystem) -> rustix::io::Result<OwnedFd> {
+fn create_mount(file_system: &FileSystem) -> rustix::io::Result<OwnedFd> {
     let (attributes, mut options) = split_options(&file_system.options);
     if !file_system.device.is_empty() {
         options.push(("source", &file_system.device));
@@ -122,7 +123,7 @@ fn make(file_system: &FileSystem) -> rustix::io::Result<OwnedFd> {
 /// Separates the options that apply to any mount from those of the file system.
 fn split_options(options: &str) -> (MountAttrFlags, Vec<(&str, &str)>) {
     let mut attributes = MountAttrFlags::MOUNT_ATTR_NODEV;
-    let mut others = vec![];
+    let mut fs_options = vec![];
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option {
             "ro" => attributes |= MountAttrFlags::MOUNT_ATTR_RDONLY,
@@ -131,15 +132,17 @@ fn split_options(options: &str) -> (MountAttrFlags, Vec<(&str, &str)>) {
             "noatime" => attributes |= MountAttrFlags::MOUNT_ATTR_NOATIME,
             "nodiratime" => attributes |= MountAttrFlags::MOUNT_ATTR_NODIRATIME,
             "strictatime" => attributes |= MountAttrFlags::MOUNT_ATTR_STRICTATIME,
-            // The defaults. Devices of another machine are never available.
+            // These are the defaults, except for `dev`, which is ignored: volumes are always
+            // `nodev`.
             "defaults" | "rw" | "suid" | "exec" | "dev" | "nodev" | "relatime" | "_netdev" => {}
-            option => others.push(option.split_once('=').unwrap_or((option, ""))),
+            option => fs_options.push(option.split_once('=').unwrap_or((option, ""))),
         }
     }
-    (attributes, others)
+    (attributes, fs_options)
 }
 
-/// Opens all volumes. Mounts of this process must no longer propagate to the host.
+/// Opens all volumes. `file_systems` is the result of [`mount_file_systems`] for them. Mounts of
+/// this process must no longer propagate to the host.
 pub(super) fn open<'a>(
     volumes: &'a [VolumeMount],
     file_systems: &[OwnedFd],
@@ -157,27 +160,29 @@ pub(super) fn open<'a>(
                 if let (VolumeData::Directory(_), Some(labels)) = (&volume.data, labels) {
                     selinux::share(path, &labels.shared).during(Step::Mount, &subject)?;
                 }
-                let whole = ContainerRoot::at(path).during(Step::Mount, subject)?;
-                part(&whole, volume)?
+                let volume_root = ContainerRoot::at(path).during(Step::Mount, subject)?;
+                clone_part(&volume_root, volume)?
             }
             VolumeData::FileSystem(_) => {
                 let mount = file_systems.next().ok_or(Errno::BADF).during(Step::Mount, target)?;
-                aside(volume, || {
-                    let place = ContainerRoot::at(ROOTFS_DIR)?;
-                    attach(mount, &place)
+                clone_staged(volume, || {
+                    let mount_point = ContainerRoot::at(ROOTFS_DIR)?;
+                    attach(mount, &mount_point)
                 })?
             }
             VolumeData::Image(layers) => match layers.as_slice() {
-                [only] => part(&ContainerRoot::at(only).during(Step::Mount, target)?, volume)?,
+                [only] => {
+                    clone_part(&ContainerRoot::at(only).during(Step::Mount, target)?, volume)?
+                }
                 layers => {
                     overlay::mount_read_only(layers)?;
-                    aside(volume, || Ok(()))?
+                    clone_staged(volume, || Ok(()))?
                 }
             },
             VolumeData::Overlay { layers, scratch } => in_directory(scratch, || {
                 let label = labels.map(|labels| labels.files.as_str());
                 overlay::mount(layers, overlay::Upper::Image, label)?;
-                aside(volume, || Ok(()))
+                clone_staged(volume, || Ok(()))
             })?,
         };
         if let Some(namespace) = namespace
@@ -191,9 +196,9 @@ pub(super) fn open<'a>(
         } else {
             Leaf::File
         };
-        let own = stat(".").during(Step::Mount, ".")?;
+        let container_dir = stat(".").during(Step::Mount, ".")?;
         open.push(OpenVolume {
-            is_external: fstat(&mount).during(Step::Mount, target)?.st_dev != own.st_dev,
+            is_external: fstat(&mount).during(Step::Mount, target)?.st_dev != container_dir.st_dev,
             spec: volume,
             mount,
             leaf,
@@ -204,36 +209,39 @@ pub(super) fn open<'a>(
 
 /// Runs `work` with another working directory.
 fn in_directory<T>(dir: &Path, work: impl FnOnce() -> Result<T>) -> Result<T> {
-    let home = ContainerRoot::at(".").during(Step::Mount, ".")?;
+    let previous_cwd = ContainerRoot::at(".").during(Step::Mount, ".")?;
     chdir(dir).during(Step::Mount, dir.display())?;
     let result = work();
-    fchdir(&home).during(Step::Mount, ".")?;
+    fchdir(&previous_cwd).during(Step::Mount, ".")?;
     result
 }
 
-/// Mounts a file system at a place that the container's root will cover, and returns the requested
-/// part of it: the kernel clones only from attached mounts.
-fn aside(volume: &VolumeMount, mount: impl Fn() -> rustix::io::Result<()>) -> Result<OwnedFd> {
+/// Clones the volume's subpath from the mount on [`ROOTFS_DIR`], and unmounts that: the kernel
+/// clones only from attached mounts. `mount` attaches it there, unless the caller already has.
+fn clone_staged(
+    volume: &VolumeMount,
+    mount: impl Fn() -> rustix::io::Result<()>,
+) -> Result<OwnedFd> {
     mount().during(Step::Mount, &volume.target)?;
-    let whole = ContainerRoot::at(ROOTFS_DIR).during(Step::Mount, ROOTFS_DIR);
-    let taken = whole.and_then(|whole| part(&whole, volume));
+    let volume_root = ContainerRoot::at(ROOTFS_DIR).during(Step::Mount, ROOTFS_DIR);
+    let cloned = volume_root.and_then(|volume_root| clone_part(&volume_root, volume));
     unmount(ROOTFS_DIR, UnmountFlags::DETACH).during(Step::Mount, ROOTFS_DIR)?;
-    taken
+    cloned
 }
 
 /// Clones the requested part of a volume as a detached mount.
-fn part(whole: &ContainerRoot, volume: &VolumeMount) -> Result<OwnedFd> {
+fn clone_part(volume_root: &ContainerRoot, volume: &VolumeMount) -> Result<OwnedFd> {
     let target = &volume.target;
     let subpath = &volume.subpath;
     if subpath.is_empty() {
-        return detached_tree(whole).during(Step::Mount, target);
+        return detached_tree(volume_root).during(Step::Mount, target);
     }
     // In an image, absolute links refer to its own root.
-    if !matches!(volume.data, VolumeData::Image(_)) && whole.is_left_by(subpath) {
+    if !matches!(volume.data, VolumeData::Image(_)) && volume_root.is_left_by(subpath) {
         let reason = format!("a link on the subpath {subpath:?} leads out of the volume");
         return Err(RuntimeError::refuse(Step::Mount, target, reason));
     }
-    let Some(found) = whole.find(Step::Mount, subpath)? else {
+    let Some(found) = volume_root.find(Step::Mount, subpath)? else {
         let reason = format!("the volume has no file or directory {subpath:?}");
         return Err(RuntimeError::refuse(Step::Mount, target, reason));
     };
@@ -249,7 +257,7 @@ pub(super) fn fill(root: &ContainerRoot, volumes: &[OpenVolume<'_>]) -> Result<(
         if volume.spec.copy && volume.leaf == Leaf::Directory {
             let syncing = if volume.is_external { Syncing::Required } else { Syncing::Skipped };
             match root.open(target.as_str(), OFlags::RDONLY | OFlags::DIRECTORY) {
-                Ok(files) if is_mount_point(root, &files) => {}
+                Ok(files) if looks_like_mount_point(root, &files) => {}
                 Ok(files) => fill_empty(&files, &volume.mount, syncing)
                     .during(Step::Mount, format!("copy {target} of the image to its volume"))?,
                 Err(Errno::NOENT | Errno::NOTDIR) => {}
@@ -260,16 +268,17 @@ pub(super) fn fill(root: &ContainerRoot, volumes: &[OpenVolume<'_>]) -> Result<(
     Ok(())
 }
 
-/// Whether a directory is like those that the runtime makes for mounts. It must not replace the
-/// owner that a user has given to an empty volume.
-fn is_mount_point(root: &ContainerRoot, dir: &OwnedFd) -> bool {
+/// Whether a directory of the image looks like a mount point that the runtime has created. It is
+/// not copied, because that would replace the owner that a user has given to an empty volume.
+fn looks_like_mount_point(root: &ContainerRoot, dir: &OwnedFd) -> bool {
     let check = || -> rustix::io::Result<bool> {
-        let own = fstat(dir)?;
-        let top = fstat(root)?;
-        let has_same_owner = (own.st_uid, own.st_gid) == (top.st_uid, top.st_gid);
+        let dir_stat = fstat(dir)?;
+        let root_stat = fstat(root)?;
+        let has_same_owner =
+            (dir_stat.st_uid, dir_stat.st_gid) == (root_stat.st_uid, root_stat.st_gid);
         // Each directory contains `.` and `..`.
         let is_empty = Dir::read_from(dir)?.nth(2).is_none();
-        Ok(has_same_owner && own.st_mode & 0o7777 == 0o755 && is_empty)
+        Ok(has_same_owner && dir_stat.st_mode & 0o7777 == 0o755 && is_empty)
     };
     check().unwrap_or(false)
 }
@@ -282,7 +291,7 @@ mod tests {
     fn options_of_mounts_and_file_systems_are_separated() {
         use MountAttrFlags as Flags;
         let nodev = Flags::MOUNT_ATTR_NODEV;
-        for (options, attributes, others) in [
+        for (options, attributes, fs_options) in [
             ("", nodev, &[][..]),
             (
                 "ro,nosuid,noatime",
@@ -298,7 +307,7 @@ mod tests {
                 &[("addr", "10.0.0.1"), ("nolock", ""), ("vers", "4.2")],
             ),
         ] {
-            assert_eq!(split_options(options), (attributes, others.to_vec()), "{options}");
+            assert_eq!(split_options(options), (attributes, fs_options.to_vec()), "{options}");
         }
     }
 }

@@ -50,18 +50,18 @@ fn compile_for(architectures: &[Architecture], capabilities: CapabilitySet) -> V
     let search = |(architecture, number_of): &Architecture| {
         let mut search = Vec::with_capacity(256);
         let ranges = ranges(*number_of, capabilities);
-        search_into(&mut search, &ranges, &|program, action| answer_into(program, *action));
+        search_into(&mut search, &ranges, &|program, action| push_action(program, *action));
         (*architecture, search)
     };
     combine(architectures.iter().map(search).collect())
 }
 
-/// Combines the searches for the numbers of each architecture.
+/// Builds the filter from one search per architecture. Other architectures kill the process.
 pub(super) fn combine(searches: Vec<(u32, Vec<Instruction>)>) -> Vec<Instruction> {
     let mut program = Vec::with_capacity(512);
     program.push(load(ARCHITECTURE));
     for (architecture, mut search) in searches {
-        // With the instruction that loads the number.
+        // For another architecture, the jump skips the search and the load of the call number.
         let length = u32::try_from(search.len() + 1).expect("a search is limited in length");
         program.push(jump(JUMP_EQUAL, architecture, 1, 0));
         program.push(jump(JUMP, length, 0, 0));
@@ -104,49 +104,50 @@ fn ranges(number_of: fn(&SystemCall) -> u32, capabilities: CapabilitySet) -> Vec
             ranges.push((start, action));
         }
     };
-    let mut next = 0;
+    let mut next_number = 0;
     for (number, action) in calls {
-        if number > next {
-            // Numbers between known calls belong to removed or unimplemented calls.
-            push(next, if number < ARM_PRIVATE { REFUSED } else { UNKNOWN });
+        if number > next_number {
+            // Numbers between known calls belong to removed or unimplemented calls, except in the
+            // gap before the private calls of ARM, where future calls get their numbers.
+            push(next_number, if number < ARM_PRIVATE { REFUSED } else { UNKNOWN });
         }
         push(number, action);
-        next = number + 1;
+        next_number = number + 1;
     }
-    push(next, UNKNOWN);
+    push(next_number, UNKNOWN);
     ranges
 }
 
-/// Appends a binary search for the accumulator, with the actions that `answer` appends.
+/// Appends a binary search for the call number in the accumulator. Each range is its first number
+/// and its action, for which `append_action` appends the instructions.
 pub(super) fn search_into<A>(
     program: &mut Vec<Instruction>,
     ranges: &[(u32, A)],
-    answer: &dyn Fn(&mut Vec<Instruction>, &A),
+    append_action: &dyn Fn(&mut Vec<Instruction>, &A),
 ) {
     let [(_, action)] = ranges else {
         let (low, high) = ranges.split_at(ranges.len() / 2);
-        let pivot = high[0].0;
+        let (pivot, _) = high[0];
         let at = program.len();
         program.push(jump(JUMP_GREATER_EQUAL, pivot, 0, 0));
-        search_into(program, low, answer);
+        search_into(program, low, append_action);
         let distance = program.len() - at - 1;
         match u8::try_from(distance) {
             Ok(distance) => program[at].jump_true = distance,
             Err(_) => {
-                // Conditional jumps are limited to 255 instructions; longer ones use an
-                // unconditional jump.
+                // A conditional jump skips at most 255 instructions, so a `JUMP` is added.
                 let distance = u32::try_from(distance).expect("a search is limited in length");
                 program[at].jump_false = 1;
                 program.insert(at + 1, jump(JUMP, distance, 0, 0));
             }
         }
-        search_into(program, high, answer);
+        search_into(program, high, append_action);
         return;
     };
-    answer(program, action);
+    append_action(program, action);
 }
 
-fn answer_into(program: &mut Vec<Instruction>, action: Action) {
+fn push_action(program: &mut Vec<Instruction>, action: Action) {
     let allow = jump(RETURN, ALLOW, 0, 0);
     let refuse = |errno: u16| jump(RETURN, ERRNO | u32::from(errno), 0, 0);
     let not_permitted = refuse(libc::EPERM as u16);
@@ -174,8 +175,8 @@ fn answer_into(program: &mut Vec<Instruction>, action: Action) {
 fn find_first_argument(program: &mut Vec<Instruction>, values: &[u32]) {
     program.push(load(FIRST_ARGUMENT));
     for (index, value) in values.iter().enumerate() {
-        let behind_next = u8::try_from(values.len() - index).expect("few values");
-        program.push(jump(JUMP_EQUAL, *value, behind_next, 0));
+        let match_distance = u8::try_from(values.len() - index).expect("few values");
+        program.push(jump(JUMP_EQUAL, *value, match_distance, 0));
     }
 }
 
@@ -183,6 +184,8 @@ pub(super) const fn load(offset: u32) -> Instruction {
     Instruction { code: LOAD, jump_true: 0, jump_false: 0, operand: offset }
 }
 
+/// Creates any instruction, also a return. `jump_true` and `jump_false` are the numbers of
+/// instructions that a conditional jump skips.
 pub(super) const fn jump(code: u16, operand: u32, jump_true: u8, jump_false: u8) -> Instruction {
     Instruction { code, jump_true, jump_false, operand }
 }

@@ -20,8 +20,8 @@ use crate::syscall::FilterInstruction as Instruction;
 /// Maximum length of a filter, from linux/bpf_common.h.
 const INSTRUCTIONS_MAX: usize = 4096;
 
-/// First call of the x32 ABI, whose calls have other numbers than those of a profile's rules. No
-/// other architecture has such numbers.
+/// First call number of the x32 ABI. The rules of a profile do not match its numbers, so all its
+/// calls are refused. No other architecture has such numbers.
 const X32_CALLS: u32 = 0x4000_0000;
 
 // Operations, from linux/bpf_common.h.
@@ -34,9 +34,10 @@ const TRAP: u32 = 0x0003_0000;
 const TRACE: u32 = 0x7ff0_0000;
 const LOG: u32 = 0x7ffc_0000;
 
-/// Action for a system call: that of the first condition that is true, or the last one.
+/// The seccomp return values for one system call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Answer {
+    /// Conditions with a return value. The first entry whose conditions are all true applies.
     conditional: Vec<(Vec<SeccompArgument>, u32)>,
     otherwise: u32,
 }
@@ -62,7 +63,8 @@ pub(crate) fn compile(
     let default = |otherwise| Answer { conditional: Vec::new(), otherwise };
     let mut searches = Vec::new();
     for (index, (architecture, number_of)) in ARCHITECTURES.iter().enumerate() {
-        if index > 0 && !has_compatibility(profile) {
+        // The first architecture is the native one, the second that of 32-bit programs.
+        if index > 0 && !allows_32_bit(profile) {
             continue;
         }
         let answer = |name| match rules.get(name) {
@@ -76,22 +78,22 @@ pub(crate) fn compile(
             .collect();
         calls.sort_unstable_by_key(|(number, _)| *number);
         let mut ranges = vec![(0, default(otherwise))];
-        let mut next = 0;
+        let mut next_number = 0;
         for (number, answer) in calls {
-            if number > next {
+            if number > next_number {
                 let is_removed = number < ARM_PRIVATE;
-                ranges.push((next, default(if is_removed { otherwise } else { unknown })));
+                ranges.push((next_number, default(if is_removed { otherwise } else { unknown })));
             }
             ranges.push((number, answer));
-            next = number + 1;
+            next_number = number + 1;
         }
-        ranges.push((next, default(unknown)));
+        ranges.push((next_number, default(unknown)));
         ranges.push((X32_CALLS, default(ERRNO | libc::ENOSYS as u32)));
         // The last of several ranges with the same start applies.
         ranges.reverse();
         ranges.dedup_by_key(|(start, _)| *start);
         ranges.reverse();
-        ranges.dedup_by(|later, earlier| later.1 == earlier.1);
+        ranges.dedup_by(|(_, later), (_, earlier)| later == earlier);
         let mut search = Vec::new();
         search_into(&mut search, &ranges, &|program, answer: &Answer| {
             answer_into(program, answer);
@@ -111,7 +113,7 @@ pub(crate) fn compile(
 }
 
 /// Whether the profile allows the 32-bit programs of this machine.
-fn has_compatibility(profile: &SeccompProfile) -> bool {
+fn allows_32_bit(profile: &SeccompProfile) -> bool {
     let (own, compatible) = if cfg!(target_arch = "aarch64") {
         ("SCMP_ARCH_AARCH64", "SCMP_ARCH_ARM")
     } else {
@@ -131,19 +133,19 @@ fn applies(rule: &SeccompRule, capabilities: CapabilitySet) -> bool {
     let SeccompFilter { caps, arches, min_kernel } = &rule.excludes;
     let is_excluded = caps.iter().any(has)
         || arches.iter().any(|name| is_own_architecture(name))
-        || (!min_kernel.is_empty() && is_kernel_since(min_kernel));
+        || (!min_kernel.is_empty() && is_kernel_at_least(min_kernel));
     let SeccompFilter { caps, arches, min_kernel } = &rule.includes;
     !is_excluded
         && caps.iter().all(has)
         && (arches.is_empty() || arches.iter().any(|name| is_own_architecture(name)))
-        && (min_kernel.is_empty() || is_kernel_since(min_kernel))
+        && (min_kernel.is_empty() || is_kernel_at_least(min_kernel))
 }
 
 fn is_own_architecture(name: &str) -> bool {
     name == if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }
 }
 
-fn is_kernel_since(version: &str) -> bool {
+fn is_kernel_at_least(version: &str) -> bool {
     let release = rustix::system::uname().release().to_string_lossy().into_owned();
     let numbers = |text: &str| -> Vec<u32> {
         let parts = text.split(|c: char| !c.is_ascii_digit()).take(2);
@@ -176,7 +178,7 @@ fn answer(rules: &[&SeccompRule], otherwise: u32) -> Answer {
         let mut indexes: Vec<u8> = rule.args.iter().map(|argument| argument.index).collect();
         indexes.sort_unstable();
         if indexes.windows(2).any(|pair| pair[0] == pair[1]) {
-            // One of the conditions is sufficient, as in runc.
+            // As in runc, a rule that compares an argument twice matches if any condition is true.
             let conditions = rule.args.iter().map(|argument| (vec![*argument], response));
             answer.conditional.extend(conditions);
         } else {
@@ -194,7 +196,7 @@ fn answer_into(program: &mut Vec<Instruction>, answer: &Answer) {
         }
         program.push(jump(RETURN, *response, 0, 0));
         let end = program.len();
-        // At most 37 instructions.
+        // Replaces `MISMATCH`. It fits a byte: 6 conditions of 6 instructions, and the return.
         for (at, instruction) in program.iter_mut().enumerate().skip(start) {
             let distance = u8::try_from(end - at - 1).expect("a rule has at most 6 conditions");
             for target in [&mut instruction.jump_true, &mut instruction.jump_false] {
@@ -210,7 +212,8 @@ fn answer_into(program: &mut Vec<Instruction>, answer: &Answer) {
 /// Placeholder for the distance to the end of a rule.
 const MISMATCH: u8 = u8::MAX;
 
-/// Appends the comparison of an argument. It continues after the last instruction if it is true.
+/// Appends the comparison of an argument. If the condition is true, the filter continues after
+/// these instructions; otherwise it jumps by [`MISMATCH`] to the next rule.
 fn condition_into(program: &mut Vec<Instruction>, condition: &SeccompArgument) {
     let halves = |value: u64| ((value & u64::from(u32::MAX)) as u32, (value >> 32) as u32);
     let (low, high) = halves(condition.value);

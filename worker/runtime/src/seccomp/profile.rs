@@ -12,15 +12,15 @@ pub(super) enum Class {
     /// Requires any of these capabilities.
     Needs(CapabilitySet),
     /// `socket` and `socketpair`: all address families except [`FAMILIES_REFUSED`]. `socketcall` of
-    /// 32-bit programs has the family in memory, which a filter cannot access: AppArmor rejects
-    /// them there.
+    /// 32-bit programs has the family in memory, which a filter cannot access, so only AppArmor
+    /// rejects these families for that call.
     Socket,
     /// `personality`: only values that do not weaken protections.
     Personality,
     /// `clone`: no new namespaces without `CAP_SYS_ADMIN`.
     Clone,
-    /// `clone3`: its flags are in memory, which a filter cannot access. "Not implemented" makes C
-    /// libraries use `clone`.
+    /// `clone3`: its flags are in memory, which a filter cannot access. Without `CAP_SYS_ADMIN` it
+    /// fails with `ENOSYS`, which makes C libraries fall back to `clone`.
     Clone3,
 }
 
@@ -28,6 +28,7 @@ pub(super) enum Class {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     Allow,
+    /// Fail with this errno.
     Refuse(u16),
     /// Allow unless the low half of the first argument is one of these values.
     AllowUnlessFirstIs(&'static [u32]),
@@ -45,11 +46,10 @@ pub(super) const UNKNOWN: Action = Action::Refuse(libc::ENOSYS as u16);
 /// `AF_ALG`, the kernel's cryptography, a way into the page cache of other containers
 /// (CVE-2026-31431), and `AF_VSOCK`, which reaches the hypervisor.
 const FAMILIES_REFUSED: [u32; 2] = [38, 40];
-/// `PER_LINUX` and `PER_LINUX32`, each with and without `UNAME26`, and the query for the current
-/// value.
+/// `PER_LINUX` and `PER_LINUX32`, each with and without `UNAME26`, and the value that only queries.
 const PERSONALITIES: [u32; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 /// `CLONE_NEW{NS,CGROUP,UTS,IPC,USER,PID,NET}`.
-const NAMESPACES: u32 = 0x7e02_0000;
+const NEW_NAMESPACE_FLAGS: u32 = 0x7e02_0000;
 
 impl Class {
     /// Returns the action for a container with these capabilities.
@@ -58,12 +58,12 @@ impl Class {
         match self {
             Self::Free => Action::Allow,
             Self::Never => REFUSED,
-            Self::Needs(any) if capabilities.intersects(any) => Action::Allow,
+            Self::Needs(required) if capabilities.intersects(required) => Action::Allow,
             Self::Needs(_) => REFUSED,
             Self::Socket => Action::AllowUnlessFirstIs(&FAMILIES_REFUSED),
             Self::Personality => Action::AllowIfFirstIs(&PERSONALITIES),
             Self::Clone | Self::Clone3 if is_admin => Action::Allow,
-            Self::Clone => Action::AllowIfFirstLacks(NAMESPACES),
+            Self::Clone => Action::AllowIfFirstLacks(NEW_NAMESPACE_FLAGS),
             Self::Clone3 => UNKNOWN,
         }
     }

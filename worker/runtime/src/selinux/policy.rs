@@ -20,7 +20,7 @@ struct Label {
     level: Option<String>,
 }
 
-/// The labels for containers without those of a single container.
+/// The policy's base labels for containers, to which each container adds its own level.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Policy {
     process: Label,
@@ -83,9 +83,10 @@ impl Policy {
 
     /// Whether the kernel knows the labels. Debian's policy names labels that it does not define.
     fn is_known(&self) -> bool {
-        let is_known = |label: &Label| std::fs::write("/sys/fs/selinux/context", label.to_string());
+        // The kernel rejects a write of an invalid label to this file.
+        let validate = |label: &Label| std::fs::write("/sys/fs/selinux/context", label.to_string());
         let labels = [&self.process, &self.files, &self.read_only];
-        labels.into_iter().all(|label| is_known(label).is_ok())
+        labels.into_iter().all(|label| validate(label).is_ok())
     }
 
     /// Parses lines such as `process = "system_u:system_r:container_t:s0"`.
@@ -103,12 +104,12 @@ impl Policy {
         })
     }
 
-    /// The labels of a container. `used` contains the levels of the others.
+    /// The labels of a container. `used_levels` contains the levels of all other containers.
     pub(crate) fn labels(
         &self,
         id: &str,
         context: &SelinuxContext,
-        used: &BTreeSet<String>,
+        used_levels: &BTreeSet<String>,
     ) -> SelinuxLabels {
         let shared = self.files.to_string();
         let layers = self.read_only.to_string();
@@ -116,7 +117,7 @@ impl Policy {
             return SelinuxLabels { process: None, files: shared.clone(), shared, layers };
         }
         let level = match context.level.as_str() {
-            "" => own_level(id, used),
+            "" => unused_level(id, used_levels),
             level => level.to_owned(),
         };
         let mut process = self.process.with_level(&level);
@@ -151,19 +152,20 @@ fn policy_name(config: &str) -> &str {
 }
 
 /// A level with two categories that no other container has.
-fn own_level(id: &str, used: &BTreeSet<String>) -> String {
+fn unused_level(id: &str, used_levels: &BTreeSet<String>) -> String {
     let candidate = |attempt: u64| {
         let mut hasher = DefaultHasher::new();
         (id, attempt).hash(&mut hasher);
         let hash = hasher.finish();
         let first = hash % CATEGORIES;
+        // The offset is never 0, so the two categories differ.
         let offset = hash / CATEGORIES % (CATEGORIES - 1) + 1;
         let second = (first + offset) % CATEGORIES;
         format!("s0:c{},c{}", first.min(second), first.max(second))
     };
     let mut attempt = 0;
-    // There are many more pairs than containers.
-    while used.contains(&candidate(attempt)) {
+    // The loop ends, because there are many more pairs of categories than containers.
+    while used_levels.contains(&candidate(attempt)) {
         attempt += 1;
     }
     candidate(attempt)
@@ -187,12 +189,12 @@ ro_file="system_u:object_r:container_ro_file_t:s0""#;
     #[test]
     fn containers_have_labels_with_their_own_categories() {
         let policy = Policy::parse(CONTEXTS).unwrap();
-        let labels = |context: &SelinuxContext, used: &[String]| {
-            policy.labels("web.1", context, &used.iter().cloned().collect())
+        let labels = |context: &SelinuxContext, used_levels: &[String]| {
+            policy.labels("web.1", context, &used_levels.iter().cloned().collect())
         };
         let default = SelinuxContext::default();
-        let first = labels(&default, &[]);
-        let level = own_level("web.1", &BTreeSet::new());
+        let default_labels = labels(&default, &[]);
+        let level = unused_level("web.1", &BTreeSet::new());
         let categories = level.strip_prefix("s0:c").unwrap().split_once(",c");
         let (a, b) = categories.unwrap();
         assert!(a.parse::<u64>().unwrap() < b.parse::<u64>().unwrap());
@@ -202,19 +204,19 @@ ro_file="system_u:object_r:container_ro_file_t:s0""#;
             shared: "system_u:object_r:container_file_t:s0".to_owned(),
             layers: "system_u:object_r:container_ro_file_t:s0".to_owned(),
         };
-        assert_eq!(first, expected);
-        assert_ne!(labels(&default, &[level]), first, "another one has this level");
+        assert_eq!(default_labels, expected);
+        assert_ne!(labels(&default, &[level]), default_labels, "another one has this level");
 
-        let own = SelinuxContext {
+        let custom = SelinuxContext {
             user: "u".to_owned(),
             role: "r".to_owned(),
             kind: "t".to_owned(),
             level: "s0:c1,c2".to_owned(),
             disable: false,
         };
-        let own = labels(&own, &[]);
-        assert_eq!(own.process.as_deref(), Some("u:r:t:s0:c1,c2"));
-        assert_eq!(own.files, "system_u:object_r:container_file_t:s0:c1,c2");
+        let custom = labels(&custom, &[]);
+        assert_eq!(custom.process.as_deref(), Some("u:r:t:s0:c1,c2"));
+        assert_eq!(custom.files, "system_u:object_r:container_file_t:s0:c1,c2");
         let disabled = SelinuxContext { disable: true, ..default };
         assert_eq!(labels(&disabled, &[]).process, None);
     }

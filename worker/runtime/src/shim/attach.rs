@@ -25,15 +25,15 @@ pub(super) struct AttachedClient {
     input: OwnedFd,
     /// Whether the program's input ends with that of the client.
     pub(super) ends_input: bool,
-    /// Whether the program waits while the client does not read. All others are disconnected.
-    pub(super) is_awaited: bool,
+    /// Whether the program waits when this client reads slowly. If not, the client is disconnected.
+    pub(super) blocks_program: bool,
 }
 
 /// A copy of an output stream.
 struct OutputCopy {
     pipe: OwnedFd,
     /// Output for which the pipe has no room.
-    rest: Vec<u8>,
+    backlog: Vec<u8>,
 }
 
 impl AttachedClients {
@@ -54,10 +54,10 @@ impl AttachedClients {
 
     /// Whether the program may continue to write.
     pub(super) fn has_room(&self) -> bool {
-        !self.all.iter().any(AttachedClient::has_rest)
+        !self.all.iter().any(AttachedClient::has_backlog)
     }
 
-    /// The events before which [`Self::advance`] has no effect.
+    /// The poll events after which [`Self::advance`] has work to do.
     pub(super) fn events(&self) -> impl Iterator<Item = PollFd<'_>> {
         let inputs = self
             .all
@@ -69,7 +69,7 @@ impl AttachedClients {
 
     fn full_pipes(&self) -> impl Iterator<Item = PollFd<'_>> {
         let copies = self.all.iter().flat_map(|client| [&client.output, &client.errors]);
-        let full = copies.filter(|copy| !copy.rest.is_empty());
+        let full = copies.filter(|copy| !copy.backlog.is_empty());
         full.map(|copy| PollFd::new(&copy.pipe, PollFlags::OUT))
     }
 
@@ -78,11 +78,11 @@ impl AttachedClients {
     pub(super) fn advance(&mut self, clients: &mut Clients) -> bool {
         let mut has_ended_input = false;
         self.all.retain_mut(|client| {
-            let is_behind = client.flush() && !client.is_awaited;
-            if is_behind {
-                clients.response(client.id, &Reply::Disconnected);
+            let is_too_slow = client.flush() && !client.blocks_program;
+            if is_too_slow {
+                clients.send_reply(client.id, &Reply::Disconnected);
             }
-            let is_connected = !is_behind && clients.is_connected(client.id);
+            let is_connected = !is_too_slow && clients.is_connected(client.id);
             if client.ends_input && !(is_connected && is_open(&client.input)) {
                 client.ends_input = false;
                 has_ended_input = true;
@@ -92,28 +92,28 @@ impl AttachedClients {
         has_ended_input
     }
 
-    /// Writes the remaining output after the container has exited, and closes the pipes. Nothing
-    /// waits for clients that read slowly, so another process continues for them.
+    /// Writes the remaining output after the container has exited, and closes the pipes. The shim
+    /// must not wait for clients that read slowly, so a forked process writes the rest to them.
     pub(super) fn finish(&mut self) {
         self.all.retain_mut(AttachedClient::flush);
         if !self.all.is_empty()
             && let Ok(Forked::Child) = syscall::fork()
         {
-            self.finish_slowly();
+            self.write_backlogs_blocking();
             syscall::exit_now(0);
         }
         self.all.clear();
     }
 
-    fn finish_slowly(&mut self) {
-        let own: Vec<BorrowedFd<'_>> = self
+    fn write_backlogs_blocking(&mut self) {
+        let client_descriptors: Vec<BorrowedFd<'_>> = self
             .all
             .iter()
             .flat_map(|client| [&client.output.pipe, &client.errors.pipe, &client.input])
             .map(AsFd::as_fd)
             .collect();
         // The other descriptors belong to the shim.
-        if syscall::close_all_but(&own).is_err() {
+        if syscall::close_all_but(&client_descriptors).is_err() {
             return;
         }
         while !self.all.is_empty() {
@@ -132,15 +132,15 @@ impl AttachedClient {
     pub(super) fn new(
         id: u64,
         descriptors: Vec<OwnedFd>,
-        program: Option<BorrowedFd<'_>>,
+        program_input: Option<BorrowedFd<'_>>,
     ) -> Result<Self> {
         let descriptors = <[OwnedFd; 3]>::try_from(descriptors);
         let [output, errors, input] = descriptors.map_err(|received| {
             let reason = format!("{} descriptors instead of 3", received.len());
             RuntimeError::refuse(Step::Stdio, "attach", reason)
         })?;
-        if let Some(program) = program {
-            fd_socket::send(&input, &[0], &[program]).during(Step::Stdio, "attach")?;
+        if let Some(program_input) = program_input {
+            fd_socket::send(&input, &[0], &[program_input]).during(Step::Stdio, "attach")?;
         }
         Ok(Self {
             id,
@@ -148,7 +148,7 @@ impl AttachedClient {
             errors: OutputCopy::new(errors)?,
             input,
             ends_input: false,
-            is_awaited: false,
+            blocks_program: false,
         })
     }
 
@@ -159,28 +159,28 @@ impl AttachedClient {
         }
     }
 
-    fn has_rest(&self) -> bool {
-        !(self.output.rest.is_empty() && self.errors.rest.is_empty())
+    fn has_backlog(&self) -> bool {
+        !(self.output.backlog.is_empty() && self.errors.backlog.is_empty())
     }
 
     /// Writes waiting output. Returns whether some is left.
     fn flush(&mut self) -> bool {
         for copy in [&mut self.output, &mut self.errors] {
-            let rest = std::mem::take(&mut copy.rest);
-            copy.write(&rest);
+            let backlog = std::mem::take(&mut copy.backlog);
+            copy.write(&backlog);
         }
-        self.has_rest()
+        self.has_backlog()
     }
 }
 
 impl OutputCopy {
     fn new(pipe: OwnedFd) -> Result<Self> {
         rustix::io::ioctl_fionbio(&pipe, true).during(Step::Stdio, "attach")?;
-        Ok(Self { pipe, rest: Vec::new() })
+        Ok(Self { pipe, backlog: Vec::new() })
     }
 
     fn write(&mut self, mut bytes: &[u8]) {
-        while self.rest.is_empty() && !bytes.is_empty() {
+        while self.backlog.is_empty() && !bytes.is_empty() {
             match rustix::io::write(&self.pipe, bytes) {
                 Ok(count) => bytes = &bytes[count..],
                 Err(Errno::INTR) => {}
@@ -189,11 +189,11 @@ impl OutputCopy {
                 Err(_) => return,
             }
         }
-        self.rest.extend_from_slice(bytes);
+        self.backlog.extend_from_slice(bytes);
     }
 }
 
-/// Whether the other end of a socket is open. Nothing is ever sent to this one.
+/// Whether the other end of a socket is open. Clients send no data, so readable means closed.
 fn is_open(socket: &OwnedFd) -> bool {
     let no_wait = rustix::event::Timespec { tv_sec: 0, tv_nsec: 0 };
     let mut closed = [PollFd::new(socket, PollFlags::IN)];

@@ -8,8 +8,8 @@ use rustix::io::Errno;
 
 use crate::control::{REQUEST_BYTES_MAX, Reply, Request, line};
 
-/// Maximum number of connections; a daemon needs a few. Further ones wait. Those with the streams
-/// of programs have their own limits, so that they never delay the others.
+/// Maximum number of connections; a daemon needs a few. Further ones wait to be accepted. Attach
+/// and exec sessions do not count: they have their own limits, so they never delay other requests.
 const CLIENTS_MAX: usize = 64;
 
 #[derive(Default)]
@@ -22,13 +22,13 @@ struct Client {
     id: u64,
     stream: UnixStream,
     /// Start of an incomplete request.
-    begun: Vec<u8>,
+    unparsed: Vec<u8>,
     /// Descriptors received with it.
     descriptors: Vec<OwnedFd>,
-    /// Whether it has the streams of a program.
-    has_program: bool,
+    /// Whether it is an attach or exec session, which does not count towards [`CLIENTS_MAX`].
+    has_program_streams: bool,
     /// Number of requests that wait for the container's exit.
-    waits: usize,
+    exit_waits: usize,
 }
 
 /// A request of a connection.
@@ -44,7 +44,7 @@ impl Clients {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        let counted = self.clients.iter().filter(|client| !client.has_program);
+        let counted = self.clients.iter().filter(|client| !client.has_program_streams);
         counted.count() < CLIENTS_MAX
     }
 
@@ -52,10 +52,10 @@ impl Clients {
         self.clients.iter().any(|client| client.id == id)
     }
 
-    /// Notes that a client has the streams of a program.
-    pub(super) fn set_program(&mut self, id: u64) {
+    /// Marks a client as an attach or exec session, which does not count towards [`CLIENTS_MAX`].
+    pub(super) fn set_program_streams(&mut self, id: u64) {
         if let Some(client) = self.clients.iter_mut().find(|client| client.id == id) {
-            client.has_program = true;
+            client.has_program_streams = true;
         }
     }
 
@@ -64,19 +64,19 @@ impl Clients {
         while self.has_room()
             && let Ok((stream, _)) = listener.accept()
         {
-            let own = rustix::process::geteuid();
-            let is_own = rustix::net::sockopt::socket_peercred(&stream)
-                .is_ok_and(|peer| peer.uid == own || peer.uid.is_root());
-            if is_own && stream.set_nonblocking(true).is_ok() {
+            let own_uid = rustix::process::geteuid();
+            let is_authorized = rustix::net::sockopt::socket_peercred(&stream)
+                .is_ok_and(|peer| peer.uid == own_uid || peer.uid.is_root());
+            if is_authorized && stream.set_nonblocking(true).is_ok() {
                 let id = self.next_id;
                 self.next_id += 1;
                 self.clients.push(Client {
                     id,
                     stream,
-                    begun: Vec::new(),
+                    unparsed: Vec::new(),
                     descriptors: Vec::new(),
-                    has_program: false,
-                    waits: 0,
+                    has_program_streams: false,
+                    exit_waits: 0,
                 });
             }
         }
@@ -88,16 +88,16 @@ impl Clients {
         requests
     }
 
-    /// Sends a response. A client that does not read is disconnected.
-    pub(super) fn response(&mut self, id: u64, reply: &Reply) {
+    /// Sends a reply. A client that does not read is disconnected.
+    pub(super) fn send_reply(&mut self, id: u64, reply: &Reply) {
         let line = line(reply);
         self.clients.retain_mut(|client| client.id != id || client.stream.write_all(&line).is_ok());
     }
 
     /// Registers a client that waits for the container's exit.
-    pub(super) fn wait(&mut self, id: u64) {
+    pub(super) fn add_exit_waiter(&mut self, id: u64) {
         if let Some(client) = self.clients.iter_mut().find(|client| client.id == id) {
-            client.waits += 1;
+            client.exit_waits += 1;
         }
     }
 
@@ -105,7 +105,7 @@ impl Clients {
     pub(super) fn report_exit(&mut self, reply: &Reply) {
         let line = line(reply);
         for client in &mut self.clients {
-            for _ in 0..client.waits {
+            for _ in 0..client.exit_waits {
                 // A disconnected client finds the exit status in the container's directory.
                 let _ = client.stream.write_all(&line);
             }
@@ -114,28 +114,29 @@ impl Clients {
 }
 
 impl Client {
-    /// An error means that the connection has closed, possibly after its last requests.
+    /// Appends the complete requests that have arrived. An error means that the connection has
+    /// closed, possibly after its last requests, or has sent invalid data.
     fn read(&mut self, requests: &mut Vec<ClientRequest>) -> std::io::Result<()> {
         let mut buffer = [0; 4096];
-        let state = loop {
+        let connection_state = loop {
             match fd_socket::receive(&self.stream, &mut buffer, &mut self.descriptors) {
                 Ok(0) => break Err(ErrorKind::UnexpectedEof.into()),
-                Ok(count) => self.begun.extend_from_slice(&buffer[..count]),
+                Ok(count) => self.unparsed.extend_from_slice(&buffer[..count]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break Ok(()),
                 Err(error) if error.raw_os_error() == Some(Errno::INTR.raw_os_error()) => {}
                 Err(error) => break Err(error),
             }
-            if self.begun.len() > REQUEST_BYTES_MAX
+            if self.unparsed.len() > REQUEST_BYTES_MAX
                 || self.descriptors.len() > fd_socket::DESCRIPTORS_MAX
             {
                 return Err(ErrorKind::InvalidData.into());
             }
         };
-        let rest = match self.begun.iter().rposition(|byte| *byte == b'\n') {
-            Some(end) => self.begun.split_off(end + 1),
-            None => return state,
+        let rest = match self.unparsed.iter().rposition(|byte| *byte == b'\n') {
+            Some(end) => self.unparsed.split_off(end + 1),
+            None => return connection_state,
         };
-        let lines = std::mem::replace(&mut self.begun, rest);
+        let lines = std::mem::replace(&mut self.unparsed, rest);
         for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
             requests.push(ClientRequest {
                 client: self.id,
@@ -143,6 +144,6 @@ impl Client {
                 descriptors: std::mem::take(&mut self.descriptors),
             });
         }
-        state
+        connection_state
     }
 }

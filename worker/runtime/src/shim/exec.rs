@@ -1,4 +1,8 @@
 //! Programs executed in the container at a client's request.
+//!
+//! The shim forks an *entering process*, which joins the container and forks the program's process
+//! as a child of the shim. A program is either *started* with a time limit, as for a health check,
+//! or *spawned* with the streams of its client, as for `docker exec`.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -40,10 +44,10 @@ struct Exec {
     is_spawned: bool,
     /// PID of the entering process, then of the program.
     pid: i32,
-    has_program: bool,
-    /// Socket to the entering process, then to that of the program until it is executed.
+    has_program_pid: bool,
+    /// Socket to the entering process and the program's process. It closes on execution.
     channel: Option<OwnedFd>,
-    /// The reason if it is not executed.
+    /// The reason why the program could not be executed.
     fault: Option<RuntimeError>,
     /// Its output, unless the client reads it.
     pipe: Option<OwnedFd>,
@@ -51,6 +55,7 @@ struct Exec {
     is_output_closed: bool,
     /// Start of its output.
     output: Vec<u8>,
+    /// Monotonic time of SIGKILL: the end of the time limit, or of the grace period after SIGHUP.
     kill_at_ms: Option<u64>,
     timed_out: bool,
 }
@@ -68,9 +73,9 @@ impl Execs {
         args: Vec<String>,
         timeout_ms: u64,
     ) -> Result<()> {
-        check_limit(self.0.iter().filter(|exec| !exec.is_spawned).count(), EXECS_MAX)?;
+        check_exec_limit(self.0.iter().filter(|exec| !exec.is_spawned).count(), EXECS_MAX)?;
         let program = ExecSpec { args, ..ExecSpec::default() };
-        let (pipe, streams) = discarding_streams()?;
+        let (pipe, streams) = shim_read_streams()?;
         let exec = container.enter(client, &program, streams)?;
         self.0.push(Exec {
             pipe: Some(pipe),
@@ -89,11 +94,11 @@ impl Execs {
         program: &ExecSpec,
         descriptors: Vec<OwnedFd>,
     ) -> Result<()> {
-        check_limit(self.0.iter().filter(|exec| exec.is_spawned).count(), SPAWNED_MAX)?;
+        check_exec_limit(self.0.iter().filter(|exec| exec.is_spawned).count(), SPAWNED_MAX)?;
         let (pipe, streams) = match client_streams(program, descriptors)? {
             Some(streams) => (None, streams),
             None => {
-                let (pipe, streams) = discarding_streams()?;
+                let (pipe, streams) = shim_read_streams()?;
                 (Some(pipe), streams)
             }
         };
@@ -167,7 +172,7 @@ impl Execs {
     }
 
     /// Answers the client that waits for this process.
-    pub(super) fn ended(&mut self, pid: i32, status: WaitStatus, clients: &mut Clients) {
+    pub(super) fn on_process_exit(&mut self, pid: i32, status: WaitStatus, clients: &mut Clients) {
         let Some(at) = self.0.iter().position(|exec| exec.pid == pid) else {
             return;
         };
@@ -183,7 +188,7 @@ impl Execs {
         };
         let reply = match exec.fault {
             Some(fault) if exec.is_spawned => Reply::Failed { fault },
-            None if exec.is_spawned && !exec.has_program => {
+            None if exec.is_spawned && !exec.has_program_pid => {
                 let reason = "it exited before it was ready, possibly because it ran out of memory";
                 Reply::Failed { fault: RuntimeError::refuse(Step::Clone, "exec process", reason) }
             }
@@ -196,21 +201,21 @@ impl Execs {
                 }
             }
         };
-        clients.response(client, &reply);
+        clients.send_reply(client, &reply);
     }
 
     /// Answers all clients after the container has exited.
     pub(super) fn report_exit(self, clients: &mut Clients, reply: &Reply) {
         for client in self.0.into_iter().filter_map(|exec| exec.client) {
-            clients.response(client, reply);
+            clients.send_reply(client, reply);
         }
     }
 }
 
 impl RunningContainer<'_> {
-    /// Creates a process in the cgroup of the container. With version 2, one that passes
-    /// controllers to nested cgroups admits no processes, so the program joins the init process in
-    /// its cgroup.
+    /// Creates a process in the container's cgroup. A version 2 cgroup that passes controllers to
+    /// nested cgroups admits no processes, so the process then joins the cgroup of the init
+    /// process.
     fn fork(&self) -> rustix::io::Result<Forked> {
         match syscall::clone3(0, self.cgroup.initial_cgroup()) {
             Err(Errno::BUSY) => {
@@ -226,29 +231,29 @@ impl RunningContainer<'_> {
         let (channel, theirs) =
             socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
                 .during(Step::Shim, "channel")?;
-        let join = EnterContainer {
+        let entering = EnterContainer {
             config: self.config,
             program,
             init: self.init,
             channel: theirs,
             streams,
         };
-        let helper = match self.fork() {
-            Ok(Forked::Child) => join.run(),
+        let entering_pid = match self.fork() {
+            Ok(Forked::Child) => entering.run(),
             Ok(Forked::Parent(pid)) => pid,
             Err(errno) => return Err(errno).during(Step::Clone, "exec process"),
         };
-        drop(join);
-        if let Err(fault) = self.cgroup.admit(helper) {
-            // Reaped with all other processes.
-            let _ = syscall::kill(helper, libc::SIGKILL);
+        drop(entering);
+        if let Err(fault) = self.cgroup.admit(entering_pid) {
+            // The shim's main loop reaps the killed process.
+            let _ = syscall::kill(entering_pid, libc::SIGKILL);
             return Err(fault);
         }
         Ok(Exec {
             client: Some(client),
             is_spawned: false,
-            pid: helper,
-            has_program: false,
+            pid: entering_pid,
+            has_program_pid: false,
             channel: Some(channel),
             fault: None,
             pipe: None,
@@ -261,7 +266,7 @@ impl RunningContainer<'_> {
 }
 
 /// Refuses another program if `running` programs of its kind have reached their limit.
-fn check_limit(running: usize, max: usize) -> Result<()> {
+fn check_exec_limit(running: usize, max: usize) -> Result<()> {
     if running < max {
         return Ok(());
     }
@@ -270,7 +275,7 @@ fn check_limit(running: usize, max: usize) -> Result<()> {
 }
 
 /// Output that the shim reads, and the streams that write it.
-fn discarding_streams() -> Result<(OwnedFd, Streams)> {
+fn shim_read_streams() -> Result<(OwnedFd, Streams)> {
     let (pipe, output) = pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe")?;
     rustix::io::ioctl_fionbio(&pipe, true).during(Step::Stdio, "pipe")?;
     let streams = Streams { input: None, output, errors: None };
@@ -284,6 +289,7 @@ fn client_streams(program: &ExecSpec, descriptors: Vec<OwnedFd>) -> Result<Optio
     let output = descriptors.next();
     let errors = descriptors.next();
     let input = descriptors.next();
+    // A terminal needs one socket. Otherwise there are stdout, stderr and possibly stdin.
     let expected = match program.terminal {
         Some(_) => 1,
         None => 2 + usize::from(program.has_input),
@@ -314,7 +320,7 @@ impl Exec {
                 }
                 Err(Errno::AGAIN | Errno::INTR) => return,
                 Ok(0) | Err(_) => {
-                    // A terminal stays open, because its program would receive SIGHUP.
+                    // The descriptor is kept: closing a terminal would send SIGHUP to its program.
                     self.is_output_closed = true;
                     return;
                 }
@@ -322,17 +328,18 @@ impl Exec {
         }
     }
 
-    /// Starts the program when the entering process is ready, and notes when it is executed. This
-    /// may take long, because it resolves files of the container, and does not block the shim.
+    /// Starts the program when the entering process is ready, and notes when it is executed.
+    /// Entering can take long, because it resolves files of the container, so this does not wait
+    /// for it.
     fn advance(&mut self, clients: &mut Clients) {
         let Some(channel) = &self.channel else { return };
         match read_available_message(channel) {
             None => {}
-            Some(Ok(Some(Message::Ready))) if !self.has_program => {
+            Some(Ok(Some(Message::Ready))) if !self.has_program_pid => {
                 let (pid, fault) = start_program(channel);
                 // Without a program, the exit of the entering process is the result.
                 self.pid = pid.unwrap_or(self.pid);
-                self.has_program = pid.is_some();
+                self.has_program_pid = pid.is_some();
                 self.fault = fault;
             }
             Some(Ok(Some(Message::Failed(fault)))) => self.fault = Some(fault),
@@ -346,23 +353,23 @@ impl Exec {
         let was_starting = self.channel.take().is_some();
         if was_starting
             && self.is_spawned
-            && self.has_program
+            && self.has_program_pid
             && self.fault.is_none()
             && let Some(client) = self.client
         {
             let pid = Some(self.pid);
-            clients.response(client, &Reply::Done { pid });
+            clients.send_reply(client, &Reply::Done { pid });
         }
     }
 
-    /// Sends a signal to the program's process group, or to the process that has none yet.
+    /// Signals the program's process group, or only the process if it does not lead a group yet.
     fn signal(&self, signal: i32) -> rustix::io::Result<()> {
         syscall::kill(-self.pid, signal).or_else(|_| syscall::kill(self.pid, signal))
     }
 }
 
-/// Has the entering process start the program. Returns the PID of its process, which is a child of
-/// this one, if there is one; and the reason if it is already known that it is not executed.
+/// Lets the entering process start the program. Returns the PID of the program's process, if one
+/// was created as a child of the shim, and the error, if executing the program has already failed.
 fn start_program(channel: &OwnedFd) -> (Option<i32>, Option<RuntimeError>) {
     if rustix::io::write(channel, &[ADMITTED]).is_err() {
         return (None, None);
@@ -394,10 +401,10 @@ mod tests {
         assert_eq!(exec.output.len(), EXEC_OUTPUT_BYTES_MAX);
     }
 
-    /// Otherwise the shim would use a whole processor until the program exits.
+    /// Polling a closed pipe would use a whole processor until the program exits.
     #[test]
     fn closed_output_is_no_longer_polled() {
-        let (pipe, streams) = discarding_streams().unwrap();
+        let (pipe, streams) = shim_read_streams().unwrap();
         let mut execs = Execs(vec![exec(pipe)]);
         assert_eq!(execs.descriptors().count(), 1);
         drop(streams);
@@ -405,8 +412,8 @@ mod tests {
         assert_eq!(execs.descriptors().count(), 0);
     }
 
-    /// Otherwise the result would be the exit code 0 of the entering process, and a health check
-    /// whose program does not exist would pass.
+    /// If the PID were lost, the result would be the exit code 0 of the entering process, and a
+    /// health check whose program does not exist would pass.
     #[test]
     fn error_can_arrive_before_the_pid() {
         let (channel, theirs) =
@@ -429,7 +436,7 @@ mod tests {
             client: None,
             is_spawned: false,
             pid: 0,
-            has_program: false,
+            has_program_pid: false,
             channel: None,
             fault: None,
             pipe: Some(pipe),

@@ -49,14 +49,15 @@ pub(super) struct Launched {
 pub(super) fn launch(config: &ShimConfig, secrets: &ContainerSecrets) -> Result<Launched> {
     umask(Mode::from_raw_mode(0o022));
     make_dirs(config)?;
-    // The lock keeps copies out of the writable layer until they can see that the container runs.
-    let _files = lock_files(Path::new("."), FlockOperation::NonBlockingLockExclusive)?;
+    // The lock keeps `cp` from writing to the writable layer until it can see that the container
+    // runs.
+    let _files_lock = lock_files(Path::new("."), FlockOperation::NonBlockingLockExclusive)?;
     rootfs::write_etc(config, &init::hostname(config))?;
     let hierarchies = Hierarchies::detect()?;
     let parent = &config.cgroup_parent;
     let id = &config.id;
     let cgroup = Cgroup::create(&hierarchies, parent, id, &config.spec.resources)?;
-    match launch_in(config, secrets, &hierarchies, &cgroup) {
+    match launch_in_cgroup(config, secrets, &hierarchies, &cgroup) {
         Ok(Parts { pid, channel, stdin, stdout, stderr, listener }) => {
             Ok(Launched { pid, cgroup, channel, stdin, stdout, stderr, listener })
         }
@@ -69,6 +70,7 @@ pub(super) fn launch(config: &ShimConfig, secrets: &ContainerSecrets) -> Result<
     }
 }
 
+/// The fields of [`Launched`] without the cgroup, which the caller owns.
 struct Parts {
     pid: i32,
     channel: OwnedFd,
@@ -78,7 +80,7 @@ struct Parts {
     listener: UnixListener,
 }
 
-fn launch_in(
+fn launch_in_cgroup(
     config: &ShimConfig,
     secrets: &ContainerSecrets,
     hierarchies: &Hierarchies,
@@ -101,7 +103,7 @@ fn launch_in(
     let user_namespace = config.ids.map(|ids| UserNamespace::create(ids, network)).transpose()?;
     let flags = new_namespaces(&config.spec, user_namespace.is_some());
     let clone = || syscall::clone3(flags, cgroup.initial_cgroup());
-    let forked = clone_in(&config.spec.pid, clone).during(Step::Clone, "init process")?;
+    let forked = clone_in_pid_ns(&config.spec.pid, clone).during(Step::Clone, "init process")?;
     let pid = match forked {
         Forked::Child => Init {
             config,
@@ -139,8 +141,8 @@ fn launch_in(
     }
 }
 
-/// Flags for the namespaces that the init process has for itself. A user namespace has its own
-/// network.
+/// Clone flags for the new namespaces of the init process. With a user namespace, the network
+/// namespace already exists, because both are created together.
 fn new_namespaces(spec: &RuntimeSpec, has_user_namespace: bool) -> i32 {
     let has_network = spec.network == Namespace::Own && !has_user_namespace;
     let flags = [
@@ -154,9 +156,9 @@ fn new_namespaces(spec: &RuntimeSpec, has_user_namespace: bool) -> i32 {
     own.fold(0, |flags, (_, flag)| flags | flag)
 }
 
-/// Creates a process in a PID namespace, which only new processes enter. The shim then returns to
-/// its own namespace: otherwise its later children would end with the other container.
-fn clone_in(
+/// Calls `clone` in the PID namespace of another container, if one is shared. The shim then returns
+/// to its own namespace: otherwise its later children would end with the other container.
+fn clone_in_pid_ns(
     namespace: &Namespace,
     clone: impl FnOnce() -> rustix::io::Result<Forked>,
 ) -> rustix::io::Result<Forked> {
@@ -226,8 +228,8 @@ fn receive_message(
             Err(error) => Errno::from_io_error(&error).unwrap_or(Errno::IO),
         };
         match errno {
-            // The process exited with unread messages. The kernel reports this first, and its own
-            // messages only then.
+            // The process has exited without reading all messages. The kernel reports this once,
+            // before it delivers the messages that the process has sent.
             Errno::CONNRESET if !was_reset => was_reset = true,
             Errno::INTR => {}
             errno => return Err(errno),
@@ -238,19 +240,20 @@ fn receive_message(
 /// Makes the container visible to daemons. The socket is created last, so that clients find
 /// everything.
 fn publish(pid: i32) -> Result<UnixListener> {
-    let here = Path::new(".");
-    let own = rustix::process::getpid().as_raw_pid();
+    let container_dir = Path::new(".");
+    let shim_pid = rustix::process::getpid().as_raw_pid();
     let process = |pid: i32| Process::of_pid(pid).during(Step::Shim, format!("process {pid}"));
-    let state = ContainerProcesses { protocol: PROTOCOL, shim: process(own)?, init: process(pid)? };
-    state::write(here, STATE_FILE, &state)?;
+    let state =
+        ContainerProcesses { protocol: PROTOCOL, shim: process(shim_pid)?, init: process(pid)? };
+    state::write(container_dir, STATE_FILE, &state)?;
     // The socket gets the mode 0600.
-    let before = umask(Mode::from_raw_mode(0o177));
+    let previous_umask = umask(Mode::from_raw_mode(0o177));
     let listener = UnixListener::bind(SOCKET_FILE).during(Step::Shim, SOCKET_FILE);
-    umask(before);
+    umask(previous_umask);
     let listener = listener?;
     listener.set_nonblocking(true).during(Step::Shim, SOCKET_FILE)?;
     // A daemon that considered this shim dead has already recorded an exit status.
-    if here.join(EXIT_FILE).exists() {
+    if container_dir.join(EXIT_FILE).exists() {
         return Err(RuntimeError::refuse(
             Step::Shim,
             EXIT_FILE,
@@ -265,10 +268,11 @@ fn make_dirs(config: &ShimConfig) -> Result<()> {
     if !config.spec.docker_id.is_empty() && !Path::new(ETC_DIR).exists() {
         // A power loss can leave the link without its target.
         drop(std::fs::remove_file(ETC_DIR));
-        // Programs read the ID of their container from the sources of its mounts.
-        let named = Path::new("containers").join(&config.spec.docker_id);
-        std::fs::create_dir_all(&named)
-            .and_then(|()| std::os::unix::fs::symlink(&named, ETC_DIR))
+        // Programs find their container's ID in `/proc/self/mountinfo`, in the source paths of the
+        // `/etc` files. So `etc` is a link to `containers/ID`, a path like Docker's.
+        let dir_with_id = Path::new("containers").join(&config.spec.docker_id);
+        std::fs::create_dir_all(&dir_with_id)
+            .and_then(|()| std::os::unix::fs::symlink(&dir_with_id, ETC_DIR))
             .during(Step::Shim, ETC_DIR)?;
     }
     for (name, mode) in [(WORK_DIR, 0o700), (ROOTFS_DIR, 0o700), (ETC_DIR, 0o755), (LOG_DIR, 0o700)]
@@ -291,16 +295,16 @@ fn make_dirs(config: &ShimConfig) -> Result<()> {
 pub(crate) fn make_upper(dir: &Path, config: &ShimConfig) -> Result<()> {
     state::write(dir, FILES_FILE, &StoredFiles::new(config))?;
     let upper = dir.join(UPPER_DIR);
-    let new = dir.join("upper.new");
+    let new_upper = dir.join("upper.new");
     if upper.exists() {
         return Ok(());
     }
-    std::fs::create_dir_all(&new).during(Step::Overlay, UPPER_DIR)?;
+    std::fs::create_dir_all(&new_upper).during(Step::Overlay, UPPER_DIR)?;
     if let Some(bytes) = config.spec.storage_bytes {
-        quota::limit(&new, bytes)?;
+        quota::limit(&new_upper, bytes)?;
     }
     // New files in the writable layer get the label of its directory.
-    std::fs::File::open(&new)
+    std::fs::File::open(&new_upper)
         .and_then(|upper| Ok(selinux::set_label(&upper, config.file_label())?))
         .during(Step::Overlay, UPPER_DIR)?;
     // The root directory belongs to the writable layer, and must have the same attributes as that
@@ -310,9 +314,9 @@ pub(crate) fn make_upper(dir: &Path, config: &ShimConfig) -> Result<()> {
         let uid = host_id(config.ids, image.uid())?;
         let gid = host_id(config.ids, image.gid())?;
         let mode = std::fs::Permissions::from_mode(image.mode() & 0o7777);
-        std::os::unix::fs::chown(&new, Some(uid), Some(gid))
-            .and_then(|()| std::fs::set_permissions(&new, mode))
+        std::os::unix::fs::chown(&new_upper, Some(uid), Some(gid))
+            .and_then(|()| std::fs::set_permissions(&new_upper, mode))
             .during(Step::Overlay, layer.display())?;
     }
-    std::fs::rename(&new, &upper).during(Step::Overlay, UPPER_DIR)
+    std::fs::rename(&new_upper, &upper).during(Step::Overlay, UPPER_DIR)
 }

@@ -18,10 +18,11 @@ pub(super) struct Output {
     /// `None` after all writers have closed it.
     pipe: Option<OwnedFd>,
     splitter: LineSplitter,
+    /// Whether growing the pipe to [`LARGE_PIPE_BYTES`] has been tried.
     is_large: bool,
 }
 
-/// Memory for copying output. Freed when there is none, because most containers rarely write.
+/// Memory for copying output. Freed while a container is silent, because most rarely write.
 #[derive(Default)]
 pub(super) struct Buffers {
     bytes: Vec<u8>,
@@ -39,7 +40,7 @@ impl Output {
     }
 
     /// Sends a new client the incomplete line, such as a prompt. The complete ones are in the log.
-    pub(super) fn send_begun(&self, client: &mut AttachedClient) {
+    pub(super) fn send_incomplete_line(&self, client: &mut AttachedClient) {
         client.write(self.splitter.stream(), self.splitter.begun());
     }
 
@@ -59,7 +60,7 @@ impl Output {
             Ok(count) => {
                 if count >= READ_BYTES && !self.is_large {
                     self.is_large = true;
-                    // A terminal has no such size, and the user may have too many pipes.
+                    // This fails for a terminal, or if the user's pipes have reached their limit.
                     let _ = rustix::pipe::fcntl_setpipe_size(pipe, LARGE_PIPE_BYTES);
                 }
                 attached.write(self.splitter.stream(), bytes);
@@ -83,14 +84,14 @@ impl Output {
         attached: &mut AttachedClients,
     ) {
         let size = self.pipe().map(rustix::pipe::fcntl_getpipe_size);
-        // A terminal has no size, and holds less.
-        let mut left = size.and_then(Result::ok).unwrap_or(LARGE_PIPE_BYTES);
-        // The pipe is not closed if the container has passed it to another one, which can continue
-        // to write.
+        // A terminal has no pipe size, and buffers less than a large pipe.
+        let mut bytes_left = size.and_then(Result::ok).unwrap_or(LARGE_PIPE_BYTES);
+        // At most one pipe buffer is read: if the container has passed the pipe to another
+        // container, that one can keep it open and write forever.
         while let count @ 1.. = self.pump(buffers, log, attached)
-            && left > count
+            && bytes_left > count
         {
-            left -= count;
+            bytes_left -= count;
         }
         let now = syscall::now_ns();
         self.splitter.finish(now, &mut buffers.records);

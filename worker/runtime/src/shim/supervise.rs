@@ -31,13 +31,14 @@ const TRIM_AFTER_MS: u64 = 1000;
 struct Supervisor {
     /// Configuration, for executing further programs.
     config: ShimConfig,
+    /// PID of the init process.
     pid: i32,
     cgroup: Cgroup,
     phase: Phase,
     /// Socket to the init process, until its program runs.
     channel: Option<OwnedFd>,
     /// Clients that wait for the start.
-    starters: Vec<u64>,
+    start_waiters: Vec<u64>,
     signals: OwnedFd,
     listener: UnixListener,
     clients: Clients,
@@ -45,6 +46,7 @@ struct Supervisor {
     attached: AttachedClients,
     /// Keeps standard input open, if requested.
     stdin: Option<OwnedFd>,
+    /// Standard output, or the terminal if there is one, and standard error.
     outputs: [Output; 2],
     buffers: Buffers,
     log: OutputLog,
@@ -68,7 +70,7 @@ pub(super) fn supervise(launched: Launched, config: ShimConfig) -> Result<()> {
         cgroup,
         phase: Phase::Created,
         channel: Some(channel),
-        starters: Vec::new(),
+        start_waiters: Vec::new(),
         signals: syscall::signal_descriptor(&SIGNALS).during(Step::Shim, "signals")?,
         listener,
         clients: Clients::default(),
@@ -85,7 +87,7 @@ pub(super) fn supervise(launched: Launched, config: ShimConfig) -> Result<()> {
     };
     loop {
         if let Some(status) = supervisor.turn()? {
-            return supervisor.end(status);
+            return supervisor.finish(status);
         }
     }
 }
@@ -108,7 +110,7 @@ impl Supervisor {
             syscall::release_unused_memory();
         }
         self.hold.advance(&self.cgroup, now_ms);
-        self.pump(now_ms);
+        self.pump_output(now_ms);
         self.log.advance(now_ms);
         self.execs.pump(now_ms, &mut self.clients);
         self.listen_to_init();
@@ -120,12 +122,12 @@ impl Supervisor {
         if self.attached.advance(&mut self.clients) {
             self.stdin = None;
         }
-        drain(&self.signals);
+        drain_signals(&self.signals);
         Ok(self.reap())
     }
 
     /// Copies output, unless a log server or a client has to read first.
-    fn pump(&mut self, now_ms: u64) {
+    fn pump_output(&mut self, now_ms: u64) {
         for output in &mut self.outputs {
             let has_room = self.log.has_room() && self.attached.has_room();
             let buffers = &mut self.buffers;
@@ -145,7 +147,7 @@ impl Supervisor {
             watched.extend(self.outputs.iter().filter_map(Output::pipe));
         }
         watched.extend(self.execs.descriptors());
-        // The socket is only relevant while the program is being executed.
+        // The channel to the init process is `None` once the program has been executed.
         watched.extend(self.channel.iter().map(|channel| channel.as_fd()));
         watched.extend(self.clients.streams());
         let mut watched: Vec<_> =
@@ -173,7 +175,7 @@ impl Supervisor {
         }
     }
 
-    /// The socket returns the reason of a failed execution, or closes after a successful one.
+    /// Reads the init process's channel, which reports a failed execution or closes on success.
     fn listen_to_init(&mut self) {
         let channel = self.channel.as_ref();
         let Some(message) = channel.and_then(read_available_message) else {
@@ -186,8 +188,8 @@ impl Supervisor {
                 self.channel = None;
                 // After an error the process exits, which answers the waiting clients.
                 if self.fault.is_none() && self.phase == Phase::Running {
-                    for client in std::mem::take(&mut self.starters) {
-                        self.clients.response(client, &Reply::Done { pid: None });
+                    for client in std::mem::take(&mut self.start_waiters) {
+                        self.clients.send_reply(client, &Reply::Done { pid: None });
                     }
                 }
             }
@@ -198,10 +200,10 @@ impl Supervisor {
         let ClientRequest { client, request, descriptors } = request;
         let reply = match request {
             Request::Start => match self.start() {
-                Ok(()) => return self.starters.push(client),
+                Ok(()) => return self.start_waiters.push(client),
                 Err(fault) => Reply::Failed { fault },
             },
-            Request::Signal { signal } => self.send(signal),
+            Request::Signal { signal } => self.signal_init(signal),
             Request::Stop { signal, grace_ms } => self.stop(signal, grace_ms),
             Request::Exec { args, timeout_ms } => {
                 let started =
@@ -212,7 +214,7 @@ impl Supervisor {
                 }
             }
             Request::Spawn { program } => {
-                self.clients.set_program(client);
+                self.clients.set_program_streams(client);
                 let spawned = self
                     .exec(|execs, container| execs.spawn(client, container, &program, descriptors));
                 match spawned {
@@ -220,17 +222,18 @@ impl Supervisor {
                     Err(fault) => Reply::Failed { fault },
                 }
             }
-            Request::SignalSpawned { signal } => done(self.execs.signal(client, signal)),
-            Request::Detach => done(self.execs.detach(client, descriptors.into_iter().next())),
+            Request::SignalSpawned { signal } => to_reply(self.execs.signal(client, signal)),
+            Request::Detach => to_reply(self.execs.detach(client, descriptors.into_iter().next())),
             Request::Attach { has_input } => match self.attach(client, has_input, descriptors) {
                 Ok(()) => Reply::Attached { at_ns: syscall::now_ns() },
                 Err(fault) => Reply::Failed { fault },
             },
             Request::State => {
-                self.hold.look(syscall::monotonic_ms());
+                // The daemon requests the state when it holds a pause, so that the shim watches it.
+                self.hold.start_watching(syscall::monotonic_ms());
                 Reply::State { phase: self.phase, pid: self.pid }
             }
-            Request::Wait => return self.clients.wait(client),
+            Request::Wait => return self.clients.add_exit_waiter(client),
             Request::Unknown => Reply::Failed {
                 fault: RuntimeError::refuse(
                     Step::Shim,
@@ -241,7 +244,7 @@ impl Supervisor {
                 ),
             },
         };
-        self.clients.response(client, &reply);
+        self.clients.send_reply(client, &reply);
     }
 
     fn start(&mut self) -> Result<()> {
@@ -277,36 +280,37 @@ impl Supervisor {
     fn attach(&mut self, client: u64, has_input: bool, descriptors: Vec<OwnedFd>) -> Result<()> {
         let spec = &self.config.spec;
         let stdin = self.stdin.as_ref().filter(|_| has_input);
-        let program = if spec.tty { self.outputs[0].pipe() } else { stdin.map(AsFd::as_fd) };
-        let mut attached = AttachedClient::new(client, descriptors, program)?;
-        attached.is_awaited = self.phase == Phase::Created;
-        attached.ends_input = spec.stdin_once.unwrap_or(attached.is_awaited) && stdin.is_some();
+        let program_input = if spec.tty { self.outputs[0].pipe() } else { stdin.map(AsFd::as_fd) };
+        let mut attached = AttachedClient::new(client, descriptors, program_input)?;
+        // A client that attaches before the start runs the program like a command in its shell.
+        attached.blocks_program = self.phase == Phase::Created;
+        attached.ends_input = spec.stdin_once.unwrap_or(attached.blocks_program) && stdin.is_some();
         for output in &self.outputs {
-            output.send_begun(&mut attached);
+            output.send_incomplete_line(&mut attached);
         }
         self.attached.add(attached)?;
-        self.clients.set_program(client);
-        self.clients.wait(client);
+        self.clients.set_program_streams(client);
+        self.clients.add_exit_waiter(client);
         Ok(())
     }
 
-    fn send(&self, signal: i32) -> Reply {
+    fn signal_init(&self, signal: i32) -> Reply {
         if !(1..=Signal::MAX).contains(&signal) {
             let fault = RuntimeError::refuse(Step::Signal, signal, "unknown signal");
             return Reply::Failed { fault };
         }
-        done(syscall::kill(self.pid, signal).during(Step::Signal, signal))
+        to_reply(syscall::kill(self.pid, signal).during(Step::Signal, signal))
     }
 
     fn stop(&mut self, signal: i32, grace_ms: u64) -> Reply {
         // Before its program runs, the init process would not receive the signal: the kernel drops
         // signals without a handler.
         if self.phase == Phase::Created || grace_ms == 0 {
-            return self.send(libc::SIGKILL);
+            return self.signal_init(libc::SIGKILL);
         }
         let kill_at_ms = syscall::monotonic_ms().saturating_add(grace_ms);
         self.kill_at_ms = Some(self.kill_at_ms.map_or(kill_at_ms, |at| at.min(kill_at_ms)));
-        self.send(signal)
+        self.signal_init(signal)
     }
 
     /// Reaps exited processes: the init process, executed programs, and orphans of processes that
@@ -316,7 +320,7 @@ impl Supervisor {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) if pid.as_raw_pid() == self.pid => return Some(status),
                 Ok(Some((pid, status))) => {
-                    self.execs.ended(pid.as_raw_pid(), status, &mut self.clients);
+                    self.execs.on_process_exit(pid.as_raw_pid(), status, &mut self.clients);
                 }
                 Ok(None) | Err(_) => return None,
             }
@@ -324,7 +328,7 @@ impl Supervisor {
     }
 
     /// Records and reports the exit status, and cleans up.
-    fn end(mut self, status: WaitStatus) -> Result<()> {
+    fn finish(mut self, status: WaitStatus) -> Result<()> {
         if self.config.spec.pid != Namespace::Own {
             // The kernel only kills the other processes if the container has its own PID namespace.
             let _ = self.cgroup.kill();
@@ -342,13 +346,13 @@ impl Supervisor {
         // On a full disk the status cannot be recorded, but it is still reported to connected
         // clients.
         let written = state::write_first(Path::new("."), EXIT_FILE, &status);
-        for client in std::mem::take(&mut self.starters) {
+        for client in std::mem::take(&mut self.start_waiters) {
             let reply = match &status.error {
                 Some(fault) => Reply::Failed { fault: fault.clone() },
                 // The program ran, even if only briefly.
                 None => Reply::Done { pid: None },
             };
-            self.clients.response(client, &reply);
+            self.clients.send_reply(client, &reply);
         }
         let exited = Reply::Exited { status };
         self.execs.report_exit(&mut self.clients, &exited);
@@ -375,7 +379,7 @@ impl Supervisor {
     }
 }
 
-fn done(result: Result<()>) -> Reply {
+fn to_reply(result: Result<()>) -> Reply {
     match result {
         Ok(()) => Reply::Done { pid: None },
         Err(fault) => Reply::Failed { fault },
@@ -386,8 +390,8 @@ fn is_due(at_ms: Option<u64>, now_ms: u64) -> bool {
     at_ms.is_some_and(|at_ms| at_ms <= now_ms)
 }
 
-/// Reads pending signals; the corresponding events are checked anyway.
-fn drain(signals: &OwnedFd) {
+/// Discards pending signals. They only wake the loop, which reaps children in every turn.
+fn drain_signals(signals: &OwnedFd) {
     let mut buffer = [0; 1024];
     while rustix::io::read(signals, &mut buffer).is_ok_and(|count| count > 0) {}
 }

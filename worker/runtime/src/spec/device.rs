@@ -30,17 +30,17 @@ pub struct DeviceRule {
     pub access: Cow<'static, str>,
 }
 
-/// Formats the rule as in version 1's `devices.allow`.
+/// Formats the rule as a line of `devices.allow` in cgroup version 1, such as `c 1:3 rwm`.
 impl std::fmt::Display for DeviceRule {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let number =
+        let or_wildcard =
             |number: Option<u32>| number.map_or("*".to_owned(), |number| number.to_string());
         let kind = match self.kind {
             DeviceKind::Character => 'c',
             DeviceKind::Block => 'b',
         };
-        let major = number(self.major);
-        let minor = number(self.minor);
+        let major = or_wildcard(self.major);
+        let minor = or_wildcard(self.minor);
         write!(f, "{kind} {major}:{minor} {}", self.access)
     }
 }

@@ -12,11 +12,11 @@ use types::log_driver::{LogFiles, SyslogFormat, SyslogTls};
 pub struct LogOptions {
     /// Maximum size of a log file in bytes.
     pub file_bytes_max: u64,
-    /// Maximum number of files. The oldest ones are removed. Zero means that there are none.
+    /// Maximum number of files; the oldest ones are removed. With zero, no log files are written.
     pub files_max: u32,
     /// Whether complete files are compressed.
     pub compress: bool,
-    /// A service that receives the logs in addition.
+    /// A log server, such as syslog or journald, that receives the logs in addition to the files.
     pub receiver: Option<LogReceiver>,
     /// Size in bytes of the buffer for output that cannot be written immediately. More output is
     /// dropped. Without a buffer, the container waits.
@@ -48,7 +48,7 @@ pub struct LogReceiver {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogAddress {
-    /// A socket for datagrams, or for a stream.
+    /// Path of a Unix datagram or stream socket.
     Unix(PathBuf),
     Udp(SocketAddr),
     Tcp(SocketAddr),
@@ -74,7 +74,7 @@ pub enum LogFormat {
     Syslog {
         /// Version of the format.
         version: SyslogFormat,
-        /// Number of the facility.
+        /// The syslog facility code, such as 3 for `daemon`.
         facility: u8,
         /// Name of this machine. Empty for a server on the same machine, which knows it.
         hostname: String,

@@ -4,8 +4,8 @@
 //!
 //! 1. Each container copies the files to a draft of its own, which does not count as content.
 //! 2. It renames the draft to [`COMPLETE`]. Only the first one succeeds.
-//! 3. Each container that finds this directory removes all drafts, so that none follows it, and
-//!    then moves its files to their places.
+//! 3. Each container that finds this directory removes all drafts, so that none can be renamed to
+//!    it later, and then moves the files from it to the root of the volume.
 
 use std::ffi::{CStr, CString};
 use std::io;
@@ -42,8 +42,7 @@ pub(crate) fn fill_empty(image: &OwnedFd, volume: &OwnedFd, syncing: Syncing) ->
         if let Err(error) = write_draft(image, &volume, syncing) {
             // The drafts of containers that have crashed may fill the disk.
             let discarded = discard_drafts(&volume);
-            // If the volume has content now, another container was faster, and the error is
-            // harmless.
+            // If the volume has content now, another container was faster: the error is harmless.
             if is_empty(&volume)? {
                 return Err(error);
             }
@@ -55,14 +54,15 @@ pub(crate) fn fill_empty(image: &OwnedFd, volume: &OwnedFd, syncing: Syncing) ->
 
 fn write_draft(image: &OwnedFd, volume: &OwnedFd, syncing: Syncing) -> io::Result<()> {
     let name = loop {
-        // Random numbers can need `/dev`, which is not mounted yet.
+        // The name uses the time, because random numbers can need `/dev`, which is not mounted yet.
         let name = format!("{DRAFT}{}", Timestamp::now().0);
         match mkdirat(volume, &name, Mode::from_raw_mode(0o700)) {
             Err(Errno::EXIST) => {}
             created => break created.map(|()| name)?,
         }
     };
-    // A container that has finished in the meantime has not seen this draft.
+    // Another container may have filled the volume before this draft existed, and so has not
+    // discarded it. Completing this draft would then copy the files a second time.
     if !is_empty(volume)? {
         return Err(io::ErrorKind::DirectoryNotEmpty.into());
     }
@@ -74,7 +74,7 @@ fn write_draft(image: &OwnedFd, volume: &OwnedFd, syncing: Syncing) -> io::Resul
     Ok(renameat(volume, &name, volume, COMPLETE)?)
 }
 
-/// Moves the files of a complete copy to their places, if there is one. Existing files stay.
+/// Moves the files in [`COMPLETE`], if it exists, to the root of the volume. Existing files stay.
 fn publish(image: &OwnedFd, volume: &OwnedFd) -> io::Result<()> {
     let complete = match openat(volume, COMPLETE, DIRECTORY, Mode::empty()) {
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(()),
@@ -86,11 +86,12 @@ fn publish(image: &OwnedFd, volume: &OwnedFd) -> io::Result<()> {
             Err(Errno::NOENT) => renameat(&complete, &name, volume, &name),
             found => found.map(drop),
         };
-        unless_gone(moved)?;
+        ignore_missing(moved)?;
     }
     copy_attributes(image, volume)?;
     match remove_tree_at(volume.as_fd(), COMPLETE) {
         Err(error) if error.kind() != io::ErrorKind::StaleNetworkFileHandle => return Err(error),
+        // A stale NFS handle means that another container has removed the directory first.
         Ok(()) | Err(_) => {}
     }
     Ok(futimens(volume, &times(&fstat(image)?))?)
@@ -102,15 +103,15 @@ fn discard_drafts(volume: &OwnedFd) -> io::Result<()> {
         let name = name.to_bytes();
         let stem = name.strip_suffix(DISCARDED).unwrap_or(name);
         let discarded = [stem, DISCARDED].concat();
-        unless_gone(renameat(volume, name, volume, discarded.as_slice()))?;
-        // This fails while its container still writes to it, which then removes it.
+        ignore_missing(renameat(volume, name, volume, discarded.as_slice()))?;
+        // This fails while another container still writes to the draft. That container removes it.
         drop(remove_tree_at(volume.as_fd(), discarded.as_slice()));
     }
     Ok(())
 }
 
 /// Ignores that another container has moved or removed a file first.
-fn unless_gone(result: rustix::io::Result<()>) -> rustix::io::Result<()> {
+fn ignore_missing(result: rustix::io::Result<()>) -> rustix::io::Result<()> {
     match result {
         Err(Errno::NOENT | Errno::STALE) => Ok(()),
         result => result,
@@ -132,7 +133,7 @@ fn is_empty(dir: &OwnedFd) -> rustix::io::Result<bool> {
     Ok(true)
 }
 
-/// The selected names in a directory. One that was removed has none.
+/// The selected names in a directory; none if the directory was removed in the meantime.
 fn names(dir: &OwnedFd, is_selected: impl Fn(&CStr) -> bool) -> rustix::io::Result<Vec<CString>> {
     let mut names = vec![];
     let mut read = || {
@@ -144,6 +145,6 @@ fn names(dir: &OwnedFd, is_selected: impl Fn(&CStr) -> bool) -> rustix::io::Resu
         }
         Ok(())
     };
-    unless_gone(read())?;
+    ignore_missing(read())?;
     Ok(names)
 }

@@ -63,7 +63,7 @@ fn attributes_and_links_are_preserved() {
 }
 
 /// Creates files, given as `PATH=TEXT`.
-fn write(dir: &Path, files: &[String]) {
+fn write_files(dir: &Path, files: &[String]) {
     std::fs::create_dir(dir).unwrap();
     for file in files {
         let (path, text) = file.split_once('=').unwrap();
@@ -73,7 +73,7 @@ fn write(dir: &Path, files: &[String]) {
 }
 
 /// The entries of a directory as `NAME=TEXT`, in order.
-fn read(dir: &Path) -> Vec<String> {
+fn read_files(dir: &Path) -> Vec<String> {
     let mut files: Vec<String> = std::fs::read_dir(dir)
         .unwrap()
         .map(|entry| {
@@ -89,7 +89,9 @@ fn read(dir: &Path) -> Vec<String> {
 #[test]
 fn interrupted_copies_are_completed_by_the_next_container() {
     let draft = format!("{DRAFT}1");
-    for (left, expected) in [
+    // The text of a file shows its origin: `hal` is half-written, `first` is from the interrupted
+    // container's complete copy, `program` was written by its program, and `image` is a new copy.
+    for (leftovers, expected) in [
         (format!("{draft}/a=hal"), "a=image b=image"),
         (format!("{draft}-discarded/a=hal"), "a=image b=image"),
         (format!("{COMPLETE}/a=first {COMPLETE}/b=first {draft}/a=hal"), "a=first b=first"),
@@ -100,10 +102,10 @@ fn interrupted_copies_are_completed_by_the_next_container() {
         let image = dir.path().join("image");
         let volume = dir.path().join("volume");
         let files = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
-        write(&image, &files("a=image b=image"));
-        write(&volume, &files(&left));
+        write_files(&image, &files("a=image b=image"));
+        write_files(&volume, &files(&leftovers));
         fill_empty(&open(&image), &open(&volume), Syncing::Skipped).unwrap();
-        assert_eq!(read(&volume), files(expected), "{left}");
+        assert_eq!(read_files(&volume), files(expected), "{leftovers}");
     }
 }
 
@@ -112,15 +114,17 @@ fn containers_that_fill_a_volume_at_once_see_all_files() {
     let dir = tempfile::tempdir().unwrap();
     let image = dir.path().join("image");
     let files: Vec<String> = (10..40).map(|number| format!("{number}=image")).collect();
-    write(&image, &files);
+    write_files(&image, &files);
     for round in 0..20 {
         let volume = dir.path().join(round.to_string());
-        write(&volume, &[]);
+        write_files(&volume, &[]);
+        // Each of four containers fills the volume, and then overwrites one of the first four
+        // files. No slower container may undo that change.
         let start = std::sync::Barrier::new(4);
         let container = |number: usize| {
             start.wait();
             fill_empty(&open(&image), &open(&volume), Syncing::Skipped).unwrap();
-            let seen = read(&volume);
+            let seen = read_files(&volume);
             assert!(files[4..].iter().all(|file| seen.contains(file)), "{seen:?}");
             std::fs::write(volume.join((10 + number).to_string()), "program").unwrap();
         };
@@ -131,6 +135,6 @@ fn containers_that_fill_a_volume_at_once_see_all_files() {
         });
         let changed = (10..14).map(|number| format!("{number}=program"));
         let expected: Vec<String> = changed.chain(files[4..].iter().cloned()).collect();
-        assert_eq!(read(&volume), expected);
+        assert_eq!(read_files(&volume), expected);
     }
 }

@@ -3,9 +3,10 @@
 use super::super::profile::Class;
 use super::*;
 
-/// Returns the action for a call.
+/// Interprets the filter for a call with this first argument, and returns its action.
 fn run(program: &[Instruction], architecture: u32, number: u32, first: u64) -> u32 {
     let [low, high] = [first as u32, (first >> 32) as u32];
+    // The 32-bit words of `struct seccomp_data`.
     let call = [number, architecture, 0, 0, low, high, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let mut accumulator = 0;
     let mut at = 0;
@@ -44,7 +45,8 @@ fn expected(action: Action, first: u64) -> u32 {
 
 #[test]
 fn filter_matches_the_table() {
-    let firsts =
+    // Values that the rules of `socket`, `personality` and `clone` compare, and their neighbors.
+    let first_arguments =
         [0, 1, 8, 38, 39, 40, 1 << 32 | 40, 0x0001_0000, 0x1000_0000, 0x0002_0000, 0xffff_ffff];
     for architectures in [X86, ARM64] {
         for capabilities in [CapabilitySet::DEFAULT, CapabilitySet::ALL, CapabilitySet::SYS_CHROOT]
@@ -52,7 +54,7 @@ fn filter_matches_the_table() {
             let program = compile_for(architectures, capabilities);
             for (architecture, number_of) in architectures {
                 for call in SYSTEM_CALLS.iter().filter(|call| number_of(call) != NONE) {
-                    for first in firsts {
+                    for first in first_arguments {
                         let number = number_of(call);
                         let response = run(&program, *architecture, number, first);
                         let wanted = expected(call.class.action(capabilities), first);
@@ -71,7 +73,7 @@ fn unknown_system_call_numbers_are_rejected() {
     for (architecture, number, response) in [
         (X86_64, 336, EPERM), // between the old calls and the common ones
         (X86_64, 400, EPERM),
-        (X86_64, 470, ENOSYS),
+        (X86_64, 470, ENOSYS), // the first number after the table
         (X86_64, 100_000, ENOSYS),
         (X86_64, 0x4000_0000, ENOSYS), // read, as the x32 ABI numbers it
         (X86_64, u32::MAX, ENOSYS),
@@ -80,7 +82,7 @@ fn unknown_system_call_numbers_are_rejected() {
         (ARM, 0xf_0005, ALLOW), // set_tls, with which every program starts
         (ARM, 0xf_0006, ENOSYS),
         (AARCH64, 470, ENOSYS),
-        (0, 0, KILL_PROCESS),
+        (0, 0, KILL_PROCESS), // an unknown architecture
     ] {
         let program = match architecture {
             ARM | AARCH64 => &arm,
@@ -107,12 +109,12 @@ fn default_profile_matches_docker() {
         ("clone", 0x0001_0f00, ALLOW, ALLOW), // a thread
         ("clone", 0x1000_0000, EPERM, ALLOW), // CLONE_NEWUSER
         ("clone3", 0, ENOSYS, ALLOW),
-        ("socket", 2, ALLOW, ALLOW),
+        ("socket", 2, ALLOW, ALLOW),  // AF_INET
         ("socket", 38, EPERM, EPERM), // AF_ALG
-        ("socket", 39, ALLOW, ALLOW),
+        ("socket", 39, ALLOW, ALLOW), // AF_NFC
         ("socket", 40, EPERM, EPERM), // AF_VSOCK
         ("socketpair", 40, EPERM, EPERM),
-        ("socket", 1 << 32 | 40, EPERM, EPERM),
+        ("socket", 1 << 32 | 40, EPERM, EPERM), // upper bits do not hide AF_VSOCK
         ("personality", 0x0004_0000, EPERM, EPERM), // ADDR_NO_RANDOMIZE
         ("keyctl", 0, EPERM, EPERM),
         ("add_key", 0, EPERM, EPERM),
@@ -126,8 +128,7 @@ fn default_profile_matches_docker() {
         assert_eq!(run(&default, X86_64, number(name), first), by_default, "{name} {first:#x}");
         assert_eq!(run(&all, X86_64, number(name), first), with_all, "{name} {first:#x} with all");
     }
-    // 32-bit programs can create sockets with two different calls. Old C libraries only use
-    // `socketcall`.
+    // 32-bit programs create sockets with `socket` or, with old C libraries, with `socketcall`.
     for (name, first, response) in [
         ("socket", 2, ALLOW),
         ("socket", 38, EPERM),
@@ -189,7 +190,7 @@ fn custom_profile_rejects_x32_calls() {
 fn filter_is_short_and_balanced() {
     let program = compile_for(X86, CapabilitySet::DEFAULT);
     assert!(program.len() < 500, "{} instructions", program.len());
-    let mut deepest = 0;
+    let mut steps_max = 0;
     for number in 0..500 {
         let mut steps = 0;
         let mut at = 0;
@@ -225,9 +226,9 @@ fn filter_is_short_and_balanced() {
             };
             at += usize::from(if taken { jump_true } else { jump_false });
         }
-        deepest = deepest.max(steps);
+        steps_max = steps_max.max(steps);
     }
-    assert!(deepest <= 20, "{deepest} instructions for one call");
+    assert!(steps_max <= 20, "{steps_max} instructions for one call");
 }
 
 #[test]
@@ -238,6 +239,7 @@ fn kernel_enforces_the_filter() {
     let thread = std::thread::spawn(move || {
         rustix::thread::set_no_new_privs(true).unwrap();
         crate::syscall::load_seccomp(&compile(CapabilitySet::DEFAULT)).unwrap();
+        // AF_UNIX, AF_ALG and AF_VSOCK.
         [1, 38, 40].map(|family| open(family).err())
     });
     let perm = Some(rustix::io::Errno::PERM);

@@ -6,9 +6,9 @@ fn profile(json: &str) -> SeccompProfile {
     serde_json::from_str(json).unwrap()
 }
 
-/// Loads a filter in a new thread and returns the error of `lseek` there. Without a filter it is
-/// EBADF.
-fn seek(profile: &SeccompProfile, offset: i64) -> i32 {
+/// Loads a filter in a new thread, and returns the errno of `lseek` with this offset (argument 1).
+/// It is EBADF if the filter allows the call, and else the arbitrary `errnoRet` of the rule.
+fn lseek_errno(profile: &SeccompProfile, offset: i64) -> i32 {
     let program = compile(profile, CapabilitySet::DEFAULT).unwrap();
     let thread = std::thread::spawn(move || {
         rustix::thread::set_no_new_privs(true).unwrap();
@@ -20,17 +20,18 @@ fn seek(profile: &SeccompProfile, offset: i64) -> i32 {
 
 #[test]
 fn kernel_compares_arguments() {
+    // The filter compares 32-bit halves. The `far_*` values differ from `BIG` in the upper half.
     const BIG: i64 = 5 << 32 | 7;
-    let next = BIG + 1;
-    let above = 6 << 32;
-    let below = 4 << 32 | 9;
-    for (op, value_two, matching, others) in [
-        ("EQ", 0, &[BIG][..], &[next, above, below, 7][..]),
-        ("NE", 0, &[next, above, below, 7], &[BIG]),
-        ("GE", 0, &[BIG, next, above, -1], &[below, BIG - 1, 0]),
-        ("GT", 0, &[next, above], &[BIG, below, 0]),
-        ("LE", 0, &[BIG, below, 0], &[next, above]),
-        ("LT", 0, &[BIG - 1, below, 0], &[BIG, next, above]),
+    let just_above = BIG + 1;
+    let far_above = 6 << 32;
+    let far_below = 4 << 32 | 9;
+    for (op, value_two, matching, not_matching) in [
+        ("EQ", 0, &[BIG][..], &[just_above, far_above, far_below, 7][..]),
+        ("NE", 0, &[just_above, far_above, far_below, 7], &[BIG]),
+        ("GE", 0, &[BIG, just_above, far_above, -1], &[far_below, BIG - 1, 0]),
+        ("GT", 0, &[just_above, far_above], &[BIG, far_below, 0]),
+        ("LE", 0, &[BIG, far_below, 0], &[just_above, far_above]),
+        ("LT", 0, &[BIG - 1, far_below, 0], &[BIG, just_above, far_above]),
         ("MASKED_EQ", 1_i64 << 32 | 2, &[1 << 32 | 2, 9 << 32 | 10], &[BIG, 2, 1 << 32]),
     ] {
         let json = format!(
@@ -41,31 +42,31 @@ fn kernel_compares_arguments() {
         );
         let profile = profile(&json);
         for offset in matching {
-            assert_eq!(seek(&profile, *offset), 77, "{op} {offset:#x}");
+            assert_eq!(lseek_errno(&profile, *offset), 77, "{op} {offset:#x}");
         }
-        for offset in others {
-            assert_eq!(seek(&profile, *offset), libc::EBADF, "{op} {offset:#x}");
+        for offset in not_matching {
+            assert_eq!(lseek_errno(&profile, *offset), libc::EBADF, "{op} {offset:#x}");
         }
     }
 }
 
 #[test]
 fn first_matching_rule_applies() {
-    let rules = |rules: &str| {
+    let errno_at_offset_3 = |rules: &str| {
         let json = format!(r#"{{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{rules}]}}"#);
-        seek(&profile(&json), 3)
+        lseek_errno(&profile(&json), 3)
     };
-    let rule = |errno: u16, more: &str| {
-        format!(r#"{{"names": ["lseek"], "action": "SCMP_ACT_ERRNO", "errnoRet": {errno}{more}}}"#)
+    let rule = |errno: u16, extra: &str| {
+        format!(r#"{{"names": ["lseek"], "action": "SCMP_ACT_ERRNO", "errnoRet": {errno}{extra}}}"#)
     };
-    let third = r#", "args": [{"index": 1, "value": 3, "op": "SCMP_CMP_EQ"}]"#;
-    let either = r#", "args": [{"index": 1, "value": 3, "op": "SCMP_CMP_EQ"},
+    let offset_is_3 = r#", "args": [{"index": 1, "value": 3, "op": "SCMP_CMP_EQ"}]"#;
+    let offset_is_3_or_4 = r#", "args": [{"index": 1, "value": 3, "op": "SCMP_CMP_EQ"},
                                {"index": 1, "value": 4, "op": "SCMP_CMP_EQ"}]"#;
-    let fourth = r#", "args": [{"index": 1, "value": 4, "op": "SCMP_CMP_EQ"}]"#;
+    let offset_is_4 = r#", "args": [{"index": 1, "value": 4, "op": "SCMP_CMP_EQ"}]"#;
     for (list, expected) in [
-        (vec![rule(70, third), rule(71, "")], 70),
-        (vec![rule(70, fourth), rule(71, "")], 71),
-        (vec![rule(72, either)], 72),
+        (vec![rule(70, offset_is_3), rule(71, "")], 70),
+        (vec![rule(70, offset_is_4), rule(71, "")], 71),
+        (vec![rule(72, offset_is_3_or_4)], 72),
         (vec![rule(70, r#", "includes": {"caps": ["CAP_SYS_ADMIN"]}"#)], libc::EBADF),
         (vec![rule(70, r#", "includes": {"caps": ["CAP_CHOWN"]}"#)], 70),
         (vec![rule(70, r#", "excludes": {"caps": ["CAP_CHOWN"]}"#)], libc::EBADF),
@@ -73,7 +74,7 @@ fn first_matching_rule_applies() {
         (vec![rule(70, r#", "includes": {"minKernel": "99.1"}"#)], libc::EBADF),
         (vec![rule(70, r#", "includes": {"arches": ["s390x"]}"#)], libc::EBADF),
     ] {
-        assert_eq!(rules(&list.join(",")), expected, "{list:?}");
+        assert_eq!(errno_at_offset_3(&list.join(",")), expected, "{list:?}");
     }
 }
 

@@ -1,5 +1,6 @@
-//! Nodes that have just lost their session. Their load balancers keep the last endpoint table, so a
-//! stop waits for the restart of their daemon, or for their session with a new leader.
+//! Nodes that have just lost their session. Their load balancers keep the last endpoint table and
+//! still send clients to a task that must stop. The stop therefore waits until they have a session
+//! again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -36,25 +37,26 @@ impl Absences {
         self.since.lock().remove(&node);
     }
 
-    /// Whether a running machine on one of these networks is expected to connect soon.
-    pub(crate) fn concern(&self, networks: &BTreeSet<NetworkId>) -> bool {
+    /// Whether a node on one of these networks is expected to connect soon: it has lost its session
+    /// recently, and its machine still answers gossip.
+    pub(crate) fn delay_stops_on(&self, networks: &BTreeSet<NetworkId>) -> bool {
         let state = self.store.state();
         let mut since = self.since.lock();
         let now = Instant::now();
-        let concerns = since.iter().any(|(node, at)| {
-            now < *at + ABSENCE_MAX
+        let is_any_awaited = since.iter().any(|(node, absent_since)| {
+            now < *absent_since + ABSENCE_MAX
                 && (self.answers)(*node) == Some(true)
-                && !endpoints::interest(&state, *node).is_disjoint(networks)
+                && !endpoints::networks_of_node(&state, *node).is_disjoint(networks)
         });
-        if !concerns {
-            since.retain(|_, at| now < *at + ABSENCE_MAX);
+        if !is_any_awaited {
+            since.retain(|_, absent_since| now < *absent_since + ABSENCE_MAX);
         }
-        concerns
+        is_any_awaited
     }
 
     /// Waits until no absent node delays stops on these networks.
     pub(crate) async fn wait(&self, networks: &BTreeSet<NetworkId>) {
-        while self.concern(networks) {
+        while self.delay_stops_on(networks) {
             tokio::time::sleep(POLL_PERIOD).await;
         }
     }

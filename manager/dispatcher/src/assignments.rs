@@ -25,17 +25,16 @@ use crate::content::{self, Difference};
 pub(crate) struct Assignments {
     node: NodeId,
     sent: BTreeMap<TaskId, Arc<Task>>,
-    /// Number of the last set.
-    number: u64,
+    last_set_number: u64,
 }
 
 impl Assignments {
     pub(crate) fn new(node: NodeId) -> Self {
-        Self { node, sent: BTreeMap::new(), number: 0 }
+        Self { node, sent: BTreeMap::new(), last_set_number: 0 }
     }
 
-    /// Returns the complete set. Dependencies of tasks precede them. The `held` tasks replace the
-    /// stored ones.
+    /// Returns the complete set. The `held` tasks have a stop that must still wait for other nodes,
+    /// so they are sent as they were before the stop, in place of the stored versions.
     pub(crate) fn complete(
         &mut self,
         state: &State,
@@ -47,7 +46,7 @@ impl Assignments {
         self.sent.extend(held.into_iter().map(|task| (task.id, Arc::new(task))));
         let mut changes = contents.updates;
         changes.extend(self.sent.values().map(|task| update(task)));
-        self.set(Kind::Complete, state, changes)
+        self.next_set(Kind::Complete, state, changes)
     }
 
     /// The version of a task that the node has.
@@ -55,8 +54,8 @@ impl Assignments {
         self.sent.get(&task).map(Arc::as_ref)
     }
 
-    /// Returns the changes for these tasks; `None` if there are none, and no endpoints to send with
-    /// them.
+    /// Returns the changes for these tasks; `None` if there are none, unless the set is needed to
+    /// carry changes of the endpoint table (`has_endpoints`).
     pub(crate) fn incremental(
         &mut self,
         state: &State,
@@ -64,7 +63,7 @@ impl Assignments {
         contents: Difference,
         has_endpoints: bool,
     ) -> Option<wire::Assignments> {
-        // Dependencies are added before their tasks and removed after them.
+        // Secrets and configs are added before their tasks and removed after them.
         let mut changes = contents.updates;
         for id in dirty {
             let current = state.task(*id).filter(|task| is_assigned(task, self.node));
@@ -85,21 +84,22 @@ impl Assignments {
             }
         }
         changes.extend(contents.removals);
-        (has_endpoints || !changes.is_empty()).then(|| self.set(Kind::Incremental, state, changes))
+        (has_endpoints || !changes.is_empty())
+            .then(|| self.next_set(Kind::Incremental, state, changes))
     }
 
-    fn set(
+    fn next_set(
         &mut self,
         kind: Kind,
         state: &State,
         changes: Vec<wire::AssignmentChange>,
     ) -> wire::Assignments {
-        let applies_to = self.number;
-        self.number += 1;
+        let applies_to = self.last_set_number;
+        self.last_set_number += 1;
         wire::Assignments {
             kind: kind.into(),
             applies_to,
-            results_in: self.number,
+            results_in: self.last_set_number,
             changes,
             version: state.version().index,
             // Added when the set is sent.
@@ -132,7 +132,7 @@ fn is_same_assignment(a: &Task, b: &Task) -> bool {
         && a.service_name == b.service_name
         && a.attachments == b.attachments
         && (Arc::ptr_eq(&a.spec, &b.spec) || a.spec == b.spec)
-        // Orphaned by the managers, not ended by the agent.
+        // Unlike other statuses, `Orphaned` is set by the managers, so the agent must receive it.
         && (a.status.state == TaskState::Orphaned) == (b.status.state == TaskState::Orphaned)
 }
 

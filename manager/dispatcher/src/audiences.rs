@@ -15,20 +15,25 @@ pub(crate) struct Audiences(HashMap<NetworkId, BTreeMap<SessionKey, Arc<Mailbox>
 impl Audiences {
     /// Sets the networks of a session. The session must read the state afterwards: that state
     /// contains all earlier commits, and later commits set marks in its mailbox.
-    pub(crate) fn set(&mut self, key: SessionKey, mailbox: &Arc<Mailbox>, on: BTreeSet<NetworkId>) {
-        let before = mailbox.on();
-        for network in before.difference(&on) {
+    pub(crate) fn set(
+        &mut self,
+        key: SessionKey,
+        mailbox: &Arc<Mailbox>,
+        own_networks: BTreeSet<NetworkId>,
+    ) {
+        let previous_networks = mailbox.own_networks();
+        for network in previous_networks.difference(&own_networks) {
             let sessions = self.0.entry(*network).or_default();
             sessions.remove(&key);
             if sessions.is_empty() {
                 self.0.remove(network);
             }
         }
-        for network in on.difference(&before) {
+        for network in own_networks.difference(&previous_networks) {
             let sessions = self.0.entry(*network).or_default();
             sessions.insert(key, mailbox.clone());
         }
-        mailbox.set_on(on);
+        mailbox.set_own_networks(own_networks);
     }
 
     pub(crate) fn of(&self, network: NetworkId) -> impl Iterator<Item = &Arc<Mailbox>> {

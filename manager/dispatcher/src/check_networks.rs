@@ -22,7 +22,7 @@ impl Dispatcher {
     #[boxed::future]
     pub async fn check_networks(&self, with_hosts: bool) -> Option<Vec<NodeCheck>> {
         let leadership = self.leadership()?;
-        let until = Instant::now() + RESPONSE_TIME_MAX;
+        let deadline = Instant::now() + RESPONSE_TIME_MAX;
         let state = leadership.store.state();
         let mut requests = Vec::new();
         for node in state.nodes() {
@@ -42,16 +42,17 @@ impl Dispatcher {
         }
         let mut checks = Vec::new();
         for (node, hostname, response) in requests {
-            let verdict = match response {
+            let result = match response {
                 Ok(response) => {
-                    let waiting = wait(response, until);
+                    let waiting = await_result(response, deadline);
                     leadership.token.run_until_cancelled(waiting).await?
                 }
                 Err(problem) => CheckResult::problem(problem),
             };
-            checks.push(verdict.of(node, hostname));
+            checks.push(result.into_node_check(node, hostname));
         }
-        // Sessions also end with the leadership, which says nothing about their nodes.
+        // If this manager has lost its leadership meanwhile, all sessions have ended. The results
+        // would then blame healthy nodes for lost connections, so they are discarded.
         self.leadership().filter(|current| Arc::ptr_eq(current, &leadership))?;
         if with_hosts {
             add_address_conflicts(&mut checks, &leadership.store.state());
@@ -72,9 +73,9 @@ fn add_address_conflicts(checks: &mut [NodeCheck], state: &State) {
     }
 }
 
-async fn wait(response: oneshot::Receiver<CheckResult>, until: Instant) -> CheckResult {
-    match tokio::time::timeout_at(until, response).await {
-        Ok(Ok(verdict)) => verdict,
+async fn await_result(response: oneshot::Receiver<CheckResult>, deadline: Instant) -> CheckResult {
+    match tokio::time::timeout_at(deadline, response).await {
+        Ok(Ok(result)) => result,
         Ok(Err(_)) => CheckResult::problem("the connection to the node was lost"),
         Err(_) => CheckResult::problem("the node did not respond in time"),
     }

@@ -1,4 +1,5 @@
-//! Requests of users to containers: permits them on the node of the container.
+//! Permissions for requests to containers, such as exec. A node serves a request that a manager
+//! forwards only after the leader has sent it a permission through its session.
 
 use proto::dispatcher as wire;
 use tonic::Status;

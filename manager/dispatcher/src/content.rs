@@ -19,7 +19,7 @@ pub(crate) struct Contents {
     seal_key: Option<SealKey>,
     sent: BTreeSet<ContentKey>,
     /// Tasks of the node that use secrets or configs.
-    users: BTreeSet<TaskId>,
+    using_tasks: BTreeSet<TaskId>,
     fetches: Fetches,
 }
 
@@ -32,10 +32,9 @@ pub(crate) struct Difference {
 
 impl Contents {
     pub(crate) fn new(node: NodeId, seal_key: Option<SealKey>, fetches: Fetches) -> Self {
-        Self { node, seal_key, sent: BTreeSet::new(), users: BTreeSet::new(), fetches }
+        Self { node, seal_key, sent: BTreeSet::new(), using_tasks: BTreeSet::new(), fetches }
     }
 
-    /// Public key of the agent.
     pub(crate) fn seal_key(&self) -> Option<&SealKey> {
         self.seal_key.as_ref()
     }
@@ -50,8 +49,8 @@ impl Contents {
     /// Returns the changes for these tasks.
     pub(crate) fn incremental(&mut self, state: &State, dirty: &BTreeSet<TaskId>) -> Difference {
         let is_affected = |id: &TaskId| {
-            let now = state.task(*id);
-            self.users.contains(id) || now.is_some_and(|task| uses_any(task))
+            let current = state.task(*id);
+            self.using_tasks.contains(id) || current.is_some_and(|task| uses_contents(task))
         };
         if !dirty.iter().any(is_affected) {
             return Difference::default();
@@ -62,13 +61,14 @@ impl Contents {
     /// Compares the contents that the tasks of the node need with those that were sent.
     fn difference(&mut self, state: &State) -> Difference {
         let mut needed = BTreeSet::new();
-        self.users.clear();
+        self.using_tasks.clear();
         let tasks = state.tasks_on_node(self.node);
         for task in tasks.filter(|task| needs_contents(task)) {
             for used in task.spec.container.contents() {
-                self.users.insert(task.id);
+                self.using_tasks.insert(task.id);
                 let key = key_for(state, task, used.key());
-                // Secrets from a driver are only needed to start their task.
+                // Only the keys of secrets from a driver name a task, which needs them just to
+                // start.
                 if key.task.is_none() || task.status.state < TaskState::Running {
                     needed.insert(key);
                 }
@@ -86,9 +86,9 @@ impl Contents {
         });
         for key in needed {
             let update = match key.task {
-                Some(task) => self.fetched(state, key, task),
+                Some(task) => self.driver_secret_update(state, key, task),
                 None if self.sent.contains(&key) => None,
-                None => self.update(state, store_key.as_ref(), key),
+                None => self.stored_update(state, store_key.as_ref(), key),
             };
             if let Some(update) = update {
                 self.sent.insert(key);
@@ -100,7 +100,7 @@ impl Contents {
 
     /// Returns a new result of a secret driver for a task, and calls the driver if that has not
     /// happened yet.
-    fn fetched(
+    fn driver_secret_update(
         &mut self,
         state: &State,
         key: ContentKey,
@@ -138,7 +138,7 @@ impl Contents {
     }
 
     /// The change that sends a stored secret or config. `None` if it cannot be sent.
-    fn update(
+    fn stored_update(
         &mut self,
         state: &State,
         store_key: Option<&StoreKey>,
@@ -146,7 +146,7 @@ impl Contents {
     ) -> Option<wire::AssignmentChange> {
         let change = match key.id {
             ContentId::Secret(id) => {
-                Change::UpdateSecret(self.secret(state.secret(id)?, store_key, key)?)
+                Change::UpdateSecret(self.seal_secret(state.secret(id)?, store_key, key)?)
             }
             ContentId::Config(id) => {
                 let config = state.config(id)?;
@@ -160,8 +160,8 @@ impl Contents {
         Some(wire::AssignmentChange { change: Some(change) })
     }
 
-    /// Encrypts the secret for the agent. The plaintext is only in one buffer.
-    fn secret(
+    /// Encrypts the secret for the agent. If that fails, the agent receives the reason.
+    fn seal_secret(
         &self,
         secret: &Secret,
         store_key: Option<&StoreKey>,
@@ -173,8 +173,8 @@ impl Contents {
             spec: Some((&secret.spec).into()),
             ..wire::SecretContent::default()
         };
-        let kept = secret.version(key.version);
-        let sealed = match (kept, store_key) {
+        let stored_version = secret.version(key.version);
+        let sealed = match (stored_version, store_key) {
             (Some(version), Some(store_key)) => store_key
                 .open(&key.context(), version.data.bytes())
                 .and_then(|plain| seal_key.seal(&key.context(), plain))
@@ -190,7 +190,7 @@ impl Contents {
     }
 }
 
-/// A driver may create a different secret for each task, so it is called for each one.
+/// Adds the task to the key of a secret from a driver, which may return another value per task.
 fn key_for(state: &State, task: &Task, key: ContentKey) -> ContentKey {
     let ContentId::Secret(id) = key.id else {
         return key;
@@ -202,15 +202,15 @@ fn key_for(state: &State, task: &Task, key: ContentKey) -> ContentKey {
 /// Whether a change from `old` to `new` may change the contents on the node: a secret or config is
 /// removed with the last task that uses it.
 pub(crate) fn is_of_interest(old: &Task, new: &Task) -> bool {
-    uses_any(new) && needs_contents(old) != needs_contents(new)
+    uses_contents(new) && needs_contents(old) != needs_contents(new)
 }
 
-/// Whether a task needs its contents.
+/// Whether a task needs its secrets and configs: from its assignment until it has ended.
 fn needs_contents(task: &Task) -> bool {
     task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
 }
 
-fn uses_any(task: &Task) -> bool {
+fn uses_contents(task: &Task) -> bool {
     let container = &task.spec.container;
     !container.secrets.is_empty() || !container.configs.is_empty()
 }

@@ -1,12 +1,12 @@
 //! Decides which nodes keep the images that no registry has.
 //!
 //! Every manager keeps them, so that each can make a backup. Workers are added until [`COPIES`]
-//! nodes have a copy; drained nodes count last, and those with [`NODE_COPIES_MAX`] get no more. The
-//! plan follows from the specs and the descriptions of the nodes, so a new leader needs nothing
-//! from the previous one.
+//! nodes have a copy; drained nodes are selected last, and a node with [`NODE_COPIES_MAX`] copies
+//! gets no more. The plan follows from the specs and the descriptions of the nodes, so a new leader
+//! needs nothing from the previous one.
 //!
-//! The target of a move also gets the images of the tasks that follow the volumes, wherever these
-//! are from.
+//! The target of a volume move also gets the images of the tasks that follow the volumes, even if a
+//! registry has these images.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,8 +34,8 @@ pub(crate) type CopyKey = (NodeId, String);
 pub(crate) struct CopyPlan {
     /// The images that each node must keep, starting with those of current specs.
     pub(crate) copies: BTreeMap<NodeId, Vec<ImageCopy>>,
-    /// Nodes that have or had an image, by its digest. The store forgets those that have deleted
-    /// it.
+    /// Hostnames of the nodes that have or had an image, by its digest. A node that finds no source
+    /// for the image receives them; the store only knows the nodes that still have it.
     pub(crate) hostnames: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -47,7 +47,7 @@ impl CopyPlan {
         let mut all_holders = Holders::of_all(state.images_without_registry(), nodes);
         let mut candidates = Candidates::new(state);
         for name in state.images_without_registry() {
-            // An image is only planned for its first spec.
+            // Several specs can name one image. Removing its holders skips the repetitions.
             let Some((digest, holders)) =
                 name.digest().and_then(|key| all_holders.remove_entry(key))
             else {
@@ -68,13 +68,13 @@ impl CopyPlan {
             }
             let earlier = previous.hostnames.get(digest).into_iter().flatten();
             let hostnames = holders.nodes().map(Node::hostname).chain(earlier.cloned());
-            let mut known = BTreeSet::new();
+            let mut remembered = BTreeSet::new();
             for hostname in hostnames {
-                if known.len() < HOSTNAMES_MAX {
-                    known.insert(hostname);
+                if remembered.len() < HOSTNAMES_MAX {
+                    remembered.insert(hostname);
                 }
             }
-            plan.hostnames.insert(digest.to_owned(), known);
+            plan.hostnames.insert(digest.to_owned(), remembered);
         }
         plan.add_moves(state);
         plan
@@ -113,7 +113,7 @@ impl CopyPlan {
 }
 
 /// Nodes by the hash of their ID. Each image starts at another position, which spreads the copies
-/// without a look at all nodes.
+/// without visiting all nodes.
 type Ring<'a> = BTreeMap<u64, &'a Node>;
 
 /// The nodes that have room for further copies.
@@ -169,19 +169,19 @@ impl<'a> Candidates<'a> {
         // The sort is stable, so among equally suitable nodes those that have the image stay first.
         nodes.sort_by_key(|node| (is_drained(node), is_worker(node)));
         let mut keepers = BTreeMap::new();
-        // `expected` counts the copies that exist or are still awaited. `complete` only counts
+        // `expected` counts the copies that exist or are still awaited. `existing` only counts
         // those that exist on nodes that are not drained.
         let mut expected = 0;
-        let mut complete = 0;
+        let mut existing = 0;
         for node in nodes {
             if expected < COPIES || !is_worker(node) {
                 keepers.insert(node.id, node);
                 expected += usize::from(holders.contains(node) || !is_overdue(node));
-                complete += usize::from(holders.contains(node) && !is_drained(node));
+                existing += usize::from(holders.contains(node) && !is_drained(node));
             }
         }
         // No copy may be removed before those that replace it have arrived.
-        if complete < COPIES {
+        if existing < COPIES {
             let with_room = holders.nodes().filter(|node| !self.full.contains(&node.id));
             keepers.extend(with_room.map(|node| (node.id, node)));
         }
@@ -224,10 +224,10 @@ fn sources(holders: &Holders<'_>, node: &Node) -> Vec<(NodeId, IpAddr)> {
     if !is_available(node) || !supports(node, IMAGE_COPIES_LEVEL) {
         return vec![];
     }
-    let own = holders.0.get(&node.id).map(|(_, image)| image.signatures);
+    let own_signatures = holders.0.get(&node.id).map(|(_, image)| image.signatures);
     let mut others: Vec<_> = holders.0.values().copied().collect();
     others.retain(|(other, image)| {
-        let has_more = match own {
+        let has_more = match own_signatures {
             Some(signatures) => image.signatures > signatures,
             None => has_same_platform(other, node),
         };

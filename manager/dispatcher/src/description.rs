@@ -9,6 +9,7 @@ pub(crate) const DESCRIPTION_BYTES_MAX: usize = 128 << 10;
 /// Longest hostname on Linux, in bytes (`HOST_NAME_MAX`).
 const HOSTNAME_BYTES_MAX: usize = 64;
 
+/// Converts a description that a node has sent, and limits its size.
 pub(crate) fn description_of(
     description: proto::objects::NodeDescription,
 ) -> Result<NodeDescription, Status> {
@@ -17,7 +18,7 @@ pub(crate) fn description_of(
     }
     let mut description = NodeDescription::try_from(description)
         .map_err(|e| Status::invalid_argument(format!("invalid node description: {e}")))?;
-    // Tables are as wide as their longest hostname, so a long one would make all others unreadable.
+    // Clients print columns as wide as the longest hostname, which could make a table unreadable.
     let hostname = &mut description.hostname;
     hostname.truncate(hostname.floor_char_boundary(HOSTNAME_BYTES_MAX));
     Ok(description)

@@ -22,15 +22,14 @@ use crate::writer::Writer;
 
 /// Interval for checking tasks on nodes that have been down for long.
 const ORPHANS_PERIOD: Duration = Duration::from_secs(60);
-/// Delay before a new leader tries again to adopt its nodes, doubled from the first to the second
-/// value.
+/// Bounds of the exponential backoff between the attempts of [`inherit`].
 const INHERIT_PAUSE_MIN: Duration = Duration::from_millis(50);
 const INHERIT_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Shortest time between two evaluations of what nodes report of each other: any node can cause
-/// one.
+/// Shortest time between two evaluations of the reports of dead peers. Each report triggers an
+/// evaluation, so a single node could otherwise keep the leader busy.
 const INVESTIGATION_INTERVAL_MIN: Duration = Duration::from_millis(50);
-/// Delay after which this manager counts as suspended.
-const PAUSE_MIN: Duration = Duration::from_millis(200);
+/// If a timer fires at least this late, the process of this manager counts as suspended.
+const SUSPENSION_MIN: Duration = Duration::from_millis(200);
 /// Maximum interval for checking expiry times.
 const IDLE_PERIOD: Duration = Duration::from_secs(3600);
 
@@ -55,7 +54,7 @@ impl Dispatcher {
         let (writer, queue) = Writer::new();
         let (event_writer, writing_events) = EventWriter::new(self.options.proposer.clone());
         let leadership = Arc::new(Leadership::new(&self.options, writer, event_writer));
-        let active = Active { dispatcher: self, leadership: leadership.clone() };
+        let guard = LeadershipGuard { dispatcher: self, leadership: leadership.clone() };
         let mut tasks = JoinSet::new();
         tasks.spawn(writing_events);
         let options = &self.options;
@@ -68,8 +67,8 @@ impl Dispatcher {
         let watch = options.store.watch();
         let copy_watch = options.store.watch();
         if shutdown.run_until_cancelled(inherit(&leadership)).await.is_some() {
-            // The plan must exist before the first session. An empty one would make nodes release
-            // their copies of images for a moment.
+            // The plan for copies of images must exist before the first session. Nodes that
+            // received an empty plan would release their copies for a moment.
             let mut copier = Copier::default();
             copier.plan(&leadership);
             self.set_leadership(Some(leadership.clone()));
@@ -77,11 +76,11 @@ impl Dispatcher {
             let leading = lead(&leadership, watch, &monitor);
             shutdown.run_until_cancelled(leading).await;
         }
-        drop(active);
+        drop(guard);
         leadership.sessions.close();
         leadership.sessions.wait().await;
         drop(leadership);
-        // The writer ends with its last handle. Its current transaction may still be committed.
+        // Aborts the background tasks. The writer's current transaction may still be committed.
         tasks.shutdown().await;
     }
 
@@ -119,12 +118,12 @@ impl Dispatcher {
 
 /// Ends a leadership when dropped, also by a panic. Agents would otherwise stay with a manager that
 /// ignores them.
-struct Active<'a> {
+struct LeadershipGuard<'a> {
     dispatcher: &'a Dispatcher,
     leadership: Arc<Leadership>,
 }
 
-impl Drop for Active<'_> {
+impl Drop for LeadershipGuard<'_> {
     fn drop(&mut self) {
         self.dispatcher.set_leadership(None);
         self.leadership.token.cancel();
@@ -177,7 +176,7 @@ async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMo
                 let _step = monitor.activity().begin();
                 match event {
                     Event::Commit(commit) => {
-                        leadership.route(&commit, Instant::now());
+                        leadership.mark_sessions(&commit, Instant::now());
                         version = commit.version;
                     }
                     Event::Resync => {
@@ -194,7 +193,7 @@ async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMo
             () = tokio::time::sleep_until(investigate_at) => {
                 // After a suspension of this manager, responses to its probes may be waiting to be
                 // read.
-                if investigate_at.elapsed() >= PAUSE_MIN {
+                if investigate_at.elapsed() >= SUSPENSION_MIN {
                     leadership.failure_detector().postpone(Instant::now());
                 }
                 continue;

@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! commit                task web.2 on the network "front" becomes running
-//! dirty::concerns       marks the record of web.2 in all sessions on "front"
+//! dirty::dirty_records  marks the record of web.2 in all sessions on "front"
 //! SentEndpoints         derives the record, and compares its fingerprint with the sent one
 //! session -> agent      UpdateEndpoint(web.2, serving), only if the fingerprints differ
 //! ```
@@ -24,8 +24,8 @@ use store::State;
 use types::{NetworkId, NodeId, ServiceId, TaskId};
 
 pub(crate) use audit::Stale;
-pub(crate) use derive::{interest, is_peer};
-pub(crate) use dirty::{DirtyRecord, concerns};
+pub(crate) use derive::{is_peer, networks_of_node};
+pub(crate) use dirty::{DirtyRecord, dirty_records};
 pub(crate) use records::SharedRecords;
 
 use self::records::Record;
@@ -35,8 +35,8 @@ use crate::outgoing::EncodedChange;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct DirtyEndpoints {
     /// The networks of the node may have changed.
-    pub(crate) interest: bool,
-    /// The settings or the node's index may have changed.
+    pub(crate) network_set: bool,
+    /// The network settings may have changed, which include the node's network index.
     pub(crate) settings: bool,
     pub(crate) networks: BTreeSet<NetworkId>,
     pub(crate) services: BTreeSet<ServiceId>,
@@ -54,13 +54,12 @@ pub(crate) struct SentEndpoints {
     tasks: BTreeMap<TaskId, u64>,
     nodes: BTreeMap<NodeId, u64>,
     /// Networks of the node when these records were sent.
-    on: BTreeSet<NetworkId>,
+    own_networks: BTreeSet<NetworkId>,
 }
 
 impl SentEndpoints {
-    /// Networks of the node at the last update.
-    pub(crate) fn on(&self) -> &BTreeSet<NetworkId> {
-        &self.on
+    pub(crate) fn own_networks(&self) -> &BTreeSet<NetworkId> {
+        &self.own_networks
     }
 
     /// Returns the complete table.
@@ -68,25 +67,25 @@ impl SentEndpoints {
         &mut self,
         state: &State,
         node: NodeId,
-        on: BTreeSet<NetworkId>,
+        own_networks: BTreeSet<NetworkId>,
         shared: &mut SharedRecords,
     ) -> Vec<EncodedChange> {
         *self = Self::default();
         let dirty = DirtyEndpoints { settings: true, ..DirtyEndpoints::default() };
-        self.incremental(state, node, on, dirty, shared)
+        self.incremental(state, node, own_networks, dirty, shared)
     }
 
-    /// Returns the changes for a node on the networks `on`.
+    /// Returns the changes for a node on the networks `own_networks`.
     pub(crate) fn incremental(
         &mut self,
         state: &State,
         node: NodeId,
-        on: BTreeSet<NetworkId>,
+        own_networks: BTreeSet<NetworkId>,
         mut dirty: DirtyEndpoints,
         shared: &mut SharedRecords,
     ) -> Vec<EncodedChange> {
-        shared.follow(state);
-        self.follow_interest(state, &on, &mut dirty, shared);
+        shared.reset_if_outdated(state);
+        self.mark_joined_and_left(state, &own_networks, &mut dirty, shared);
         if dirty.settings {
             // The node may have become a manager, or a worker.
             dirty.nodes.extend(self.nodes.keys());
@@ -96,7 +95,7 @@ impl SentEndpoints {
                 dirty.nodes.extend(state.managers().map(|other| other.id))
             }
         }
-        let on = &on;
+        let own_networks = &own_networks;
         let mut changes = vec![];
         if dirty.settings {
             let settings = Change::NetworkSettings((&derive::settings(state, node)).into());
@@ -107,19 +106,19 @@ impl SentEndpoints {
         }
         let out = &mut changes;
         let update = |id| {
-            derive::network(state, id, on)
+            derive::network(state, id, own_networks)
                 .map(|network| Record::new(Change::UpdateNetwork(network)))
         };
         let remove = |id: NetworkId| Change::RemoveNetwork(id.to_string());
         append_changes(&mut self.networks, dirty.networks, out, update, remove);
-        let update = shared.peers(state, node, on);
+        let update = shared.peers(state, node, own_networks);
         let remove = |id: NodeId| Change::RemovePeer(id.to_string());
         append_changes(&mut self.nodes, dirty.nodes, out, update, remove);
-        let update = |id| shared.task(state, id, on);
+        let update = |id| shared.task(state, id, own_networks);
         let remove = |id: TaskId| Change::RemoveEndpoint(id.to_string());
         append_changes(&mut self.tasks, dirty.tasks, out, update, remove);
         let update = |id| {
-            let service = derive::service(state, id, on)?;
+            let service = derive::service(state, id, own_networks)?;
             Some(Record::new(Change::UpdateService((&service).into())))
         };
         let remove = |id: ServiceId| Change::RemoveService(id.to_string());
@@ -128,14 +127,14 @@ impl SentEndpoints {
     }
 
     /// Marks the records that joining and leaving networks affects.
-    fn follow_interest(
+    fn mark_joined_and_left(
         &mut self,
         state: &State,
-        on: &BTreeSet<NetworkId>,
+        own_networks: &BTreeSet<NetworkId>,
         dirty: &mut DirtyEndpoints,
         shared: &mut SharedRecords,
     ) {
-        for joined in on.difference(&self.on) {
+        for joined in own_networks.difference(&self.own_networks) {
             dirty.networks.insert(*joined);
             let (mut tasks, mut nodes) = shared.attached(state, *joined).clone();
             dirty.tasks.append(&mut tasks);
@@ -146,14 +145,14 @@ impl SentEndpoints {
                 dirty.nodes.extend(state.nodes().map(|node| node.id));
             }
         }
-        if self.on.difference(on).next().is_some() {
+        if self.own_networks.difference(own_networks).next().is_some() {
             // All sent records may belong to a network that the node has left.
             dirty.networks.extend(self.networks.keys());
             dirty.tasks.extend(self.tasks.keys());
             dirty.services.extend(self.services.keys());
             dirty.nodes.extend(self.nodes.keys());
         }
-        self.on.clone_from(on);
+        self.own_networks.clone_from(own_networks);
     }
 }
 
@@ -178,7 +177,8 @@ fn append_changes<I: Ord + Copy>(
         }
     }
     if updated.len() > sent.len() {
-        // Merging needs no search for each key, and half of the memory.
+        // For many new records, merging two maps is faster than inserting each key, and the
+        // resulting map needs half of the memory.
         sent.append(&mut updated.into_iter().collect());
     } else {
         sent.extend(updated);

@@ -25,9 +25,9 @@ pub(crate) const PEERS_MAX: usize = 4096;
 pub(crate) const RESPONSE_TIME_MAX: Duration = Duration::from_secs(1);
 /// Minimum interval between two probes of a node that is still reported.
 const PROBE_PERIOD: Duration = Duration::from_secs(1);
-/// Minimum number of reports for a node without a session, which cannot respond because its daemon
-/// may be restarting.
-const WITHOUT_SESSION_MIN: usize = 2;
+/// Minimum number of reports before a node without a session counts as down. It cannot respond to
+/// probes, and its daemon may only be restarting, so one report is not enough.
+const REPORTS_WITHOUT_SESSION_MIN: usize = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct FailureDetector {
@@ -38,19 +38,19 @@ pub(crate) struct FailureDetector {
 
 #[derive(Clone, Copy, Debug)]
 struct Probe {
-    at: Instant,
+    sent_at: Instant,
     is_answered: bool,
 }
 
 impl Probe {
-    fn new(at: Instant) -> Self {
-        Self { at, is_answered: false }
+    fn new(sent_at: Instant) -> Self {
+        Self { sent_at, is_answered: false }
     }
 
     /// Time of the next evaluation.
     fn due(&self) -> Instant {
-        let after = if self.is_answered { PROBE_PERIOD } else { RESPONSE_TIME_MAX };
-        self.at + after
+        let delay = if self.is_answered { PROBE_PERIOD } else { RESPONSE_TIME_MAX };
+        self.sent_at + delay
     }
 }
 
@@ -58,13 +58,11 @@ impl Probe {
 pub(crate) trait NodeLookup {
     /// Whether the node exists and is not down.
     fn is_in_use(&self, node: NodeId) -> bool;
-    /// Whether it has a session.
     fn has_session(&self, node: NodeId) -> bool;
-    /// Whether `by` was informed about `node`.
-    fn is_peer(&self, node: NodeId, by: NodeId) -> bool;
+    /// Whether `node` is a gossip peer of `reporter`, whose report does not count otherwise.
+    fn is_peer(&self, node: NodeId, reporter: NodeId) -> bool;
 }
 
-/// Result of an evaluation.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Detection {
     pub(crate) to_probe: Vec<NodeId>,
@@ -76,14 +74,14 @@ pub(crate) struct Detection {
 
 impl FailureDetector {
     /// Replaces the dead peers that a node reports.
-    pub(crate) fn report(&mut self, by: NodeId, key: SessionKey, lost: BTreeSet<NodeId>) {
-        self.reports.insert(by, (key, lost));
+    pub(crate) fn report(&mut self, reporter: NodeId, key: SessionKey, lost: BTreeSet<NodeId>) {
+        self.reports.insert(reporter, (key, lost));
     }
 
     /// Removes the reports of an ended session.
-    pub(crate) fn forget(&mut self, by: NodeId, key: SessionKey) {
-        if self.reports.get(&by).is_some_and(|(held, _)| *held == key) {
-            self.reports.remove(&by);
+    pub(crate) fn forget(&mut self, reporter: NodeId, key: SessionKey) {
+        if self.reports.get(&reporter).is_some_and(|(stored_key, _)| *stored_key == key) {
+            self.reports.remove(&reporter);
         }
     }
 
@@ -96,19 +94,19 @@ impl FailureDetector {
     /// Extends all probes after this manager was suspended.
     pub(crate) fn postpone(&mut self, now: Instant) {
         for probe in self.probes.values_mut() {
-            probe.at = now;
+            probe.sent_at = now;
         }
     }
 
     /// Decides which reported nodes must be probed now, and which are down.
-    pub(crate) fn evaluate(&mut self, now: Instant, known: &impl NodeLookup) -> Detection {
+    pub(crate) fn evaluate(&mut self, now: Instant, nodes: &impl NodeLookup) -> Detection {
         let mut detection = Detection::default();
-        let named = self.reports.values().flat_map(|(_, lost)| lost).copied();
-        let suspects: BTreeSet<NodeId> = named.filter(|node| known.is_in_use(*node)).collect();
+        let reported = self.reports.values().flat_map(|(_, lost)| lost).copied();
+        let suspects: BTreeSet<NodeId> = reported.filter(|node| nodes.is_in_use(*node)).collect();
         self.probes.retain(|node, _| suspects.contains(node));
         let mut silent = BTreeSet::new();
         for node in suspects {
-            if !known.has_session(node) {
+            if !nodes.has_session(node) {
                 silent.insert(node);
                 continue;
             }
@@ -128,7 +126,7 @@ impl FailureDetector {
             detection.again_at = [detection.again_at, due].into_iter().flatten().min();
         }
         let lost = silent.iter().copied();
-        detection.lost = lost.filter(|node| self.is_lost(*node, &silent, known)).collect();
+        detection.lost = lost.filter(|node| self.is_lost(*node, &silent, nodes)).collect();
         for node in &detection.lost {
             self.probes.remove(node);
         }
@@ -137,16 +135,16 @@ impl FailureDetector {
 
     /// Whether most gossip peers of an unresponsive node report it. Peers that are unresponsive
     /// themselves do not count.
-    fn is_lost(&self, node: NodeId, silent: &BTreeSet<NodeId>, known: &impl NodeLookup) -> bool {
+    fn is_lost(&self, node: NodeId, silent: &BTreeSet<NodeId>, nodes: &impl NodeLookup) -> bool {
         let mut votes = 0;
         let mut peers = 0;
-        for (by, (_, lost)) in &self.reports {
-            if *by != node && !silent.contains(by) && known.is_peer(node, *by) {
+        for (reporter, (_, lost)) in &self.reports {
+            if *reporter != node && !silent.contains(reporter) && nodes.is_peer(node, *reporter) {
                 peers += 1;
                 votes += usize::from(lost.contains(&node));
             }
         }
-        votes * 2 > peers && (votes >= WITHOUT_SESSION_MIN || known.has_session(node))
+        votes * 2 > peers && (votes >= REPORTS_WITHOUT_SESSION_MIN || nodes.has_session(node))
     }
 }
 
@@ -158,6 +156,7 @@ mod tests {
     struct Cluster {
         sessions: BTreeSet<u128>,
         down: BTreeSet<u128>,
+        /// Nodes that have no peers, so that their reports do not count.
         strangers: BTreeSet<u128>,
     }
 
@@ -172,8 +171,8 @@ mod tests {
         fn has_session(&self, node: NodeId) -> bool {
             self.sessions.contains(&number(node))
         }
-        fn is_peer(&self, node: NodeId, by: NodeId) -> bool {
-            node != by && !self.strangers.contains(&number(by))
+        fn is_peer(&self, node: NodeId, reporter: NodeId) -> bool {
+            node != reporter && !self.strangers.contains(&number(reporter))
         }
     }
 
@@ -193,10 +192,12 @@ mod tests {
         numbers.iter().copied().map(id).collect()
     }
 
-    /// Each of these nodes reports these peers.
+    const SESSION: SessionKey = 1;
+
+    /// Each pair is a reporting node and the peers that it reports as dead.
     fn reports(detector: &mut FailureDetector, reports: &[(u128, &[u128])]) {
-        for (by, lost) in reports {
-            detector.report(id(*by), 1, ids(lost).into_iter().collect());
+        for (reporter, lost) in reports {
+            detector.report(id(*reporter), SESSION, ids(lost).into_iter().collect());
         }
     }
 
@@ -281,7 +282,7 @@ mod tests {
         assert_eq!(detector.evaluate(start, &three), Detection::default());
         reports(&mut detector, &[(2, &[3])]);
         assert_eq!(detector.evaluate(start, &three).lost, ids(&[3]), "at once");
-        // Marked as down by then.
+        // Once the store shows the node as down, it is not detected again.
         three.down.insert(3);
         assert_eq!(detector.evaluate(start, &three), Detection::default());
     }
@@ -292,9 +293,9 @@ mod tests {
         let three = cluster(3);
         let mut detector = FailureDetector::default();
         reports(&mut detector, &[(1, &[3])]);
-        detector.forget(id(1), 7);
+        detector.forget(id(1), SESSION + 1);
         assert_eq!(detector.evaluate(start, &three).to_probe, ids(&[3]));
-        detector.forget(id(1), 1);
+        detector.forget(id(1), SESSION);
         assert_eq!(detector.evaluate(start + RESPONSE_TIME_MAX, &three), Detection::default());
     }
 

@@ -14,7 +14,7 @@ use types::secret::ContentKey;
 use crate::mailbox::Mailbox;
 use crate::secret_driver::{self, Request, SecretDrivers};
 
-/// Delay before a failed driver is called again, doubled from the first to the second value.
+/// Bounds of the exponential backoff before a failed driver is called again.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
@@ -50,13 +50,13 @@ impl Fetches {
         }
     }
 
-    /// Returns the result since the last call.
+    /// Removes and returns the latest result of the driver for this key, if there is a new one.
     pub(crate) fn take(&mut self, key: &ContentKey) -> Option<FetchResult> {
-        let mut results = self.results.lock();
-        results.remove(key)
+        self.results.lock().remove(key)
     }
 
-    /// Starts a call unless it is already running. The result marks the task as dirty.
+    /// Calls the driver until it succeeds, unless that was already started for this key. Each
+    /// result marks the task as dirty, so that the session sends it.
     pub(crate) fn begin(&mut self, key: ContentKey, fetch: impl FnOnce() -> Fetch) {
         if self.calls.contains_key(&key) {
             return;
@@ -94,7 +94,7 @@ impl Fetches {
         self.calls.insert(key, handle);
     }
 
-    /// Cancels all other calls.
+    /// Cancels the calls and drops the results whose keys are not `wanted`.
     pub(crate) fn retain(&mut self, wanted: &BTreeSet<ContentKey>) {
         self.calls.retain(|key, handle| {
             let is_wanted = wanted.contains(key);

@@ -13,18 +13,20 @@ use crate::leadership::Leadership;
 
 /// Shortest time between two plans: each one reads all services and nodes.
 const PLAN_INTERVAL_MIN: Duration = Duration::from_millis(200);
-/// A large swarm pauses for this multiple of the time that a plan has taken.
+/// The pause after a plan is at least this multiple of its duration, which limits the CPU use.
 const PAUSE_FACTOR: u32 = 10;
 /// Interval between plans without changes while copies are missing.
 const PLAN_INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// Interval for repeating a permission. It expires, and a source loses it in a restart.
+/// Interval for sending a source the permission for a reader again: permissions expire, and the
+/// source loses them when it restarts.
 const PERMISSION_INTERVAL: Duration = Duration::from_secs(30);
 /// Time after which another node is added for a copy that has not arrived.
 const OVERDUE_AFTER: Duration = Duration::from_secs(90);
 
-/// The copies that have not arrived.
+/// Plans the copies of images, and tracks those that have not arrived on their nodes.
 #[derive(Default)]
 pub(crate) struct Copier {
+    /// When each missing copy was first planned.
     ordered_at: BTreeMap<CopyKey, Instant>,
     /// When each source has received the permission.
     permitted_at: BTreeMap<(CopyKey, NodeId), Instant>,
@@ -35,10 +37,10 @@ impl Copier {
     pub(crate) async fn run(mut self, leadership: Arc<Leadership>, mut watch: Watch) {
         loop {
             tokio::select! {
-                () = changed(&mut watch) => {}
+                () = wait_for_change(&mut watch) => {}
                 () = tokio::time::sleep(PLAN_INTERVAL_MAX), if !self.ordered_at.is_empty() => {}
             }
-            // The plan reads the current state.
+            // Discards the queued commits, because the plan reads the current state anyway.
             while watch.try_next().is_some() {}
             let started = Instant::now();
             self.plan(&leadership);
@@ -55,8 +57,9 @@ impl Copier {
             .filter(|(_, since)| since.elapsed() >= OVERDUE_AFTER)
             .map(|(key, _)| key.clone())
             .collect();
-        let size = state.images_without_registry().count();
-        let plan = without_delaying_raft(size, || CopyPlan::new(&state, &previous, &overdue));
+        let image_count = state.images_without_registry().count();
+        let plan =
+            without_delaying_raft(image_count, || CopyPlan::new(&state, &previous, &overdue));
         let plan = Arc::new(plan);
         leadership.set_copy_plan(Arc::clone(&plan));
         self.permit(leadership, &state, &plan);
@@ -72,27 +75,27 @@ impl Copier {
     /// Allows the nodes to read their missing copies from the sources, and notes since when each
     /// copy is missing.
     fn permit(&mut self, leadership: &Leadership, state: &State, plan: &CopyPlan) {
-        let before = std::mem::take(self);
+        let previous = std::mem::take(self);
         let now = Instant::now();
         for (key, copy) in plan.downloads() {
             let (reader, digest) = &key;
             for &(source, _) in &copy.sources {
                 let permission = (key.clone(), source);
-                let last = before.permitted_at.get(&permission).copied();
+                let last = previous.permitted_at.get(&permission).copied();
                 let recent = last.filter(|time| time.elapsed() < PERMISSION_INTERVAL);
                 let permit = || leadership.permit_reader(state, source, digest, *reader);
                 if let Some(time) = recent.or_else(|| permit().map(|_| now)) {
                     self.permitted_at.insert(permission, time);
                 }
             }
-            let since = before.ordered_at.get(&key).copied();
+            let since = previous.ordered_at.get(&key).copied();
             self.ordered_at.insert(key, since.unwrap_or(now));
         }
     }
 }
 
 /// Waits for a commit that can change the plan.
-async fn changed(watch: &mut Watch) {
+async fn wait_for_change(watch: &mut Watch) {
     loop {
         match watch.next().await {
             Event::Commit(commit) if !commit.changes.iter().any(affects_copies) => {}

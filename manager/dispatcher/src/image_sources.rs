@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::NodeId;
 
-/// Number of nodes that a node serves while there are others.
+/// A node that already serves this many nodes is selected only if all other sources do, too.
 const CHILDREN_MAX: usize = 2;
 /// Duration after which a download without result no longer counts.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -28,7 +28,6 @@ struct Download {
     since: Instant,
 }
 
-/// The source of an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     Registry,
@@ -36,8 +35,8 @@ pub(crate) enum Source {
 }
 
 impl ImageSources {
-    /// Selects a source for `node`. `holders` have the complete image. `failed` could not provide
-    /// it.
+    /// Selects a source for `node`. The `holders` have the complete image. The `failed` nodes could
+    /// not provide it, and are skipped.
     pub(crate) fn select(
         &mut self,
         image: &str,
@@ -51,8 +50,8 @@ impl ImageSources {
             !holders.contains(id) && now.duration_since(download.since) < DOWNLOAD_TIMEOUT
         });
         downloads.remove(&node);
-        let children = |of: NodeId| {
-            let children = downloads.values().filter(|download| download.parent == Some(of));
+        let children = |parent_id: NodeId| {
+            let children = downloads.values().filter(|download| download.parent == Some(parent_id));
             children.count()
         };
         let candidates = holders
@@ -60,6 +59,7 @@ impl ImageSources {
             .chain(downloads.keys())
             .copied()
             .filter(|id| *id != node && !failed.contains(id));
+        // Prefers nodes with room for a child, then those nearest to the root of the tree.
         let best = candidates.filter_map(|id| Some((depth(downloads, id, node)?, id))).min_by_key(
             |&(depth, id)| {
                 let children = children(id);
@@ -82,10 +82,10 @@ impl ImageSources {
     }
 }
 
-/// Number of nodes between `id` and the source of its data. `None` if `id` reads from `node`, which
-/// therefore cannot read from `id`.
-fn depth(downloads: &BTreeMap<NodeId, Download>, id: NodeId, node: NodeId) -> Option<usize> {
-    let mut next = id;
+/// Number of nodes between `candidate` and the source of its data. `None` if `candidate` reads from `node`, which
+/// therefore cannot read from `candidate`.
+fn depth(downloads: &BTreeMap<NodeId, Download>, candidate: NodeId, node: NodeId) -> Option<usize> {
+    let mut next = candidate;
     // Parents are selected before their children, so there is no cycle. The limit only protects
     // against mistakes.
     for depth in 0..=downloads.len() {

@@ -1,8 +1,8 @@
 //! Decides which images a node can remove when its disk is full.
 //!
-//! A service needs the image of its spec and, for a rollback, those of its history. All remain on
-//! the nodes with its tasks. If there are none, one node keeps each image, because no registry may
-//! have it.
+//! A service needs the image of its spec and, for a rollback, those of its history. Each node with
+//! a task of the service keeps these images. One node keeps each of them even without a task,
+//! because it may exist in no registry.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use types::image_copies::ImageCopy;
 use types::node::{NodeImage, NodeState};
 use types::{NodeId, Text};
 
-/// Positions in `images` of those that the node can remove. It must keep its `copies`.
+/// Indexes of the `images` that the node can remove. The `copies` planned for it are never removed.
 pub(crate) fn removable(
     state: &State,
     node: NodeId,
@@ -69,7 +69,7 @@ fn key(image: &Text<ImageName>) -> String {
 /// first in an order that differs for each image keeps it.
 fn keeps_last_copy(state: &State, node: NodeId, image: &NodeImage) -> bool {
     let rank = |id: NodeId| Digest::of(format!("{id} {}", image.id).as_bytes());
-    let own = rank(node);
+    let own_rank = rank(node);
     let has_image = |images: &[NodeImage]| {
         let mut digests = images.iter().flat_map(|other| &other.digests);
         digests.any(|digest| image.digests.contains(digest))
@@ -78,7 +78,7 @@ fn keeps_last_copy(state: &State, node: NodeId, image: &NodeImage) -> bool {
         other.status.state == NodeState::Ready
             && other.id != node
             && other.description.as_ref().is_some_and(|description| has_image(&description.images))
-            && rank(other.id) < own
+            && rank(other.id) < own_rank
     })
 }
 

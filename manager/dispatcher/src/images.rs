@@ -67,9 +67,10 @@ impl Leadership {
         }
         let failed: BTreeSet<NodeId> =
             request.failed_node_ids.iter().filter_map(|id| id.parse().ok()).collect();
-        // Without a digest, another node can have another image of this name.
-        let other = image.digest().and_then(|digest| self.other_node(&state, digest, node, failed));
-        match other {
+        // Only an image with a digest is read from nodes: a tag can mean different images on them.
+        let source_node =
+            image.digest().and_then(|digest| self.select_source_node(&state, digest, node, failed));
+        match source_node {
             Some((id, addr)) => {
                 source.node_id = id.to_string();
                 source.addr = addr;
@@ -97,7 +98,7 @@ impl Leadership {
     }
 
     /// A connected node that has the image or downloads it, and its address.
-    fn other_node(
+    fn select_source_node(
         &self,
         state: &State,
         digest: &str,
@@ -118,8 +119,8 @@ impl Leadership {
         }
     }
 
-    /// Other nodes with the image. A node that reports no signatures is included, because it can
-    /// have received one a moment ago.
+    /// Other nodes with the image, which `node` is then permitted to read. A node that reports no
+    /// signatures is included, because it can have received one a moment ago.
     fn signature_sources(
         &self,
         state: &State,
@@ -136,8 +137,8 @@ impl Leadership {
         permitted.take(SIGNATURE_SOURCES_MAX).collect()
     }
 
-    /// Allows `reader` to read an image from `holder`. Returns the address of the latter if it is
-    /// connected.
+    /// Allows `reader` to read an image from `holder`. Returns the address of the holder; `None` if
+    /// it is not connected.
     pub(crate) fn permit_reader(
         &self,
         state: &State,
@@ -173,15 +174,15 @@ fn credentials(
     seal_key: &SealKey,
 ) -> Option<Vec<u8>> {
     let cluster = state.cluster()?;
-    // During a trial, the credentials of the service belong to the registry of its candidates.
+    // During a trial, the credentials of the service belong to the registry of its candidates, and
+    // must not be sent to another registry from which a stable task pulls.
     let service = state.service(task.service_id).filter(|service| {
-        let tried = service.spec.task.container.image.value();
+        let new_image = service.spec.task.container.image.value();
         service.trial.is_none()
-            || matches!(tried, Ok(ImageName::Reference(name)) if name.domain() == image.domain())
+            || matches!(new_image, Ok(ImageName::Reference(new)) if new.domain() == image.domain())
     });
-    let of_service = service.map(|service| &service.registry_auth);
-    let (sealed, context): (&SecretBytes, _) = match of_service.filter(|sealed| !sealed.is_empty())
-    {
+    let auth = service.map(|service| &service.registry_auth);
+    let (sealed, context): (&SecretBytes, _) = match auth.filter(|sealed| !sealed.is_empty()) {
         Some(sealed) => (sealed, Service::registry_context(task.service_id)),
         None => {
             let login = cluster.access.registries.get(image.domain())?;

@@ -39,7 +39,8 @@ const CONTACT_LOST: &str = "the machine does not answer: replacements of its tas
 pub(crate) struct Leadership {
     pub(crate) store: Store,
     pub(crate) writer: Writer,
-    /// For changes that can be refused, which the writer does not combine with others.
+    /// Proposes changes that the store can refuse. They bypass the writer, where a refusal would
+    /// also fail the other changes of the same transaction.
     pub(crate) proposer: Arc<dyn Propose>,
     pub(crate) events: EventLog,
     pub(crate) event_writer: EventWriter,
@@ -128,7 +129,8 @@ impl Leadership {
         }
     }
 
-    /// Waits for the nodes of the previous leader, and returns their new states.
+    /// Expects the nodes of the previous leader to register, and returns the actions that mark the
+    /// ready ones as unknown until then.
     pub(crate) fn inherit(&self, state: &State, now: Instant) -> Vec<Action> {
         let limits = self.limits();
         let mut actions = vec![];
@@ -148,12 +150,12 @@ impl Leadership {
     }
 
     /// Marks dirty records in the sessions that a commit affects.
-    pub(crate) fn route(&self, commit: &Commit, now: Instant) {
+    pub(crate) fn mark_sessions(&self, commit: &Commit, now: Instant) {
         if commit.changes.iter().any(|change| route_keys::is_of_interest(change, &commit.state)) {
             commit.state.proxy_nodes().for_each(|node| self.mark_node(node, node));
         }
         for change in &commit.changes {
-            for marked in endpoints::concerns(change, &commit.state) {
+            for marked in endpoints::dirty_records(change, &commit.state) {
                 self.mark_endpoints(&marked);
             }
             match (&change.old, &change.new) {
@@ -167,8 +169,8 @@ impl Leadership {
                     self.mark_task(task);
                 }
                 (Some(Object::Node(old)), Some(Object::Node(new))) => self.mark_node(old, new),
-                (Some(Object::Node(node)), None) => self.remove(node),
-                (None, Some(Object::Node(node))) => self.add(node, now),
+                (Some(Object::Node(node)), None) => self.handle_removed_node(node),
+                (None, Some(Object::Node(node))) => self.handle_new_node(node, now),
                 (Some(Object::Cluster(old)), Some(Object::Cluster(new))) => {
                     self.mark_moves(&old.volume_moves, &new.volume_moves);
                     if old.root_ca.bundle_pem() != new.root_ca.bundle_pem() || old.spec != new.spec
@@ -183,7 +185,7 @@ impl Leadership {
                 {
                     commit.state.tasks_of_service(new.id).for_each(|task| self.mark_task(task));
                 }
-                // The initial transaction, services, and empty transactions.
+                // Other changes affect at most endpoint tables and route keys, marked above.
                 (_, _) => {}
             }
         }
@@ -219,7 +221,7 @@ impl Leadership {
         let expired = self.liveness().expire(now, limits, &*self.answers);
         let mut actions = vec![];
         for expired in expired {
-            let (new, reason) = match expired.loss {
+            let (new_state, reason) = match expired.loss {
                 Loss::Contact => (NodeState::Unknown, CONTACT_LOST),
                 Loss::Daemon => (NodeState::Disconnected, DAEMON_LOST),
                 Loss::Machine => (NodeState::Down, expired.reason.message()),
@@ -230,16 +232,18 @@ impl Leadership {
             match state.node(expired.node) {
                 Some(node) if expired.loss == Loss::Contact => {
                     tracing::warn!(node = %node.id, "node is unreachable");
-                    let status = NodeStatus { is_unreachable: true, ..status(node, new, reason) };
+                    let status =
+                        NodeStatus { is_unreachable: true, ..status(node, new_state, reason) };
                     actions.push(Action::NodeStatus { node: node.id, status, description: None });
                 }
-                Some(node) if node.status.state != new => {
+                Some(node) if node.status.state != new_state => {
                     if !expired.is_repeated {
-                        tracing::warn!(node = %node.id, reason, "node is {new}");
+                        tracing::warn!(node = %node.id, reason, "node is {new_state}");
                     }
-                    actions.push(set_state(node, new, reason));
+                    actions.push(set_state(node, new_state, reason));
                 }
-                // A disconnected node is not settled, because its machine may still fail.
+                // The store already has the new state. A disconnected node is still checked,
+                // because its machine may fail later; other nodes need no further checks.
                 Some(_) if expired.loss == Loss::Daemon => {}
                 Some(_) | None => self.liveness().settled(expired.node),
             }
@@ -250,8 +254,8 @@ impl Leadership {
     /// Evaluates what nodes report of each other: requests a heartbeat from reported nodes, and
     /// expires unreachable ones after the grace. Returns when to evaluate again.
     pub(crate) fn investigate(&self, state: &State, now: Instant) -> Option<Instant> {
-        let known = NodeTable { leadership: self, state };
-        let detection = self.failure_detector().evaluate(now, &known);
+        let nodes = NodeTable { leadership: self, state };
+        let detection = self.failure_detector().evaluate(now, &nodes);
         let limits = self.limits();
         let mut liveness = self.liveness();
         for node in &detection.to_probe {
@@ -266,7 +270,7 @@ impl Leadership {
     }
 
     fn mark_endpoints(&self, marked: &DirtyRecord) {
-        let mark = |mailbox: &Arc<Mailbox>| mailbox.mark(|dirty| marked.set(&mut dirty.endpoints));
+        let mark = |mailbox: &Arc<Mailbox>| mailbox.mark(|dirty| marked.mark(&mut dirty.endpoints));
         if let Some(node) = marked.node {
             self.liveness().session(node).into_iter().for_each(mark);
         } else if marked.all_nodes {
@@ -295,7 +299,7 @@ impl Leadership {
         }
     }
 
-    /// Notifies the nodes of moves of volumes, including those that have just finished one.
+    /// Notifies the nodes that take part in a volume move, or have just finished their part.
     fn mark_moves(&self, old: &[VolumeMove], new: &[VolumeMove]) {
         for node in old.iter().chain(new).flat_map(|moving| &moving.pending) {
             if let Some(mailbox) = self.liveness().session(*node) {
@@ -310,8 +314,8 @@ impl Leadership {
         }
     }
 
-    /// A new node must register like any other.
-    fn add(&self, node: &Node, now: Instant) {
+    /// Starts the time limit in which a new node must register, and announces a new manager.
+    fn handle_new_node(&self, node: &Node, now: Instant) {
         if node.status.state == NodeState::Unknown {
             let limits = self.limits();
             self.liveness().expect(node.id, now, limits);
@@ -322,7 +326,7 @@ impl Leadership {
         }
     }
 
-    fn remove(&self, node: &Node) {
+    fn handle_removed_node(&self, node: &Node) {
         self.end_session_of(node.id);
         if node.manager_status.is_some() {
             self.mark_all_nodes();
@@ -352,18 +356,19 @@ impl NodeLookup for NodeTable<'_> {
         self.leadership.liveness().session(node).is_some()
     }
 
-    fn is_peer(&self, node: NodeId, by: NodeId) -> bool {
-        let mailbox = self.leadership.liveness().session(by).cloned();
-        mailbox.is_some_and(|mailbox| endpoints::is_peer(self.state, node, by, &mailbox.on()))
+    fn is_peer(&self, node: NodeId, reporter: NodeId) -> bool {
+        let mailbox = self.leadership.liveness().session(reporter).cloned();
+        mailbox.is_some_and(|mailbox| {
+            endpoints::is_peer(self.state, node, reporter, &mailbox.own_networks())
+        })
     }
 }
 
-/// The node does not exist, or was removed. Agents keep their tasks and try again.
+/// The error for a node that does not exist or was removed. Agents keep their tasks and try again.
 pub(crate) fn not_registered(node: NodeId) -> Status {
     Status::not_found(format!("node {node} is not registered with the swarm"))
 }
 
-/// Creates a change of a node's state.
 fn set_state(node: &Node, state: NodeState, message: &str) -> Action {
     Action::NodeStatus { node: node.id, status: status(node, state, message), description: None }
 }

@@ -2,7 +2,7 @@
 //!
 //! | spawned task | module | ends |
 //! |---|---|---|
-//! | forwards commits to sessions, expires nodes, gives up orphaned tasks | [`Dispatcher::run`] | on shutdown |
+//! | forwards commits to sessions, expires nodes, marks tasks as orphaned | [`Dispatcher::run`] | on shutdown |
 //! | plans copies of images | `image_copies` | with `run` |
 //! | combines statuses into transactions | `writer` | with `run` |
 //! | combines events of nodes | [`event_log::EventWriter`] | with `run` |

@@ -46,6 +46,7 @@ impl Loads {
         }
         let mut sums = self.requests.lock();
         for mut report in message.reports.into_iter().flat_map(RequestReport::try_from) {
+            // Skips reports from an earlier step of a trial, or that are no longer needed.
             if state.service(report.service).and_then(|service| service.counted_since())
                 != Some(report.counted_since)
             {
@@ -73,7 +74,8 @@ impl Loads {
 pub(crate) struct MeasuredTasks(BTreeSet<TaskId>);
 
 impl MeasuredTasks {
-    /// Reads these tasks again, or all of the node. Returns the new request if it has changed.
+    /// Returns the request for the node if the set of tasks to measure has changed. Only the
+    /// `dirty` tasks can have changed; `None` means that any task can have.
     pub(crate) fn update(
         &mut self,
         state: &State,
@@ -93,8 +95,8 @@ impl MeasuredTasks {
             return None;
         }
         let tasks = state.tasks_on_node(node).filter(|task| is_measured(task));
-        let before = std::mem::replace(&mut self.0, tasks.map(|task| task.id).collect());
-        (before != self.0).then(|| wire::MeasureTasks {
+        let previous = std::mem::replace(&mut self.0, tasks.map(|task| task.id).collect());
+        (previous != self.0).then(|| wire::MeasureTasks {
             task_ids: self.0.iter().map(ToString::to_string).collect(),
         })
     }
@@ -108,7 +110,7 @@ mod tests {
 
     use super::*;
 
-    /// A service with one task on each of two nodes, which have the same numbers.
+    /// A service with this autoscaling label, task 1 on node 1, and task 2 on node 2.
     fn state(autoscale: &str) -> State {
         let labels = [(AUTOSCALE.to_owned(), autoscale.to_owned())].into();
         let service = Service::new(

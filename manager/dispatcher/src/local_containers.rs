@@ -1,8 +1,8 @@
 //! Local containers on attachable networks. The leader stores a task without a service for each of
 //! them, which holds its addresses and makes its names known to other nodes.
 //!
-//! A node always sends all of them, so that nothing remains of those that ended while it had no
-//! session.
+//! A node always sends its complete list of such containers, so that the leader also removes the
+//! tasks of containers that ended while the node had no session.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ const NAME_BYTES_MAX: usize = 253;
 const TRIES_MAX: usize = 16;
 
 /// Stores all local containers of a node that are on networks of the swarm, and sends the response.
-pub(crate) async fn respond(
+pub(crate) async fn attach_and_respond(
     leadership: Arc<Leadership>,
     node: NodeId,
     containers: wire::ConnectedContainers,
@@ -63,7 +63,7 @@ async fn attach_all(
         .map(ConnectedContainer::try_from)
         .collect::<Result<_, _>>()
         .map_err(|error| Status::invalid_argument(format!("invalid local container: {error}")))?;
-    remove_others(leadership, node, &containers).await?;
+    remove_unlisted_tasks(leadership, node, &containers).await?;
     let mut attached = vec![];
     for (index, container) in containers.iter().enumerate() {
         let result = match check(index, container) {
@@ -82,7 +82,7 @@ async fn attach_all(
 }
 
 /// Removes the tasks of containers that have ended or left their networks.
-pub(crate) async fn remove_others(
+pub(crate) async fn remove_unlisted_tasks(
     leadership: &Leadership,
     node: NodeId,
     containers: &[ConnectedContainer],
@@ -104,7 +104,7 @@ pub(crate) async fn remove_others(
     }
 }
 
-/// Limits what a node can store on every manager.
+/// Limits what a node can store on every manager. `index` is the container's position in its list.
 fn check(index: usize, container: &ConnectedContainer) -> Result<(), String> {
     if index >= CONTAINERS_MAX {
         return Err(format!(
@@ -113,8 +113,8 @@ fn check(index: usize, container: &ConnectedContainer) -> Result<(), String> {
     }
     let networks = container.networks.iter();
     let mut names = networks.flat_map(|network| &network.aliases).chain([&container.name]);
-    let most = container.networks.iter().map(|network| network.aliases.len()).max();
-    if most.unwrap_or_default().max(container.networks.len()) > NAMES_MAX {
+    let most_aliases = container.networks.iter().map(|network| network.aliases.len()).max();
+    if most_aliases.unwrap_or_default().max(container.networks.len()) > NAMES_MAX {
         return Err(format!("it has more than {NAMES_MAX} networks or aliases"));
     }
     let is_invalid = |name: &&String| {
@@ -126,7 +126,7 @@ fn check(index: usize, container: &ConnectedContainer) -> Result<(), String> {
     }
 }
 
-/// Stores a container. The inner error is for its user.
+/// Stores a container. The inner error is shown to its user; the outer one ends the session.
 async fn attach(
     leadership: &Leadership,
     node: NodeId,
@@ -143,7 +143,7 @@ async fn attach(
         match leadership.proposer.propose(actions).await {
             Ok(_) => {}
             Err(ProposeError::Refused(refusal)) => match refusal.reason {
-                // Another address may be free.
+                // The state has changed since the plan, which is therefore made again.
                 RefusalReason::Stale => problem = refusal.to_string(),
                 RefusalReason::Conflict => return Ok(Err(refusal.object)),
                 _ => return Ok(Err(refusal.to_string())),
@@ -179,27 +179,27 @@ fn plan(state: &State, node: NodeId, container: &ConnectedContainer) -> Result<P
             actions.push(Action::Create(task(node, container).into()));
         }
     }
-    let before = stored.map_or(&[][..], |task| &task.attachments);
+    let existing_attachments = stored.map_or(&[][..], |task| &task.attachments);
     let mut kept = vec![];
     let mut new = vec![];
     for requested in &container.networks {
-        let network = find(state, &requested.network)?;
-        let is_met = |existing: &&NetworkAttachment| is_met(existing, network.id, requested);
-        match before.iter().find(is_met) {
+        let network = find_network(state, &requested.network)?;
+        let fulfills = |existing: &&NetworkAttachment| fulfills(existing, network.id, requested);
+        match existing_attachments.iter().find(fulfills) {
             Some(attachment) => kept.push(attachment.clone()),
             None => new.push(attachment(state, network, id, requested)?),
         }
     }
-    let others = before.iter().filter(|existing| !kept.contains(existing));
+    let obsolete = existing_attachments.iter().filter(|existing| !kept.contains(existing));
     actions.extend(
-        others.map(|existing| Action::TaskDisconnect { task: id, network: existing.network }),
+        obsolete.map(|existing| Action::TaskDisconnect { task: id, network: existing.network }),
     );
     actions.extend(new.into_iter().map(|attachment| Action::TaskConnect { task: id, attachment }));
     Ok(if actions.is_empty() { Plan::Attached(kept) } else { Plan::Change(actions) })
 }
 
 /// Whether an attachment already is what the container requests on this network.
-fn is_met(existing: &NetworkAttachment, network: NetworkId, requested: &NetworkEndpoint) -> bool {
+fn fulfills(existing: &NetworkAttachment, network: NetworkId, requested: &NetworkEndpoint) -> bool {
     let has = |ip| existing.addresses.iter().any(|address| address.addr() == ip);
     existing.network == network
         && existing.aliases == requested.aliases
@@ -224,7 +224,7 @@ fn attachment(
     let addresses = if network.spec.driver.is_global() {
         state.free_addresses(network, id, &requested.ips)
     } else {
-        // The store refuses such a network.
+        // Only networks that span nodes have addresses here. The store refuses to attach to others.
         Ok(vec![])
     };
     Ok(NetworkAttachment {
@@ -235,14 +235,14 @@ fn attachment(
 }
 
 /// Finds a network by its name, ID or unique ID prefix.
-fn find<'a>(state: &'a State, key: &str) -> Result<&'a Network, String> {
+fn find_network<'a>(state: &'a State, key: &str) -> Result<&'a Network, String> {
     let exact = key.parse().ok().and_then(|id| state.network(id));
     if let Some(network) = exact.or_else(|| state.network_by_name(key)) {
         return Ok(network);
     }
-    let mut starting =
+    let mut with_prefix =
         state.networks().filter(|network| !key.is_empty() && network.id.as_str().starts_with(key));
-    match (starting.next(), starting.next()) {
+    match (with_prefix.next(), with_prefix.next()) {
         (Some(network), None) => Ok(network),
         _ => Err(format!("network {key} not found")),
     }

@@ -1,4 +1,5 @@
-//! Mailbox of a session: dirty marks that tell what to read again, never what to do.
+//! Mailbox of a session: dirty marks that say which parts of the state it must read again, and
+//! requests that it must pass on to its node.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +35,7 @@ pub(crate) struct Dirty {
     pub(crate) permissions: Vec<ContainerPermission>,
     /// Stops that wait until the node has applied `endpoints`.
     pub(crate) holds: Vec<Hold>,
-    /// Tasks of the node whose stop waits no longer.
+    /// Tasks of the node whose stop was held back, and can now be sent.
     pub(crate) released: BTreeSet<TaskId>,
 }
 
@@ -46,7 +47,7 @@ pub(crate) struct Mailbox {
     ended: Mutex<Option<tonic::Status>>,
     token: CancellationToken,
     /// Networks of the node, as last read by its session.
-    on: Mutex<BTreeSet<NetworkId>>,
+    own_networks: Mutex<BTreeSet<NetworkId>>,
     /// Callers that wait for a network check.
     checks: Mutex<Vec<network_check::Waiting>>,
 }
@@ -59,7 +60,7 @@ impl Mailbox {
             wake: Notify::new(),
             ended: Mutex::default(),
             token: leadership.child_token(),
-            on: Mutex::default(),
+            own_networks: Mutex::default(),
             checks: Mutex::default(),
         }
     }
@@ -70,7 +71,7 @@ impl Mailbox {
         self.wake.notify_one();
     }
 
-    /// Sends a permission. Returns false if too many are waiting.
+    /// Queues a permission for the node. Returns false if too many are waiting.
     pub(crate) fn permit(&self, permission: ContainerPermission) -> bool {
         let mut is_queued = false;
         self.mark(|dirty| {
@@ -99,20 +100,17 @@ impl Mailbox {
         Some(response)
     }
 
-    /// Returns the callers that wait for a check.
     pub(crate) fn take_checks(&self) -> Vec<network_check::Waiting> {
         std::mem::take(&mut *self.checks.lock())
     }
 
-    /// Only `Audiences` sets the networks of the node.
-    pub(crate) fn set_on(&self, on: BTreeSet<NetworkId>) {
-        *self.on.lock() = on;
+    /// Only `Audiences` calls this, because its index of sessions by network must stay in step.
+    pub(crate) fn set_own_networks(&self, own_networks: BTreeSet<NetworkId>) {
+        *self.own_networks.lock() = own_networks;
     }
 
-    /// Networks of the node.
-    pub(crate) fn on(&self) -> BTreeSet<NetworkId> {
-        let on = self.on.lock();
-        on.clone()
+    pub(crate) fn own_networks(&self) -> BTreeSet<NetworkId> {
+        self.own_networks.lock().clone()
     }
 
     /// Waits for marks and returns all of them. Cancel safe.
@@ -129,10 +127,10 @@ impl Mailbox {
         }
     }
 
-    /// Ends the session. The agent receives the status `why`.
-    pub(crate) fn end(&self, why: tonic::Status) {
+    /// Ends the session. The agent receives the status `status`.
+    pub(crate) fn end(&self, status: tonic::Status) {
         let mut ended = self.ended.lock();
-        ended.get_or_insert(why);
+        ended.get_or_insert(status);
         self.token.cancel();
     }
 

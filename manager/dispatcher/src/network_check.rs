@@ -39,7 +39,7 @@ pub(crate) struct Waiting {
     pub(crate) with_host: bool,
 }
 
-/// Result of a node.
+/// Result of the check of one node. [`NodeCheck`] describes the fields.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CheckResult {
     problem: String,
@@ -55,7 +55,7 @@ impl CheckResult {
         Self { problem: why.to_owned(), ..Self::default() }
     }
 
-    pub(crate) fn of(self, node: NodeId, hostname: String) -> NodeCheck {
+    pub(crate) fn into_node_check(self, node: NodeId, hostname: String) -> NodeCheck {
         NodeCheck {
             node,
             hostname,
@@ -82,12 +82,11 @@ enum Stage {
     #[default]
     Idle,
     /// Some records differ: the second audit follows at this time.
-    Audited { again_at: Instant, first: Stale },
+    Audited { again_at: Instant, first_audit: Stale },
     /// The check was sent for `waiting[..callers]`.
-    Sent { id: u64, callers: usize, verdict: CheckResult },
+    Sent { id: u64, callers: usize, result: CheckResult },
 }
 
-/// Next step of a check.
 #[derive(Debug)]
 pub(crate) enum Next {
     Wait,
@@ -121,11 +120,11 @@ impl Checks {
             Stage::Idle if found.is_empty() => self.start_check(Stale::default(), sent),
             Stage::Idle => {
                 let again_at = Instant::now() + SECOND_AUDIT_DELAY;
-                self.stage = Stage::Audited { again_at, first: found };
+                self.stage = Stage::Audited { again_at, first_audit: found };
                 Next::Wait
             }
-            Stage::Audited { first, .. } => {
-                let missed = found.persisting(&first);
+            Stage::Audited { first_audit, .. } => {
+                let missed = found.persisting(&first_audit);
                 if missed.is_empty() {
                     return self.start_check(missed, sent);
                 }
@@ -147,7 +146,7 @@ impl Checks {
         self.stage = Stage::Sent {
             id: self.last_id,
             callers: self.waiting.len(),
-            verdict: CheckResult {
+            result: CheckResult {
                 stale: missed.texts(),
                 records,
                 fingerprint,
@@ -160,39 +159,38 @@ impl Checks {
         }
     }
 
-    /// Handles the node's response. Returns whether its records match.
-    pub(crate) fn response(&mut self, response: wire::NetworksChecked, now: Timestamp) -> bool {
-        let (callers, mut verdict) = match std::mem::take(&mut self.stage) {
-            Stage::Sent { id, callers, verdict } if id == response.id => (callers, verdict),
-            // An unexpected response.
+    /// Passes the node's response to the callers. Returns false if its records differ from the sent
+    /// ones, so that the session must send all of them again.
+    pub(crate) fn on_response(&mut self, response: wire::NetworksChecked, now: Timestamp) -> bool {
+        let (callers, mut result) = match std::mem::take(&mut self.stage) {
+            Stage::Sent { id, callers, result } if id == response.id => (callers, result),
+            // A response to no current check is ignored.
             other => {
                 self.stage = other;
                 return true;
             }
         };
-        let records_match = response.fingerprint == verdict.fingerprint;
+        let records_match = response.fingerprint == result.fingerprint;
         if !records_match {
-            let what = "its records do not match: all records are sent again";
-            verdict.stale.push(what.to_owned());
+            let mismatch = "its records do not match: all records are sent again";
+            result.stale.push(mismatch.to_owned());
         }
-        verdict.problem = response.error;
+        result.problem = response.error;
         match response.check.unwrap_or_default().try_into() {
-            Ok(check) => verdict.check = check,
-            Err(error) => verdict.problem = format!("invalid response from the node: {error}"),
+            Ok(check) => result.check = check,
+            Err(error) => result.problem = format!("invalid response from the node: {error}"),
         }
         match response.host.map(HostCheck::try_from) {
             Some(Ok(host)) => {
-                verdict.host = host;
-                verdict.host.clock_offset_ms = offset_ms(verdict.host.time, now);
+                result.host = host;
+                result.host.clock_offset_ms = offset_ms(result.host.time, now);
             }
-            Some(Err(error)) => {
-                verdict.problem = format!("invalid response from the node: {error}")
-            }
+            Some(Err(error)) => result.problem = format!("invalid response from the node: {error}"),
             None => {}
         }
         for caller in self.waiting.drain(..callers) {
             // The caller may have dropped the receiver.
-            drop(caller.reply.send(verdict.clone()));
+            drop(caller.reply.send(result.clone()));
         }
         records_match
     }
@@ -205,7 +203,7 @@ fn offset_ms(node: Timestamp, now: Timestamp) -> i64 {
     if node < now { -ms(now, node) } else { ms(node, now) }
 }
 
-/// The nodes between which connections are checked.
+/// The order to check a machine, with the nodes to which it must test its connections.
 pub(crate) fn host_check(state: &State) -> HostCheckOrder {
     let nodes = state.nodes().filter(|node| node.status.state != NodeState::Down);
     let checked = |node: &Arc<Node>| {

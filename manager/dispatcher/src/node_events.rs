@@ -14,10 +14,11 @@ use crate::writer::unwritten;
 
 /// Maximum size of an event. Larger ones lose their labels.
 const EVENT_BYTES_MAX: usize = 8 << 10;
-/// Time between two events of a node on average, so that a single one cannot fill the Raft log.
-const INTERVAL: Duration = Duration::from_micros(500);
-/// Attributes that remain without labels. Readers only see the containers that have a task.
-const NAMES: [&str; 5] = ["name", "image", "user", "exitCode", TASK_ID_LABEL];
+/// Minimum average time between two events of a node, so that no node can flood the Raft log.
+const EVENT_INTERVAL_MIN: Duration = Duration::from_micros(500);
+/// Attributes that an oversized event keeps. The task ID is among them because callers with limited
+/// access only see the events of containers that have a task.
+const ESSENTIAL_ATTRIBUTES: [&str; 5] = ["name", "image", "user", "exitCode", TASK_ID_LABEL];
 
 /// Events that are being stored.
 pub(crate) struct PendingEvents {
@@ -38,18 +39,18 @@ impl Leadership {
         let state = self.store.state();
         let hostname = state.node(node).map(|node| node.hostname()).unwrap_or_default();
         let count = u32::try_from(message.events.len()).unwrap_or(u32::MAX);
-        // Newer versions can have other kinds of events.
+        // Events that cannot be converted are skipped: newer nodes can send unknown kinds.
         let mut events: Vec<Event> = message
             .events
             .into_iter()
             .filter_map(|event| Event::try_from(event).ok())
-            .filter_map(|event| of_node(event, node, &hostname))
+            .filter_map(|event| sanitize_event(event, node, &hostname))
             .collect();
         self.events.retain_new(node, &mut events);
         PendingEvents {
             sequence: message.sequence,
             written: self.event_writer.write(events).await,
-            due: Instant::now() + INTERVAL * count,
+            due: Instant::now() + EVENT_INTERVAL_MIN * count,
         }
     }
 }
@@ -71,8 +72,9 @@ pub(crate) async fn stored(events: &mut Option<PendingEvents>) -> Result<u64, St
     }
 }
 
-/// Completes an event of a node. `None` if no node can report it.
-fn of_node(mut event: Event, node: NodeId, hostname: &str) -> Option<Event> {
+/// Attributes an event to the reporting node and limits its size. `None` if it stays too large, or
+/// concerns an object of the cluster, whose events only managers create.
+fn sanitize_event(mut event: Event, node: NodeId, hostname: &str) -> Option<Event> {
     match event.kind {
         EventKind::Audit
         | EventKind::Builder
@@ -88,7 +90,7 @@ fn of_node(mut event: Event, node: NodeId, hostname: &str) -> Option<Event> {
         | EventKind::Task => return None,
     }
     if event.bytes() > EVENT_BYTES_MAX {
-        event.attributes.retain(|name, _| NAMES.contains(&&**name));
+        event.attributes.retain(|name, _| ESSENTIAL_ATTRIBUTES.contains(&&**name));
     }
     (event.bytes() <= EVENT_BYTES_MAX).then(|| Event {
         is_local: true,
@@ -107,15 +109,15 @@ mod tests {
     fn nodes_only_report_their_own_objects() {
         let node = NodeId::from_number(3);
         let event = |kind| Event::of_cluster(Timestamp(1), kind, "update", "x").with("name", "web");
-        let changed = |event| of_node(event, node, "n3");
-        assert_eq!(changed(event(EventKind::Service)), None);
-        let start = changed(event(EventKind::Container).with("node.name", "n1")).unwrap();
+        let sanitize = |event| sanitize_event(event, node, "n3");
+        assert_eq!(sanitize(event(EventKind::Service)), None);
+        let start = sanitize(event(EventKind::Container).with("node.name", "n1")).unwrap();
         assert_eq!((start.node, start.scope()), (Some(node), "local"));
         assert_eq!(start.attribute("node.name"), "n3");
         let labels = event(EventKind::Container).with("label", "x".repeat(EVENT_BYTES_MAX));
-        let labels = changed(labels).unwrap();
+        let labels = sanitize(labels).unwrap();
         assert_eq!((labels.attribute("name"), labels.attribute("label")), ("web", ""));
         let name = event(EventKind::Container).with("name", "x".repeat(EVENT_BYTES_MAX));
-        assert_eq!(changed(name), None);
+        assert_eq!(sanitize(name), None);
     }
 }

@@ -17,15 +17,15 @@ pub(crate) struct Orphans {
 }
 
 impl Orphans {
-    /// Returns the tasks that are orphaned now.
+    /// Returns the status changes for the tasks that become orphaned now.
     pub(crate) fn plan(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
         let is_down =
             |id: &NodeId| state.node(*id).is_some_and(|node| node.status.state == NodeState::Down);
         self.down_since.retain(|id, _| is_down(id));
         let mut actions = vec![];
         for node in state.nodes().filter(|node| is_down(&node.id)) {
-            // Later changes of the node object must not restart its time. A new leader may start
-            // later, which only extends the time.
+            // The time is remembered, because any later change of the node moves `updated_at`. A
+            // new leader may therefore count from a later time, which only delays the orphaning.
             let since = *self.down_since.entry(node.id).or_insert(node.meta.updated_at);
             if now.since(since) < ORPHANED_AFTER {
                 continue;

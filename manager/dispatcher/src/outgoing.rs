@@ -10,19 +10,19 @@ use proto::rpc::Encode;
 use tonic::codec::EncodeBuf;
 
 /// Number of the field `assignments` in `ManagerMessage`.
-const ASSIGNMENTS: u32 = 2;
+const ASSIGNMENTS_FIELD: u32 = 2;
 /// Largest size of the number and length of a field.
 const HEADER_BYTES_MAX: usize = 16;
 
 /// The content of a `ManagerMessage`.
 pub(crate) struct Outgoing {
     pub(crate) message: Message,
-    /// If it is a set of assignments, these precede its changes.
+    /// Changes of the endpoint table. Only sent with a set of assignments, before its own changes.
     pub(crate) endpoints: Vec<EncodedChange>,
 }
 
-/// An encoded set with only one change. In Protocol Buffers, concatenating messages joins their
-/// lists.
+/// An encoded `Assignments` message with a single change. Concatenating Protocol Buffers messages
+/// joins their repeated fields, so these bytes can be prepended to any encoded set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EncodedChange(Arc<[u8]>);
 
@@ -53,7 +53,7 @@ impl Encode for Outgoing {
         let parts = self.endpoints.iter().map(|endpoint| &*endpoint.0);
         let bytes = parts.clone().map(<[u8]>::len).sum::<usize>() + set.encoded_len();
         buffer.reserve(HEADER_BYTES_MAX + bytes);
-        encode_key(ASSIGNMENTS, WireType::LengthDelimited, buffer);
+        encode_key(ASSIGNMENTS_FIELD, WireType::LengthDelimited, buffer);
         encode_varint(bytes as u64, buffer);
         parts.for_each(|part| buffer.put_slice(part));
         set.encode_to(buffer);
@@ -111,10 +111,10 @@ mod tests {
                 ..wire::Assignments::default()
             })
         };
-        for shared in [0, 1, 100] {
+        for encoded_count in [0, 1, 100] {
             let sent = tokio_stream::once(Ok(Outgoing {
-                message: set(&changes[shared..]),
-                endpoints: changes[..shared].to_vec(),
+                message: set(&changes[encoded_count..]),
+                endpoints: changes[..encoded_count].to_vec(),
             }));
             let body = EncodeBody::new_client(Manager, sent, None, None);
             let mut received = Streaming::new_request(Agent, body, None, None);

@@ -22,6 +22,7 @@ pub(crate) struct Checked {
     pub(crate) foreign: u64,
 }
 
+/// Turns the reports of `node` into changes of the store. An invalid report rejects the batch.
 pub(crate) fn check(
     state: &State,
     node: NodeId,
@@ -54,12 +55,13 @@ pub(crate) fn check(
             err: bounded(status.err),
             container_status: status.container_status.map(|container| ContainerStatus {
                 container_id: bounded(container.container_id),
-                ports: ports(container.ports, task.host_ports.len()),
+                ports: bounded_ports(container.ports, task.host_ports.len()),
                 ..container
             }),
             applied_at: task.status.applied_at,
-            // An ended task keeps its end. Agents report tasks that they do not support after every
-            // change, and the restart delay would never begin.
+            // An ended task keeps the time of its end, from which its restart delay counts. An
+            // agent rejects an unsupported task again after every change, which would otherwise
+            // keep postponing the restart.
             timestamp: if status.state == task.status.state && status.state.is_terminal() {
                 task.status.timestamp
             } else {
@@ -75,8 +77,8 @@ pub(crate) fn check(
 }
 
 /// Limits the reported ports to the requested number.
-fn ports(ports: Vec<PublishedPort>, count: usize) -> Vec<PublishedPort> {
-    let ports = ports.into_iter().take(count);
+fn bounded_ports(ports: Vec<PublishedPort>, requested_count: usize) -> Vec<PublishedPort> {
+    let ports = ports.into_iter().take(requested_count);
     let bounded = ports.map(|port| PublishedPort {
         name: bounded(port.name),
         interface: bounded(port.interface),

@@ -10,20 +10,21 @@ use types::feature_level::ROUTE_LEVEL;
 use types::service::labels::ROUTE;
 use types::{NodeId, Version};
 
-/// Maximum number of hosts in a message, which has 2 MiB with the largest chains.
+/// Maximum number of hosts in a message. With the largest certificate chains, that is 2 MiB.
 const HOSTS_PER_MESSAGE: usize = 64;
 
 /// The keys that a session has sent.
 #[derive(Debug, Default)]
 pub(crate) struct SentRouteKeys {
-    /// `None` before the first message, which replaces the keys of earlier sessions.
+    /// Thumbprint of the ACME account key, with which the proxy answers challenges. `None` before
+    /// the first message, which is always sent because it replaces the keys of earlier sessions.
     thumbprint: Option<String>,
     /// The version and encryption context of the chain that was sent for each host.
     hosts: BTreeMap<String, (Version, Vec<u8>)>,
 }
 
 impl SentRouteKeys {
-    /// Returns the changes for a node.
+    /// Returns the messages with the changes for a node. The last one carries the thumbprint.
     pub(crate) fn update(
         &mut self,
         state: &State,
@@ -47,8 +48,9 @@ impl SentRouteKeys {
             if self.hosts.get(host) == Some(&source) {
                 continue;
             }
+            let (_, context) = &source;
             let plain = StoreKey::try_from(cluster.content_key.bytes())
-                .and_then(|key| key.open(&source.1, chain.sealed));
+                .and_then(|key| key.open(context, chain.sealed));
             match plain.and_then(|plain| seal_key.seal(&key_context(host), plain)) {
                 Ok(sealed) => changes.push((host.clone(), sealed)),
                 Err(error) => tracing::error!(host, %node, %error, "failed to send a certificate"),

@@ -47,7 +47,8 @@ pub(crate) struct Request {
     node_id: String,
 }
 
-/// Output of a driver. `DoNotReuse` is ignored: every task receives its own secret.
+/// Output of a driver. The field `DoNotReuse` of Docker's secret plugins is ignored: every task
+/// receives its own secret.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Response {
@@ -89,7 +90,7 @@ pub(crate) async fn call(
             format!("secret driver {driver} did not respond within {seconds} s")
         })?
         .map_err(|problem| format!("secret driver {driver}: {problem}"))?;
-    read(&response).map_err(|problem| format!("secret driver {driver}: {problem}"))
+    parse_response(&response).map_err(|problem| format!("secret driver {driver}: {problem}"))
 }
 
 async fn run(program: &PathBuf, request: &Request) -> Result<Plain, String> {
@@ -136,8 +137,8 @@ async fn run(program: &PathBuf, request: &Request) -> Result<Plain, String> {
     if status.success() { Ok(response) } else { Err(format!("it failed with {status}")) }
 }
 
-fn read(response: &[u8]) -> Result<Plain, String> {
-    // The parser's error could contain the secret.
+fn parse_response(response: &[u8]) -> Result<Plain, String> {
+    // The parser's error is discarded, because it could quote the secret.
     let response: Response =
         serde_json::from_slice(response).map_err(|_| "its response is not valid JSON")?;
     let Response { value, err } = response;
@@ -181,16 +182,17 @@ mod tests {
         std::fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
         let drivers = SecretDrivers::from([("vault".to_owned(), path)]);
-        let given = call(&drivers, "vault", &request()).await;
-        given.map(|plain| plain.to_vec())
+        let content = call(&drivers, "vault", &request()).await;
+        content.map(|plain| plain.to_vec())
     }
 
     #[tokio::test]
     async fn driver_reads_request_and_returns_content() {
-        let value = "grep -q '\"SecretName\":\"db\"' && echo '{\"Value\":\"aHVudGVyMg==\"}'";
-        assert_eq!(response(value).await.unwrap(), b"hunter2");
-        let unread = "echo '{\"Value\":\"eA==\",\"DoNotReuse\":true}'";
-        assert_eq!(response(unread).await.unwrap(), b"x");
+        // "aHVudGVyMg==" is "hunter2" in base64, and "eA==" is "x".
+        let reads_input = "grep -q '\"SecretName\":\"db\"' && echo '{\"Value\":\"aHVudGVyMg==\"}'";
+        assert_eq!(response(reads_input).await.unwrap(), b"hunter2");
+        let ignores_input = "echo '{\"Value\":\"eA==\",\"DoNotReuse\":true}'";
+        assert_eq!(response(ignores_input).await.unwrap(), b"x");
     }
 
     #[tokio::test]
@@ -207,7 +209,7 @@ mod tests {
             assert!(error.contains(problem), "{script}: {error}");
             assert!(!error.contains("hunter2"), "{error}");
         }
-        let none = call(&SecretDrivers::new(), "vault", &request()).await;
-        assert!(none.unwrap_err().contains("is not configured on this manager"));
+        let unconfigured = call(&SecretDrivers::new(), "vault", &request()).await;
+        assert!(unconfigured.unwrap_err().contains("is not configured on this manager"));
     }
 }

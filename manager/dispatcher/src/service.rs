@@ -22,7 +22,7 @@ use types::{ContainerRequest, Node, NodeId};
 use crate::Dispatcher;
 use crate::description::description_of;
 use crate::leadership::{Leadership, not_registered};
-use crate::liveness::{Registered, TooMany};
+use crate::liveness::{Registered, TooManyRegistrations};
 use crate::mailbox::Mailbox;
 use crate::session::Session;
 use crate::wireguard_keys;
@@ -74,7 +74,7 @@ impl Rpc for Dispatcher {
         let registered = register(&leadership, node, &mailbox)?;
         let key = registered.key;
         if let Err(status) =
-            note_ready(&leadership, node, addr, &own_addresses, description, &registered).await
+            mark_ready(&leadership, node, addr, &own_addresses, description, &registered).await
         {
             leadership.liveness().broken(node, key, Instant::now(), leadership.limits());
             leadership.expiry_changed.notify_one();
@@ -151,7 +151,7 @@ fn register(
     let mut registered = leadership
         .liveness()
         .register(node, mailbox.clone(), now, limits)
-        .map_err(|TooMany| {
+        .map_err(|TooManyRegistrations| {
             Status::unavailable(
                 "too many registrations of this node: if another machine is a copy of this one, run \
                  `swarmctl leave --force` on the copy",
@@ -165,15 +165,15 @@ fn register(
     Ok(registered)
 }
 
-/// Marks the node as ready. A return within the grace period needs no write, but a quorum must
-/// confirm the state: a leader that was replaced without noticing would send old assignments.
-/// `seen` is the source address of the connection, and `own` are the addresses that the node
-/// reports.
-async fn note_ready(
+/// Marks the node as ready. If it returns unchanged within the grace period, an empty write still
+/// lets a quorum confirm the state: a leader that was replaced without noticing would send old
+/// assignments. `source_addr` is the source address of the connection, and `own_addresses` are the
+/// addresses that the node reports.
+async fn mark_ready(
     leadership: &Leadership,
     node: NodeId,
-    seen: Option<IpAddr>,
-    own: &[IpAddr],
+    source_addr: Option<IpAddr>,
+    own_addresses: &[IpAddr],
     mut description: NodeDescription,
     registered: &Registered<Arc<Mailbox>>,
 ) -> Result<(), Status> {
@@ -195,45 +195,48 @@ async fn note_ready(
         let returned = Node { description: Some(description.clone()), ..Node::clone(stored) };
         actions = scheduler::reject_without_volumes(&state, &returned, leadership.system.now());
     }
-    let addr = address(stored, seen).map(|addr| {
-        let managers = state.managers().filter_map(|manager| advertised(manager));
-        let is_translated = is_translated(addr, own, stored, managers);
+    let addr = address(stored, source_addr).map(|addr| {
+        let managers = state.managers().filter_map(|manager| advertised_ip(manager));
+        let is_translated = is_translated(addr, own_addresses, stored, managers);
         let data_path = description.network.data_path.first();
         data_path.filter(|_| is_translated).map_or(addr, |address| *address)
     });
-    let is_noted = registered.is_resumed
+    let is_already_stored = registered.is_resumed
         && stored.status.state == NodeState::Ready
         && stored.status.addr == addr
         && stored.description.as_ref() == Some(&description);
     let status = NodeStatus { state: NodeState::Ready, addr, ..NodeStatus::default() };
     let action = Action::NodeStatus { node, status, description: Some(description) };
-    actions.extend((!is_noted).then_some(action));
+    actions.extend((!is_already_stored).then_some(action));
     leadership.writer.commit(actions).await.map_err(unwritten)
 }
 
-fn advertised(node: &Node) -> Option<IpAddr> {
+fn advertised_ip(node: &Node) -> Option<IpAddr> {
     let addr = &node.manager_status.as_ref()?.addr;
     Some(addr.parse::<std::net::SocketAddr>().ok()?.ip())
 }
 
-/// Whether the address belongs to a load balancer or NAT, which only forwards the port of a
-/// manager. Constraints select nodes by their address, so a worker that connects from elsewhere
-/// cannot claim one.
+/// Whether the source address belongs to a load balancer or NAT in front of a manager, so that the
+/// address that the node reports is stored instead. For a worker, this only applies to the
+/// advertised address of a manager: it could otherwise claim any address, and so match placement
+/// constraints.
 fn is_translated(
     addr: IpAddr,
-    own: &[IpAddr],
+    own_addresses: &[IpAddr],
     node: &Node,
     mut managers: impl Iterator<Item = IpAddr>,
 ) -> bool {
-    let is_foreign = !(own.is_empty() || addr.is_loopback() || own.contains(&addr));
+    let is_foreign =
+        !(own_addresses.is_empty() || addr.is_loopback() || own_addresses.contains(&addr));
     is_foreign
         && (node.spec.role == types::NodeRole::Manager || managers.any(|known| known == addr))
 }
 
-/// Address of the node. A manager's own agent may use the loopback interface.
-fn address(node: &Node, seen: Option<IpAddr>) -> Option<IpAddr> {
-    match seen {
+/// Address of the node: the source of its connection. A manager's own agent may connect over
+/// loopback, in which case the manager's advertised address is preferred.
+fn address(node: &Node, source_addr: Option<IpAddr>) -> Option<IpAddr> {
+    match source_addr {
         Some(ip) if !ip.is_loopback() => Some(ip),
-        Some(_) | None => advertised(node).or(seen).or(node.status.addr),
+        Some(_) | None => advertised_ip(node).or(source_addr).or(node.status.addr),
     }
 }

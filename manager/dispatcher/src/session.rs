@@ -38,7 +38,7 @@ use crate::fetch::Fetches;
 use crate::leadership::Leadership;
 use crate::liveness::SessionKey;
 use crate::loads::MeasuredTasks;
-use crate::local_containers::{remove_others, respond};
+use crate::local_containers::{attach_and_respond, remove_unlisted_tasks};
 use crate::mailbox::{Dirty, Mailbox};
 use crate::network_check::{self, Checks, Next};
 use crate::node_events::{self, PendingEvents};
@@ -54,8 +54,8 @@ use crate::writer::{Written, unwritten};
 /// Minimum average interval between the descriptions of a node, because each is written to every
 /// manager's log.
 const DESCRIPTION_INTERVAL_MIN: Duration = Duration::from_millis(250);
-/// How much earlier a description is accepted. The last steps of a move follow each other quickly,
-/// and its tasks wait for them.
+/// How far a node may be ahead of that rate. The last steps of a volume move each change the
+/// description in quick succession, and the moved tasks wait for them.
 const DESCRIPTION_LEAD_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) struct Session {
@@ -81,7 +81,7 @@ pub(crate) struct Session {
     events: Option<PendingEvents>,
     /// Number of reports about tasks of other nodes.
     foreign_reports: u64,
-    /// Time at which the next description is due.
+    /// Time from which the next description is within the rate limit.
     describe_at: Instant,
 }
 
@@ -154,7 +154,7 @@ impl Session {
                 if leaving {
                     // Removes the tasks of its local containers. If that fails, they are removed
                     // with the node.
-                    drop(remove_others(&self.leadership, self.node, &[]).await);
+                    drop(remove_unlisted_tasks(&self.leadership, self.node, &[]).await);
                     self.leadership.liveness().left(self.node, self.key, now);
                 } else {
                     self.leadership.liveness().disconnected(self.node, self.key, now, limits);
@@ -167,7 +167,7 @@ impl Session {
             End::Closed(status) => {
                 tracing::info!(node = %self.node, reason = status.message(), "session ended");
                 self.leadership.liveness().broken(self.node, self.key, now, limits);
-                // An agent that does not read notices the end of the stream.
+                // If the queue is full, the agent gets no reason and only sees the stream end.
                 drop(self.outgoing.try_send(Err(status)));
             }
         }
@@ -194,7 +194,7 @@ impl Session {
                 released = self.stops.released() => {
                     self.send_changes(Dirty { released, ..Dirty::default() }).await
                 }
-                () = self.checks.due() => self.check().await,
+                () = self.checks.due() => self.continue_check().await,
                 ack = stored(&mut self.batch) => self.acknowledge(ack).await,
                 ack = node_events::stored(&mut self.events) => self.acknowledge_events(ack).await,
             };
@@ -218,8 +218,7 @@ impl Session {
         self.send_changes(Dirty { all: true, ..Dirty::default() }).await
     }
 
-    /// Continues a network check.
-    async fn check(&mut self) -> Result<(), End> {
+    async fn continue_check(&mut self) -> Result<(), End> {
         let state = self.leadership.store.state();
         let next = match self.checks.evaluate(&self.endpoints, &state, self.node) {
             Next::SendMissed(missed) => {
@@ -242,8 +241,8 @@ impl Session {
         }
     }
 
-    async fn checked(&mut self, response: wire::NetworksChecked) -> Result<(), End> {
-        if self.checks.response(response, self.leadership.system.now()) {
+    async fn handle_check_response(&mut self, response: wire::NetworksChecked) -> Result<(), End> {
+        if self.checks.on_response(response, self.leadership.system.now()) {
             return Ok(());
         }
         tracing::error!(node = %self.node, "node network records do not match, resending all records");
@@ -278,7 +277,7 @@ impl Session {
                 self.send(manager_message::Message::RouteKeys(keys)).await?;
             }
         }
-        let endpoints = self.endpoints(&state, dirty.all, dirty.endpoints);
+        let endpoints = self.endpoint_changes(&state, dirty.all, dirty.endpoints);
         let set = if dirty.all {
             let contents = self.contents.complete(&state);
             let held = self.hold_recent_stops(&state);
@@ -301,8 +300,8 @@ impl Session {
         self.request_confirmation().await
     }
 
-    /// Returns the tasks to send now: the released ones, and those whose change waits for no other
-    /// node.
+    /// Holds back the stops among the `dirty` tasks until other nodes have removed their endpoints.
+    /// Returns the tasks to send now: the other dirty ones, and the `released` ones.
     fn hold_stops(
         &mut self,
         state: &State,
@@ -313,7 +312,9 @@ impl Session {
         let mut stopping = Vec::new();
         for id in dirty {
             match self.assignments.sent(*id).zip(state.task(*id)) {
-                Some((sent, now)) if stops::must_wait(sent, now) => stopping.push(now.as_ref()),
+                Some((sent, current)) if stops::must_wait(sent, current) => {
+                    stopping.push(current.as_ref())
+                }
                 Some(_) | None => tasks.extend([*id]),
             }
         }
@@ -324,7 +325,8 @@ impl Session {
         tasks
     }
 
-    /// Returns the tasks whose stop a complete set omits for now.
+    /// Holds back recent stops that must wait for absent nodes. Returns these tasks as they were
+    /// before the stop, for the complete set.
     fn hold_recent_stops(&mut self, state: &State) -> Vec<Task> {
         let absences = self.leadership.absences.clone();
         let now = self.leadership.system.now();
@@ -344,28 +346,27 @@ impl Session {
         self.send(manager_message::Message::ConfirmEndpoints(request)).await
     }
 
-    /// Returns the changes of the endpoint table.
-    fn endpoints(
+    fn endpoint_changes(
         &mut self,
-        before: &State,
-        all: bool,
+        earlier_state: &State,
+        is_complete: bool,
         dirty: DirtyEndpoints,
     ) -> Vec<EncodedChange> {
-        if all || dirty.interest {
-            let on = endpoints::interest(before, self.node);
-            self.leadership.audiences().set(self.key, &self.mailbox, on.clone());
+        if is_complete || dirty.network_set {
+            let own_networks = endpoints::networks_of_node(earlier_state, self.node);
+            self.leadership.audiences().set(self.key, &self.mailbox, own_networks.clone());
             // The state must be read after the networks are set: earlier commits on a new network
             // have set no marks in this session.
             let state = self.leadership.store.state();
             let shared = &mut self.leadership.records();
-            if all {
-                return self.endpoints.complete(&state, self.node, on, shared);
+            if is_complete {
+                return self.endpoints.complete(&state, self.node, own_networks, shared);
             }
-            return self.endpoints.incremental(&state, self.node, on, dirty, shared);
+            return self.endpoints.incremental(&state, self.node, own_networks, dirty, shared);
         }
-        let on = self.endpoints.on().clone();
+        let own_networks = self.endpoints.own_networks().clone();
         let shared = &mut self.leadership.records();
-        self.endpoints.incremental(before, self.node, on, dirty, shared)
+        self.endpoints.incremental(earlier_state, self.node, own_networks, dirty, shared)
     }
 
     async fn handle_message(&mut self, message: wire::AgentMessage) -> Result<(), End> {
@@ -375,11 +376,13 @@ impl Session {
             Some(agent_message::Message::Description(description)) => {
                 self.update_description(description).await
             }
-            Some(agent_message::Message::DeadPeers(lost)) => self.suspect(&lost),
+            Some(agent_message::Message::DeadPeers(lost)) => self.record_dead_peers(&lost),
             Some(agent_message::Message::Disconnect(wire::Disconnect { leaving })) => {
                 Err(End::Disconnected { leaving })
             }
-            Some(agent_message::Message::NetworksChecked(response)) => self.checked(response).await,
+            Some(agent_message::Message::NetworksChecked(response)) => {
+                self.handle_check_response(response).await
+            }
             Some(agent_message::Message::ImageRequest(request)) => {
                 let seal_key = self.contents.seal_key();
                 match self.leadership.image_source(self.node, &request, seal_key) {
@@ -401,7 +404,8 @@ impl Session {
                 // Replacing the set cancels the response to the previous message.
                 self.attaching = JoinSet::new();
                 let mailbox = self.mailbox.clone();
-                let responding = respond(leadership, self.node, containers, outgoing, mailbox);
+                let responding =
+                    attach_and_respond(leadership, self.node, containers, outgoing, mailbox);
                 self.attaching.spawn(responding);
                 Ok(())
             }
@@ -440,7 +444,7 @@ impl Session {
     }
 
     /// Records the dead peers that the node reports. Unknown nodes are ignored during evaluation.
-    fn suspect(&self, lost: &wire::DeadPeers) -> Result<(), End> {
+    fn record_dead_peers(&self, lost: &wire::DeadPeers) -> Result<(), End> {
         if lost.node_ids.len() > PEERS_MAX {
             return Err(Status::invalid_argument("too many dead peers in one report").into());
         }
@@ -473,9 +477,9 @@ impl Session {
     /// A node that reports on other nodes' tasks is faulty or malicious. This is logged each time
     /// their number doubles.
     fn count_foreign(&mut self, foreign: u64) {
-        let before = self.foreign_reports;
+        let previous_count = self.foreign_reports;
         self.foreign_reports += foreign;
-        if before.checked_ilog2() != self.foreign_reports.checked_ilog2() {
+        if previous_count.checked_ilog2() != self.foreign_reports.checked_ilog2() {
             tracing::warn!(
                 node = %self.node,
                 dropped = self.foreign_reports,

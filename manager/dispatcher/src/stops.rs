@@ -39,13 +39,14 @@ impl PartialEq for Hold {
 
 impl Eq for Hold {}
 
-/// Whether clients may still be sent to a task whose node has not received its stop yet.
-pub(crate) fn must_wait(sent: &Task, now: &Task) -> bool {
-    let mut attachments = now.attachments.iter();
+/// Whether the change from `sent` to `current` stops a task to which other nodes may still send
+/// clients, so that the stop must wait for them.
+pub(crate) fn must_wait(sent: &Task, current: &Task) -> bool {
+    let mut attachments = current.attachments.iter();
     sent.is_runnable()
-        && !now.is_runnable()
-        && now.status.state == TaskState::Running
-        && now.spec.container.stop_delay != Some(Duration::ZERO)
+        && !current.is_runnable()
+        && current.status.state == TaskState::Running
+        && current.spec.container.stop_delay != Some(Duration::ZERO)
         && attachments.any(|attachment| !attachment.addresses.is_empty())
 }
 
@@ -57,7 +58,8 @@ pub(crate) fn before_recent_stop(task: &Task, absences: &Absences, now: Timestam
         return None;
     }
     let before = Task { desired_state: TaskState::Running, ..task.clone() };
-    (must_wait(&before, task) && absences.concern(&networks_of(task).collect())).then_some(before)
+    (must_wait(&before, task) && absences.delay_stops_on(&networks_of(task).collect()))
+        .then_some(before)
 }
 
 fn networks_of(task: &Task) -> impl Iterator<Item = NetworkId> {
@@ -88,7 +90,8 @@ impl HeldStops {
         for task in &stopping {
             let attachments = task.attachments.iter();
             for mailbox in attachments.flat_map(|attachment| audiences.of(attachment.network)) {
-                // The mark of the commit itself may still be on its way.
+                // The commit may not have marked the task in this mailbox yet. Marking it here
+                // ensures that the node receives the new endpoint before it confirms.
                 mailbox.mark(|dirty| {
                     dirty.endpoints.tasks.insert(task.id);
                     if dirty.holds.last() != Some(&hold) {
@@ -119,18 +122,19 @@ impl HeldStops {
     }
 }
 
-/// The stops that wait for the node of a session. It has one request at a time.
+/// The holds that wait for a confirmation from the node of a session. At most one request for a
+/// confirmation is outstanding; later holds are queued for the next.
 #[derive(Debug, Default)]
 pub(crate) struct Confirmations {
-    /// Agents of earlier releases never confirm.
+    /// Set by the first confirmation. Agents of earlier releases never confirm, and delay no stop.
     is_supported: bool,
     requested: Option<(Instant, Vec<Hold>)>,
     queued: Vec<Hold>,
 }
 
 impl Confirmations {
-    /// Adds stops whose endpoints were sent. A node that has let one stop wait in vain delays no
-    /// other until it has caught up.
+    /// Queues holds whose endpoint changes were sent. While a confirmation of the node is overdue,
+    /// new holds are dropped, so that it delays no further stops.
     pub(crate) fn add(&mut self, holds: Vec<Hold>, now: Instant) {
         let mut requested = self.requested.iter();
         let is_late = requested.any(|(since, _)| now >= *since + CONFIRMATION_TIMEOUT);

@@ -7,7 +7,8 @@ use store::State;
 use trace::Span;
 use types::{Task, TaskState, Timestamp};
 
-/// Records that new tasks are sent. Returns the positions of these spans by task ID, for the node.
+/// Records a span for each new task in the set. Returns the encoded span contexts by task ID, which
+/// the node uses as the parents of its own spans.
 pub(crate) fn record(
     set: &Assignments,
     state: &State,
@@ -27,7 +28,8 @@ pub(crate) fn record(
         let span = Span::caused_by(Some(parent), "dispatcher", task.meta.updated_at)
             .with("swarm.task.id", task.id);
         let position = span.position()?;
-        span.end(true);
+        let is_success = true;
+        span.end(is_success);
         Some((task.id.to_string(), position.to_bytes()))
     });
     traced.collect()

@@ -6,11 +6,11 @@ use store::State;
 use types::NodeId;
 use types::node::NodeDescription;
 
-/// Maximum number of keys per node: it sends with one and accepts the previous and next ones.
+/// Maximum number of keys per node. A rotation needs several: the current, previous and next key.
 const KEYS_MAX: usize = 4;
 
 /// Removes keys that belong to other nodes, because peers would attribute their packets to this
-/// node. Returns their number.
+/// node. Also removes those beyond [`KEYS_MAX`]. Returns the number of removed keys.
 pub(crate) fn keep_own(description: &mut NodeDescription, node: NodeId, state: &State) -> usize {
     let stored = state
         .node(node)
@@ -21,18 +21,21 @@ pub(crate) fn keep_own(description: &mut NodeDescription, node: NodeId, state: &
     }
     let others = state.nodes().filter(|other| other.id != node);
     let reported = others.filter_map(|other| other.description.as_ref());
-    keep(
+    retain_unclaimed(
         &mut description.network.wireguard_keys,
         reported.map(|reported| reported.network.wireguard_keys.as_slice()),
     )
 }
 
-fn keep<'a>(keys: &mut Vec<[u8; 32]>, others: impl Iterator<Item = &'a [[u8; 32]]>) -> usize {
-    let before = keys.len();
+fn retain_unclaimed<'a>(
+    keys: &mut Vec<[u8; 32]>,
+    others: impl Iterator<Item = &'a [[u8; 32]]>,
+) -> usize {
+    let count_before = keys.len();
     keys.truncate(KEYS_MAX);
     let taken: BTreeSet<[u8; 32]> = others.flatten().copied().collect();
     keys.retain(|key| !taken.contains(key));
-    before - keys.len()
+    count_before - keys.len()
 }
 
 #[cfg(test)]
@@ -50,7 +53,7 @@ mod tests {
             ((4..14).map(key).collect(), (4..8).map(key).collect()),
         ] {
             let mut keys = reported.clone();
-            let dropped = keep(&mut keys, others.iter().map(Vec::as_slice));
+            let dropped = retain_unclaimed(&mut keys, others.iter().map(Vec::as_slice));
             assert_eq!(keys, expected);
             assert_eq!(dropped, reported.len() - expected.len());
         }

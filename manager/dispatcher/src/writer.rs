@@ -14,9 +14,9 @@ use types::System;
 /// Maximum number of queued writes.
 const WRITES_MAX: usize = 1024;
 
-/// Share of a node description in a transaction: twenty times that of a status, like its size
-/// limit. One node can therefore not make the transaction of others too large.
-const DESCRIPTION_ROOM: usize = 20;
+/// A node description counts as this many actions, because it can be much larger than a status.
+/// Large descriptions therefore cannot push a shared transaction beyond its size limit.
+const DESCRIPTION_WEIGHT: usize = 20;
 
 /// Actions to commit in order, not necessarily in one transaction.
 struct Write {
@@ -24,13 +24,11 @@ struct Write {
     done: oneshot::Sender<Result<(), ProposeError>>,
 }
 
-/// Handle for queueing writes.
 #[derive(Clone)]
 pub(crate) struct Writer {
     queue: mpsc::Sender<Write>,
 }
 
-/// Receiver of the queue.
 pub(crate) struct Queue(mpsc::Receiver<Write>);
 
 /// Result of a write.
@@ -45,12 +43,11 @@ impl Writer {
     /// Queues actions. The order of all queued actions is kept.
     pub(crate) async fn write(&self, actions: Vec<Action>) -> Written {
         let (done, written) = oneshot::channel();
-        // Without a writer the result channel is dropped, which the caller notices.
+        // If the queue is closed, `done` is dropped, so awaiting the result returns an error.
         drop(self.queue.send(Write { actions, done }).await);
         written
     }
 
-    /// Number of queued writes.
     pub(crate) fn queue_length(&self) -> usize {
         self.queue.max_capacity() - self.queue.capacity()
     }
@@ -106,9 +103,9 @@ async fn propose(proposer: &dyn Propose, actions: Vec<Action>) -> Result<(), Pro
         let mut transaction = vec![];
         let mut used = 0;
         while let Some(action) =
-            rest.next_if(|action| used + room(action) <= TRANSACTION_ACTIONS_MAX)
+            rest.next_if(|action| used + weight(action) <= TRANSACTION_ACTIONS_MAX)
         {
-            used += room(&action);
+            used += weight(&action);
             transaction.push(action);
         }
         proposer.propose(transaction).await?;
@@ -117,9 +114,9 @@ async fn propose(proposer: &dyn Propose, actions: Vec<Action>) -> Result<(), Pro
 }
 
 /// How many of the actions of a transaction this action counts for.
-fn room(action: &Action) -> usize {
+fn weight(action: &Action) -> usize {
     match action {
-        Action::NodeStatus { description: Some(_), .. } => DESCRIPTION_ROOM,
+        Action::NodeStatus { description: Some(_), .. } => DESCRIPTION_WEIGHT,
         _ => 1,
     }
 }

@@ -16,6 +16,7 @@ pub(crate) fn event(change: &Change, author: &Author, now: Timestamp) -> Event {
     let object = change.object();
     let fields = match (&change.old, &change.new) {
         (Some(Object::Service(old)), Some(Object::Service(new))) if old.spec == new.spec => {
+            // Requests that leave the spec unchanged can still advance a trial or rebalance tasks.
             let requests = [
                 ("Trial", old.trial != new.trial),
                 ("Rebalancing", old.rebalancing != new.rebalancing),
@@ -30,13 +31,13 @@ pub(crate) fn event(change: &Change, author: &Author, now: Timestamp) -> Event {
         .with("type", object.id().kind())
         .with("name", name(object))
         .with("changed", fields.join(", "))
-        .with("abandoned", abandoned(change).join(", "))
-        .with("moved", moved(change).join(", "))
+        .with("abandoned", abandoned_volumes(change).join(", "))
+        .with("moved", moved_volumes(change).join(", "))
         .by(author)
 }
 
 /// The volumes of removed nodes that a change gives up, as `HOSTNAME:VOLUME`.
-fn abandoned(change: &Change) -> Vec<String> {
+fn abandoned_volumes(change: &Change) -> Vec<String> {
     let (Some(Object::Cluster(old)), Some(Object::Cluster(new))) = (&change.old, &change.new)
     else {
         return vec![];
@@ -47,7 +48,7 @@ fn abandoned(change: &Change) -> Vec<String> {
 }
 
 /// The volumes whose move a change starts, as `VOLUME:TARGET`.
-fn moved(change: &Change) -> Vec<String> {
+fn moved_volumes(change: &Change) -> Vec<String> {
     let (Some(Object::Cluster(old)), Some(Object::Cluster(new))) = (&change.old, &change.new)
     else {
         return vec![];
@@ -91,12 +92,12 @@ fn spec(object: &Object) -> Value {
 /// Paths of the fields that differ, such as `TaskTemplate.ContainerSpec.Env`.
 fn changed_fields(old: &Value, new: &Value) -> Vec<String> {
     let mut fields = vec![];
-    compare("", old, new, &mut fields);
+    collect_differences("", old, new, &mut fields);
     fields.truncate(FIELDS_MAX);
     fields
 }
 
-fn compare(path: &str, old: &Value, new: &Value, fields: &mut Vec<String>) {
+fn collect_differences(path: &str, old: &Value, new: &Value, fields: &mut Vec<String>) {
     if old == new {
         return;
     }
@@ -113,7 +114,7 @@ fn compare(path: &str, old: &Value, new: &Value, fields: &mut Vec<String>) {
         let value = |object: &serde_json::Map<String, Value>| object.get(name).cloned();
         let old = value(old);
         let new = value(new);
-        compare(&path, &old.unwrap_or_default(), &new.unwrap_or_default(), fields);
+        collect_differences(&path, &old.unwrap_or_default(), &new.unwrap_or_default(), fields);
     }
 }
 

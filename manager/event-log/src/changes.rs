@@ -5,29 +5,29 @@ use store::{Change, Object, State};
 use types::service::ServiceMode;
 use types::{Certificate, Event, EventKind, Node, Service, Task, TaskState, Timestamp};
 
-/// The event of a change. `None` if users cannot see it, such as a new address.
+/// The event of a change. `None` if the change is only internal, such as a newly allocated address.
 pub(crate) fn event(change: &Change, state: &State, now: Timestamp) -> Option<Event> {
     let id = change.object().id();
     let action = action(change);
-    let new = |kind, name: &str| {
+    let new_event = |kind, name: &str| {
         let event = Event::of_cluster(now, kind, action, id.text());
         event.with("name", name)
     };
     match (&change.old, change.object()) {
         (Some(Object::Service(old)), Object::Service(service)) if action == "update" => {
-            let event = new(EventKind::Service, &service.spec.name);
+            let event = new_event(EventKind::Service, &service.spec.name);
             service_update(event, old, service)
         }
-        (_, Object::Service(service)) => Some(new(EventKind::Service, &service.spec.name)),
+        (_, Object::Service(service)) => Some(new_event(EventKind::Service, &service.spec.name)),
         (Some(Object::Node(old)), Object::Node(node)) if action == "update" => {
-            node_update(new(EventKind::Node, &node.hostname()), old, node)
+            node_update(new_event(EventKind::Node, &node.hostname()), old, node)
         }
-        (_, Object::Node(node)) => Some(new(EventKind::Node, &node.hostname())),
-        (_, Object::Secret(secret)) => Some(new(EventKind::Secret, &secret.spec.name)),
-        (_, Object::Config(config)) => Some(new(EventKind::Config, &config.spec.name)),
-        (_, Object::Network(network)) => Some(new(EventKind::Network, &network.spec.name)),
+        (_, Object::Node(node)) => Some(new_event(EventKind::Node, &node.hostname())),
+        (_, Object::Secret(secret)) => Some(new_event(EventKind::Secret, &secret.spec.name)),
+        (_, Object::Config(config)) => Some(new_event(EventKind::Config, &config.spec.name)),
+        (_, Object::Network(network)) => Some(new_event(EventKind::Network, &network.spec.name)),
         (Some(Object::Task(old)), Object::Task(task)) if action == "update" => {
-            task_update(new(EventKind::Task, &task.name()), old, task, state)
+            task_update(new_event(EventKind::Task, &task.name()), old, task, state)
         }
         (old, Object::Certificate(_)) => certificate_update(
             old.as_ref().and_then(Object::as_certificate),
@@ -51,7 +51,7 @@ pub(crate) fn action(change: &Change) -> &'static str {
 fn service_update(event: Event, old: &Service, new: &Service) -> Option<Event> {
     let state = |service: &Service| {
         let status = service.update_status.as_ref();
-        status.map(|status| text(&status.state)).unwrap_or_default()
+        status.map(|status| docker_name(&status.state)).unwrap_or_default()
     };
     let replicas = |service: &Service| match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas.to_string(),
@@ -63,10 +63,12 @@ fn service_update(event: Event, old: &Service, new: &Service) -> Option<Event> {
         ("replicas", replicas(old), replicas(new)),
         ("image", image(old), image(new)),
     ];
-    let before = release_attributes(old);
-    let after = release_attributes(new);
-    let is_visible = old.spec != new.spec || state(old) != state(new) || before != after;
-    let event = after.into_iter().fold(event, |event, (name, value)| event.with(name, value));
+    let old_attributes = release_attributes(old);
+    let new_attributes = release_attributes(new);
+    let is_visible =
+        old.spec != new.spec || state(old) != state(new) || old_attributes != new_attributes;
+    let event =
+        new_attributes.into_iter().fold(event, |event, (name, value)| event.with(name, value));
     is_visible.then(|| with_changes(event, changes))
 }
 
@@ -74,7 +76,7 @@ fn service_update(event: Event, old: &Service, new: &Service) -> Option<Event> {
 fn release_attributes(service: &Service) -> Vec<(&'static str, String)> {
     let mut attributes = vec![];
     if let Some(trial) = service.trial {
-        attributes.push(("trial.state", text(&trial.state)));
+        attributes.push(("trial.state", docker_name(&trial.state)));
     }
     if let Some((trial, (step, _))) = service.trial.zip(service.trial_step()) {
         attributes.push(("trial.step", step.to_string()));
@@ -90,7 +92,8 @@ fn release_attributes(service: &Service) -> Vec<(&'static str, String)> {
     attributes
 }
 
-/// A new certificate or a failure, as an event of the host's first service: clients know that kind.
+/// The event for a new certificate or a failed order. Clients know no event kind for certificates,
+/// so it is reported for the first service with a route on the host.
 fn certificate_update(
     old: Option<&Certificate>,
     new: &Certificate,
@@ -128,20 +131,21 @@ fn node_update(event: Event, old: &Node, new: &Node) -> Option<Event> {
     is_visible.then(|| with_changes(event, changes))
 }
 
-/// The assignment of a task, its start and its end. Docker reports only the events of its
-/// container.
+/// The event for the assignment, start or end of a task. Docker has no task events; it only reports
+/// those of the container.
 fn task_update(event: Event, old: &Task, new: &Task, state: &State) -> Option<Event> {
-    let before = old.status.state;
-    let after = new.status.state;
-    let is_visible = before != after
-        && (after.is_terminal() || matches!(after, TaskState::Assigned | TaskState::Running));
+    let old_state = old.status.state;
+    let new_state = new.status.state;
+    let is_visible = old_state != new_state
+        && (new_state.is_terminal()
+            || matches!(new_state, TaskState::Assigned | TaskState::Running));
     let container = new.status.container_status.as_ref();
     let exit_code = container.and_then(|container| container.exit_code);
     let node = new.node_id.and_then(|id| state.node(id));
     let trial = state.service(new.service_id).and_then(|service| service.trial);
     is_visible.then(|| Event {
         node: new.node_id,
-        ..with_changes(event, [("state", before.to_string(), after.to_string())])
+        ..with_changes(event, [("state", old_state.to_string(), new_state.to_string())])
             .with("service", &new.service_name)
             .with("node.name", node.map(|node| node.hostname()).unwrap_or_default())
             .with("trial.side", trial.map_or("", |trial| trial.side(new.spec_version).as_str()))
@@ -159,7 +163,7 @@ fn with_changes<const N: usize>(event: Event, changes: [(&str, String, String); 
 }
 
 /// The name of a value in Docker's API.
-fn text(value: &impl Serialize) -> String {
+fn docker_name(value: &impl Serialize) -> String {
     let value =
         serde_json::to_value(value).ok().and_then(|value| value.as_str().map(str::to_owned));
     value.unwrap_or_default()

@@ -29,9 +29,10 @@ const AUDIT: &str = "audit";
 const BLOCK_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of events in a block.
 const BLOCK_EVENTS_MAX: usize = 500;
-/// Number of zeros with which no encrypted block ends by chance.
+/// A block that ends with this many zeros was cut off: ciphertext does not do so by chance.
 const ZEROS_MIN: usize = 8;
 
+// Causes in the events that report lost events.
 const TOO_SLOW: &str = "they arrived faster than this manager could store them";
 const NOT_STORED: &str = "this manager failed to store them";
 const DAMAGED: &str = "a file with events on this manager is damaged";
@@ -110,8 +111,8 @@ impl Files {
     /// Appends events. They remain in memory until [`Self::flush`] succeeds.
     pub(crate) fn append(&self, batch: Batch) {
         let mut state = self.state.lock();
-        let after = state.written;
-        let notes = batch
+        let previous_end = state.written;
+        let loss_reports = batch
             .events
             .first()
             .filter(|_| batch.missed > 0)
@@ -119,13 +120,14 @@ impl Files {
             .into_iter()
             .flatten()
             .map(recorded);
-        state.written = batch.events.last().map_or(after, |last| last.index.max(after));
-        let events = notes.chain(batch.events);
-        state.unwritten.extend(events.filter(|event| event.index > after));
+        state.written =
+            batch.events.last().map_or(previous_end, |last| last.index.max(previous_end));
+        let events = loss_reports.chain(batch.events);
+        state.unwritten.extend(events.filter(|event| event.index > previous_end));
     }
 
-    /// Writes the appended events. Blocks. After an error, the next call continues with the same
-    /// ones.
+    /// Writes the appended events. Blocks. After an error, the next call retries those that were
+    /// not written.
     pub(crate) fn flush(&self) -> Result<(), FileError> {
         let mut state = self.state.lock();
         while !state.unwritten.events().is_empty() {
@@ -136,10 +138,11 @@ impl Files {
         pruned.map_err(failed_to("delete events in", &self.dir))
     }
 
-    /// Whether events after this index were deleted.
+    /// Whether ordinary events after this index were deleted. The audit log is not considered.
     pub(crate) fn has_deleted_after(&self, after: EventIndex) -> bool {
         let state = self.state.lock();
-        state.series[0].has_deleted_after(after)
+        let [ordinary, _audit] = &state.series;
+        ordinary.has_deleted_after(after)
     }
 
     /// Reads the next events after an index that match a query. Blocks.
@@ -203,7 +206,7 @@ impl State {
     fn write_next(&mut self) -> io::Result<()> {
         let count = self.unwritten.events().len().min(BLOCK_EVENTS_MAX);
         let ends = self.series.each_ref().map(Series::end);
-        // The audit log is first, so that a crash between the two does not cost its entries.
+        // The audit log is written first, so that a crash between the two writes loses none of it.
         let mut order = (0..ends.len()).rev();
         let written = order
             .try_for_each(|series| self.write_block(series, count))
@@ -247,7 +250,7 @@ fn last_index(series: &mut Series, keys: &[StoreKey]) -> io::Result<EventIndex> 
             Ok(Some(last)) => return Ok(last),
             Ok(None) => series.remove_last()?,
             Err(_) => {
-                // A file that cannot be read still proves that there was an event.
+                // The name of an unreadable file still contains the index of its first event.
                 let first = path.to_str().and_then(|path| path.rsplit_once('-')?.1.parse().ok());
                 return Ok(first.unwrap_or_default());
             }
@@ -284,9 +287,9 @@ fn blocks(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Zeroizing<Vec<u8>>>>
     let content = std::fs::read(path)?;
     let mut blocks = vec![];
     let mut unread = &content[..];
-    while let Some((length, after)) = unread.split_first_chunk() {
+    while let Some((length, body)) = unread.split_first_chunk() {
         let length = usize::try_from(u32::from_le_bytes(*length)).map_err(io::Error::other)?;
-        let Some((block, rest)) = after.split_at_checked(length.min(BLOCK_BYTES_MAX)) else {
+        let Some((block, rest)) = body.split_at_checked(length.min(BLOCK_BYTES_MAX)) else {
             // The manager has crashed while it wrote this block.
             break;
         };
@@ -319,8 +322,8 @@ fn read(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Arc<Recorded>>> {
             .map_err(io::Error::other)?;
         // Earlier versions have only stored the number of lost events, of both series together.
         if let Some(first) = events.first().filter(|_| message.missed > 0) {
-            let notes = missed(first.index, first.time, NOT_STORED);
-            all.extend(notes.map(|note| recorded(note.with("events", message.missed))));
+            let loss_reports = missed(first.index, first.time, NOT_STORED);
+            all.extend(loss_reports.map(|note| recorded(note.with("events", message.missed))));
         }
         all.extend(events.into_iter().map(recorded));
     }

@@ -1,4 +1,4 @@
-//! Reads events from disk until the rest is in memory.
+//! Reads old events from disk, until it reaches those that the journal still has in memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,22 +21,23 @@ pub(crate) fn read(
     query: EventQuery,
     now: Timestamp,
 ) -> impl Stream<Item = Batch> + Send + 'static {
-    let rest = {
+    let follow_in_memory = {
         let journal = journal.clone();
         let query = query.clone();
         move |after| journal.follow_after(after).map(|reader| reader.matching(query.clone(), now))
     };
+    // The state is the index reached on disk, and `None` once the journal has taken over.
     let history = futures::stream::unfold(Some(after), move |after| {
         let files = Arc::clone(&files);
-        let rest = rest.clone();
+        let follow_in_memory = follow_in_memory.clone();
         let query = query.clone();
         async move {
             let after = after?;
-            if let Ok(events) = rest(after) {
+            if let Ok(events) = follow_in_memory(after) {
                 return Some((events.boxed(), None));
             }
-            let reader = Arc::clone(&files);
-            let chunk = blocking(move || reader.read(after, &query)).await;
+            let files_to_read = Arc::clone(&files);
+            let chunk = blocking(move || files_to_read.read(after, &query)).await;
             if chunk.reached == after {
                 tokio::time::sleep(WRITE_PAUSE).await;
             }

@@ -1,9 +1,9 @@
 //! Events of the cluster and of all nodes, in the same order on every manager.
 //!
-//! Each event has its position in the Raft log. Those of cluster objects follow from the changes
-//! that every manager applies. Those of nodes are in the log entries themselves, but not in the
-//! store. A manager keeps the latest events in memory, and the others in encrypted files with a
-//! limited size and age.
+//! Each event has its position in the Raft log. Every manager derives the events of cluster objects
+//! from the changes that it applies. Events that nodes report are carried in the log entries, and
+//! never enter the store. A manager keeps the latest events in memory, and the others in encrypted
+//! files with a limited size and age.
 //!
 //! | spawned task | ends |
 //! |---|---|

@@ -23,6 +23,7 @@ use crate::{audit, changes, history};
 /// again from the Raft log.
 const WRITE_PAUSE: Duration = Duration::from_millis(200);
 
+/// Cause in the events that report a gap.
 const SKIPPED: &str = "this manager has caught up with a snapshot: other managers may have them";
 
 /// An applied entry of the Raft log.
@@ -46,7 +47,7 @@ pub struct EventLog {
     nodes: Arc<Mutex<BTreeMap<NodeId, EventIndex>>>,
     /// Whether entries are missing before the next one.
     has_gap: Arc<AtomicBool>,
-    /// Canceled when the manager stops. Readers continue on another one.
+    /// Canceled when the manager stops, so that readers end and continue on another manager.
     end: CancellationToken,
 }
 
@@ -73,8 +74,8 @@ impl EventLog {
         Files::open(options).map(|files| Self::new(Some(files)))
     }
 
-    /// Records the events of a log entry. All entries must follow in order; those of the time
-    /// before a restart have no effect.
+    /// Records the events of a log entry. Entries must be passed in order. An entry that Raft
+    /// replays after a restart has no effect if its events are already on disk.
     pub fn record(&self, entry: Entry<'_>) {
         let Entry { now, state, .. } = entry;
         let mut events = vec![];
@@ -100,8 +101,8 @@ impl EventLog {
         self.journal.record(events);
     }
 
-    /// Notes that a snapshot replaces the entries before the next one, whose events it does not
-    /// contain.
+    /// Notes that a snapshot was installed. It contains no events, so the next entry is preceded by
+    /// a report that events are missing.
     pub fn skip(&self) {
         self.has_gap.store(true, Ordering::Relaxed);
     }
@@ -144,7 +145,7 @@ impl EventLog {
 
     /// Writes events to disk until `stopping`. Repeats writes that fail.
     pub fn run(self, stopping: CancellationToken) -> impl Future<Output = ()> + Send {
-        // Created before the future runs, and thus before the Raft member repeats its entries.
+        // Created outside of the future, so that it misses none of the entries that Raft replays.
         let follower = self.journal.follow_all();
         async move {
             if let Some(files) = self.files {
@@ -166,6 +167,7 @@ async fn write(files: Arc<Files>, mut follower: Follower, stopping: Cancellation
     let mut has_failed = false;
     loop {
         let mut batches = vec![];
+        // After a failure, the write is retried without waiting for new events.
         if !has_failed {
             batches.extend(stopping.run_until_cancelled(follower.next()).await);
         }

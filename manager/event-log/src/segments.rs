@@ -1,4 +1,5 @@
-//! A series of files with events of similar importance, the oldest of which are deleted.
+//! A series of files, for either the ordinary events or the audit log. The oldest files are deleted
+//! when the series exceeds its size or age limit.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -11,7 +12,7 @@ use types::EventIndex;
 
 use crate::Limit;
 
-/// Number of files in which the limits of a series are divided.
+/// A new file begins when the last one has reached the size limit divided by this number.
 const SEGMENTS: u32 = 16;
 
 /// The files `NAME-NUMBER-INDEX`, each with the index of its first event.
@@ -73,6 +74,7 @@ impl Series {
     /// Whether events after this index were deleted.
     pub(crate) fn has_deleted_after(&self, after: EventIndex) -> bool {
         let first = self.segments.first_key_value();
+        // Files are numbered from 0, so a higher first number means that some were deleted.
         first.is_some_and(|(number, segment)| *number > 0 && after < segment.first.previous())
     }
 
@@ -81,12 +83,12 @@ impl Series {
         let last = self.segments.last_key_value();
         let (mut number, segment) =
             last.map_or((0, None), |(number, segment)| (*number, Some(*segment)));
-        let is_full = segment.is_none_or(|segment| {
-            let is_old = || self.age(&self.path(number, segment.first)).is_none();
-            segment.bytes >= self.limit.bytes / u64::from(SEGMENTS) || is_old()
+        let needs_new_file = segment.is_none_or(|segment| {
+            let is_missing = || self.age(&self.path(number, segment.first)).is_none();
+            segment.bytes >= self.limit.bytes / u64::from(SEGMENTS) || is_missing()
         });
         let file = match &mut self.current {
-            Some(file) if !is_full => file,
+            Some(file) if !needs_new_file => file,
             _ => {
                 number += u64::from(segment.is_some());
                 let file = OpenOptions::new()
@@ -173,7 +175,7 @@ impl Series {
     /// Time since the last event in a file. `None` if there is no such file.
     fn age(&self, path: &Path) -> Option<Duration> {
         let modified = std::fs::metadata(path).and_then(|file| file.modified());
-        // The clock may have been set back.
+        // If the clock was set back, the file counts as new.
         Some(modified.ok()?.elapsed().unwrap_or_default())
     }
 }

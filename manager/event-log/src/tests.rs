@@ -1,4 +1,5 @@
-//! Stored events: across restarts, key rotations, deletions and crashes.
+//! Stored events: across restarts, key rotations, deletions and crashes. An index such as "2.1" is
+//! the Raft log entry and the number of the event within that entry.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,12 +16,13 @@ use crate::{Batch, DiskOptions, Entry, EventLog, Limit, Recorded};
 
 const NOW: Timestamp = Timestamp(1_000_000_000);
 
+/// Each byte of `keys` stands for a key that repeats this byte.
 fn options(dir: &Path, keys: &[u8]) -> DiskOptions {
     let keys = keys.iter().map(|byte| Zeroizing::new([*byte; 32]));
     DiskOptions::new(dir.join("events"), keys.collect())
 }
 
-/// Records an image event and an audit event in each log entry.
+/// Records an image event (number 0) and an audit event (number 1) in each log entry.
 fn record(log: &EventLog, entries: std::ops::Range<u64>) {
     for index in entries {
         let kinds = [EventKind::Image, EventKind::Audit];
@@ -119,6 +121,7 @@ async fn incomplete_writes_of_a_crash_are_skipped() {
             continue;
         }
         let mut content = std::fs::read(&path).unwrap();
+        // A block that announces 200 bytes, of which only two were written.
         content.extend([200, 0, 0, 0, 7, 7]);
         std::fs::write(&path, content).unwrap();
     }
@@ -132,7 +135,7 @@ async fn incomplete_writes_of_a_crash_are_skipped() {
 #[tokio::test]
 async fn zeros_of_a_power_loss_only_end_a_file() {
     // The zeros follow the last block, or begin inside of it.
-    for (lost, last) in [(0, 3), (20, 2)] {
+    for (zeroed_bytes, end_entry) in [(0, 3), (20, 2)] {
         let dir = tempfile::tempdir().unwrap();
         let log = EventLog::open(options(dir.path(), &[1])).unwrap();
         for entry in 1..3 {
@@ -143,13 +146,13 @@ async fn zeros_of_a_power_loss_only_end_a_file() {
             let path = file.unwrap().path();
             if !path.ends_with("format") {
                 let mut content = std::fs::read(&path).unwrap();
-                content.truncate(content.len() - lost);
+                content.truncate(content.len() - zeroed_bytes);
                 content.resize(4096, 0);
                 std::fs::write(&path, content).unwrap();
             }
         }
         let log = EventLog::open(options(dir.path(), &[1])).unwrap();
-        assert_eq!(read(&log, "0.0", Audit::Included).await, (indexes(1..last, 0..2), 0));
+        assert_eq!(read(&log, "0.0", Audit::Included).await, (indexes(1..end_entry, 0..2), 0));
         log.rotate_key(Zeroizing::new([2; 32])).await.unwrap();
         record(&log, 1..4);
         assert_eq!(read(&log, "0.0", Audit::Included).await, (indexes(1..4, 0..2), 0));
@@ -185,8 +188,8 @@ async fn old_events_are_deleted_but_not_the_audit_log() {
     assert!((10..150).contains(&others.len()), "{}", others.len());
 }
 
-/// Makes the creation of a file of the audit log fail, and returns the obstacle.
-fn block(dir: &Path, name: &str) -> std::path::PathBuf {
+/// Makes the creation of a file of events fail, with a directory of its name. Returns that path.
+fn obstruct(dir: &Path, name: &str) -> std::path::PathBuf {
     let path = dir.join("events").join(name);
     std::fs::create_dir(&path).unwrap();
     path
@@ -199,7 +202,7 @@ async fn failed_writes_are_repeated_also_after_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let open = || EventLog::open(options(dir.path(), &[1])).unwrap();
         let mut log = open();
-        let obstacle = block(dir.path(), file);
+        let obstacle = obstruct(dir.path(), file);
         record(&log, 1..4);
         write(&log).await;
         std::fs::remove_dir(obstacle).unwrap();
@@ -229,6 +232,7 @@ fn events_beyond_the_limit_of_a_failed_disk_are_counted() {
     let query = EventQuery { with_audit: true, ..EventQuery::default() };
     let events = files.read(EventIndex::default(), &query).batch.events;
     let found: Vec<_> = events.iter().map(|event| event.index).collect();
+    // Four events of 1 MiB fit. The fifth event reports the three that do not.
     assert_eq!(found, indexes(1..6, 0..1));
     assert_eq!(
         events[4].to_string(),
@@ -262,12 +266,12 @@ fn repeated_events_of_nodes_are_recognized() {
         node: Some(node),
         ..Event::local(NOW, EventKind::Volume, "create", "")
     };
-    let new = |indexes: &[&str]| {
+    let count_new = |indexes: &[&str]| {
         let mut events = indexes.iter().map(|index| event(index)).collect();
         log.retain_new(node, &mut events);
         events.len()
     };
-    assert_eq!(new(&["9.1", "9.2"]), 2);
+    assert_eq!(count_new(&["9.1", "9.2"]), 2);
     log.record(Entry {
         version: Version { index: 1 },
         now: NOW,
@@ -275,6 +279,6 @@ fn repeated_events_of_nodes_are_recognized() {
         changes: &[],
         record: EventRecord { events: vec![event("9.1"), event("9.2")], ..EventRecord::default() },
     });
-    assert_eq!(new(&["9.1", "9.2", "9.3"]), 1);
-    assert_eq!(new(&["5.1"]), 1, "the clock was set back before the daemon started again");
+    assert_eq!(count_new(&["9.1", "9.2", "9.3"]), 1);
+    assert_eq!(count_new(&["5.1"]), 1, "the clock was set back before the daemon started again");
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use events::Recorded;
 use types::{Event, EventIndex, EventKind, Timestamp};
 
-/// Approximate maximum size of the waiting events of the audit log, and that of all others.
+/// Approximate maximum size of the waiting events, for each series (see [`series_of`]).
 const BYTES_MAX: usize = 4 << 20;
 
 const MISSED: &str = "missed";
@@ -21,7 +21,7 @@ pub(crate) struct Unwritten {
 }
 
 impl Unwritten {
-    /// Appends events. An event with their number replaces those beyond the limit.
+    /// Appends events. Those beyond the limit are dropped, and one event reports how many.
     pub(crate) fn extend(&mut self, events: impl IntoIterator<Item = Arc<Recorded>>) {
         let mut lost: [Vec<Arc<Recorded>>; 2] = Default::default();
         for event in events {
@@ -40,6 +40,8 @@ impl Unwritten {
         }
     }
 
+    /// Reports `count` lost events from `first` on. If the series ends with such a report already,
+    /// increases its count instead.
     fn count_lost(&mut self, first: &Event, count: usize) {
         let series = series_of(first);
         let last = self.events.iter_mut().rfind(|event| series_of(event) == series);
@@ -72,7 +74,7 @@ impl Unwritten {
     }
 }
 
-/// The series of files for an event: 1 is the audit log.
+/// The series of files for an event: 0 for ordinary events, 1 for the audit log.
 pub(crate) fn series_of(event: &Event) -> usize {
     usize::from(event.kind == EventKind::Audit)
 }
@@ -85,7 +87,7 @@ pub(crate) fn missed(index: EventIndex, time: Timestamp, cause: &str) -> [Event;
     })
 }
 
-/// Like [`missed`], with the two indexes before this one.
+/// Like [`missed`], but the two reports get the two indexes that precede `index`.
 pub(crate) fn missed_before(index: EventIndex, time: Timestamp, cause: &str) -> [Event; 2] {
     let mut events = missed(index.previous(), time, cause);
     events[0].index = events[1].index.previous();

@@ -9,11 +9,11 @@ use types::Event;
 
 /// Maximum number of writes that wait for the present one.
 const WRITES_MAX: usize = 256;
-/// Approximate size of the events in a log entry. One write more can follow.
+/// Queued writes are combined until their events reach this size.
 const BATCH_BYTES_MAX: usize = 256 << 10;
-/// Approximate size of a single write; larger ones are divided.
+/// Approximate maximum size of the events in one log entry; larger batches are divided.
 const PART_BYTES_MAX: usize = 1 << 20;
-/// Pause between two log entries: events must not delay changes.
+/// Pause between two batches, so that events leave room in the Raft log for changes of the store.
 const PAUSE: Duration = Duration::from_millis(20);
 
 struct Write {
@@ -40,7 +40,7 @@ impl EventWriter {
     /// Queues events. The result follows when a quorum has them.
     pub async fn write(&self, events: Vec<Event>) -> Written {
         let (done, written) = oneshot::channel();
-        // Without a writer, the other channel is dropped too.
+        // If the queue is closed, `done` is dropped, so awaiting the result returns an error.
         drop(self.queue.send(Write { events, done }).await);
         written
     }

@@ -52,7 +52,7 @@ impl LogBroker {
         let Options { store, system } = &*self.options;
         let mut watch = store.watch();
         self.hub.lock().open();
-        let open = Open(&self.hub);
+        let guard = CloseOnDrop(&self.hub);
         let mut version = store.last_change();
         let follow = async {
             loop {
@@ -78,7 +78,7 @@ impl LogBroker {
         };
         let stopped: Option<std::convert::Infallible> = shutdown.run_until_cancelled(follow).await;
         assert!(stopped.is_none(), "the loop has no end");
-        drop(open);
+        drop(guard);
         self.streams.close();
         self.streams.wait().await;
         self.streams.reopen();
@@ -102,9 +102,9 @@ impl LogBroker {
 }
 
 /// Closes all streams and subscriptions when dropped, also by a panic.
-struct Open<'a>(&'a Hub);
+struct CloseOnDrop<'a>(&'a Hub);
 
-impl Drop for Open<'_> {
+impl Drop for CloseOnDrop<'_> {
     fn drop(&mut self) {
         self.0.lock().close();
     }

@@ -33,18 +33,17 @@ use crate::subscriber::{Source, Subscriber};
 pub(crate) const CREDIT: u64 = 256 << 10;
 /// Maximum number of queued messages per node. A node with more is stuck.
 pub(crate) const MESSAGES_MAX: usize = 1024;
-/// Maximum number of subscriptions.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 256;
 
 /// Channel for messages to a node.
 pub(crate) type MessageSender = mpsc::Sender<Result<wire::BrokerMessage, Status>>;
 
-/// Streams of the nodes.
 type Publishers = BTreeMap<NodeId, Publisher>;
 
 /// Stream of a node. Dropping it closes the stream.
 #[derive(Debug)]
 struct Publisher {
+    /// Distinguishes this stream from earlier and later ones of the same node.
     key: u64,
     messages: MessageSender,
     _alive: DropGuard,
@@ -111,7 +110,7 @@ impl Inner {
     /// subscriptions.
     ///
     /// `alive` is canceled when the stream must end.
-    pub(crate) fn publisher(
+    pub(crate) fn add_publisher(
         &mut self,
         node: NodeId,
         messages: MessageSender,
@@ -125,8 +124,9 @@ impl Inner {
             if let Some(source) = subscriber.nodes.get_mut(&node)
                 && !source.is_done
             {
-                let again = resumed(subscriber.options, source);
-                request_logs(&mut self.publishers, *id, &subscriber.selector, again, node, source);
+                let options = resume_options(subscriber.options, source);
+                let selector = &subscriber.selector;
+                request_logs(&mut self.publishers, *id, selector, options, node, source);
             }
         }
         key
@@ -134,7 +134,7 @@ impl Inner {
 
     /// Removes the closed stream of a node.
     pub(crate) fn publisher_gone(&mut self, node: NodeId, key: u64) {
-        if self.publishers.get(&node).is_none_or(|held| held.key != key) {
+        if self.publishers.get(&node).is_none_or(|current| current.key != key) {
             return;
         }
         self.publishers.remove(&node);
@@ -154,7 +154,8 @@ impl Inner {
         }
     }
 
-    /// Adds a subscription and requests logs from all connected nodes.
+    /// Adds a subscription and requests logs from all connected nodes. Returns its ID; `None` if
+    /// there are too many.
     pub(crate) fn subscribe(
         &mut self,
         state: &State,
@@ -167,7 +168,7 @@ impl Inner {
         }
         self.last_key += 1;
         let id = self.last_key;
-        let (nodes, nowhere) = locate(&selector, state);
+        let (nodes, unscheduled) = locate(&selector, state);
         let mut subscriber = Subscriber {
             selector,
             options,
@@ -178,7 +179,7 @@ impl Inner {
         };
         if !options.follow {
             let not_scheduled = |task| format!("task {task} has not been scheduled");
-            subscriber.incomplete.extend(nowhere.into_iter().map(not_scheduled));
+            subscriber.incomplete.extend(unscheduled.into_iter().map(not_scheduled));
         }
         for node in nodes {
             let source = subscriber.nodes.entry(node).or_default();
@@ -216,20 +217,14 @@ impl Inner {
                 // earlier lines of it.
                 source.has_caught_up = true;
                 let options = subscriber.options;
-                request_logs(
-                    &mut self.publishers,
-                    *id,
-                    &subscriber.selector,
-                    options,
-                    node,
-                    source,
-                );
+                let selector = &subscriber.selector;
+                request_logs(&mut self.publishers, *id, selector, options, node, source);
             }
         }
     }
 
-    /// Marks nodes without a stream as missing. Called with a delay, because nodes reconnect after
-    /// a change of leader.
+    /// Stops waiting for nodes without a stream and, without `follow`, reports them as unavailable.
+    /// Called after a delay, because nodes need a moment to reconnect to a new leader.
     pub(crate) fn mark_absent_unavailable(&mut self, id: u64) {
         let Some(subscriber) = self.subscriptions.get_mut(&id) else {
             return;
@@ -263,7 +258,7 @@ impl Inner {
         message: wire::PublishMessage,
     ) -> Result<(), Status> {
         let id = message.subscription_id.parse().unwrap_or(0);
-        // The subscription was closed while the message was in transit.
+        // The subscription may have been closed while the message was in transit.
         let Some(subscriber) = self.subscriptions.get_mut(&id) else {
             return Ok(());
         };
@@ -282,10 +277,10 @@ impl Inner {
                 continue;
             };
             let task = state.task(line.task_id);
-            let is_own = task.is_some_and(|t| {
-                t.node_id == Some(node)
-                    && t.service_id == line.service_id
-                    && subscriber.selector.selects(t)
+            let is_own = task.is_some_and(|task| {
+                task.node_id == Some(node)
+                    && task.service_id == line.service_id
+                    && subscriber.selector.selects(task)
             });
             if is_own {
                 source.latest = source.latest.max(line.line.timestamp);
@@ -346,7 +341,7 @@ pub(crate) enum ReadResult {
 }
 
 /// Options for resuming after a broken stream.
-fn resumed(options: LogOptions, source: &Source) -> LogOptions {
+fn resume_options(options: LogOptions, source: &Source) -> LogOptions {
     if source.latest.is_set() {
         LogOptions { tail: None, since: Timestamp(source.latest.0 + 1), ..options }
     } else {
@@ -379,7 +374,8 @@ fn request_logs(
     source.requested_on = send_message(publishers, node, Message::Open(subscription));
 }
 
-/// Sends a message to a node. A stuck node misses it, and opens a new stream when it recovers.
+/// Sends a message to a node, and returns the key of its stream. If the queue is full, the stream
+/// is closed instead; the node opens a new one when it recovers.
 fn send_message(publishers: &mut Publishers, node: NodeId, message: Message) -> Option<u64> {
     let publisher = publishers.get(&node)?;
     let key = publisher.key;

@@ -9,19 +9,19 @@ use types::{NodeId, TaskId, TaskState};
 /// Returns the nodes with selected tasks, and the selected tasks without a node.
 pub(crate) fn locate(selector: &LogSelector, state: &State) -> (BTreeSet<NodeId>, Vec<TaskId>) {
     let mut nodes = BTreeSet::new();
-    let mut nowhere = vec![];
+    let mut unscheduled = vec![];
     let of_services = selector.services.iter().flat_map(|id| state.tasks_of_service(*id));
-    let single = selector.tasks.iter().filter_map(|id| state.task(*id));
+    let by_id = selector.tasks.iter().filter_map(|id| state.task(*id));
     let on_nodes = selector.nodes.iter().flat_map(|id| state.tasks_on_node(*id));
-    for task in of_services.chain(single).chain(on_nodes) {
+    for task in of_services.chain(by_id).chain(on_nodes) {
         match task.node_id {
             Some(node) if task.status.state >= TaskState::Assigned => {
                 nodes.insert(node);
             }
             // A task that ended without a node has no output.
             Some(_) | None if task.status.state.is_terminal() => {}
-            Some(_) | None => nowhere.push(task.id),
+            Some(_) | None => unscheduled.push(task.id),
         }
     }
-    (nodes, nowhere)
+    (nodes, unscheduled)
 }

@@ -33,7 +33,7 @@ impl LogBroker {
             if !hub.is_open() {
                 return;
             }
-            hub.publisher(node, messages.clone(), alive.clone())
+            hub.add_publisher(node, messages.clone(), alive.clone())
         };
         loop {
             let message = tokio::select! {

@@ -28,11 +28,11 @@ pub(crate) struct Subscriber {
 /// State of a node in a subscription.
 #[derive(Debug, Default)]
 pub(crate) struct Source {
-    /// Stream on which the logs were requested; `None` while the node has no stream.
+    /// Key of the stream on which the logs were requested; `None` while the node has no stream.
     pub(crate) requested_on: Option<u64>,
     /// Whether the node has sent everything.
     pub(crate) is_done: bool,
-    /// Whether the node has sent its existing lines, or others no longer wait for them.
+    /// Whether the node has sent its existing lines, or the merge no longer waits for them.
     pub(crate) has_caught_up: bool,
     /// Number of unread lines that belong to the node's tail.
     pub(crate) tail_length: u64,
@@ -54,8 +54,8 @@ impl Subscriber {
         }
     }
 
-    /// Returns the next lines. Existing lines are sorted, so it waits until each node has sent its
-    /// next one.
+    /// Returns the next lines. Lines from before the subscription are merged by time, so nothing is
+    /// returned while a node that has not caught up has no unread line.
     pub(crate) fn next(&mut self) -> Vec<TaskLogLine> {
         let mut heads = BinaryHeap::new();
         for (node, source) in &self.nodes {
@@ -68,7 +68,7 @@ impl Subscriber {
         // Each node has sent the last lines of its own tasks. Of all these, only the last `tail`
         // are returned.
         let tail = self.options.tail.unwrap_or(u64::MAX);
-        let mut unread: u64 = self.nodes.values().map(|source| source.tail_length).sum();
+        let mut unread_tail_lines: u64 = self.nodes.values().map(|source| source.tail_length).sum();
         let mut lines = Vec::new();
         let mut bytes = 0;
         while lines.len() < BATCH_LINES_MAX
@@ -77,13 +77,13 @@ impl Subscriber {
             && let Some(source) = self.nodes.get_mut(&node)
             && let Some(line) = source.pop()
         {
-            if source.tail_length == 0 || unread <= tail {
+            if source.tail_length == 0 || unread_tail_lines <= tail {
                 bytes += line.line.text.len();
                 lines.push(line);
             }
             if source.tail_length > 0 {
                 source.tail_length -= 1;
-                unread -= 1;
+                unread_tail_lines -= 1;
             }
             match source.head() {
                 Some(at) => heads.push(Reverse((at, node))),

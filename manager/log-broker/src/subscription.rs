@@ -12,7 +12,7 @@ use crate::hub::{Hub, ReadResult};
 /// Time for a node to open its stream.
 const ABSENT_GRACE: Duration = Duration::from_secs(1);
 
-/// Time after which the lines of others no longer wait for those of a silent node.
+/// Time for which a node that sends nothing can hold back the lines of the other nodes.
 const SILENT_GRACE: Duration = Duration::from_secs(5);
 
 /// Stream of log lines. Dropping it ends the subscription on all nodes.
@@ -43,11 +43,11 @@ impl Subscription {
             }
             tokio::select! {
                 () = self.wake.notified() => {}
-                () = passed(self.absent_until) => {
+                () = sleep_until_some(self.absent_until) => {
                     self.absent_until = None;
                     self.hub.lock().mark_absent_unavailable(self.id);
                 }
-                () = passed(silent_until) => {
+                () = sleep_until_some(silent_until) => {
                     silent_until = None;
                     self.hub.lock().skip_silent(self.id);
                 }
@@ -56,7 +56,7 @@ impl Subscription {
     }
 }
 
-async fn passed(time: Option<Instant>) {
+async fn sleep_until_some(time: Option<Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time).await,
         None => std::future::pending().await,

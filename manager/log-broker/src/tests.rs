@@ -1,4 +1,5 @@
-//! The broker over in-memory gRPC connections, with scripted nodes.
+//! The broker over in-memory gRPC connections, with scripted nodes. An expected line such as `(1,
+//! "a")` is the number of its node and its text.
 
 use std::time::Duration;
 
@@ -54,10 +55,10 @@ impl Fixture {
         let service = self.broker.clone().into_service();
         let channel = transport::testing::connect(number, service, &mut self.tasks);
         let (outgoing, queue) = mpsc::channel(16);
-        let before = self.broker.hub.lock().publishers_count();
+        let count_before = self.broker.hub.lock().publishers_count();
         let incoming =
             LogBrokerClient::new(channel).publish(ReceiverStream::new(queue)).await.unwrap();
-        until(|| self.broker.hub.lock().publishers_count() > before).await;
+        until(|| self.broker.hub.lock().publishers_count() > count_before).await;
         Node { outgoing, incoming }
     }
 
@@ -74,7 +75,7 @@ struct Node {
 }
 
 impl Node {
-    async fn order(&mut self) -> Result<Message, Status> {
+    async fn receive(&mut self) -> Result<Message, Status> {
         let message = tokio::time::timeout(LONG, self.incoming.message())
             .await
             .expect("the broker sends a message")?;
@@ -82,12 +83,13 @@ impl Node {
     }
 
     async fn opened(&mut self) -> wire::Subscription {
-        match self.order().await.unwrap() {
+        match self.receive().await.unwrap() {
             Message::Open(subscription) => subscription,
             other => panic!("expected a subscription, got {other:?}"),
         }
     }
 
+    /// Sends lines of a task for the subscription `id`, with the times 100, 101 and so on.
     async fn send(&self, id: &str, task: u128, lines: &[&str]) {
         let lines: Vec<_> =
             lines.iter().enumerate().map(|(at, text)| (100 + at as u64, *text)).collect();
@@ -141,7 +143,7 @@ async fn until(condition: impl Fn() -> bool) {
 }
 
 /// Reads all lines with their nodes, then the missing output.
-async fn read_all(mut subscription: Subscription) -> (Vec<(u128, String)>, Vec<String>) {
+async fn read_all(mut subscription: Subscription) -> Read {
     let mut lines = vec![];
     let mut incomplete = vec![];
     while let Some((new_lines, missing)) = read(&mut subscription).await {
@@ -162,6 +164,11 @@ async fn read(subscription: &mut Subscription) -> Option<Read> {
     let text =
         |line: TaskLogLine| (number(line.node_id), String::from_utf8_lossy(&line.line.text).into());
     Some((batch.lines.into_iter().map(text).collect(), batch.incomplete))
+}
+
+async fn read_lines(subscription: &mut Subscription) -> Vec<(u128, String)> {
+    let (lines, _) = read(subscription).await.unwrap();
+    lines
 }
 
 fn lines(list: &[(u128, &str)]) -> Vec<(u128, String)> {
@@ -237,12 +244,12 @@ async fn existing_lines_are_in_the_order_of_time() {
         second.caught_up(&two.id).await;
         let mut received = vec![];
         while received.len() < expected.len() {
-            received.extend(read(&mut subscription).await.unwrap().0);
+            received.extend(read_lines(&mut subscription).await);
         }
         assert_eq!(received, lines(expected));
         // New lines do not wait for a silent node.
         first.send_at(&one.id, 1, &[(9, "new")]).await;
-        assert_eq!(read(&mut subscription).await.unwrap().0, lines(&[(1, "new")]));
+        assert_eq!(read_lines(&mut subscription).await, lines(&[(1, "new")]));
     }
 }
 
@@ -257,7 +264,7 @@ async fn silent_node_does_not_hide_the_lines_of_others() {
     let opened = first.opened().await;
     silent.opened().await;
     first.send(&opened.id, 1, &["a"]).await;
-    assert_eq!(read(&mut subscription).await.unwrap().0, lines(&[(1, "a")]));
+    assert_eq!(read_lines(&mut subscription).await, lines(&[(1, "a")]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -269,7 +276,7 @@ async fn missing_logs_are_reported_at_the_end() {
     let opened = lost.opened().await;
     lost.send(&opened.id, 1, &["a"]).await;
     let began = tokio::time::Instant::now();
-    assert_eq!(read(&mut subscription).await.unwrap().0, lines(&[(1, "a")]));
+    assert_eq!(read_lines(&mut subscription).await, lines(&[(1, "a")]));
     drop(lost);
     let (received, mut missing) = read_all(subscription).await;
     assert!(received.is_empty());
@@ -304,12 +311,12 @@ async fn follow_includes_new_nodes_and_survives_broken_streams() {
     let opened = first.opened().await;
     first.send(&opened.id, 1, &["a", "b"]).await;
     first.caught_up(&opened.id).await;
-    assert_eq!(read(&mut subscription).await.unwrap().0, lines(&[(1, "a"), (1, "b")]));
+    assert_eq!(read_lines(&mut subscription).await, lines(&[(1, "a"), (1, "b")]));
 
     fixture.create(task(2, Some(2))).await;
-    let there = second.opened().await;
-    second.send(&there.id, 2, &["c"]).await;
-    assert_eq!(read(&mut subscription).await.unwrap().0, lines(&[(2, "c")]));
+    let on_second = second.opened().await;
+    second.send(&on_second.id, 2, &["c"]).await;
+    assert_eq!(read_lines(&mut subscription).await, lines(&[(2, "c")]));
 
     drop(first);
     until(|| fixture.broker.hub.lock().publishers_count() == 1).await;
@@ -318,8 +325,8 @@ async fn follow_includes_new_nodes_and_survives_broken_streams() {
     assert_eq!((resumed.since, resumed.tail), (102, None), "from the last line");
 
     drop(subscription);
-    assert!(matches!(second.order().await.unwrap(), Message::Close(id) if id == there.id));
-    assert!(matches!(first.order().await.unwrap(), Message::Close(_)));
+    assert!(matches!(second.receive().await.unwrap(), Message::Close(id) if id == on_second.id));
+    assert!(matches!(first.receive().await.unwrap(), Message::Close(_)));
 }
 
 #[tokio::test]
@@ -330,6 +337,7 @@ async fn credit_is_granted_as_lines_are_read() {
     let mut slow = fixture.subscribe(follow);
     let opened = node.opened().await;
     assert_eq!(opened.credit, CREDIT);
+    // With the overhead of 64 bytes, each line costs a quarter of the credit.
     let line = "x".repeat(usize::try_from(CREDIT / 4).unwrap() - 64);
     for _ in 0..4 {
         node.send(&opened.id, 1, &[&line]).await;
@@ -338,11 +346,11 @@ async fn credit_is_granted_as_lines_are_read() {
     let mut quick = fixture.subscribe(follow);
     let other = node.opened().await;
     node.send(&other.id, 1, &["b"]).await;
-    assert_eq!(read(&mut quick).await.unwrap().0, lines(&[(1, "b")]));
+    assert_eq!(read_lines(&mut quick).await, lines(&[(1, "b")]));
 
     read(&mut slow).await;
     read(&mut slow).await;
-    match node.order().await.unwrap() {
+    match node.receive().await.unwrap() {
         Message::Credit(credit) => {
             assert_eq!((credit.subscription_id, credit.bytes), (opened.id.clone(), CREDIT / 2));
         }
@@ -352,7 +360,7 @@ async fn credit_is_granted_as_lines_are_read() {
         node.send(&opened.id, 1, &[&line]).await;
     }
     assert_eq!(
-        node.order().await.unwrap_err().code(),
+        node.receive().await.unwrap_err().code(),
         Code::ResourceExhausted,
         "one above the limit"
     );
@@ -366,7 +374,7 @@ async fn subscriptions_end_with_leadership() {
     node.opened().await;
     fixture.shutdown.cancel();
     assert_eq!(read_all(subscription).await.1, ["the manager lost leadership"]);
-    assert_eq!(node.order().await.unwrap_err().code(), Code::Unavailable);
+    assert_eq!(node.receive().await.unwrap_err().code(), Code::Unavailable);
     let refused = fixture.broker.subscribe(LogSelector::default(), LogOptions::default());
     assert_eq!(refused.map(drop).unwrap_err(), Error::NotLeading);
 }

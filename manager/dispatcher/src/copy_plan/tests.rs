@@ -14,7 +14,8 @@ fn digest() -> String {
     Digest::of(b"web").to_string()
 }
 
-/// A ready worker, except for the properties in `words`.
+/// A ready worker, except for the properties in `words`: `has` means that it has the image,
+/// `signed` that it also has a signature, and `old` that its version cannot keep copies.
 fn node(number: u8, words: &str) -> Node {
     let mut node = testing::node(number.into());
     node.status.addr = Some(Ipv4Addr::new(192, 0, 2, number).into());
@@ -45,7 +46,7 @@ fn service() -> Service {
     service
 }
 
-/// The nodes have numbers from 1.
+/// A state with the service and one [`node`] for each text, numbered from 1.
 fn state(service: Service, nodes: &[&str]) -> State {
     let nodes = (1..).zip(nodes).map(|(number, words)| node(number, words));
     let objects = nodes.map(Object::from).chain([Object::from(service)]);
@@ -113,6 +114,7 @@ fn images_of_rollbacks_are_copied() {
 fn images_of_registries_are_not_copied() {
     let mut service = service();
     let task = Arc::make_mut(&mut service.spec.task);
+    // A spec with platforms counts as resolved by a registry.
     task.placement.platforms = vec![Platform::new("linux", "amd64")];
     let state = state(service, &["manager", "has"]);
     assert_eq!(orders(&state, &BTreeSet::new()), "--");
@@ -154,6 +156,7 @@ fn workers_take_the_copies_for_which_a_manager_has_no_room() {
     assert_eq!(longest, Some(NODE_COPIES_MAX));
     let copies = plan.copies.values().flatten();
     let names: BTreeSet<_> = copies.map(|copy| &copy.name).collect();
+    // There is one image more than the manager can keep, and each image is planned somewhere.
     assert_eq!(names.len(), NODE_COPIES_MAX + 1);
 }
 

@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use store::State;
 use types::NodeId;
 
-use super::{DirtyEndpoints, SentEndpoints, SharedRecords, interest};
+use super::{DirtyEndpoints, SentEndpoints, SharedRecords, networks_of_node};
 
 /// Records that differ from the store, with their correct fingerprints; `None` if the node should
 /// not have the record.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stale {
-    interest: bool,
+    /// Whether the session has an outdated set of networks for its node.
+    network_set: bool,
+    /// `Some` if the network settings differ.
     settings: Option<Option<u64>>,
     networks: BTreeMap<types::NetworkId, Option<u64>>,
     services: BTreeMap<types::ServiceId, Option<u64>>,
@@ -25,9 +27,9 @@ impl Stale {
     pub(crate) fn find(sent: &SentEndpoints, state: &State, node: NodeId) -> Self {
         let mut fresh = SentEndpoints::default();
         let unshared = &mut SharedRecords::default();
-        drop(fresh.complete(state, node, interest(state, node), unshared));
+        drop(fresh.complete(state, node, networks_of_node(state, node), unshared));
         Self {
-            interest: sent.on != fresh.on,
+            network_set: sent.own_networks != fresh.own_networks,
             settings: (sent.settings != fresh.settings).then_some(fresh.settings),
             networks: differing(&sent.networks, &fresh.networks),
             services: differing(&sent.services, &fresh.services),
@@ -44,18 +46,18 @@ impl Stale {
     /// transit.
     pub(crate) fn persisting(&self, earlier: &Self) -> Self {
         Self {
-            interest: self.interest && earlier.interest,
+            network_set: self.network_set && earlier.network_set,
             settings: self.settings.filter(|_| self.settings == earlier.settings),
-            networks: common(&self.networks, &earlier.networks),
-            services: common(&self.services, &earlier.services),
-            tasks: common(&self.tasks, &earlier.tasks),
-            nodes: common(&self.nodes, &earlier.nodes),
+            networks: entries_in_both(&self.networks, &earlier.networks),
+            services: entries_in_both(&self.services, &earlier.services),
+            tasks: entries_in_both(&self.tasks, &earlier.tasks),
+            nodes: entries_in_both(&self.nodes, &earlier.nodes),
         }
     }
 
     /// Marks the records as dirty.
     pub(crate) fn mark(&self, dirty: &mut DirtyEndpoints) {
-        dirty.interest |= self.interest;
+        dirty.network_set |= self.network_set;
         dirty.settings |= self.settings.is_some();
         dirty.networks.extend(self.networks.keys());
         dirty.services.extend(self.services.keys());
@@ -66,7 +68,7 @@ impl Stale {
     /// Descriptions of the records.
     pub(crate) fn texts(&self) -> Vec<String> {
         let mut texts = Vec::new();
-        if self.interest {
+        if self.network_set {
             texts.push("the networks of the node".to_owned());
         }
         if self.settings.is_some() {
@@ -83,14 +85,15 @@ impl Stale {
 impl SentEndpoints {
     /// Number of sent records, and the sum of their fingerprints.
     pub(crate) fn sum(&self) -> (u64, u64) {
-        let prints = self
+        let fingerprints = self
             .settings
             .iter()
             .chain(self.networks.values())
             .chain(self.services.values())
             .chain(self.tasks.values())
             .chain(self.nodes.values());
-        prints.fold((0, 0), |(count, sum), print| (count + 1, sum.wrapping_add(*print)))
+        fingerprints
+            .fold((0, 0), |(count, sum), fingerprint| (count + 1, sum.wrapping_add(*fingerprint)))
     }
 }
 
@@ -103,10 +106,10 @@ fn differing<I: Ord + Copy>(
     differing.map(|id| (*id, fresh.get(id).copied())).collect()
 }
 
-fn common<I: Ord + Copy>(
-    now: &BTreeMap<I, Option<u64>>,
+fn entries_in_both<I: Ord + Copy>(
+    current: &BTreeMap<I, Option<u64>>,
     earlier: &BTreeMap<I, Option<u64>>,
 ) -> BTreeMap<I, Option<u64>> {
-    let both = now.iter().filter(|(id, print)| earlier.get(id) == Some(print));
-    both.map(|(id, print)| (*id, *print)).collect()
+    let both = current.iter().filter(|(id, fingerprint)| earlier.get(id) == Some(fingerprint));
+    both.map(|(id, fingerprint)| (*id, *fingerprint)).collect()
 }

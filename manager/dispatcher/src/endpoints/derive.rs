@@ -13,27 +13,27 @@ use types::{Meta, Network, NetworkId, Node, NodeId, Service, ServiceId, Task, Ta
 
 /// Returns the networks of a node: those of its tasks with their configuration networks, and the
 /// ingress network while it is in use.
-pub(crate) fn interest(state: &State, node: NodeId) -> BTreeSet<NetworkId> {
+pub(crate) fn networks_of_node(state: &State, node: NodeId) -> BTreeSet<NetworkId> {
     let tasks = state.tasks_on_node(node).filter(|task| is_attached(task));
     let attached = tasks.flat_map(|task| &task.attachments);
-    let mut on: BTreeSet<NetworkId> = attached.map(|attachment| attachment.network).collect();
-    let sources: Vec<NetworkId> = on
+    let mut networks: BTreeSet<NetworkId> = attached.map(|attachment| attachment.network).collect();
+    let config_networks: Vec<NetworkId> = networks
         .iter()
         .filter_map(|id| state.network(*id)?.spec.config_from.as_deref())
         .filter_map(|name| Some(state.network_by_name(name)?.id))
         .collect();
-    on.extend(sources);
-    on.extend(state.ingress().map(|network| network.id).filter(|id| is_published(state, *id)));
-    on
+    networks.extend(config_networks);
+    networks
+        .extend(state.ingress().map(|network| network.id).filter(|id| is_published(state, *id)));
+    networks
 }
 
-/// Whether a service publishes a port on this ingress network, or a task of such a service is still
-/// stopping, because its connections continue through all nodes.
+/// Whether the ingress network is in use: a service publishes a port there, or a task of such a
+/// service is still stopping, and its open connections still pass through all nodes.
 pub(super) fn is_published(state: &State, ingress: NetworkId) -> bool {
     state.allocations().addresses(ingress).next().is_some()
 }
 
-/// Whether this is the ingress network.
 pub(super) fn is_ingress(state: &State, network: NetworkId) -> bool {
     let network = state.network(network);
     network.is_some_and(|network| network.spec.ingress)
@@ -72,10 +72,10 @@ pub(super) fn settings(state: &State, node: NodeId) -> NetworkSettings {
 pub(super) fn network(
     state: &State,
     id: NetworkId,
-    on: &BTreeSet<NetworkId>,
+    own_networks: &BTreeSet<NetworkId>,
 ) -> Option<objects::Network> {
-    let network = state.network(id).filter(|_| on.contains(&id))?;
-    // Nodes compare records, so unnecessary version changes are omitted.
+    let network = state.network(id).filter(|_| own_networks.contains(&id))?;
+    // Without the metadata, a new version of an otherwise unchanged network is not sent again.
     let network = Network { meta: Meta::default(), ..Network::clone(network) };
     Some((&network).into())
 }
@@ -83,14 +83,16 @@ pub(super) fn network(
 pub(super) fn endpoint(
     state: &State,
     id: TaskId,
-    on: &BTreeSet<NetworkId>,
+    own_networks: &BTreeSet<NetworkId>,
 ) -> Option<TaskEndpoint> {
     let task = state.task(id).filter(|task| is_attached(task))?;
     let node = task.node_id?;
     let attachments: Vec<NetworkAttachment> = task
         .attachments
         .iter()
-        .filter(|attachment| on.contains(&attachment.network) && !attachment.addresses.is_empty())
+        .filter(|attachment| {
+            own_networks.contains(&attachment.network) && !attachment.addresses.is_empty()
+        })
         .cloned()
         .collect();
     if attachments.is_empty() {
@@ -114,7 +116,8 @@ pub(super) fn endpoint(
     })
 }
 
-/// The hostname as the node expands it. With an invalid template the node rejects the task.
+/// The hostname as the node expands it. Empty if the template is invalid, in which case the node
+/// rejects the task.
 fn hostname(task: &Task, node: Option<&Node>) -> String {
     let unknown = NodeDescription::default();
     let description = node.and_then(|node| node.description.as_ref()).unwrap_or(&unknown);
@@ -125,13 +128,14 @@ fn hostname(task: &Task, node: Option<&Node>) -> String {
 pub(super) fn service(
     state: &State,
     id: ServiceId,
-    on: &BTreeSet<NetworkId>,
+    own_networks: &BTreeSet<NetworkId>,
 ) -> Option<ServiceEndpoint> {
     let service = state.service(id)?;
     let endpoint = &service.endpoint;
-    let virtual_ips: Vec<_> =
-        endpoint.virtual_ips.iter().filter(|vip| on.contains(&vip.network)).copied().collect();
-    let requested: Vec<_> = requested_networks(service).filter(|(id, _)| on.contains(id)).collect();
+    let all_ips = endpoint.virtual_ips.iter().copied();
+    let virtual_ips: Vec<_> = all_ips.filter(|vip| own_networks.contains(&vip.network)).collect();
+    let requested: Vec<_> =
+        requested_networks(service).filter(|(id, _)| own_networks.contains(id)).collect();
     if virtual_ips.is_empty() && requested.is_empty() {
         return None;
     }
@@ -157,11 +161,11 @@ pub(super) fn service(
 }
 
 pub(super) fn routing(service: &Service) -> Routing {
-    let is_tried = service.open_trial().is_some_and(|trial| trial.state != TrialState::Paused);
+    let is_trying = service.open_trial().is_some_and(|trial| trial.state != TrialState::Paused);
     Routing {
         routes: service.spec.routes(),
         shadow_share: service.shadow_share(),
-        matches: if is_tried { service.spec.update_matches() } else { vec![] },
+        matches: if is_trying { service.spec.update_matches() } else { vec![] },
         counted_since: service.counted_since(),
     }
 }
@@ -174,8 +178,8 @@ pub(super) fn requested_networks(
     networks.filter_map(|attachment| Some((attachment.target.id()?, &attachment.aliases)))
 }
 
-/// Managers exchange gossip with all nodes. They learn from it whether a machine answers, also if
-/// its daemon does not.
+/// Whether the node is a manager. Managers are gossip peers of all nodes, so that they know whether
+/// a machine answers even if its daemon does not.
 pub(super) fn is_manager(state: &State, id: NodeId) -> bool {
     state.node(id).is_some_and(|node| node.manager_status.is_some())
 }
@@ -192,16 +196,17 @@ pub(super) fn addressed_networks(state: &State, id: NodeId) -> impl Iterator<Ite
 /// Decides which other nodes are peers of the node `own`.
 pub(super) struct PeerRule<'a> {
     own: NodeId,
-    on: &'a BTreeSet<NetworkId>,
+    own_networks: &'a BTreeSet<NetworkId>,
     /// Managers, and nodes on the ingress network, have all other nodes as peers.
     knows_all_nodes: bool,
 }
 
 impl<'a> PeerRule<'a> {
-    /// The rule for a node on the networks `on`.
-    pub(super) fn new(state: &State, own: NodeId, on: &'a BTreeSet<NetworkId>) -> Self {
-        let knows_all_nodes = is_manager(state, own) || on.iter().any(|id| is_ingress(state, *id));
-        Self { own, on, knows_all_nodes }
+    /// The rule for a node on the networks `own_networks`.
+    pub(super) fn new(state: &State, own: NodeId, own_networks: &'a BTreeSet<NetworkId>) -> Self {
+        let knows_all_nodes =
+            is_manager(state, own) || own_networks.iter().any(|id| is_ingress(state, *id));
+        Self { own, own_networks, knows_all_nodes }
     }
 
     /// Whether another node is a peer. `networks` are its [`addressed_networks`].
@@ -214,16 +219,21 @@ impl<'a> PeerRule<'a> {
         id != self.own
             && (self.knows_all_nodes
                 || is_manager
-                || networks.any(|network| self.on.contains(&network)))
+                || networks.any(|network| self.own_networks.contains(&network)))
     }
 }
 
-/// Whether the node `id` is a peer of the node `own`, which is on the networks `on`.
-pub(crate) fn is_peer(state: &State, id: NodeId, own: NodeId, on: &BTreeSet<NetworkId>) -> bool {
-    PeerRule::new(state, own, on).includes(id, is_manager(state, id), addressed_networks(state, id))
+/// Whether the node `id` is a peer of the node `own`, which is on the networks `own_networks`.
+pub(crate) fn is_peer(
+    state: &State,
+    id: NodeId,
+    own: NodeId,
+    own_networks: &BTreeSet<NetworkId>,
+) -> bool {
+    let rule = PeerRule::new(state, own, own_networks);
+    rule.includes(id, is_manager(state, id), addressed_networks(state, id))
 }
 
-/// Returns the record of a node for its peers.
 pub(super) fn peer(state: &State, id: NodeId) -> Option<Peer> {
     let node = state.node(id)?;
     let reported =

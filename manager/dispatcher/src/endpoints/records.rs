@@ -44,8 +44,8 @@ struct PeerRecord {
 }
 
 impl SharedRecords {
-    /// Forgets the records of any other state. Must precede the other calls.
-    pub(super) fn follow(&mut self, state: &State) {
+    /// Empties the cache if it is from another version of the state. Must precede the other calls.
+    pub(super) fn reset_if_outdated(&mut self, state: &State) {
         let version = state.version();
         if self.version != version {
             *self = Self { version, ..Self::default() };
@@ -65,24 +65,25 @@ impl SharedRecords {
         })
     }
 
-    /// The record of a task for a node on the networks `on`.
+    /// The record of a task for a node on the networks `own_networks`.
     pub(super) fn task(
         &mut self,
         state: &State,
         id: TaskId,
-        on: &BTreeSet<NetworkId>,
+        own_networks: &BTreeSet<NetworkId>,
     ) -> Option<Record> {
-        let known = self.tasks.entry(id).or_default();
-        let fits = |(network, is_on): &(NetworkId, bool)| on.contains(network) == *is_on;
-        if let Some(found) = known.iter().find(|record| record.audience.iter().all(fits)) {
+        let cached = self.tasks.entry(id).or_default();
+        let is_match =
+            |(network, is_on): &(NetworkId, bool)| own_networks.contains(network) == *is_on;
+        if let Some(found) = cached.iter().find(|record| record.audience.iter().all(is_match)) {
             return found.record.clone();
         }
         let networks = state.task(id)?.attachments.iter().map(|attachment| attachment.network);
-        let endpoint = derive::endpoint(state, id, on);
+        let endpoint = derive::endpoint(state, id, own_networks);
         let record =
             endpoint.map(|endpoint| Record::new(Change::UpdateEndpoint((&endpoint).into())));
-        known.push(TaskRecord {
-            audience: networks.map(|network| (network, on.contains(&network))).collect(),
+        cached.push(TaskRecord {
+            audience: networks.map(|network| (network, own_networks.contains(&network))).collect(),
             record: record.clone(),
         });
         record
@@ -93,9 +94,9 @@ impl SharedRecords {
         &mut self,
         state: &State,
         own: NodeId,
-        on: &BTreeSet<NetworkId>,
+        own_networks: &BTreeSet<NetworkId>,
     ) -> impl FnMut(NodeId) -> Option<Record> {
-        let rule = derive::PeerRule::new(state, own, on);
+        let rule = derive::PeerRule::new(state, own, own_networks);
         move |id| {
             let peer = self.peers.entry(id).or_insert_with(|| {
                 Some(PeerRecord {

@@ -59,8 +59,8 @@ impl ReceivedTable {
 #[derive(Default)]
 struct Session {
     sent: SentEndpoints,
-    /// As in the mailbox.
-    on: BTreeSet<NetworkId>,
+    /// Networks of the node, which a real session keeps in its mailbox.
+    own_networks: BTreeSet<NetworkId>,
     dirty: DirtyEndpoints,
     known: ReceivedTable,
 }
@@ -73,8 +73,10 @@ struct World {
     random: u64,
 }
 
+/// Nodes and overlay networks are numbered from 1 up to these counts.
 const NODES: u128 = 5;
 const NETWORKS: u128 = 4;
+/// Number of the ingress network.
 const INGRESS: u128 = 9;
 
 impl World {
@@ -99,7 +101,7 @@ impl World {
         }
         for session in world.sessions.values_mut() {
             session.dirty =
-                DirtyEndpoints { interest: true, settings: true, ..DirtyEndpoints::default() };
+                DirtyEndpoints { network_set: true, settings: true, ..DirtyEndpoints::default() };
         }
         world
     }
@@ -109,14 +111,14 @@ impl World {
         let version = Version { index: self.state.version().index + 1 };
         let now = Timestamp::from_secs(1);
         let changes = self.state.apply(version, &Transaction { now, actions });
-        for marked in changes.unwrap().iter().flat_map(|c| concerns(c, &self.state)) {
+        for marked in changes.unwrap().iter().flat_map(|c| dirty_records(c, &self.state)) {
             for (id, session) in &mut self.sessions {
-                let is_meant = match marked.node {
+                let is_affected = match marked.node {
                     Some(node) => node == *id,
-                    None => marked.all_nodes || !session.on.is_disjoint(&marked.networks),
+                    None => marked.all_nodes || !session.own_networks.is_disjoint(&marked.networks),
                 };
-                if is_meant {
-                    marked.set(&mut session.dirty);
+                if is_affected {
+                    marked.mark(&mut session.dirty);
                 }
             }
         }
@@ -125,16 +127,17 @@ impl World {
     fn update(&mut self, node: NodeId) {
         let session = self.sessions.get_mut(&node).unwrap();
         let dirty = std::mem::take(&mut session.dirty);
-        if dirty.interest {
-            session.on = interest(&self.state, node);
+        if dirty.network_set {
+            session.own_networks = networks_of_node(&self.state, node);
         }
-        let on = session.on.clone();
-        let changes = session.sent.incremental(&self.state, node, on, dirty, &mut self.shared);
+        let own_networks = session.own_networks.clone();
+        let changes =
+            session.sent.incremental(&self.state, node, own_networks, dirty, &mut self.shared);
         session.known.apply_changes(changes);
     }
 
     /// A random number below `end`.
-    fn below(&mut self, end: u64) -> u128 {
+    fn random_below(&mut self, end: u64) -> u128 {
         // SplitMix64.
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.random;
@@ -204,7 +207,8 @@ fn service(number: u128, networks: &[u128], publishes: bool) -> Service {
     )
 }
 
-fn given(service: &Service) -> Endpoint {
+/// The virtual IPs and ports that the allocator would give to a service.
+fn allocate(service: &Service) -> Endpoint {
     let networks = networks(service);
     let number = service.id.as_str().trim_start_matches('0').to_owned();
     let number = u128::from_str_radix(&number, 36).unwrap_or(0);
@@ -219,10 +223,11 @@ fn given(service: &Service) -> Endpoint {
     }
 }
 
+/// Numbers of the networks of a service. An ID from `from_number` is the number in base 36.
 fn networks(service: &Service) -> Vec<u128> {
-    let of = |text: &str| u128::from_str_radix(text.trim_start_matches('0'), 36).unwrap();
+    let number_of = |text: &str| u128::from_str_radix(text.trim_start_matches('0'), 36).unwrap();
     let requested = service.spec.task.networks.iter();
-    let requested = requested.map(|requested| of(&requested.target.to_string()));
+    let requested = requested.map(|requested| number_of(&requested.target.to_string()));
     let ports = service.spec.endpoint.ports.first();
     requested.chain(ports.map(|_| INGRESS)).collect()
 }
@@ -244,33 +249,33 @@ fn task(number: u128, service: &Service, node: NodeId) -> Task {
 }
 
 impl World {
-    /// Applies a random change to the cluster.
+    /// Applies a random change to the cluster. A new task gets this `number`.
     fn churn(&mut self, number: u128) {
-        let node_id = NodeId::from_number(1 + self.below(NODES as u64));
-        let service_id = ServiceId::from_number(1 + self.below(6));
+        let node_id = NodeId::from_number(1 + self.random_below(NODES as u64));
+        let service_id = ServiceId::from_number(1 + self.random_below(6));
         let stored = self.state.service(service_id).cloned();
         let tasks: Vec<_> = self.state.tasks().map(|task| task.id).collect();
-        let some = self.below(tasks.len().max(1) as u64);
-        let some = tasks.get(usize::try_from(some).unwrap()).copied();
+        let random_task = self.random_below(tasks.len().max(1) as u64);
+        let random_task = tasks.get(usize::try_from(random_task).unwrap()).copied();
         let status = |task, state| Action::TaskStatus {
             task,
             status: TaskStatus { state, ..TaskStatus::default() },
         };
-        let actions = match (self.below(13), stored, some) {
+        let actions = match (self.random_below(13), stored, random_task) {
             (0 | 1, None, _) => {
-                let first = 1 + self.below(NETWORKS as u64);
-                let second = 1 + self.below(NETWORKS as u64);
-                let on: BTreeSet<u128> = [first, second].into();
-                let publishes = self.below(3) == 0;
-                let on: Vec<u128> = on.into_iter().collect();
+                let first = 1 + self.random_below(NETWORKS as u64);
+                let second = 1 + self.random_below(NETWORKS as u64);
+                let networks: BTreeSet<u128> = [first, second].into();
+                let publishes = self.random_below(3) == 0;
+                let networks: Vec<u128> = networks.into_iter().collect();
                 let number = 1 + (first + second * 7) % 6;
                 if self.state.service(ServiceId::from_number(number)).is_some() {
                     return;
                 }
-                vec![Action::Create(service(number, &on, publishes).into())]
+                vec![Action::Create(service(number, &networks, publishes).into())]
             }
             (2 | 3, Some(stored), _) => {
-                vec![Action::ServiceEndpoint { service: stored.id, endpoint: given(&stored) }]
+                vec![Action::ServiceEndpoint { service: stored.id, endpoint: allocate(&stored) }]
             }
             (4 | 5, Some(stored), _) if self.state.node(node_id).is_some() => {
                 vec![Action::Create(task(number, &stored, node_id).into())]
@@ -279,23 +284,23 @@ impl World {
             (8, _, Some(task)) => vec![Action::TaskDesired { task, desired: TaskState::Shutdown }],
             (9, _, Some(task)) => vec![status(task, TaskState::Failed)],
             (10, _, Some(task)) => vec![Action::Remove { id: ObjectId::Task(task), version: None }],
-            (11, Some(stored), _) => match self.below(4) {
-                3 => vec![self.other_role(node_id)],
+            (11, Some(stored), _) => match self.random_below(4) {
+                3 => vec![self.toggle_manager(node_id)],
                 0 => vec![Action::Remove { id: ObjectId::Service(stored.id), version: None }],
-                1 => vec![self.other_status(node_id)],
-                _ => self.other_keys(),
+                1 => vec![self.change_node_status(node_id)],
+                _ => self.rotate_gossip_keys(),
             },
-            (12, Some(stored), _) => vec![self.other_trial(&stored)],
+            (12, Some(stored), _) => vec![self.change_trial(&stored)],
             (_, _, _) => return,
         };
         self.commit(actions);
     }
 
-    fn other_trial(&mut self, stored: &Service) -> Action {
+    fn change_trial(&mut self, stored: &Service) -> Action {
         let mut changed = stored.clone();
-        if let Some(trial) = changed.trial.as_mut().filter(|_| self.below(2) == 0) {
+        if let Some(trial) = changed.trial.as_mut().filter(|_| self.random_below(2) == 0) {
             trial.share = (trial.share + 50) % 150;
-        } else if self.below(3) == 0 {
+        } else if self.random_below(3) == 0 {
             changed.trial = None;
         } else {
             changed.spec.labels.insert("swarm.update-steps".into(), "5%".into());
@@ -305,9 +310,9 @@ impl World {
         Action::Update(changed.into())
     }
 
-    fn other_status(&mut self, node: NodeId) -> Action {
+    fn change_node_status(&mut self, node: NodeId) -> Action {
         let states = [NodeState::Down, NodeState::Ready, NodeState::Unknown];
-        let state = states[usize::try_from(self.below(3)).unwrap()];
+        let state = states[usize::try_from(self.random_below(3)).unwrap()];
         let mut description = self.state.node(node).unwrap().description.clone().unwrap();
         description.hostname = format!("m-{state:?}");
         Action::NodeStatus {
@@ -317,7 +322,7 @@ impl World {
         }
     }
 
-    fn other_role(&self, node: NodeId) -> Action {
+    fn toggle_manager(&self, node: NodeId) -> Action {
         let mut node = Node::clone(self.state.node(node).unwrap());
         node.manager_status = match node.manager_status {
             Some(_) => None,
@@ -326,9 +331,9 @@ impl World {
         Action::Update(node.into())
     }
 
-    fn other_keys(&mut self) -> Vec<Action> {
+    fn rotate_gossip_keys(&mut self) -> Vec<Action> {
         let mut cluster = Cluster::clone(self.state.cluster().unwrap());
-        let byte = u8::try_from(self.below(256)).unwrap();
+        let byte = u8::try_from(self.random_below(256)).unwrap();
         cluster.gossip_keys = vec![SecretBytes::new(vec![byte; 32])];
         vec![Action::Update(Object::from(cluster))]
     }
@@ -342,8 +347,8 @@ fn nodes_have_exactly_the_records_of_their_networks() {
         for step in 0..400 {
             world.churn(1000 + step);
             // Sessions are updated late and in any order, after several commits.
-            for _ in 0..world.below(3) {
-                let node = NodeId::from_number(1 + world.below(NODES as u64));
+            for _ in 0..world.random_below(3) {
+                let node = NodeId::from_number(1 + world.random_below(NODES as u64));
                 world.update(node);
             }
         }
@@ -351,22 +356,22 @@ fn nodes_have_exactly_the_records_of_their_networks() {
             let node = NodeId::from_number(node);
             world.update(node);
             let mut fresh = ReceivedTable::default();
-            let on = interest(&world.state, node);
+            let own_networks = networks_of_node(&world.state, node);
             fresh.apply_changes(SentEndpoints::default().complete(
                 &world.state,
                 node,
-                on.clone(),
+                own_networks.clone(),
                 &mut SharedRecords::default(),
             ));
             for other in world.state.nodes() {
                 let is_sent = fresh.peers.contains_key(&other.id.to_string());
-                assert_eq!(is_sent, is_peer(&world.state, other.id, node, &on));
+                assert_eq!(is_sent, is_peer(&world.state, other.id, node, &own_networks));
             }
             let known = &world.sessions[&node].known;
             assert_eq!(*known, fresh, "seed {seed}, node {node}");
             let stale = Stale::find(&world.sessions[&node].sent, &world.state, node);
             assert_eq!(stale.texts(), [] as [String; 0], "seed {seed}, node {node}");
-            assert_only(&world.state, node, &on, &fresh);
+            assert_table(&world.state, node, &own_networks, &fresh);
             records += fresh.tasks.len();
         }
     }
@@ -374,7 +379,7 @@ fn nodes_have_exactly_the_records_of_their_networks() {
 }
 
 /// Checks the endpoint table of a node against an independent definition.
-fn assert_only(state: &State, node: NodeId, on: &BTreeSet<NetworkId>, known: &ReceivedTable) {
+fn assert_table(state: &State, node: NodeId, joined: &BTreeSet<NetworkId>, known: &ReceivedTable) {
     let live =
         |task: &&Arc<Task>| (TaskState::Assigned..TaskState::Complete).contains(&task.status.state);
     let here = state.tasks().filter(live).filter(|task| task.node_id == Some(node));
@@ -382,15 +387,15 @@ fn assert_only(state: &State, node: NodeId, on: &BTreeSet<NetworkId>, known: &Re
         .flat_map(|task| task.attachments.iter().map(|attachment| attachment.network))
         .collect();
     let vips = state.services().flat_map(|s| &s.endpoint.virtual_ips).map(|vip| vip.network);
-    let ending = state
+    let of_unfinished_tasks = state
         .tasks()
         .filter(|task| !task.status.state.is_terminal())
         .flat_map(|task| task.attachments.iter().map(|attachment| attachment.network));
     let ingress = NetworkId::from_number(INGRESS);
-    if vips.chain(ending).any(|network| network == ingress) {
+    if vips.chain(of_unfinished_tasks).any(|network| network == ingress) {
         networks.insert(ingress);
     }
-    assert_eq!(*on, networks);
+    assert_eq!(*joined, networks);
     let names = |ids: Vec<String>| ids.into_iter().collect::<BTreeSet<_>>();
     assert_eq!(
         names(known.networks.keys().cloned().collect()),

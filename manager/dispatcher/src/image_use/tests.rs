@@ -1,4 +1,4 @@
-//! Images of tasks, rollbacks and services without tasks.
+//! Which images a node can remove. The expected lists are indexes into `images`.
 
 use std::sync::Arc;
 
@@ -54,8 +54,9 @@ fn service(number: u128, image: &str, previous: Option<&str>) -> Service {
     }
 }
 
-fn task_of(service: u128, number: u128, on: u128, image: &str, state: TaskState) -> Task {
-    let mut task = task(number, on, state);
+/// A task with this `number`, which belongs to the service with the number `service`.
+fn task_of(service: u128, number: u128, node_number: u128, image: &str, state: TaskState) -> Task {
+    let mut task = task(number, node_number, state);
     Arc::make_mut(&mut task.spec).container.image = image.into();
     Task { service_id: ServiceId::from_number(service), ..task }
 }
@@ -78,7 +79,7 @@ fn state(shared: &[NodeImage], objects: Vec<Object>) -> State {
 #[test]
 fn images_of_tasks_and_rollbacks_are_kept() {
     let images = ["current", "previous", "old", "other"].map(image);
-    let one = NodeId::from_number(1);
+    let first_node = NodeId::from_number(1);
     let current = pinned("current");
     for (objects, expected, why) in [
         (vec![], vec![0, 1, 2, 3], "nothing needs them"),
@@ -110,7 +111,7 @@ fn images_of_tasks_and_rollbacks_are_kept() {
         ),
     ] {
         let state = state(&images, objects);
-        assert_eq!(removable(&state, one, &images, &[]), expected, "{why}");
+        assert_eq!(removable(&state, first_node, &images, &[]), expected, "{why}");
     }
 }
 
@@ -121,16 +122,18 @@ fn one_node_keeps_the_images_of_services_without_tasks() {
         .zip(["a", "b", "c", "d", "e", "f", "g", "h"])
         .map(|(number, name)| service(number, &pinned(name), None).into())
         .collect();
-    let of = |state: &State, node| removable(state, NodeId::from_number(node), &images, &[]);
+    let removable_on =
+        |state: &State, node| removable(state, NodeId::from_number(node), &images, &[]);
     let shared = state(&images, services.clone());
-    let one = of(&shared, 1);
-    let two = of(&shared, 2);
+    let on_first = removable_on(&shared, 1);
+    let on_second = removable_on(&shared, 2);
     for image in 0..8 {
-        assert_ne!(one.contains(&image), two.contains(&image), "image {image}");
+        assert_ne!(on_first.contains(&image), on_second.contains(&image), "image {image}");
     }
-    assert!(!one.is_empty() && !two.is_empty(), "both nodes keep some");
-    let only_here = state(&[], services);
-    assert!(of(&only_here, 1).is_empty());
+    assert!(!on_first.is_empty() && !on_second.is_empty(), "both nodes keep some");
+    // If no other node has the images, the node must keep all of them.
+    let unshared = state(&[], services);
+    assert!(removable_on(&unshared, 1).is_empty());
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Tables for sessions, heartbeats and grace periods.
+//! Tables for sessions, heartbeats and grace periods. Letters such as "a" stand for the data of
+//! sessions, and the closure of `expire` returns whether a machine answers gossip.
 
 use super::*;
 
@@ -24,7 +25,6 @@ impl Liveness<&'static str> {
     }
 }
 
-/// Expired nodes with their reasons.
 fn expired(liveness: &mut Liveness<&'static str>, at: Instant) -> Vec<(NodeId, Reason)> {
     liveness.expired(at).into_iter().map(|e| (e.node, e.reason)).collect()
 }
@@ -123,6 +123,7 @@ fn down_after(silence: Silence, grace: f64, period: f64) -> f64 {
 #[test]
 fn disconnect_grace_applies_to_all_failures() {
     use Silence::*;
+    // Each row has the seconds until the node is down, for each of the grace periods below.
     for (silence, down_at) in [
         (Heartbeats, [3.0, 10.0, 30.0, 300.0]),
         (ConnectionLost { after: 0.0 }, [1.5, 10.0, 30.0, 300.0]),
@@ -140,9 +141,11 @@ fn disconnect_grace_applies_to_all_failures() {
 
 #[test]
 fn long_heartbeat_period_leaves_time_to_reconnect() {
-    assert_eq!(down_after(Silence::Heartbeats, 10.0, 30.0), 90.0);
+    let grace = 10.0;
+    let period = 30.0;
+    assert_eq!(down_after(Silence::Heartbeats, grace, period), 90.0);
     let lost = Silence::ConnectionLost { after: 29.0 };
-    assert_eq!(down_after(lost, 10.0, 30.0), 30.5);
+    assert_eq!(down_after(lost, grace, period), 30.5);
 }
 
 #[test]
@@ -196,7 +199,10 @@ fn new_session_replaces_old_one_within_rate_limit() {
     assert_eq!(second.superseded, Some("a"));
     assert_eq!(liveness.session(node(1)), Some(&"b"));
     liveness.register(node(1), "c", start, LIMITS).unwrap();
-    assert_eq!(liveness.register(node(1), "d", secs(start, 7.9), LIMITS).unwrap_err(), TooMany);
+    assert_eq!(
+        liveness.register(node(1), "d", secs(start, 7.9), LIMITS).unwrap_err(),
+        TooManyRegistrations
+    );
     assert_eq!(liveness.session(node(1)), Some(&"c"), "the rejected registration changes nothing");
     liveness.register(node(2), "x", start, LIMITS).unwrap();
     liveness.register(node(1), "e", secs(start, 8.0), LIMITS).unwrap();
@@ -209,29 +215,29 @@ fn nodes_must_register_with_new_leader() {
     for number in 1..=2 {
         liveness.expect(node(number), start, LIMITS);
     }
-    let come = liveness.register(node(1), "a", secs(start, 5.0), LIMITS).unwrap();
-    assert!(!come.is_resumed, "the stored state is unknown and must change to ready");
+    let registered = liveness.register(node(1), "a", secs(start, 5.0), LIMITS).unwrap();
+    assert!(!registered.is_resumed, "the stored state is unknown and must change to ready");
     liveness.expect(node(1), secs(start, 5.5), LIMITS);
-    let gossip = |liveness: &mut Liveness<_>, at, answers| {
+    let expire_at = |liveness: &mut Liveness<_>, at, answers| {
         let expired = liveness.expire(secs(start, at), LIMITS, |_| answers).into_iter();
         expired.map(|expiry| (expiry.node, expiry.reason)).collect::<Vec<_>>()
     };
     let due = [(node(2), Reason::Unregistered)];
-    assert_eq!(gossip(&mut liveness, 6.0, Some(false)), due, "its machine failed");
+    assert_eq!(expire_at(&mut liveness, 6.0, Some(false)), due, "its machine failed");
     let mut other = Liveness::<&str>::new();
     other.expect(node(2), start, LIMITS);
     for at in [6.0, 9.9] {
-        let waits = gossip(&mut other, at, None);
-        assert_eq!(waits, [], "its agent may still wait for its next attempt");
+        let expired_nodes = expire_at(&mut other, at, None);
+        assert_eq!(expired_nodes, [], "its agent may still wait for its next attempt");
     }
-    assert_eq!(gossip(&mut other, 10.0, None), due);
+    assert_eq!(expire_at(&mut other, 10.0, None), due);
     assert_eq!(liveness.remove(node(1)), Some("a"));
     assert!(liveness.expired(secs(start, 60.0)).iter().all(|e| e.node != node(1)));
 }
 
 /// Losses of a node whose daemon fails after a heartbeat at zero seconds, with the time in seconds.
-/// Its machine answers gossip `unless` it is cut off, which gossip notices a second later.
-fn losses(unless: &[std::ops::Range<f64>], until: f64) -> Vec<(f64, Loss)> {
+/// Its machine answers gossip except during the `outages`, which gossip notices a second later.
+fn losses(outages: &[std::ops::Range<f64>], until: f64) -> Vec<(f64, Loss)> {
     let limits = Limits {
         heartbeat_period: Duration::from_secs(1),
         disconnect_grace: Duration::from_secs(10),
@@ -247,7 +253,7 @@ fn losses(unless: &[std::ops::Range<f64>], until: f64) -> Vec<(f64, Loss)> {
     while let Some(next) = liveness.next_expiry().filter(|_| at < secs(start, until)) {
         at = next;
         let now = at.duration_since(start).as_secs_f64();
-        let is_cut = unless.iter().any(|cut| cut.contains(&(now - 1.0)));
+        let is_cut = outages.iter().any(|cut| cut.contains(&(now - 1.0)));
         for expired in liveness.expire(at, limits, |_| Some(!is_cut)) {
             if !expired.is_repeated {
                 found.push((now.round(), expired.loss));

@@ -42,8 +42,8 @@ impl Fixture {
     }
 
     fn apply(&mut self, actions: Vec<Action>) {
-        let refused = self.try_apply(actions);
-        assert_eq!(refused, Ok(()));
+        let result = self.try_apply(actions);
+        assert_eq!(result, Ok(()));
     }
 
     fn try_apply(&mut self, actions: Vec<Action>) -> Result<(), String> {
@@ -74,6 +74,7 @@ impl Fixture {
     }
 }
 
+/// Each of the `networks` is a name or ID with the requested address, which is empty for any.
 fn container(number: u128, name: &str, networks: &[(&str, &str)]) -> ConnectedContainer {
     let networks = networks.iter().map(|(network, ip)| NetworkEndpoint {
         network: (*network).to_owned(),
@@ -94,7 +95,7 @@ fn containers_receive_addresses_on_attachable_networks() {
     let network_id = NetworkId::from_number(1).to_string();
     for (number, networks, expected) in [
         (1, &[("front", "")][..], Ok("10.0.1.2")),
-        // Another network, and an address of the first one that the container already has.
+        // The container joins a second network, and keeps its address on the first.
         (1, &[("front", "10.0.1.2"), ("back", "")], Ok("10.0.1.2 10.0.2.2")),
         (1, &[("back", "")], Ok("10.0.2.2")),
         (2, &[(&network_id, "10.0.1.7")], Ok("10.0.1.7")),
@@ -102,6 +103,7 @@ fn containers_receive_addresses_on_attachable_networks() {
         (3, &[("front", "10.0.2.7")], Err("10.0.2.7 is not in a subnet of network front")),
         (3, &[("closed", "")], Err("network closed is not attachable: create it with")),
         (3, &[("front", ""), ("missing", "")], Err("network missing not found")),
+        // The fixture has a task of a service with this number.
         (9, &[("front", "")], Err("belongs to another task")),
     ] {
         let attached = fixture.attach(number, networks);
@@ -117,13 +119,14 @@ fn containers_receive_addresses_on_attachable_networks() {
     let names: BTreeMap<_, _> = tasks.map(|task| (task.id, task.name())).collect();
     assert_eq!(names.len(), 2, "refused containers leave nothing: {names:?}");
     let removal = fixture.state.check_network_removal(NetworkId::from_number(2));
-    let problem = removal.unwrap_err().1;
+    let (_, problem) = removal.unwrap_err();
     assert!(problem.contains("in use by container db"), "{problem}");
 }
 
 #[test]
 fn earlier_managers_prevent_the_level() {
     let mut fixture = Fixture::new();
+    // A node that has not described itself supports no feature level.
     let mut manager = node(2, NodeState::Ready);
     manager.spec.role = types::NodeRole::Manager;
     fixture.apply(vec![Action::Create(Object::from(manager))]);

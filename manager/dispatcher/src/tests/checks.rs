@@ -7,11 +7,13 @@ use types::{Meta, Network, NetworkId, NetworkSpec, NodeId};
 
 use super::fixture::Fixture;
 
+const WITHOUT_HOSTS: bool = false;
+
 #[tokio::test]
 async fn nodes_without_a_session_are_listed_with_the_reason() {
     let nodes = [(1, NodeState::Down), (2, NodeState::Disconnected), (3, NodeState::Ready)];
     let fixture = Fixture::leading(&nodes).await;
-    let checks = fixture.dispatcher.check_networks(false).await.unwrap();
+    let checks = fixture.dispatcher.check_networks(WITHOUT_HOSTS).await.unwrap();
     let problems: Vec<&str> = checks.iter().map(|check| check.problem.as_str()).collect();
     let expected = [
         "the node is down",
@@ -21,13 +23,13 @@ async fn nodes_without_a_session_are_listed_with_the_reason() {
     assert_eq!(problems, expected);
 }
 
-/// The new leader has to repeat the check.
+/// A manager that loses its leadership returns no result, so the new leader repeats the check.
 #[tokio::test]
 async fn lost_leadership_is_no_problem_of_the_nodes() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
-    // It does not respond to the check.
+    // The agent does not respond, so the check is still waiting when the leadership ends.
     let _agent = fixture.register(1).await.unwrap();
-    let check = fixture.dispatcher.check_networks(false);
+    let check = fixture.dispatcher.check_networks(WITHOUT_HOSTS);
     let (checks, ()) = tokio::join!(check, async { fixture.stop_leading() });
     assert_eq!(checks, None);
 }
@@ -52,9 +54,9 @@ async fn address_conflicts_belong_to_the_machine() {
     };
     let create = Action::Create(network.into());
     fixture.propose(vec![create, described]).await;
-    for (with_hosts, expected) in [(false, [0, 0]), (true, [1, 0])] {
+    for (with_hosts, findings_per_node) in [(false, [0, 0]), (true, [1, 0])] {
         let checks = fixture.dispatcher.check_networks(with_hosts).await.unwrap();
         let found = checks.iter().map(|check| check.host.findings.len());
-        assert_eq!(found.collect::<Vec<_>>(), expected);
+        assert_eq!(found.collect::<Vec<_>>(), findings_per_node);
     }
 }

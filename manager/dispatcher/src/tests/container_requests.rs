@@ -35,6 +35,7 @@ async fn permissions_reach_the_node_of_the_task_only() {
         response.map(|response| response.permission_id)
     };
     let id = permit(2, 7).await.unwrap();
+    // Refused: a node that does not have the task, an unknown task, and an unknown node.
     for (node, task, expected) in
         [(3, 7, Code::NotFound), (2, 8, Code::NotFound), (9, 7, Code::NotFound)]
     {
@@ -54,6 +55,7 @@ async fn permissions_reach_the_node_of_the_task_only() {
         request: Some((&request(7)).into()),
     };
     assert_eq!(permission, expected);
+    // A node without a session cannot receive a permission.
     drop(agent);
     let is_gone = |fixture: &Fixture| !fixture.dispatcher.has_session(NodeId::from_number(2));
     fixture.until(is_gone).await;

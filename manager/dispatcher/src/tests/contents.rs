@@ -18,7 +18,8 @@ use types::{
 
 use super::fixture::{Agent, Fixture, status, task};
 
-/// Changes of a set in order: `+secret 1`, `task`, `-config 1`.
+/// Changes of a set in order: `+secret DATA` and `+config DATA` are updates, `-secret VERSION` and
+/// `-config VERSION` removals; `task` and `-task` update and remove a task.
 fn words(agent: &Agent, set: &wire::Assignments) -> Vec<String> {
     let key = |key: &Option<wire::ContentKey>| key.clone().unwrap().version;
     let word = |change: &wire::AssignmentChange| match change.change.as_ref().unwrap() {
@@ -54,7 +55,7 @@ fn version(number: u64, data: Vec<u8>) -> ContentVersion {
 }
 
 /// A store with the secret `db` in versions 1 and 2, and the config `app` in version 1.
-async fn fill(fixture: &Fixture) {
+async fn create_contents(fixture: &Fixture) {
     let bytes = StoreKey::generate().unwrap();
     let key = StoreKey::try_from(&bytes[..]).unwrap();
     let sealed = |number: u64| {
@@ -86,15 +87,16 @@ async fn fill(fixture: &Fixture) {
     fixture.propose(actions).await;
 }
 
-fn using(mut task: Task, secret: Option<u64>, config: bool) -> Task {
+/// Lets a task use a version of the secret `db`, and the config `app` if `uses_config`.
+fn using(mut task: Task, secret_version: Option<u64>, uses_config: bool) -> Task {
     let container = &mut Arc::make_mut(&mut task.spec).container;
-    container.secrets.extend(secret.map(|version| SecretReference {
+    container.secrets.extend(secret_version.map(|version| SecretReference {
         secret_id: SecretId::from_number(1),
         secret_name: "db".into(),
         version,
         target: ReferenceTarget::Env("DB".into()),
     }));
-    container.configs.extend(config.then(|| ConfigReference {
+    container.configs.extend(uses_config.then(|| ConfigReference {
         config_id: ConfigId::from_number(1),
         config_name: "app".into(),
         version: 1,
@@ -107,14 +109,14 @@ fn create(task: Task) -> Action {
     Action::Create(Object::from(task))
 }
 
-fn reach(number: u128, state: TaskState) -> Action {
+fn set_state(number: u128, state: TaskState) -> Action {
     Action::TaskStatus { task: TaskId::from_number(number), status: status(state) }
 }
 
 #[tokio::test]
 async fn content_is_sent_with_first_task_and_removed_with_last() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown), (2, NodeState::Unknown)]).await;
-    fill(&fixture).await;
+    create_contents(&fixture).await;
     fixture
         .propose(vec![
             create(using(task(1, 1, TaskState::Assigned), Some(1), true)),
@@ -141,16 +143,16 @@ async fn content_is_sent_with_first_task_and_removed_with_last() {
     assert_eq!(words(&one, &set), ["+secret v2", "task", "task"]);
 
     // Version 1 is still in use, the config is not.
-    fixture.propose(vec![reach(1, TaskState::Shutdown)]).await;
+    fixture.propose(vec![set_state(1, TaskState::Shutdown)]).await;
     let set = one.assignments().await;
     assert_eq!(words(&one, &set), ["-config 1"]);
-    fixture.propose(vec![reach(5, TaskState::Failed)]).await;
+    fixture.propose(vec![set_state(5, TaskState::Failed)]).await;
     let set = one.assignments().await;
     assert_eq!(words(&one, &set), ["-secret 1"]);
 
     // A new session starts with a complete set.
-    let mut again = fixture.register(1).await.unwrap();
-    let set = again.assignments().await;
+    let mut reconnected = fixture.register(1).await.unwrap();
+    let set = reconnected.assignments().await;
     assert_eq!(set.kind(), Kind::Complete);
-    assert!(words(&again, &set).starts_with(&["+secret v2".to_owned(), "task".to_owned()]));
+    assert!(words(&reconnected, &set).starts_with(&["+secret v2".to_owned(), "task".to_owned()]));
 }

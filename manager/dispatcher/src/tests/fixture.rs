@@ -28,7 +28,7 @@ pub(super) struct Fixture {
     pub(super) store: Store,
     pub(super) proposer: Arc<LocalProposer>,
     pub(super) dispatcher: Dispatcher,
-    /// Machines that answer gossip, or no longer do so.
+    /// Whether each machine answers gossip. Gossip has never reached those without an entry.
     pub(super) machines: Arc<Mutex<BTreeMap<NodeId, bool>>>,
     shutdown: CancellationToken,
     tasks: JoinSet<()>,
@@ -65,7 +65,7 @@ impl Fixture {
         }
     }
 
-    /// The same on the leader.
+    /// A running dispatcher on the leader of a cluster with these nodes.
     pub(super) async fn leading(nodes: &[(u128, NodeState)]) -> Self {
         let mut fixture = Self::new(nodes).await;
         fixture.lead();
@@ -228,15 +228,16 @@ async fn send(outgoing: &mpsc::Sender<wire::AgentMessage>, message: agent_messag
     drop(outgoing.send(message).await);
 }
 
-/// A slow proposer that counts transactions.
-pub(super) struct Slow {
+/// A proposer that records the number of actions of each transaction in `sizes`, and commits it
+/// only when `gate` has a permit.
+pub(super) struct GatedProposer {
     pub(super) inner: Arc<LocalProposer>,
     pub(super) gate: tokio::sync::Semaphore,
     pub(super) sizes: parking_lot::Mutex<Vec<usize>>,
 }
 
 #[boxed::future]
-impl Propose for Slow {
+impl Propose for GatedProposer {
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
         self.sizes.lock().push(actions.len());
         self.gate.acquire().await.unwrap().forget();

@@ -1,4 +1,5 @@
-//! Node states over time, with a paused clock.
+//! Node states over time, with a paused clock. Unless a test changes them, the heartbeat period is
+//! 1 s and the grace period 10 s.
 
 use std::time::Duration;
 
@@ -71,7 +72,7 @@ async fn lost_connection_has_grace_period() {
         before,
         "a short disconnect does not change the state"
     );
-    assert_eq!(agent.assignments().await.applies_to, 0);
+    assert_eq!(agent.assignments().await.applies_to, 0, "a complete set");
 
     let began = tokio::time::Instant::now();
     drop(agent);
@@ -89,8 +90,8 @@ async fn node_is_disconnected_while_its_machine_answers() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
     fixture.set_answers(1, true);
     drop(fixture.register(1).await.unwrap());
-    let is = |state| move |f: &Fixture| f.node_state(1) == state;
-    fixture.until(is(NodeState::Disconnected)).await;
+    let has_state = |state| move |f: &Fixture| f.node_state(1) == state;
+    fixture.until(has_state(NodeState::Disconnected)).await;
     let message = fixture.node_status(1).message;
     assert!(message.contains("tasks keep running"), "{message}");
     tokio::time::sleep(Duration::from_secs(600)).await;
@@ -98,9 +99,9 @@ async fn node_is_disconnected_while_its_machine_answers() {
     let agent = fixture.register(1).await.unwrap();
     assert_eq!(fixture.node_state(1), NodeState::Ready, "its daemon is back");
     drop(agent);
-    fixture.until(is(NodeState::Disconnected)).await;
+    fixture.until(has_state(NodeState::Disconnected)).await;
     fixture.set_answers(1, false);
-    fixture.until(is(NodeState::Down)).await;
+    fixture.until(has_state(NodeState::Down)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -178,15 +179,14 @@ async fn on_one_network(fixture: &Fixture, nodes: &[u128]) {
     fixture.propose(actions).await;
 }
 
-fn lost(numbers: &[u128]) -> agent_message::Message {
+fn dead_peers(numbers: &[u128]) -> agent_message::Message {
     let ids = numbers.iter().map(|number| types::NodeId::from_number(*number));
     agent_message::Message::DeadPeers(wire::DeadPeers {
         node_ids: ids.map(|id| id.to_string()).collect(),
     })
 }
 
-/// Waits until the agent receives a probe.
-async fn called(agent: &mut super::fixture::Agent) {
+async fn wait_for_probe(agent: &mut super::fixture::Agent) {
     while !matches!(agent.receive().await, Ok(Some(manager_message::Message::Probe(_)))) {}
 }
 
@@ -205,11 +205,11 @@ async fn unreachable_node_is_down_after_grace_period() {
     let second = fixture.register(2).await.unwrap();
     let mut third = fixture.register(3).await.unwrap();
     for agent in [&first, &second] {
-        agent.send(lost(&[])).await;
+        agent.send(dead_peers(&[])).await;
     }
     // A single report only causes a probe, which the node answers.
-    first.send(lost(&[3])).await;
-    called(&mut third).await;
+    first.send(dead_peers(&[3])).await;
+    wait_for_probe(&mut third).await;
     third.beat().await;
     for _ in 0..2 {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -219,7 +219,7 @@ async fn unreachable_node_is_down_after_grace_period() {
     }
     assert_eq!(fixture.node_state(3), NodeState::Ready);
     let began = tokio::time::Instant::now();
-    second.send(lost(&[3])).await;
+    second.send(dead_peers(&[3])).await;
     fixture.until(|f| f.node_state(3) == NodeState::Down).await;
     let took = began.elapsed();
     let late = took.checked_sub(grace).expect("not before the grace period ends");
@@ -229,7 +229,7 @@ async fn unreachable_node_is_down_after_grace_period() {
     // It returns although other nodes still report it.
     let mut third = fixture.register(3).await.unwrap();
     assert_eq!(fixture.node_state(3), NodeState::Ready);
-    called(&mut third).await;
+    wait_for_probe(&mut third).await;
     third.beat().await;
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     assert_eq!(fixture.node_state(3), NodeState::Ready);
@@ -243,9 +243,9 @@ async fn false_reports_of_one_worker_are_ignored() {
     let mut false_reporter = fixture.register(1).await.unwrap();
     let mut second = fixture.register(2).await.unwrap();
     let third = fixture.register(3).await.unwrap();
-    false_reporter.send(lost(&[2, 3, 77])).await;
-    third.send(lost(&[2])).await;
-    called(&mut second).await;
+    false_reporter.send(dead_peers(&[2, 3, 77])).await;
+    third.send(dead_peers(&[2])).await;
+    wait_for_probe(&mut second).await;
     second.beat().await;
     // A single report is not enough, even for a node without a session.
     second.disconnect();
@@ -254,6 +254,7 @@ async fn false_reports_of_one_worker_are_ignored() {
     assert_eq!(fixture.node_state(2), NodeState::Ready, "within its grace period");
     let second = fixture.register(2).await.unwrap();
     second.beat().await;
+    // An invalid ID, or more than `PEERS_MAX` IDs, ends the session of the reporter.
     for garbage in [vec!["?".to_owned()], vec![String::new(); 5000]] {
         false_reporter
             .send(agent_message::Message::DeadPeers(wire::DeadPeers { node_ids: garbage }))

@@ -10,9 +10,10 @@ use tonic::Code;
 use types::node::{NodeDescription, NodeState, NodeStatus};
 use types::{System, TaskId, TaskState, TaskStatus, Timestamp};
 
-use super::fixture::{Fixture, Slow, status, task};
+use super::fixture::{Fixture, GatedProposer, status, task};
 use crate::writer::Writer;
 
+/// Node 1 has the tasks 1 (assigned) and 2 (running); node 2 has task 3 (assigned).
 async fn with_tasks() -> Fixture {
     let fixture = Fixture::leading(&[(1, NodeState::Unknown), (2, NodeState::Unknown)]).await;
     let tasks = [
@@ -44,8 +45,8 @@ async fn reports_are_stored_before_they_are_acknowledged() {
 
     agent.report(8, &[(1, TaskState::Running)]).await;
     assert_eq!(agent.ack().await, 8);
-    let again = fixture.store.state().version();
-    assert_eq!(again, stored.version(), "known statuses need no transaction");
+    let version_after = fixture.store.state().version();
+    assert_eq!(version_after, stored.version(), "known statuses need no transaction");
 }
 
 #[tokio::test]
@@ -116,37 +117,37 @@ async fn long_texts_are_truncated() {
 #[tokio::test]
 async fn reports_received_during_a_transaction_are_combined() {
     let store = Store::new();
-    let slow = Arc::new(Slow {
+    let proposer = Arc::new(GatedProposer {
         inner: Arc::new(LocalProposer::new(store)),
         gate: tokio::sync::Semaphore::new(0),
         sizes: Mutex::default(),
     });
     let (writer, queue) = Writer::new();
-    let writing = queue.commit_all(slow.clone(), System::host(), LoopMonitor::default());
+    let writing = queue.commit_all(proposer.clone(), System::host(), LoopMonitor::default());
     let action =
         |n| Action::TaskDesired { task: TaskId::from_number(n), desired: TaskState::Remove };
-    let asking = async {
+    let requesting = async {
         let mut written = vec![writer.write(vec![action(0)]).await];
-        while slow.sizes.lock().is_empty() {
+        while proposer.sizes.lock().is_empty() {
             tokio::task::yield_now().await;
         }
         for number in 1..=10 {
             written.push(writer.write(vec![action(number); 30]).await);
         }
-        slow.gate.add_permits(10);
+        proposer.gate.add_permits(10);
         for written in written {
             written.await.unwrap().unwrap();
         }
         drop(writer);
     };
-    tokio::join!(writing, asking);
-    assert_eq!(*slow.sizes.lock(), [1, 200, 10, 90]);
+    tokio::join!(writing, requesting);
+    assert_eq!(*proposer.sizes.lock(), [1, 200, 10, 90]);
 }
 
 #[tokio::test]
 async fn many_node_descriptions_are_split_into_transactions() {
     let largest = crate::description::DESCRIPTION_BYTES_MAX;
-    let proposer = Arc::new(Slow {
+    let proposer = Arc::new(GatedProposer {
         inner: Arc::new(LocalProposer::new(Store::new())),
         gate: tokio::sync::Semaphore::new(100),
         sizes: Mutex::default(),

@@ -1,4 +1,4 @@
-//! Nodes with a proxy are trusted with more than others.
+//! Only nodes with a proxy receive the keys of routes, and only their request counts are used.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::route_keys::SentRouteKeys;
 
 const HOST: &str = "shop.example.com";
 
-/// Two nodes, of which one has a proxy, and a route with a certificate.
+/// The nodes n1 and n2, of which `hostname` has a proxy, and a route with a certificate.
 async fn with_proxy_on(hostname: &str) -> Store {
     let mut cluster = testing::cluster();
     let mut service = testing::service(1);
@@ -75,24 +75,27 @@ async fn with_proxy_on(hostname: &str) -> Store {
 async fn only_nodes_with_a_proxy_receive_keys() {
     let key = OpenKey::generate().unwrap();
     let mut sent = SentRouteKeys::default();
-    let mut changes = async |proxy| {
+    let mut sent_keys = async |proxy_host| {
         let messages = sent.update(
-            &with_proxy_on(proxy).await.state(),
+            &with_proxy_on(proxy_host).await.state(),
             NodeId::from_number(1),
             Some(&key.seal_key()),
         );
         messages.into_iter().flat_map(|message| message.certificates).collect::<Vec<_>>()
     };
-    assert_eq!(changes("n2").await, []);
-    assert_eq!(*key.open(&key_context(HOST), &changes("n1").await[0].1).unwrap(), b"key");
-    assert_eq!(changes("n1").await, []);
-    assert_eq!(changes("n2").await, [(HOST.to_owned(), vec![])]);
+    // Node 1 receives the key once while it has the proxy, and an empty one when it loses the
+    // proxy.
+    assert_eq!(sent_keys("n2").await, []);
+    assert_eq!(*key.open(&key_context(HOST), &sent_keys("n1").await[0].1).unwrap(), b"key");
+    assert_eq!(sent_keys("n1").await, []);
+    assert_eq!(sent_keys("n2").await, [(HOST.to_owned(), vec![])]);
 }
 
 #[tokio::test]
 async fn only_requests_of_proxies_in_the_present_step_count() {
     let state = with_proxy_on("n1").await.state();
     let loads = Loads::default();
+    // Only the first and last report count: node 2 has no proxy, and the current step began at 0.
     for (node, since) in [(1, 0), (2, 0), (1, 5), (1, 0)] {
         let report = RequestReport {
             service: ServiceId::from_number(1),

@@ -9,7 +9,7 @@ use types::{NodeId, TaskId, TaskState};
 
 use super::fixture::{Fixture, node, status, task};
 
-/// IDs of updated tasks with their desired states, and of removed tasks.
+/// The numbers of the changed tasks, each with its desired state, or `None` for a removal.
 fn changes(set: &wire::Assignments) -> Vec<(u128, Option<u32>)> {
     let number = |id: &str| {
         (1..100).find(|n| TaskId::from_number(*n).to_string() == id).expect("a task of the test")
@@ -23,6 +23,7 @@ fn changes(set: &wire::Assignments) -> Vec<(u128, Option<u32>)> {
     set.changes.iter().filter_map(change).collect()
 }
 
+/// Desired states, as numbered in the wire format.
 const RUNNING: Option<u32> = Some(512);
 const SHUTDOWN: Option<u32> = Some(640);
 
@@ -52,7 +53,8 @@ async fn first_assignment_set_is_complete_and_later_ones_incremental() {
     assert_eq!((set.kind(), set.applies_to, set.results_in), (Kind::Incremental, 1, 2));
     assert_eq!(changes(&set), [(1, SHUTDOWN)]);
 
-    // Assigned and deleted before the agent was notified.
+    // Task 3 is assigned and task 2 removed. Task 5 is created and removed at once, so it is not
+    // sent.
     let assigned =
         Action::TaskStatus { task: TaskId::from_number(3), status: status(TaskState::Assigned) };
     let remove = |n| Action::Remove { id: ObjectId::Task(TaskId::from_number(n)), version: None };
@@ -81,9 +83,10 @@ async fn notices_contain_node_managers_and_root_cas() {
     fixture.propose(vec![Action::Create(Object::from(manager))]).await;
     assert_eq!(agent.notice().await.managers, ["10.0.0.7:2377"]);
 
-    let mut own = types::Node::clone(fixture.store.state().node(NodeId::from_number(1)).unwrap());
-    own.spec.role = types::NodeRole::Manager;
-    fixture.propose(vec![Action::Update(own.into())]).await;
+    let mut node_1 =
+        types::Node::clone(fixture.store.state().node(NodeId::from_number(1)).unwrap());
+    node_1.spec.role = types::NodeRole::Manager;
+    fixture.propose(vec![Action::Update(node_1.into())]).await;
     let spec = agent.notice().await.node.unwrap().spec.unwrap();
     assert_eq!(spec.role(), proto::objects::NodeRole::Manager);
 
@@ -97,11 +100,11 @@ async fn notices_contain_node_managers_and_root_cas() {
 #[tokio::test]
 async fn nodes_with_outdated_certificate_are_told_to_renew_it() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
-    let own = |fixture: &Fixture| {
+    let node_1 = |fixture: &Fixture| {
         let state = fixture.store.state();
         types::Node::clone(state.node(NodeId::from_number(1)).unwrap())
     };
-    let mut manager = own(&fixture);
+    let mut manager = node_1(&fixture);
     manager.spec.role = types::NodeRole::Manager;
     fixture.propose(vec![Action::Update(manager.into())]).await;
     // The fixture's certificates have the permissions of a worker.
@@ -109,7 +112,7 @@ async fn nodes_with_outdated_certificate_are_told_to_renew_it() {
     let must_renew = |notice: wire::NodeNotice| notice.node.unwrap().certificate.unwrap().renew_now;
     assert!(must_renew(agent.notice().await));
 
-    let mut renewed = own(&fixture);
+    let mut renewed = node_1(&fixture);
     renewed.certificate.keys = vec![types::node::KeyDigest([1; 32])];
     renewed.spec.labels.insert("a".to_owned(), "b".to_owned());
     fixture.propose(vec![Action::Update(renewed.into())]).await;

@@ -15,7 +15,8 @@ use crate::stops::CONFIRMATION_TIMEOUT;
 
 const NETWORK: NetworkId = NetworkId::MIN;
 
-/// Node 1 has the tasks 1 to 3, node 2 has task 4, all on one network. No agent confirms yet.
+/// Node 1 has the tasks 1 to 3, node 2 has task 4, all on one network. Returns the agents of both
+/// nodes. The dispatcher only waits for an agent after its first [`confirm`].
 async fn two_nodes() -> (Fixture, Agent, Agent) {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown), (2, NodeState::Unknown)]).await;
     let network = Network {
@@ -46,7 +47,8 @@ async fn two_nodes() -> (Fixture, Agent, Agent) {
     (fixture, owner, other)
 }
 
-/// Confirms, and waits until the dispatcher has read it.
+/// Confirms the endpoint table. The response to a heartbeat shows that the dispatcher has read
+/// that.
 async fn confirm(agent: &mut Agent) {
     let applied = agent_message::Message::EndpointsApplied(wire::EndpointsApplied {});
     agent.send(applied).await;
@@ -100,6 +102,7 @@ async fn node_that_does_not_confirm_delays_one_stop() {
     let waited = time_until_stop(&mut owner).await;
     assert_eq!(waited.as_secs(), 0, "an earlier release never confirms");
     confirm(&mut other).await;
+    // The first unconfirmed stop waits until the time limit; the next one no longer waits.
     for (number, expected) in [(2, CONFIRMATION_TIMEOUT.as_secs()), (3, 0)] {
         stop(&fixture, number).await;
         let waited = time_until_stop(&mut owner).await;
@@ -125,6 +128,7 @@ async fn stop_waits_for_the_restart_of_a_daemon_also_in_a_new_session() {
     drop(other.end().await);
     stop(&fixture, 1).await;
     let mut owner = fixture.register(1).await.unwrap();
+    // The complete set of the new session does not contain the stop yet.
     for change in owner.assignments().await.changes {
         if let Some(Change::UpdateTask(task)) = change.change {
             assert!(Task::try_from(*task).unwrap().is_runnable());

@@ -1,4 +1,5 @@
-//! Records of a single session.
+//! Records of a single session. `service` takes a number, the numbers of its networks, and whether
+//! it publishes a port; `task` takes a number, its service and its node.
 
 use super::*;
 
@@ -33,7 +34,7 @@ fn endpoints_contain_the_expanded_hostname() {
         (2, "{{.Service.Name}}.example.com", "s2.example.com"),
         (3, "plain", "plain"),
         (4, "", ""),
-        // The node rejects the task.
+        // An invalid template or hostname gives an empty hostname; the node rejects such a task.
         (5, "{{.Task.Nme}}", ""),
         (6, "a b{{.Task.Slot}}", ""),
     ] {
@@ -62,16 +63,17 @@ fn unchanged_records_are_not_sent_again() {
     world.update(node);
     let session = world.sessions.get_mut(&node).unwrap();
     let everything = DirtyEndpoints {
-        interest: true,
+        network_set: true,
         settings: true,
         networks: session.sent.networks.keys().copied().collect(),
         services: session.sent.services.keys().copied().collect(),
         tasks: session.sent.tasks.keys().copied().collect(),
         nodes: session.sent.nodes.keys().copied().collect(),
     };
-    let on = session.on.clone();
-    let again = session.sent.incremental(&world.state, node, on, everything, &mut world.shared);
-    assert_eq!(again, []);
+    let own_networks = session.own_networks.clone();
+    let changes =
+        session.sent.incremental(&world.state, node, own_networks, everything, &mut world.shared);
+    assert_eq!(changes, []);
 }
 
 #[test]
@@ -89,20 +91,20 @@ fn audit_finds_and_sends_missed_records() {
     let session = world.sessions.get_mut(&node).unwrap();
     // Simulates a missing dirty mark.
     session.dirty = DirtyEndpoints::default();
-    let first = Stale::find(&session.sent, &state, node);
-    let texts = first.texts();
+    let first_audit = Stale::find(&session.sent, &state, node);
+    let texts = first_audit.texts();
     let expected = format!("task {}", TaskId::from_number(2));
     assert!(texts.contains(&expected), "{texts:?}");
-    let missed = Stale::find(&session.sent, &state, node).persisting(&first);
-    assert_eq!(missed, first);
-    // The update has arrived: nothing was missed.
-    assert!(Stale::default().persisting(&first).is_empty());
+    let missed = Stale::find(&session.sent, &state, node).persisting(&first_audit);
+    assert_eq!(missed, first_audit);
+    // If the second audit finds no difference, the update was only in transit.
+    assert!(Stale::default().persisting(&first_audit).is_empty());
     let mut dirty = DirtyEndpoints::default();
-    let on = session.on.clone();
+    let own_networks = session.own_networks.clone();
     missed.mark(&mut dirty);
-    let before = session.sent.sum();
-    let changes = session.sent.incremental(&state, node, on, dirty, &mut world.shared);
+    let sum_before = session.sent.sum();
+    let changes = session.sent.incremental(&state, node, own_networks, dirty, &mut world.shared);
     assert_eq!(changes.len(), texts.len());
     assert!(Stale::find(&session.sent, &state, node).is_empty());
-    assert_ne!(session.sent.sum(), before);
+    assert_ne!(session.sent.sum(), sum_before);
 }

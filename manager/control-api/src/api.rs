@@ -33,12 +33,14 @@ pub struct ControlApi {
     /// The client for registries; `None` if images are not resolved.
     pub(crate) registry: Option<registry::Client>,
     pub(crate) own_images: Option<crate::OwnImages>,
+    /// The access to ACME authorities and to DNS.
     pub(crate) internet: Arc<dyn acme::Internet>,
     pub(crate) cert_expiry_min: Duration,
+    /// The identity of this manager for requests to external CAs.
     pub(crate) tls: Option<Tls>,
     /// Time and random numbers.
     pub(crate) system: System,
-    /// Opens the secrets that users send. Valid as long as the daemon runs.
+    /// Decrypts the secrets that users send. Valid as long as the daemon runs.
     pub(crate) open_key: Arc<OpenKey>,
 }
 
@@ -99,14 +101,14 @@ impl ControlApi {
         self
     }
 
-    /// Sets the way to ACME authorities and to DNS.
+    /// Sets the access to ACME authorities and to DNS.
     #[must_use]
     pub fn with_internet(mut self, internet: Arc<dyn acme::Internet>) -> Self {
         self.internet = internet;
         self
     }
 
-    /// Sets the images of this machine, which are newer than those in its description.
+    /// Sets the lookup in this machine's image store, which is ahead of what the node has reported.
     #[must_use]
     pub fn with_own_images(mut self, own_images: Option<crate::OwnImages>) -> Self {
         self.own_images = own_images;
@@ -137,6 +139,7 @@ impl ControlApi {
         self.store.state()
     }
 
+    /// Commits a transaction. Its services first get their deployment record and the current trace.
     pub(crate) async fn propose(&self, mut actions: Vec<Action>) -> Result<Version, Error> {
         self.record_deployments(&self.state(), &mut actions, self.system.now());
         let trace = self.trace();
@@ -148,7 +151,7 @@ impl ControlApi {
                 Arc::make_mut(service).trace = trace;
             }
         }
-        let proposed = self.proposer.propose_recorded(actions, self.record());
+        let proposed = self.proposer.propose_recorded(actions, self.audit_record());
         let proposed = Span::child("Raft write").run(proposed);
         proposed.await.map_err(Error::from_propose)
     }
@@ -176,11 +179,11 @@ impl ControlApi {
     }
 
     /// The user of a change, for the audit log.
-    pub(crate) fn record(&self) -> EventRecord {
+    pub(crate) fn audit_record(&self) -> EventRecord {
         EventRecord { author: self.author.as_deref().cloned(), events: vec![] }
     }
 
-    /// The trace of the current request, unless managers of an earlier version would lose it.
+    /// The trace of the current request, if the cluster's feature level allows storing traces.
     fn trace(&self) -> Option<TraceContext> {
         let current = trace::current()?;
         let state = self.state();
@@ -218,8 +221,8 @@ mod tests {
             let cluster = api.cluster().unwrap();
             let named = api.list_join_tokens().unwrap().remove(0).token.token;
             let tokens = [cluster.worker_token, cluster.manager_token, named];
-            let sees = matches!(caller, Caller::Local | Caller::Operator);
-            assert!(tokens.iter().all(|token| token.is_empty() != sees), "{caller}");
+            let sees_tokens = matches!(caller, Caller::Local | Caller::Operator);
+            assert!(tokens.iter().all(|token| token.is_empty() != sees_tokens), "{caller}");
         }
     }
 
@@ -256,6 +259,7 @@ mod tests {
         let config = ConfigSpec { name: "app".to_owned(), ..Default::default() };
         api.create_config(config, vec![7]).await.unwrap();
         assert!(api.list_configs(&[]).unwrap()[0].versions[0].data.is_empty());
+        // The one exception: a request for a single config returns its content.
         let config = api.get_config("app").unwrap();
         assert_eq!(config.versions[0].data.bytes(), [7]);
     }

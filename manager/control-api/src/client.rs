@@ -13,7 +13,8 @@ const CLIENTS_MAX: usize = 256;
 /// Minimum validity of a client certificate.
 const EXPIRY_MIN: Duration = Duration::from_secs(60);
 
-const WHAT: &str = "client";
+/// The kind of entry in error messages.
+const ENTRY_KIND: &str = "client";
 
 /// Request for a client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +119,7 @@ impl ControlApi {
     /// Revokes a client by name, ID or unique ID prefix, and closes its connections.
     pub async fn remove_client(&self, key: &str) -> Result<ClientId, Error> {
         self.change_cluster(|cluster| {
-            let id = find(cluster, key)?;
+            let id = find_client(cluster, key)?;
             cluster.access.clients.remove(&id);
             Ok(id)
         })
@@ -132,7 +133,7 @@ fn add(cluster: &mut Cluster, id: ClientId, client: &Client, now: Timestamp) -> 
     clients.retain(|_, client| client.expires_at > now);
     if clients.values().any(|existing| existing.name == client.name) {
         let name = client.name.clone();
-        return Err(Error::Exists { what: WHAT, name });
+        return Err(Error::Exists { what: ENTRY_KIND, name });
     }
     if clients.len() >= CLIENTS_MAX {
         return Err(Error::Precondition(format!(
@@ -155,7 +156,7 @@ fn signer(cluster: &Cluster) -> Result<RootCa, Error> {
         .map_err(|error| Error::Token(error.to_string()))
 }
 
-fn find(cluster: &Cluster, key: &str) -> Result<ClientId, Error> {
+fn find_client(cluster: &Cluster, key: &str) -> Result<ClientId, Error> {
     let clients = &cluster.access.clients;
     let by_id = clients.iter().find(|(id, _)| id.as_str() == key);
     let by_name = || clients.iter().find(|(_, client)| client.name == key);
@@ -170,7 +171,7 @@ fn find(cluster: &Cluster, key: &str) -> Result<ClientId, Error> {
             format!("{key} is ambiguous: use more characters of the ID"),
         )
         .into()),
-        (None, _) => Err(Error::Unknown { what: WHAT, key: key.to_owned() }),
+        (None, _) => Err(Error::Unknown { what: ENTRY_KIND, key: key.to_owned() }),
     }
 }
 
@@ -197,11 +198,11 @@ mod tests {
         let first = create("ci").await;
         let id = first.id.as_str();
         let prefix = &first.id.as_str()[..12];
-        let like_id = create(id).await;
-        let like_prefix = create(prefix).await;
-        assert_eq!(fixture.api.remove_client(prefix).await, Ok(like_prefix.id));
+        let named_like_id = create(id).await;
+        let named_like_prefix = create(prefix).await;
+        assert_eq!(fixture.api.remove_client(prefix).await, Ok(named_like_prefix.id));
         assert_eq!(fixture.api.remove_client(id).await, Ok(first.id));
-        assert_eq!(fixture.api.list_clients().unwrap(), [like_id]);
+        assert_eq!(fixture.api.list_clients().unwrap(), [named_like_id]);
     }
 
     #[tokio::test]
@@ -213,8 +214,8 @@ mod tests {
         assert_eq!(listed, std::slice::from_ref(&created.view));
         let again = fixture.api.create_client(new("ci")).await.unwrap_err();
         assert_eq!(again.to_string(), "client ci already exists");
-        let begin = &created.view.id.as_str()[..12];
-        assert_eq!(fixture.api.remove_client(begin).await.unwrap(), created.view.id);
+        let prefix = &created.view.id.as_str()[..12];
+        assert_eq!(fixture.api.remove_client(prefix).await.unwrap(), created.view.id);
         let missing = fixture.api.remove_client("ci").await.unwrap_err();
         assert_eq!(missing.to_string(), "client ci not found");
         // An empty key matches nothing.
@@ -225,7 +226,7 @@ mod tests {
     #[tokio::test]
     async fn invalid_requests_get_no_certificate() {
         let fixture = Fixture::new(1, 0).await;
-        for (client, words) in [
+        for (client, expected) in [
             (NewClient { csr_pem: "no".to_owned(), ..new("a") }, "CSR: "),
             (new("a b"), "Name: "),
             (
@@ -234,7 +235,7 @@ mod tests {
             ),
         ] {
             let error = fixture.api.create_client(client).await.unwrap_err();
-            assert!(error.to_string().contains(words), "{error}");
+            assert!(error.to_string().contains(expected), "{error}");
         }
         assert!(fixture.api.list_clients().unwrap().is_empty());
     }

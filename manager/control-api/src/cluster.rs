@@ -31,9 +31,9 @@ pub struct ClusterView {
     pub managers: Vec<String>,
     /// The current root rotation, if any.
     pub root_rotation: Option<RootRotationView>,
-    /// Digest of the current root CA, as nodes report their trusted root CA.
+    /// Digest of the current root CA, comparable with the trust root that each node reports.
     pub trust_root_digest: String,
-    /// The current root CA, as nodes report their issuer.
+    /// The current root CA, comparable with the issuer that each node reports for its certificate.
     pub issuer: Option<Issuer>,
     /// Multiplies the timeouts of Raft on slow networks.
     pub timeout_factor: u32,
@@ -48,9 +48,9 @@ pub struct RootRotationView {
     pub skip_unreachable: bool,
     /// Start of the rotation.
     pub started_at: Timestamp,
-    /// The new root CA, as nodes report their issuer.
+    /// The new root CA, comparable with the issuer that each node reports for its certificate.
     pub issuer: Issuer,
-    /// Digest of the new root CA, as nodes report their trusted root CA.
+    /// Digest of the new root CA, comparable with the trust root that each node reports.
     pub trust_root_digest: String,
 }
 

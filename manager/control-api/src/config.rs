@@ -43,16 +43,16 @@ impl ControlApi {
         &self,
         update: UpdateContent<ConfigId>,
     ) -> Result<ContentChanged<ConfigId>, Error> {
-        let (read, services) = self.check_update(&update)?;
+        let (stored, services) = self.check_update(&update)?;
         let mut new_version = None;
         if let Some(data) = &update.data {
             validate::data_size(data.len(), CONFIG_BYTES_MAX)?;
-            let newest = read.versions.last();
+            let newest = stored.versions.last();
             if newest.is_none_or(|newest| newest.data.bytes() != data) {
                 new_version = Some(data.clone());
             }
         }
-        self.write_update(update, &read, services, new_version).await
+        self.write_update(update, &stored, services, new_version).await
     }
 
     /// Removes a config by name, ID or unique ID prefix.

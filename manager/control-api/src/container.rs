@@ -30,7 +30,7 @@ impl ControlApi {
     /// unique ID prefix.
     pub fn find_container(&self, key: &str) -> Result<ContainerTarget, Error> {
         let state = self.state();
-        let task = find(&state, key)?;
+        let task = find_task(&state, key)?;
         let pending = || {
             let name = task.name();
             let state = task.status.state;
@@ -39,7 +39,7 @@ impl ControlApi {
         Ok(ContainerTarget { node: task.node_id.ok_or_else(pending)?, task: Some(task.id) })
     }
 
-    /// Finds the task of a service by something that only the caller can derive from its ID.
+    /// Finds the first task of any service whose ID satisfies `is_match`. Skips local containers.
     pub fn find_task_id(&self, is_match: impl Fn(TaskId) -> bool) -> Option<TaskId> {
         let state = self.state();
         let mut tasks = state.tasks().filter(|task| !task.is_local());
@@ -57,8 +57,8 @@ impl ControlApi {
     /// # Errors
     /// Fails if the node does not run, or the node or the leader has an earlier version.
     pub fn container_node(&self, id: NodeId) -> Result<Option<ContainerNode>, Error> {
-        let own = self.status.self_id();
-        if id == own {
+        let self_id = self.status.self_id();
+        if id == self_id {
             return Ok(None);
         }
         let state = self.state();
@@ -74,17 +74,18 @@ impl ControlApi {
             return Err(Error::Precondition(format!("node {hostname} {reason}")));
         }
         let leader = self.status.leader();
-        let is_leader = |node: &Node| {
+        let is_remote_leader = |node: &Node| {
             let raft_id = node.manager_status.as_ref().map(|status| status.raft_id);
-            raft_id.is_some() && raft_id == leader && node.id != own
+            raft_id.is_some() && raft_id == leader && node.id != self_id
         };
-        let leader = state.nodes().find(|node| is_leader(node));
-        let is_earlier = |node: &&Node| !supports(node, CONTAINER_REQUESTS_LEVEL);
-        let mut needed = leader.into_iter().chain([node]).map(|node| -> &Node { node });
-        if let Some(earlier) = needed.find(is_earlier) {
-            let earlier = earlier.hostname();
+        let leader = state.nodes().find(|node| is_remote_leader(node));
+        // The leader permits the request and the node serves it, so both must support it.
+        let is_too_old = |node: &&Node| !supports(node, CONTAINER_REQUESTS_LEVEL);
+        let mut involved = leader.into_iter().chain([node]).map(|node| -> &Node { node });
+        if let Some(too_old) = involved.find(is_too_old) {
+            let too_old = too_old.hostname();
             return Err(Error::Precondition(format!(
-                "node {earlier} has an earlier version, which does not support requests to containers \
+                "node {too_old} has an earlier version, which does not support requests to containers \
                  of other nodes: upgrade it"
             )));
         }
@@ -126,7 +127,7 @@ impl ControlApi {
     }
 }
 
-fn find<'a>(state: &'a State, key: &str) -> Result<&'a Task, Error> {
+fn find_task<'a>(state: &'a State, key: &str) -> Result<&'a Task, Error> {
     // In Docker, containers of tasks have the name `service.slot.ID`.
     let id = key.rsplit('.').next().and_then(|id| id.parse().ok());
     // Local containers belong to the users of their node.
@@ -173,6 +174,7 @@ mod tests {
         let web = fixture.service("web").await;
         let db = fixture.service("db").await;
         fixture.service("new").await;
+        // Arguments: ID, service, slot, node, state. The shift gives each ID its own prefix.
         let tasks = [
             fixture.task(1 << 100, &web, 1, 2, TaskState::Running).await,
             fixture.task(2 << 100, &web, 2, 3, TaskState::Running).await,
@@ -180,6 +182,7 @@ mod tests {
             fixture.task(4 << 100, &db, 1, 2, TaskState::Failed).await,
         ];
         let name_in_docker = format!("web.2.{}", tasks[1]);
+        // `Ok` holds the number of the node and the index in `tasks`.
         for (key, expected) in [
             ("web.1", Ok((2, 0))),
             (&name_in_docker, Ok((3, 1))),
@@ -207,6 +210,7 @@ mod tests {
     async fn only_running_nodes_of_this_version_receive_requests() {
         let addr: IpAddr = [192, 0, 2, 1].into();
         let level = CONTAINER_REQUESTS_LEVEL;
+        // n1 handles the request and n2 leads. `state` and `levels` apply to n2 and n3.
         for (id, state, levels, expected) in [
             (1, NodeState::Ready, [0, 0], Ok(false)),
             (3, NodeState::Ready, [level, level], Ok(true)),

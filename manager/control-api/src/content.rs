@@ -31,7 +31,7 @@ pub struct UpdateContent<Id> {
     pub version: Version,
     /// The new spec. Only labels can change.
     pub spec: ContentSpec,
-    /// New content, if any. That of a secret is sealed with [`ControlApi::seal_key`].
+    /// New content, if any. For a secret, it is sealed with [`ControlApi::seal_key`].
     pub data: Option<Vec<u8>>,
     /// Services to update to the newest version, by name or ID. `None` selects all services that
     /// use the secret or config.
@@ -48,7 +48,7 @@ pub struct ContentChanged<Id> {
 }
 
 /// The current object, and the services that its update is limited to.
-type Checked<Id> = (Arc<Content<Id>>, Option<BTreeSet<ServiceId>>);
+type CheckedUpdate<Id> = (Arc<Content<Id>>, Option<BTreeSet<ServiceId>>);
 
 impl ControlApi {
     /// Public key for sealing the content of requests to this manager. Changes when the daemon
@@ -57,7 +57,7 @@ impl ControlApi {
         self.open_key.seal_key()
     }
 
-    /// Opens the sealed content of the secret `name`.
+    /// Decrypts data that a user has sealed for `name`, such as the content of the secret `name`.
     pub(crate) fn open_sent(&self, name: &str, sealed: &[u8]) -> Result<Plain, Error> {
         let opened = self.open_key.open(name.as_bytes(), sealed);
         opened.map_err(|error| Error::Invalid(Invalid::new("Data", error)))
@@ -112,7 +112,7 @@ impl ControlApi {
         vault: &Vault,
     ) -> Result<Content<Id>, Error> {
         Id::check(&spec, plain.map(|plain| plain.len()))?;
-        if Id::named(state, &spec.name).is_some() {
+        if Id::by_name(state, &spec.name).is_some() {
             return Err(Error::NameTaken { kind: Id::KIND, name: spec.name });
         }
         let mut content = Content {
@@ -133,12 +133,12 @@ impl ControlApi {
         let action = Action::Remove { id: Id::object(content.clone()).id(), version: None };
         match self.propose(vec![action]).await {
             Ok(_) => Ok(content.id.to_string()),
-            Err(error) => Err(self.in_use(&content).unwrap_or(error)),
+            Err(error) => Err(self.in_use_error(&content).unwrap_or(error)),
         }
     }
 
     /// Error that lists the services which use the secret or config, if any.
-    fn in_use<Id: ContentKind>(&self, content: &Content<Id>) -> Option<Error> {
+    fn in_use_error<Id: ContentKind>(&self, content: &Content<Id>) -> Option<Error> {
         let state = self.state();
         let id = content.id.into();
         let mut names: Vec<&str> = state
@@ -169,10 +169,10 @@ impl ControlApi {
     pub(crate) fn check_update<Id: ContentKind>(
         &self,
         update: &UpdateContent<Id>,
-    ) -> Result<Checked<Id>, Error> {
+    ) -> Result<CheckedUpdate<Id>, Error> {
         let state = self.state();
-        let read = at_version(&state, update.id, update.version)?;
-        let only_labels = ContentSpec { labels: update.spec.labels.clone(), ..read.spec.clone() };
+        let stored = at_version(&state, update.id, update.version)?;
+        let only_labels = ContentSpec { labels: update.spec.labels.clone(), ..stored.spec.clone() };
         if update.spec != only_labels {
             return Err(Error::Invalid(Invalid::new(
                 "Spec",
@@ -181,10 +181,10 @@ impl ControlApi {
         }
         validate::labels("Labels", &update.spec.labels)?;
         let services = match &update.services {
-            Some(keys) => Some(selected(&state, &read, keys)?),
+            Some(keys) => Some(selected_services(&state, &stored, keys)?),
             None => None,
         };
-        Ok((read, services))
+        Ok((stored, services))
     }
 
     /// Writes the labels and the new version of a checked update, and updates the services that use
@@ -192,26 +192,27 @@ impl ControlApi {
     pub(crate) async fn write_update<Id: ContentKind>(
         &self,
         update: UpdateContent<Id>,
-        read: &Content<Id>,
+        stored: &Content<Id>,
         services: Option<BTreeSet<ServiceId>>,
         new_version: Option<Vec<u8>>,
     ) -> Result<ContentChanged<Id>, Error> {
-        let unchanged = read.without_data();
+        let unchanged = stored.without_data();
         let mut changed = unchanged.clone();
         changed.spec = update.spec;
         if let Some(data) = new_version {
             changed.push_version(self.system.now(), data);
         }
+        // Only labels change, so all services keep the version that they use.
         if update.data.is_none() && services.is_none() {
             let action = Action::Update(Id::object(Arc::new(changed)));
             self.propose(vec![action]).await?;
             return Ok(ContentChanged {
-                content: view(&self.state(), &read.id.to_string())?,
+                content: view(&self.state(), &stored.id.to_string())?,
                 services: vec![],
             });
         }
         let pending = (changed != unchanged).then_some(changed);
-        self.write_content(read, pending, services).await
+        self.write_content(stored, pending, services).await
     }
 
     /// Writes an updated secret or config, and updates the services that use it to its newest
@@ -219,23 +220,24 @@ impl ControlApi {
     /// interrupted update completes it.
     async fn write_content<Id: ContentKind>(
         &self,
-        read: &Content<Id>,
+        stored: &Content<Id>,
         changed: Option<Content<Id>>,
         services: Option<BTreeSet<ServiceId>>,
     ) -> Result<ContentChanged<Id>, Error> {
-        let newest = changed.as_ref().unwrap_or(read).newest();
+        let newest = changed.as_ref().unwrap_or(stored).newest();
         let mut pending = changed.map(Arc::new);
         let mut updated = BTreeSet::new();
         let mut tries = 0;
         loop {
             let state = self.state();
-            let id = read.id.into();
+            let id = stored.id.into();
             let batch = Batch::plan(&state, id, newest, pending.as_ref(), services.as_ref());
             if batch.actions.is_empty() {
                 break;
             }
-            let mut changed = batch.services.iter().filter_map(|id| state.service(*id));
-            if changed.any(|service| !service.spec.update_steps().is_empty()) {
+            // Services with update steps start a trial, which all nodes must support.
+            let mut affected = batch.services.iter().filter_map(|id| state.service(*id));
+            if affected.any(|service| !service.spec.update_steps().is_empty()) {
                 settings::check_nodes(&state, RELEASE_LEVEL)?;
             }
             self.permit_actions(&batch.actions).await?;
@@ -249,7 +251,7 @@ impl ControlApi {
                 Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => {
                     tries += 1;
                     if pending.is_some() {
-                        at_version(&self.state(), read.id, read.meta.version)?;
+                        at_version(&self.state(), stored.id, stored.meta.version)?;
                     }
                 }
                 Err(error) => return Err(error),
@@ -259,7 +261,7 @@ impl ControlApi {
         let services = updated.into_iter().filter_map(|id| state.service(id).map(redacted));
         Ok(ContentChanged {
             services: services.collect(),
-            content: view(&state, &read.id.to_string())?,
+            content: view(&state, &stored.id.to_string())?,
         })
     }
 }
@@ -291,7 +293,7 @@ fn uses(container: &ContainerSpec, id: ContentId) -> bool {
 }
 
 /// Finds the services that an update is limited to. Each must use the secret or config.
-fn selected<Id: ContentKind>(
+fn selected_services<Id: ContentKind>(
     state: &State,
     content: &Content<Id>,
     keys: &[String],
@@ -300,7 +302,7 @@ fn selected<Id: ContentKind>(
     let mut services = BTreeSet::new();
     for key in keys {
         let service = key::service(state, key)?;
-        if !uses(&service.spec.task.container, id) && rotating_fallback(service, id).is_none() {
+        if !uses(&service.spec.task.container, id) && fallback_using_secret(service, id).is_none() {
             return Err(Error::Precondition(format!(
                 "service {:?} does not use {} {:?}",
                 service.spec.name,
@@ -329,6 +331,7 @@ fn at_version<Id: ContentKind>(
 /// The actions of one transaction.
 struct Batch {
     actions: Vec<Action>,
+    /// The services that the actions update.
     services: Vec<ServiceId>,
 }
 
@@ -383,14 +386,14 @@ fn with_version(service: &Service, id: ContentId, version: u64) -> Option<Servic
     if uses(&service.spec.task.container, id) {
         return Some(service.with_spec(updated(&service.spec)?));
     }
-    // Only the version that works still has the secret.
-    let previous = updated(rotating_fallback(service, id)?)?;
+    // The spec being deployed no longer uses the secret, but a rollback would use it again.
+    let previous = updated(fallback_using_secret(service, id)?)?;
     Some(Service { previous_spec: Some(previous), ..service.clone() })
 }
 
-/// The spec that works, if it uses this secret. Versions of configs are part of a deployment
-/// instead.
-fn rotating_fallback(service: &Service, id: ContentId) -> Option<&ServiceSpec> {
+/// The spec to which a running deployment would roll back, if it uses this secret and must get its
+/// new version. `None` for a config: a rollback also restores the version of a config.
+fn fallback_using_secret(service: &Service, id: ContentId) -> Option<&ServiceSpec> {
     let is_secret = matches!(id, ContentId::Secret(_));
     service.fallback().filter(|spec| is_secret && uses(&spec.task.container, id))
 }

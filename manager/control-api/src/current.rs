@@ -7,7 +7,7 @@ use tokio::sync::Mutex;
 
 use crate::ControlApi;
 
-/// Time without a leader after which requests no longer wait for one: an election takes less.
+/// Requests no longer wait for a leader after this time without one. An election is shorter.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 
 /// The store of this manager may lack changes, because no quorum has confirmed it.
@@ -28,6 +28,7 @@ pub(crate) struct Confirmations {
 /// A confirmation that has ended.
 #[derive(Debug, Default)]
 struct Confirmation {
+    /// The value of `begun` right after this confirmation began.
     number: u64,
     has_succeeded: bool,
 }
@@ -40,10 +41,10 @@ impl ControlApi {
     /// Without a quorum. Requests continue with the old state, so that users can examine the swarm.
     pub async fn catch_up(&self) -> Result<(), Unconfirmed> {
         let Confirmations { begun, last } = &*self.confirmations;
-        let earlier = begun.load(Ordering::SeqCst);
+        let begun_before_request = begun.load(Ordering::SeqCst);
         let mut last = last.lock().await;
         // A confirmation that began before this request arrived may have missed earlier changes.
-        if last.number <= earlier {
+        if last.number <= begun_before_request {
             let number = begun.fetch_add(1, Ordering::SeqCst) + 1;
             let is_worth_waiting = self.status.time_without_leader() < ELECTION_MAX;
             let is_confirmed = is_worth_waiting && self.proposer.read_barrier().await.is_ok();
@@ -69,9 +70,11 @@ mod tests {
     use super::*;
     use crate::testing::Fixture;
 
-    /// A quorum that responds after a second, to the first two requests.
+    /// A quorum that responds after a second, and confirms only the first two read barriers.
     #[derive(Default)]
-    struct SlowQuorum(AtomicU64);
+    struct SlowQuorum {
+        barriers: AtomicU64,
+    }
 
     #[boxed::future]
     impl Propose for SlowQuorum {
@@ -80,7 +83,7 @@ mod tests {
         }
 
         async fn read_barrier(&self) -> Result<(), ProposeError> {
-            let number = self.0.fetch_add(1, Ordering::SeqCst);
+            let number = self.barriers.fetch_add(1, Ordering::SeqCst);
             tokio::time::sleep(Duration::from_secs(1)).await;
             (number < 2).then_some(()).ok_or(ProposeError::NoLeader)
         }
@@ -93,14 +96,13 @@ mod tests {
         (api, quorum)
     }
 
-    /// The first confirmation began before the other requests, so it can lack changes that they
-    /// know.
+    /// 19 requests arrive after the first confirmation has begun, and share a second one.
     #[tokio::test(start_paused = true)]
     async fn requests_share_the_next_confirmation() {
         let (api, quorum) = slow_api().await;
         let results = join_all((0..20).map(|_| api.catch_up())).await;
         assert!(results.iter().all(Result::is_ok));
-        assert_eq!(quorum.0.load(Ordering::SeqCst), 2);
+        assert_eq!(quorum.barriers.load(Ordering::SeqCst), 2);
         api.catch_up().await.unwrap_err();
     }
 
@@ -109,6 +111,6 @@ mod tests {
         let (api, quorum) = slow_api().await;
         assert!(api.catch_up().now_or_never().is_none());
         api.catch_up().await.unwrap();
-        assert_eq!(quorum.0.load(Ordering::SeqCst), 2);
+        assert_eq!(quorum.barriers.load(Ordering::SeqCst), 2);
     }
 }

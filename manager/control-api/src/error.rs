@@ -40,7 +40,7 @@ pub enum Error {
         /// The key in the request.
         key: String,
     },
-    /// No client or join token has this name.
+    /// No client, join token or registry login has this name.
     #[error("{what} {key} not found")]
     Unknown {
         /// Kind of the entry.
@@ -79,7 +79,7 @@ pub enum Error {
     /// The cluster object does not exist yet, because the first manager is still starting.
     #[error("the swarm is not ready yet: try again in a moment")]
     NotReady,
-    /// A join token could not be created.
+    /// A join token, an unlock key or the signer of the root CA could not be created.
     #[error("failed to create join token: {0}")]
     Token(String),
     /// The content of a secret could not be sealed or opened.
@@ -105,26 +105,26 @@ pub enum Error {
     #[error("failed to reach the container: {0}")]
     Container(String),
     /// Some objects of a stack are invalid.
-    #[error("{}", listed(.0))]
+    #[error("{}", one_per_line(.0))]
     Objects(Vec<ObjectProblem>),
     /// The change was not committed, or its result is unknown.
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }
 
-/// The reason why an object of a request with several ones was rejected.
+/// The reason why one object of a stack was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectProblem {
     pub kind: Kind,
     pub name: String,
     /// The field, as in [`Invalid`]; empty if unknown.
     pub field: String,
-    /// A text in this field that identifies the invalid part, such as a port; empty for all of it.
+    /// The invalid part of the field, such as a port; empty if the whole field is invalid.
     pub value: String,
     pub problem: String,
 }
 
-fn listed(problems: &[ObjectProblem]) -> String {
+fn one_per_line(problems: &[ObjectProblem]) -> String {
     let lines = problems
         .iter()
         .map(|problem| format!("{} {}: {}", problem.kind, problem.name, problem.problem));
@@ -143,6 +143,7 @@ impl Error {
             return Self::Propose(error);
         };
         let Refusal { reason, object, .. } = &refusal;
+        // For a conflict, `object` is a complete message. Otherwise it is a kind and a name.
         if *reason == RefusalReason::Conflict {
             return Self::Precondition(object.clone());
         }

@@ -28,15 +28,15 @@ pub fn watch_as<E>(
     Ok(batches.boxed())
 }
 
-/// Decides by the content of an event, because stored events and those of earlier versions have no
-/// mark.
+/// Returns the event as a reader may see it, or `None` if it is hidden. The content decides,
+/// because stored events and those of earlier daemons carry no flag for their visibility.
 fn for_readers(event: Arc<Recorded>) -> Option<Arc<Recorded>> {
     let is_visible = match event.kind {
         EventKind::Audit => false,
         EventKind::Container => !event.attribute(TASK_ID_LABEL).is_empty(),
         // These events do not show whether their container has a service.
         EventKind::Network | EventKind::Volume => event.attribute("container").is_empty(),
-        // The task of a container without a service has the name of the container twice.
+        // A local container's task has the container's name in both attributes, and is hidden.
         EventKind::Task => event.attribute("name") != event.attribute("service"),
         EventKind::Builder
         | EventKind::Config
@@ -54,7 +54,7 @@ fn for_readers(event: Arc<Recorded>) -> Option<Arc<Recorded>> {
                 ..Event::clone(&event)
             })))
         }
-        // The other attributes are the labels of the image, which no task may use.
+        // All other attributes are labels of the image, which may belong to no service.
         _ if event.kind == EventKind::Image => {
             let mut event = Event::clone(&event);
             event.attributes.retain(|key, _| matches!(key.as_str(), "name" | "node.name"));
@@ -76,12 +76,12 @@ mod tests {
     async fn visible(caller: Caller, filters: &[&str]) -> Vec<String> {
         let event =
             |kind, action, name| Event::local(Timestamp(1), kind, action, "5a").with("name", name);
-        let of_task =
+        let task_container_event =
             |action| event(EventKind::Container, action, "db.1.x").with(TASK_ID_LABEL, "x");
         let all = [
             event(EventKind::Audit, "exec_start", "db.1.x"),
-            of_task("exec_start: true hunter2"),
-            of_task("health_status: healthy"),
+            task_container_event("exec_start: true hunter2"),
+            task_container_event("health_status: healthy"),
             event(EventKind::Container, "start", "private").with("owner", "alice"),
             event(EventKind::Network, "connect", "net").with("container", "5a"),
             event(EventKind::Volume, "mount", "data").with("container", "5a"),

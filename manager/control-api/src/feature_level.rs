@@ -6,13 +6,17 @@ use types::{Node, ServiceSpec};
 
 use crate::{ControlApi, Error};
 
+/// The feature level that every cluster and every manager supports.
+const BASE_LEVEL: u32 = 1;
+
 impl ControlApi {
-    /// Permits this spec in the cluster, and the trace of the request if all managers can store it.
+    /// Raises the cluster's feature level to what this spec needs, or fails if a manager is too
+    /// old. A traced request also raises it to the level for traces, if all managers support that.
     pub(crate) async fn permit_spec(&self, spec: &ServiceSpec) -> Result<(), Error> {
         self.permit(required_level(spec)).await
     }
 
-    /// Permits all objects of a transaction, as [`Self::permit_spec`] does.
+    /// Like [`Self::permit_spec`], for all objects that a transaction creates or updates.
     pub(crate) async fn permit_actions(&self, actions: &[Action]) -> Result<(), Error> {
         let objects = actions.iter().filter_map(|action| match action {
             Action::Create(object) | Action::Update(object) => Some(object),
@@ -21,9 +25,9 @@ impl ControlApi {
         let levels = objects.map(|object| match object {
             Object::Service(service) => required_level(&service.spec),
             Object::Stack(_) => STACK_LEVEL,
-            _ => 1,
+            _ => BASE_LEVEL,
         });
-        self.permit(levels.max().unwrap_or(1)).await
+        self.permit(levels.max().unwrap_or(BASE_LEVEL)).await
     }
 
     async fn permit(&self, mut needed: u32) -> Result<(), Error> {
@@ -35,7 +39,8 @@ impl ControlApi {
 
     /// Raises the feature level of the cluster to `needed` unless it has this level.
     pub(crate) async fn require_level(&self, needed: u32) -> Result<(), Error> {
-        if !self.check_level(needed)? {
+        let must_raise = self.check_level(needed)?;
+        if !must_raise {
             return Ok(());
         }
         self.change_cluster(|cluster| {
@@ -48,7 +53,7 @@ impl ControlApi {
     /// Whether the cluster must be raised to `needed`. Fails if a manager does not support this
     /// level.
     pub(crate) fn check_level(&self, needed: u32) -> Result<bool, Error> {
-        if needed <= 1 || needed <= self.stored_cluster()?.feature_level {
+        if needed <= BASE_LEVEL || needed <= self.stored_cluster()?.feature_level {
             return Ok(false);
         }
         match self.unsupporting_manager(needed) {
@@ -63,9 +68,9 @@ impl ControlApi {
     /// Name of another manager that does not support this level.
     fn unsupporting_manager(&self, level: u32) -> Option<String> {
         let state = self.state();
-        let own = self.status.self_id();
+        let self_id = self.status.self_id();
         // This manager is left out, because its stored level can still be from before its upgrade.
-        let others = state.nodes().filter(|node| node.id != own);
+        let others = state.nodes().filter(|node| node.id != self_id);
         let manager = unsupporting_manager(others.map(|node| -> &Node { node }), level);
         manager.map(Node::hostname)
     }
@@ -82,15 +87,15 @@ mod tests {
     use super::*;
     use crate::testing::{Fixture, spec};
 
-    /// A cluster with this level, whose second manager has reported `other`.
-    async fn cluster(level: u32, other: Option<u32>) -> Fixture {
+    /// A cluster with this level, whose second manager has reported `second_level`.
+    async fn cluster(level: u32, second_level: Option<u32>) -> Fixture {
         let fixture = Fixture::new(2, 0).await;
         let mut cluster = Cluster::clone(&*fixture.api.stored_cluster().unwrap());
         cluster.feature_level = level;
         fixture.act(Action::Update(Object::from(cluster))).await;
         let state = fixture.api.state();
         let mut node = Node::clone(state.node(NodeId::from_number(2)).unwrap());
-        node.description = other
+        node.description = second_level
             .map(|feature_level| NodeDescription { feature_level, ..NodeDescription::default() });
         fixture.act(Action::Update(Object::from(node))).await;
         fixture
@@ -106,13 +111,13 @@ mod tests {
             target: "/data".into(),
             ..Mount::default()
         });
-        for (name, spec, other, expected) in [
+        for (name, spec, second_level, expected) in [
             ("nothing new", &spec("web"), Some(FEATURE_LEVEL), Ok(1)),
             ("a volume", &with_volume, Some(FEATURE_LEVEL), Ok(2)),
             ("an earlier manager", &with_volume, Some(0), Err(())),
             ("a new manager", &with_volume, None, Err(())),
         ] {
-            let fixture = cluster(1, other).await;
+            let fixture = cluster(1, second_level).await;
             let permitted = fixture.api.permit_spec(spec).await;
             let level = fixture.api.stored_cluster().unwrap().feature_level;
             match permitted {

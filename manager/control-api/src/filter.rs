@@ -7,9 +7,9 @@ use types::{Labels, Node, NodeId, Service, Task};
 use crate::{Error, NetworkView, key};
 
 pub(crate) fn node(filters: &Filters<'_>, node: &Node) -> bool {
-    let none = Labels::new();
+    let no_labels = Labels::new();
     let description = node.description.as_ref();
-    let engine_labels = description.map_or(&none, |description| &description.engine_labels);
+    let engine_labels = description.map_or(&no_labels, |description| &description.engine_labels);
     filters.any("id", |value| node.id.as_str().starts_with(value))
         && filters.any("name", |value| node.hostname().starts_with(value))
         && filters.any("role", |value| value.eq_ignore_ascii_case(&node.spec.role.to_string()))
@@ -26,17 +26,19 @@ pub(crate) fn service(filters: &Filters<'_>, service: &Service) -> bool {
 }
 
 pub(crate) fn task(filters: &Filters<'_>, state: &State, task: &Task) -> bool {
-    let desired = |value: &str| {
-        // Tasks that are ready to start match, too.
+    let has_desired_state = |value: &str| {
+        // `running` also matches tasks that are prepared to start. `complete` matches the tasks of
+        // jobs, to which Docker gives this desired state.
         let is_starting = value.eq_ignore_ascii_case("running") && task.is_runnable();
-        let completes = value.eq_ignore_ascii_case("complete") && task.is_meant_to_complete();
-        is_starting || completes || value.eq_ignore_ascii_case(task.desired_state.as_str())
+        let is_job_to_complete =
+            value.eq_ignore_ascii_case("complete") && task.is_meant_to_complete();
+        is_starting || is_job_to_complete || value.eq_ignore_ascii_case(task.desired_state.as_str())
     };
-    let on_node = |value: &str| task.node_id.is_some_and(|id| is_node(state, id, value));
+    let is_on_node = |value: &str| task.node_id.is_some_and(|id| is_node(state, id, value));
     filters.any("id", |value| task.id.as_str().starts_with(value))
         && filters.any("name", |value| task.name().starts_with(value))
-        && filters.any("node", on_node)
-        && filters.any("desired-state", desired)
+        && filters.any("node", is_on_node)
+        && filters.any("desired-state", has_desired_state)
 }
 
 /// True if the node has this ID prefix or hostname.

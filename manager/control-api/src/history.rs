@@ -23,8 +23,8 @@ pub(crate) struct Entry {
 
 /// The earlier deployments of a service or stack, and then the present one.
 pub(crate) fn entries(earlier: &[Earlier], present: Entry) -> Vec<Entry> {
-    let later = earlier.iter().skip(1).map(|entry| &entry.deployment);
-    let pairs = earlier.iter().zip(later.chain([&present.deployment]));
+    let successors = earlier.iter().skip(1).map(|entry| &entry.deployment);
+    let pairs = earlier.iter().zip(successors.chain([&present.deployment]));
     let mut entries: Vec<Entry> = pairs
         .map(|(entry, next)| Entry {
             deployment: entry.deployment.clone(),
@@ -36,7 +36,7 @@ pub(crate) fn entries(earlier: &[Earlier], present: Entry) -> Vec<Entry> {
     entries
 }
 
-pub(crate) fn of_service(state: &State, service: &Service) -> Vec<Entry> {
+pub(crate) fn service_entries(state: &State, service: &Service) -> Vec<Entry> {
     let present = Entry {
         deployment: service.present_deployment(),
         outcome: service.rollout().outcome,
@@ -56,9 +56,9 @@ impl ControlApi {
             };
             let next = service.deployment.clone().unwrap_or_default();
             let stored = state.service(service.id);
-            if next.created_at.is_set()
-                || stored.is_some_and(|old| old.deployment == service.deployment)
-            {
+            let is_unchanged = stored.is_some_and(|old| old.deployment == service.deployment);
+            // The deployment of a stack has already dated those of its services.
+            if next.created_at.is_set() || is_unchanged {
                 continue;
             }
             let service = Arc::make_mut(service);
@@ -105,19 +105,20 @@ impl ControlApi {
         let Ok(ImageName::Reference(name)) = spec.task.container.image.value() else {
             return Ok(());
         };
-        // Without a digest, the user has left the image to the nodes.
+        // Without a digest, each node resolves the tag itself, so there is nothing to check.
         if self.registry.is_none() || name.digest().is_none() {
             return Ok(());
         }
         if check_holders(&self.state(), name).is_ok() {
             return Ok(());
         }
-        let mut copy = spec.clone();
+        let mut resolved_spec = spec.clone();
         let options = ImageOptions::default();
-        let resolved = Box::pin(self.resolve_image(&mut copy, &options)).await;
+        let resolved = Box::pin(self.resolve_image(&mut resolved_spec, &options)).await;
         let problem = match resolved {
-            Ok(_) if copy.task.image_without_registry().is_none() => return Ok(()),
-            // The lookup also accepts nodes that are down, and waits a moment for new reports.
+            Ok(_) if resolved_spec.task.image_without_registry().is_none() => return Ok(()),
+            // Only nodes have the image. `resolve_image` also counts nodes that are down, and has
+            // waited for new reports, so check again whether an available node has it.
             Ok(_) => match check_holders(&self.state(), name) {
                 Ok(()) => return Ok(()),
                 Err(absent) => format!("only unavailable nodes have: {}", absent.join(", ")),
@@ -160,13 +161,13 @@ pub(crate) fn rolled_back(
             "cannot roll back service {name}, because its earlier tasks could not run: {obstacle}"
         )));
     }
-    let older = stored.spec.task.container.secrets.iter().filter_map(|present| {
+    let older_secrets = stored.spec.task.container.secrets.iter().filter_map(|present| {
         let mut secrets = changed.spec.task.container.secrets.iter();
         secrets.find(|secret| {
             secret.secret_id == present.secret_id && secret.version < present.version
         })
     });
-    let mut warnings: Vec<String> = older
+    let mut warnings: Vec<String> = older_secrets
         .map(|secret| {
             format!(
                 "the rollback returns service {name} to version {} of secret {}",
@@ -182,7 +183,7 @@ pub(crate) fn rolled_back(
     Ok((changed, warnings))
 }
 
-/// The entry with this number.
+/// The earlier deployment with this number. `present` is the number of the present deployment.
 pub(crate) fn find(history: &[Earlier], present: u64, number: u64) -> Result<&Earlier, Error> {
     let mut entries = history.iter();
     if let Some(earlier) = entries.find(|earlier| earlier.deployment.number == number) {
@@ -199,7 +200,7 @@ pub(crate) fn find(history: &[Earlier], present: u64, number: u64) -> Result<&Ea
     Err(Error::Precondition(format!("deployment {number} {problem}: {valid}")))
 }
 
-/// The error for an entry without settings.
+/// The error for an earlier deployment whose settings were too large to keep in the history.
 pub(crate) fn too_large(earlier: &Earlier) -> Error {
     Error::Precondition(format!(
         "deployment {} was too large to keep: deploy its settings again",

@@ -24,7 +24,7 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for the registry if a node has the image: users of a cluster without access to
 /// registries should not wait long.
 const REGISTRY_TIMEOUT_SHORT: Duration = Duration::from_secs(3);
-/// The part of this time for a connection, after which the registry counts as silent.
+/// The part of [`REGISTRY_TIMEOUT_SHORT`] within which the registry must accept the connection.
 const CONNECT_TIMEOUT_SHORT: Duration = Duration::from_secs(1);
 /// Time limit for nodes to report an image that was loaded just before.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -78,22 +78,23 @@ impl ControlApi {
         self.await_own_report(&name).await;
         let credentials = self.registry_credentials(&name, options).await?;
         let credentials = credentials.as_ref();
-        let patient = Box::pin(in_registry(client, &name, credentials));
+        let query_with_retries = Box::pin(resolve_in_registry(client, &name, credentials));
         let started = tokio::time::Instant::now();
         let answer = tokio::select! {
             biased;
             // A node has the image, or reports it during the wait. The registry then only gets one
             // short attempt to provide a newer one.
-            _ = self.appears(|state| self.on_nodes(state, &name)) => {
+            _ = self.wait_until_found(|state| self.find_on_nodes(state, &name)) => {
                 let client = client.clone().with_single_attempt().with_connect_timeout(CONNECT_TIMEOUT_SHORT);
-                let query = Box::pin(in_registry(&client, &name, credentials));
+                let query = Box::pin(resolve_in_registry(&client, &name, credentials));
                 tokio::time::timeout(REGISTRY_TIMEOUT_SHORT, query).await
             }
-            answer = tokio::time::timeout(REGISTRY_TIMEOUT, patient) => answer,
+            answer = tokio::time::timeout(REGISTRY_TIMEOUT, query_with_retries) => answer,
         };
-        // A registry that is only slow may have a newer image, unlike one that refuses connections.
+        // An image from the nodes deserves a warning if the registry may have a newer one. No
+        // warning is needed if the registry lacks the image, denies access or refuses at once.
         let is_slow = started.elapsed() >= CONNECT_TIMEOUT_SHORT;
-        let (reason, is_expected) = match answer {
+        let (reason, needs_no_warning) = match answer {
             Ok(Ok(resolved)) => {
                 pin(spec, name, resolved);
                 return Ok(None);
@@ -104,10 +105,11 @@ impl ControlApi {
             ),
             Err(_) => (format!("the registry {} does not respond", name.domain()), false),
         };
-        let Some(resolved) = self.reported(|state| self.on_nodes(state, &name)).await else {
+        let Some(resolved) = self.await_report(|state| self.find_on_nodes(state, &name)).await
+        else {
             return Err(Error::NoImage { image: name.to_string(), reason });
         };
-        let warning = (!is_expected).then(|| {
+        let warning = (!needs_no_warning).then(|| {
             format!("using image {name} of the nodes, because the registry provides none: {reason}")
         });
         pin(spec, name, resolved);
@@ -118,7 +120,7 @@ impl ControlApi {
     pub async fn digest_on_nodes(&self, name: Reference) -> Option<String> {
         let name = name.with_default_tag();
         self.await_own_report(&name).await;
-        let found = self.reported(|state| self.on_nodes(state, &name)).await;
+        let found = self.await_report(|state| self.find_on_nodes(state, &name)).await;
         found.map(|image| image.digest)
     }
 
@@ -129,7 +131,7 @@ impl ControlApi {
         spec: &mut ServiceSpec,
         id: String,
     ) -> Result<Option<String>, Error> {
-        let found = self.reported(|state| {
+        let found = self.await_report(|state| {
             let copies = node_images(state).filter(|image| image.id == id);
             copies.min_by_key(|image| image.names.is_empty()).cloned()
         });
@@ -144,17 +146,17 @@ impl ControlApi {
         Ok(None)
     }
 
-    /// Finds an image that a node has. Nodes can have different images with the same tag, because
-    /// they keep that of their last task: this node comes first, because its user may just have
-    /// built one.
-    fn on_nodes(&self, state: &State, name: &Reference) -> Option<Resolved> {
+    /// Finds an image that a node has. One tag can mean different images on different nodes,
+    /// because each keeps the image of its last task. This node has priority, because its user may
+    /// just have built the image.
+    fn find_on_nodes(&self, state: &State, name: &Reference) -> Option<Resolved> {
         let canonical = name.clone().without_digest().canonical();
         let is_named = |image: &&NodeImage| match name.digest() {
             Some(digest) => image.digests.iter().any(|known| known == digest),
             None => image.names.contains(&canonical),
         };
-        let this = state.node(self.status.self_id());
-        let mut images_here = this
+        let this_node = state.node(self.status.self_id());
+        let mut images_here = this_node
             .and_then(|node| node.description.as_ref())
             .into_iter()
             .flat_map(|description| &description.images);
@@ -163,35 +165,35 @@ impl ControlApi {
         Some(Resolved { digest: digest.to_owned(), platforms: vec![] })
     }
 
-    /// Waits while the description of this node has an earlier image for a tag than its store.
-    /// Otherwise an update right after a build would change nothing.
+    /// Waits until this node has reported the image to which the tag now refers in its image store.
+    /// Otherwise an update right after a build would pin the previous image.
     async fn await_own_report(&self, name: &Reference) {
         let Some(own_images) = &self.own_images else {
             return;
         };
         let canonical = name.canonical();
-        let is_current = self.appears(|state| {
-            let this = state.node(self.status.self_id());
-            let description = this.and_then(|node| node.description.as_ref());
+        let is_current = self.wait_until_found(|state| {
+            let this_node = state.node(self.status.self_id());
+            let description = this_node.and_then(|node| node.description.as_ref());
             let mut images = description.into_iter().flat_map(|description| &description.images);
             let reported = images.find(|image| image.names.contains(&canonical));
             let is_outdated =
                 reported.is_some_and(|reported| own_images(name).as_ref() != Some(&reported.id));
             (!is_outdated).then_some(())
         });
-        // A node without a session reports nothing, and the earlier image is all that others can
-        // get.
+        // A node without a session reports nothing. After the timeout, the previous image is used,
+        // because other nodes can only download reported images.
         tokio::time::timeout(OWN_REPORT_TIMEOUT, is_current).await.ok();
     }
 
-    /// Waits a moment until a node reports an image.
-    async fn reported<T>(&self, find: impl Fn(&State) -> Option<T>) -> Option<T> {
-        let reported = self.appears(find);
+    /// Waits at most [`REPORT_TIMEOUT`] until `find` finds an image that a node has reported.
+    async fn await_report<T>(&self, find: impl Fn(&State) -> Option<T>) -> Option<T> {
+        let reported = self.wait_until_found(find);
         tokio::time::timeout(REPORT_TIMEOUT, reported).await.ok()
     }
 
     /// Waits until `find` returns a value for the state, and returns that value.
-    pub(crate) async fn appears<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
+    pub(crate) async fn wait_until_found<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
         let mut watch = self.store.watch();
         loop {
             if let Some(found) = find(&self.state()) {
@@ -269,7 +271,7 @@ fn node_images(state: &State) -> impl Iterator<Item = &NodeImage> {
 }
 
 /// Reads digest and platforms of an image from its registry.
-async fn in_registry(
+async fn resolve_in_registry(
     client: &registry::Client,
     name: &Reference,
     credentials: Option<&Credentials>,
@@ -292,7 +294,7 @@ async fn in_registry(
     };
     let known = for_placement(platforms);
     if known.is_empty() {
-        // No platform would mean any.
+        // An empty list of platforms would let the tasks run on every node.
         return Err(invalid(name, "the index contains no image".to_owned()));
     }
     Ok(Resolved { digest: descriptor.digest.to_string(), platforms: known })
@@ -305,6 +307,7 @@ fn for_placement(platforms: Vec<Platform>) -> Vec<Platform> {
         let architectures = match architecture.as_str() {
             // Docker omits 32-bit ARM here too, because nodes report it in different ways.
             "arm" => vec![String::new()],
+            // A 64-bit x86 node also runs 32-bit images.
             "386" => vec!["386".to_owned(), "amd64".to_owned()],
             _other => vec![architecture],
         };
@@ -356,18 +359,18 @@ mod tests {
         let fixture = Fixture::new(0, 0).await;
         let name: Reference = "registry.example/web:1".parse().unwrap();
         let digest = |number: u128| format!("sha256:{number:064}");
-        // The first node in the state is not always this one.
-        let this = fixture.api.status.self_id();
+        // This manager is node 1, so node 0 comes before it in the state.
+        let this_node = fixture.api.status.self_id();
         for number in 0..3 {
             let node = node_with(number, &name.canonical(), &digest(number));
-            assert_eq!(node.id == this, number == 1);
+            assert_eq!(node.id == this_node, number == 1);
             fixture.put(node).await;
         }
-        let found = fixture.api.on_nodes(&fixture.api.state(), &name).unwrap();
+        let found = fixture.api.find_on_nodes(&fixture.api.state(), &name).unwrap();
         assert_eq!(found.digest, digest(1));
     }
 
-    /// The time is simulated.
+    /// The registry accepts connections but never responds, and a node reports the image late.
     #[tokio::test(start_paused = true)]
     async fn services_do_not_wait_for_a_registry_after_image_load() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -13,7 +13,7 @@ use crate::{ControlApi, Error, key};
 pub struct JobView {
     /// Number of runs that have not ended.
     pub active_runs: u64,
-    /// Whether a task of the last run has failed for good.
+    /// Whether a task of the last run has failed and will not be restarted.
     pub has_failed: bool,
     /// The next time of its schedule.
     pub next_run: Option<Timestamp>,

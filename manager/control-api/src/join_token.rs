@@ -52,8 +52,8 @@ impl ControlApi {
     pub async fn create_join_token(&self, new: NewJoinToken) -> Result<JoinTokenView, Error> {
         let now = self.system.now();
         let name = match new.name.as_str() {
-            // From the third attempt on, a name ends with a number, which makes it unique.
-            "" => names::random(&mut self.system.random(), 2),
+            // There is only one try, so the name gets a random number at its end right away.
+            "" => names::random(&mut self.system.random(), names::TRIES_BEFORE_NUMBER),
             name => name.to_owned(),
         };
         validate::name("Name", &name)?;
@@ -87,7 +87,7 @@ impl ControlApi {
                 return Err(Error::Exists { what: "join token", name: name.clone() });
             }
             if tokens.len() >= TOKENS_MAX {
-                // Removes tokens that are no longer valid.
+                // Expired and used-up tokens stay listed until their room is needed.
                 tokens.retain(|_, token| token.ended(now).is_none());
             }
             if tokens.len() >= TOKENS_MAX {
@@ -108,9 +108,9 @@ impl ControlApi {
         let tokens = cluster.access.join_tokens.iter();
         tokens
             .map(|(name, token)| {
-                let current = current(&token.token, &cluster.root_ca.cert_pem)?;
+                let text = with_current_root(&token.token, &cluster.root_ca.cert_pem)?;
                 let mut token = token.clone();
-                token.token = self.redact_token(&current);
+                token.token = self.redact_token(&text);
                 Ok(JoinTokenView { name: name.clone(), ended: token.ended(now), token })
             })
             .collect()
@@ -128,11 +128,11 @@ impl ControlApi {
     }
 }
 
-/// The secret of the token with the digest of the current root CA.
-fn current(token: &str, root_pem: &str) -> Result<String, Error> {
-    let broken = |error: &dyn std::fmt::Display| Error::Token(error.to_string());
-    let bundle = RootBundle::from_pem(root_pem).map_err(|error| broken(&error))?;
-    let token: JoinToken = token.parse().map_err(|error| broken(&error))?;
+/// A token contains the digest of the root CA. Returns it with the same secret for the current CA.
+fn with_current_root(token: &str, root_pem: &str) -> Result<String, Error> {
+    let token_error = |error: &dyn std::fmt::Display| Error::Token(error.to_string());
+    let bundle = RootBundle::from_pem(root_pem).map_err(|error| token_error(&error))?;
+    let token: JoinToken = token.parse().map_err(|error| token_error(&error))?;
     Ok(token.with_bundle(&bundle).reveal().to_string())
 }
 
@@ -190,7 +190,7 @@ mod tests {
     #[tokio::test]
     async fn values_out_of_range_are_rejected() {
         let fixture = Fixture::new(1, 0).await;
-        for (token, words) in [
+        for (token, expected) in [
             (new("no spaces"), "Name: "),
             (NewJoinToken { uses_max: Some(0), ..new("a") }, "Uses: 0 is not"),
             (
@@ -199,7 +199,7 @@ mod tests {
             ),
         ] {
             let error = fixture.api.create_join_token(token).await.unwrap_err();
-            assert!(error.to_string().contains(words), "{error}");
+            assert!(error.to_string().contains(expected), "{error}");
         }
     }
 

@@ -28,7 +28,7 @@ pub(crate) fn node<'a>(
             .as_ref()
             .is_some_and(|description| description.hostname.eq_ignore_ascii_case(key))
     });
-    if let Some(node) = only(named, Kind::Node, key)? {
+    if let Some(node) = single_match(named, Kind::Node, key)? {
         return Ok(node);
     }
     by_prefix(state.nodes(), |node| node.id.as_str(), Kind::Node, key)
@@ -90,7 +90,7 @@ pub(crate) fn task<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Task>, Err
         if let (Some(task), None) = (live.next(), live.next()) {
             return Ok(task);
         }
-        if let Some(task) = only(named.into_iter(), Kind::Task, key)? {
+        if let Some(task) = single_match(named.into_iter(), Kind::Task, key)? {
             return Ok(task);
         }
     }
@@ -98,15 +98,15 @@ pub(crate) fn task<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Task>, Err
     by_prefix(tasks, |task| task.id.as_str(), Kind::Task, key)
 }
 
-/// Finds the task of a service by the ID of its container, or by the part that lists show. A
-/// shorter key can be a name such as `db`.
+/// Finds a task by the full or short ID of its container. Shorter prefixes are not accepted,
+/// because a name such as `db` is also valid hexadecimal.
 pub(crate) fn task_of_container<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Task>, Error> {
     if key.len() < SHORT_ID_LEN {
         return Err(not_found(Kind::Task, key));
     }
     let tasks = state.tasks().filter(|task| !task.is_local());
     let found = tasks.filter(|task| oci::Digest::of_task(task.id).hex().starts_with(key));
-    only(found, Kind::Task, key)?.ok_or_else(|| not_found(Kind::Task, key))
+    single_match(found, Kind::Task, key)?.ok_or_else(|| not_found(Kind::Task, key))
 }
 
 fn by_prefix<'a, T>(
@@ -118,12 +118,12 @@ fn by_prefix<'a, T>(
     if key.is_empty() {
         return Err(not_found(kind, "\"\""));
     }
-    only(all.filter(|object| id(object).starts_with(key)), kind, key)?
+    single_match(all.filter(|object| id(object).starts_with(key)), kind, key)?
         .ok_or_else(|| not_found(kind, key))
 }
 
 /// The only match. `None` without a match, and an error for several ones.
-pub(crate) fn only<T>(
+pub(crate) fn single_match<T>(
     mut matches: impl Iterator<Item = T>,
     kind: Kind,
     key: &str,

@@ -12,7 +12,7 @@ use crate::Error;
 /// Batches of lines, in order for each task.
 pub type LogStream = Pin<Box<dyn Stream<Item = Result<LogBatch, Error>> + Send>>;
 
-/// Answers requests from the nodes. If this manager does not lead, it forwards them to the leader.
+/// Requests that involve the nodes. A manager that does not lead forwards them to the leader.
 #[boxed::future]
 pub trait LeaderRequests: Send + Sync + 'static {
     /// Requests logs from the nodes. The stream ends after the last line, unless `follow` is set.

@@ -48,8 +48,9 @@ impl ControlApi {
     }
 }
 
-/// Fails if the log driver keeps no logs: that of the spec, or the default driver of all nodes with
-/// these tasks. Otherwise single nodes report it in place of the logs.
+/// Fails if no logs can exist: the spec's log driver keeps none, or the spec has no driver and the
+/// default driver keeps none on every node with one of these tasks. If only some nodes keep none,
+/// those nodes report the problem in place of their logs.
 fn check_readable<'a>(
     state: &State,
     name: &str,

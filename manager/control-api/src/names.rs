@@ -79,12 +79,15 @@ const PEOPLE: [&str; 64] = [
     "zuse",
 ];
 
-/// Generates a name like `brave_hopper`. From the third attempt on, a number makes it unique.
+/// From this number of earlier tries on, a name ends with a random number to avoid conflicts.
+pub(crate) const TRIES_BEFORE_NUMBER: usize = 2;
+
+/// Generates a name like `brave_hopper`. `tries` counts the earlier names that were already in use.
 pub(crate) fn random(ids: &mut impl RandomSource, tries: usize) -> String {
     let bytes = ids.bytes();
     let adjective = ADJECTIVES[usize::from(bytes[0]) % ADJECTIVES.len()];
     let person = PEOPLE[usize::from(bytes[1]) % PEOPLE.len()];
-    if tries < 2 {
+    if tries < TRIES_BEFORE_NUMBER {
         format!("{adjective}_{person}")
     } else {
         let number = u32::from_be_bytes([0, bytes[2], bytes[3], bytes[4]]);

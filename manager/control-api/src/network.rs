@@ -24,7 +24,7 @@ pub use view::{
 
 /// How long the removal of a network waits for tasks that stop.
 const TASKS_STOP_MAX: Duration = Duration::from_mins(2);
-/// Time between two attempts.
+/// Time between two attempts to remove a network whose tasks are still stopping.
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl ControlApi {
@@ -35,11 +35,11 @@ impl ControlApi {
     /// or with one that a machine uses.
     pub async fn create_network(&self, spec: NetworkSpec) -> Result<CreatedNetwork, Error> {
         let state = self.state();
-        let source = spec.config_from.as_ref();
-        if source.is_some_and(|name| state.network_by_name(name).is_none()) {
+        let config_from = spec.config_from.as_ref();
+        if config_from.is_some_and(|name| state.network_by_name(name).is_none()) {
             validate::network_spec(&spec)?;
-            // The swarm has no network with this name, so each node must have its own
-            // configuration.
+            // The swarm has no network with the name in `config_from`, so the name refers to a
+            // local configuration-only network on each node.
             self.require_level(NODE_CONFIG_LEVEL).await?;
         }
         let (network, warnings) = self.new_network(&self.state(), spec)?;
@@ -99,9 +99,9 @@ impl ControlApi {
         let state = self.state();
         let mut networks: Vec<_> = state.networks().cloned().collect();
         networks.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
-        let known = PREDEFINED.iter().map(|driver| view::predefined(*driver));
-        let stored = networks.iter().map(|network| view::of(&state, network));
-        let views = known.chain(stored);
+        let built_in = PREDEFINED.iter().map(|driver| view::predefined(*driver));
+        let stored = networks.iter().map(|network| view::stored(&state, network));
+        let views = built_in.chain(stored);
         Ok(views.filter(|view| crate::filter::network(&filters, view)).collect())
     }
 
@@ -114,7 +114,7 @@ impl ControlApi {
         let network = key::network(&state, key)?;
         let mut details = NetworkDetails::of(&state, network);
         if self.caller == transport::authorize::Caller::Reader {
-            // These are containers without a service.
+            // Readers must not see local containers, which have the service ID `MIN`.
             details.services.retain(|service| service.id != types::ServiceId::MIN);
         }
         Ok(details)
@@ -138,18 +138,18 @@ impl ControlApi {
     /// remove the networks of a stack right after its services.
     #[boxed::future]
     pub async fn remove_network_after_tasks(&self, key: &str) -> Result<Arc<Network>, Error> {
-        let waited = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         loop {
             let in_use = match self.remove_network(key).await {
                 Err(error @ Error::Precondition(_)) => error,
                 removed => return removed,
             };
             let services = self.get_network(key)?.services;
-            // Local containers have no service, and do not end by themselves.
+            // Waiting is useless for a service that still exists, and for local containers (`MIN`).
             let stays =
                 |id: ServiceId| id == ServiceId::MIN || self.get_service(id.as_str()).is_ok();
             let is_used = services.iter().any(|service| stays(service.id));
-            if is_used || services.is_empty() || waited.elapsed() > TASKS_STOP_MAX {
+            if is_used || services.is_empty() || started.elapsed() > TASKS_STOP_MAX {
                 return Err(in_use);
             }
             tokio::time::sleep(REMOVAL_INTERVAL).await;

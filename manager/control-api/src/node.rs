@@ -117,9 +117,9 @@ impl ControlApi {
         self.plan_node(state, changed).await
     }
 
-    /// Removes a node: revokes its certificate and marks its tasks as orphaned. Their replacements
-    /// keep waiting for its volumes, unless `force` gives them up, which it also does for a node
-    /// that was removed before.
+    /// Removes a node: revokes its certificate and marks its tasks as orphaned. Tasks that replace
+    /// them wait for the node's volumes, unless `force` gives these up. For a node that was already
+    /// removed, `force` only gives up its volumes.
     ///
     /// # Errors
     /// Fails if the node is a manager, or if it is not down and `force` is not set.
@@ -201,34 +201,34 @@ impl ControlApi {
         let Some(manager) = node.manager_status.as_ref() else {
             return Ok(());
         };
-        let down = |raft_id: u64| {
+        let is_down = |raft_id: u64| {
             state.nodes().any(|node| {
                 matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
                     && node.manager_status.as_ref().is_some_and(|status| status.raft_id == raft_id)
             })
         };
-        let mut others: Vec<u64> =
+        let mut other_members: Vec<u64> =
             self.status.managers().into_iter().map(|manager| manager.raft_id).collect();
-        if !others.contains(&manager.raft_id) {
+        if !other_members.contains(&manager.raft_id) {
             // The node has no vote yet, so its demotion cannot affect the quorum.
             return Ok(());
         }
         // Members that were demoted or belong to no node leave the group as well.
-        let stays = |raft_id: u64| {
+        let stays_member = |raft_id: u64| {
             let mut managers = state.nodes().filter(|node| node.spec.role == NodeRole::Manager);
             managers.any(|manager| {
                 manager.manager_status.as_ref().is_some_and(|status| status.raft_id == raft_id)
             })
         };
-        others.retain(|raft_id| *raft_id != manager.raft_id && stays(*raft_id));
+        other_members.retain(|raft_id| *raft_id != manager.raft_id && stays_member(*raft_id));
         let reachable =
-            others.iter().filter(|id| self.status.reachable(**id) && !down(**id)).count();
-        let quorum = others.len() / 2 + 1;
+            other_members.iter().filter(|id| self.status.reachable(**id) && !is_down(**id)).count();
+        let quorum = other_members.len() / 2 + 1;
         if reachable < quorum {
             return Err(Error::Precondition(format!(
                 "can't remove member from the raft: this would result in a loss of quorum \
                  ({reachable} of the {} other managers are reachable, {quorum} are needed)",
-                others.len()
+                other_members.len()
             )));
         }
         Ok(())
@@ -241,8 +241,8 @@ fn is_leaving(node: &Node) -> bool {
     node.spec.role == NodeRole::Worker && may_be_member
 }
 
-/// A node remains until the leader has removed its Raft member, or the member would count for the
-/// quorum forever.
+/// Fails if a node must not be removed yet. A demoted manager has to leave the Raft group first,
+/// because its member would otherwise count for the quorum forever.
 fn check_removal(node: &Node, force: bool) -> Result<(), Error> {
     if node.spec.role == NodeRole::Manager {
         return Err(Error::Precondition(format!(
@@ -283,15 +283,15 @@ fn orphan(tasks: &[Arc<Task>], now: Timestamp) -> Vec<Action> {
 }
 
 /// Time for which a revocation is kept after the certificate expired.
-const REVOKED_SLACK: Duration = Duration::from_secs(7 * 24 * 3600);
+const REVOCATION_MARGIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Revokes the certificate of a node until it expires, and removes expired revocations.
 fn revoke(mut cluster: Cluster, node: NodeId, now: Timestamp) -> Action {
-    // The certificate can be older than the current validity setting.
+    // The certificate may have been issued before the validity setting was lowered.
     let expiry = cluster.spec.node_cert_expiry.max(identity::NODE_VALIDITY_DEFAULT);
     cluster.revoked.retain(|_, until| *until > now);
     cluster.access.demoted.remove(&node);
-    cluster.revoked.insert(node, now.plus(expiry + REVOKED_SLACK));
+    cluster.revoked.insert(node, now.plus(expiry + REVOCATION_MARGIN));
     Action::Update(Object::from(cluster))
 }
 

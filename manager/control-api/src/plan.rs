@@ -28,7 +28,8 @@ impl ControlApi {
         mut spec: ServiceSpec,
         image: ImageOptions,
     ) -> Result<ChangePlan, Error> {
-        self.name_service(&mut spec, 0);
+        let tries = 0;
+        self.name_service(&mut spec, tries);
         let warnings = self.check_new(&mut spec, &image).await?;
         let service = self.new_service(&self.state(), spec)?;
         let plan = self.plan(vec![Action::Create(service.into())]).await?;
@@ -59,16 +60,16 @@ impl ControlApi {
             let changed = simulation
                 .begin(&actions)
                 .map_err(|refusal| Error::from_propose(ProposeError::Refused(refusal)))?;
-            let objects = objects(&state, &changed, &actions);
+            let objects = object_plans(&state, &changed, &actions);
             let after = simulation.run();
-            Ok(tasks(&state, &after, &services(&actions), objects))
+            Ok(plan_with_tasks(&state, &after, &changed_services(&actions), objects))
         })
         .await
     }
 }
 
 /// The services whose tasks an action can affect directly.
-fn services(actions: &[Action]) -> BTreeSet<ServiceId> {
+fn changed_services(actions: &[Action]) -> BTreeSet<ServiceId> {
     let ids = actions.iter().filter_map(object_id);
     let services = ids.filter_map(|id| match id {
         ObjectId::Service(id) => Some(id),
@@ -77,7 +78,7 @@ fn services(actions: &[Action]) -> BTreeSet<ServiceId> {
     services.collect()
 }
 
-/// The object that a user changes with this action.
+/// The object that this action changes, unless plans do not list objects of its kind.
 fn object_id(action: &Action) -> Option<ObjectId> {
     let id = match action {
         Action::Create(object) | Action::Update(object) => object.id(),
@@ -89,7 +90,7 @@ fn object_id(action: &Action) -> Option<ObjectId> {
 }
 
 /// The effect of the actions on each object that they name, with the changed fields.
-fn objects(before: &State, after: &State, actions: &[Action]) -> Vec<ObjectPlan> {
+fn object_plans(before: &State, after: &State, actions: &[Action]) -> Vec<ObjectPlan> {
     let mut seen = vec![];
     let mut plans = vec![];
     for id in actions.iter().filter_map(object_id) {
@@ -123,9 +124,12 @@ fn objects(before: &State, after: &State, actions: &[Action]) -> Vec<ObjectPlan>
 
 /// The steps of the trial that a change starts.
 fn trial_steps(old: Option<&Object>, new: &Object) -> Vec<FieldChange> {
-    let tried = |object: &Object| Some(object.as_service()?.open_trial()?.withdrawn_version);
-    let starts = tried(new).is_some() && tried(new) != old.and_then(tried);
-    let Some(Service { spec, .. }) = new.as_service().filter(|_| starts) else {
+    // Each new trial withdraws the tasks of another spec version, which thus identifies the trial.
+    let trial_identity =
+        |object: &Object| Some(object.as_service()?.open_trial()?.withdrawn_version);
+    let starts_trial =
+        trial_identity(new).is_some() && trial_identity(new) != old.and_then(trial_identity);
+    let Some(Service { spec, .. }) = new.as_service().filter(|_| starts_trial) else {
         return vec![];
     };
     let replicas = spec.mode.replicas().unwrap_or_default();
@@ -155,8 +159,8 @@ pub(crate) fn name(object: &Object) -> String {
     }
 }
 
-/// Compares the active tasks of these services.
-fn tasks(
+/// A plan with these objects, and with the differences between the active tasks of these services.
+fn plan_with_tasks(
     before: &State,
     after: &State,
     services: &BTreeSet<ServiceId>,
@@ -164,7 +168,7 @@ fn tasks(
 ) -> ChangePlan {
     let mut plan = ChangePlan { objects, ..ChangePlan::default() };
     for service in services {
-        let [old, new] = [before, after].map(|state| active(state, *service));
+        let [old, new] = [before, after].map(|state| active_tasks(state, *service));
         let stopped = old
             .iter()
             .filter(|(id, _)| !new.contains_key(id))
@@ -189,7 +193,7 @@ fn tasks(
     plan
 }
 
-fn active(state: &State, service: ServiceId) -> BTreeMap<TaskId, &Arc<Task>> {
+fn active_tasks(state: &State, service: ServiceId) -> BTreeMap<TaskId, &Arc<Task>> {
     let tasks = state.tasks_of_service(service);
     let active = tasks.filter(|task| task.is_runnable() && !task.status.state.is_terminal());
     active.map(|task| (task.id, task)).collect()

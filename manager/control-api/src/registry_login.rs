@@ -22,7 +22,7 @@ impl ControlApi {
     /// Checks credentials and stores them for all nodes. They are sealed like those in
     /// [`crate::ImageOptions`].
     pub async fn login_registry(&self, registry: &str, sealed: &[u8]) -> Result<(), Error> {
-        // Names of images contain the registry in this form.
+        // Credentials are looked up by the domain of an image name, so `registry` must be one.
         let name: Result<types::image::Reference, _> = format!("{registry}/image").parse();
         let name = name.ok().filter(|name| name.domain() == registry);
         if name.is_none() {

@@ -55,7 +55,7 @@ impl ControlApi {
     /// Starts, continues or cancels a root rotation.
     pub async fn rotate_root(&self, request: RotateRoot) -> Result<ClusterView, Error> {
         let stored = self.stored_cluster()?;
-        let spec = settings(&stored.spec, &request);
+        let spec = updated_spec(&stored.spec, &request);
         validate::cluster_spec(&spec, self.cert_expiry_min)?;
         let next = self.next_root(&stored.root_ca, &spec, &request).await?;
         let now = self.system.now();
@@ -70,15 +70,15 @@ impl ControlApi {
                 ));
             }
             cluster.spec = spec.clone();
-            apply(cluster, &next, request.skip_unreachable, now);
+            apply_step(cluster, &next, request.skip_unreachable, now);
             Ok(())
         })
         .await?;
         self.cluster()
     }
 
-    /// Completes the root rotation without waiting for nodes that are down. These nodes renew their
-    /// certificates when they reconnect.
+    /// Lets the root rotation complete without waiting for nodes that are down. These nodes renew
+    /// their certificates when they reconnect.
     pub async fn skip_unreachable(&self) -> Result<ClusterView, Error> {
         self.change_cluster(|cluster| match &mut cluster.root_ca.rotation {
             Some(rotation) => {
@@ -91,6 +91,7 @@ impl ControlApi {
         self.cluster()
     }
 
+    /// Validates or generates the requested root CA, and cross-signs it if a rotation must start.
     async fn next_root(
         &self,
         current: &RootCaState,
@@ -104,7 +105,7 @@ impl ControlApi {
             }
             let generated =
                 RootCa::generate(now).map_err(|error| invalid("SigningCACert", error))?;
-            (text(generated.bundle()), generated.key_pem().to_string())
+            (pem_text(generated.bundle()), generated.key_pem().to_string())
         } else {
             let checked = check_next_root(&request.cert_pem, &request.key_pem, now);
             checked.map_err(|error| invalid("SigningCACert", error))?;
@@ -112,7 +113,7 @@ impl ControlApi {
         };
         let bundle = RootBundle::from_pem(cert_pem.clone())
             .map_err(|error| invalid("SigningCACert", error))?;
-        let parse = |pem: &str| RootBundle::from_pem(pem.to_owned()).map_err(broken);
+        let parse = |pem: &str| RootBundle::from_pem(pem.to_owned()).map_err(invalid_root);
         let root = parse(&current.cert_pem)?;
         if bundle.is_same_as(&root) {
             return Ok(NewRoot { cert_pem, key_pem, step: Step::Cancel });
@@ -141,6 +142,7 @@ impl ControlApi {
             self.check_external_ca(spec, &cert_pem, &root, &bundle).await?;
         }
         let cross_signed_pem = self.cross_sign(current, spec, &cert_pem, &key_pem, &root).await?;
+        // Checks that nodes which trust the current root CA will accept the new one.
         root.follow(std::slice::from_ref(&cross_signed_pem), bundle, now)
             .map_err(|error| invalid("SigningCACert", error))?;
         Ok(NewRoot { cert_pem, key_pem, step: Step::Start { cross_signed_pem } })
@@ -156,20 +158,20 @@ impl ControlApi {
         next: &RootBundle,
     ) -> Result<(), Error> {
         let tls = self.own_tls()?;
-        let mut why = "use --external-ca with cacert=FILE".to_owned();
+        let mut reason = "use --external-ca with cacert=FILE".to_owned();
         let roots =
-            RootBundle::from_pem([root.pem(), b"\n", next.pem()].concat()).map_err(broken)?;
+            RootBundle::from_pem([root.pem(), b"\n", next.pem()].concat()).map_err(invalid_root)?;
         for external_ca in &spec.external_cas {
             if external_ca.ca_cert_pem.trim() != cert_pem.trim() {
                 continue;
             }
             match external_client(external_ca, roots.clone()).check_reachable(tls).await {
                 Ok(()) => return Ok(()),
-                Err(error) => why = failure::chain(&error),
+                Err(error) => reason = failure::chain(&error),
             }
         }
         Err(Error::Precondition(format!(
-            "the new root CA has no key, and no external CA for it is reachable: {why}"
+            "the new root CA has no key, and no external CA for it is reachable: {reason}"
         )))
     }
 
@@ -182,27 +184,28 @@ impl ControlApi {
         root: &RootBundle,
     ) -> Result<String, Error> {
         if !current.key_pem.is_empty() {
-            let ca = RootCa::from_pem(&current.cert_pem, &current.key_pem).map_err(broken)?;
+            let ca = RootCa::from_pem(&current.cert_pem, &current.key_pem).map_err(invalid_root)?;
             let certificate = ca.cross_sign(next_cert, self.system.now());
             return certificate.map_err(|error| invalid("SigningCACert", error));
         }
-        let next = RootCa::from_pem(next_cert, next_key).map_err(broken)?;
-        let request = next.request_pem().map_err(broken)?;
+        let next = RootCa::from_pem(next_cert, next_key).map_err(invalid_root)?;
+        let request = next.request_pem().map_err(invalid_root)?;
         let tls = self.own_tls()?;
-        let mut why = "no external CA is configured for the current root CA".to_owned();
+        let mut reason = "no external CA is configured for the current root CA".to_owned();
         for external_ca in &spec.external_cas {
-            let is_present = matches!(external_ca.ca_cert_pem.trim(), "")
+            // An external CA without a certificate of its own signs for the current root CA.
+            let serves_current_root = external_ca.ca_cert_pem.trim().is_empty()
                 || external_ca.ca_cert_pem.trim() == current.cert_pem.trim();
-            if !is_present {
+            if !serves_current_root {
                 continue;
             }
             match external_client(external_ca, root.clone()).cross_sign(tls, &request).await {
                 Ok(pem) => return Ok(pem),
-                Err(error) => why = failure::chain(&error),
+                Err(error) => reason = failure::chain(&error),
             }
         }
         Err(Error::Precondition(format!(
-            "cannot cross-sign the new root CA: an external CA has the current key: {why}"
+            "cannot cross-sign the new root CA: an external CA has the current key: {reason}"
         )))
     }
 
@@ -211,7 +214,7 @@ impl ControlApi {
     }
 }
 
-fn settings(spec: &ClusterSpec, request: &RotateRoot) -> ClusterSpec {
+fn updated_spec(spec: &ClusterSpec, request: &RotateRoot) -> ClusterSpec {
     let mut spec = spec.clone();
     if !request.external_cas.is_empty() {
         spec.external_cas.clone_from(&request.external_cas);
@@ -222,7 +225,7 @@ fn settings(spec: &ClusterSpec, request: &RotateRoot) -> ClusterSpec {
     spec
 }
 
-fn apply(cluster: &mut Cluster, next: &NewRoot, skip_unreachable: bool, now: Timestamp) {
+fn apply_step(cluster: &mut Cluster, next: &NewRoot, skip_unreachable: bool, now: Timestamp) {
     let root = &mut cluster.root_ca;
     match (&next.step, &mut root.rotation) {
         (Step::Cancel, rotation) => {
@@ -259,7 +262,7 @@ fn external_client(external_ca: &ExternalCa, roots: RootBundle) -> external_ca::
     }
 }
 
-fn text(bundle: &RootBundle) -> String {
+fn pem_text(bundle: &RootBundle) -> String {
     String::from_utf8_lossy(bundle.pem()).into_owned()
 }
 
@@ -276,6 +279,6 @@ fn as_pkcs8(key_pem: &str) -> Result<String, Error> {
     Ok(key.to_pem().to_string())
 }
 
-fn broken(error: identity::Error) -> Error {
+fn invalid_root(error: identity::Error) -> Error {
     Error::Precondition(format!("invalid current root CA: {error}"))
 }

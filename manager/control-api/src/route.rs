@@ -22,7 +22,7 @@ const LOOKUPS_MAX: usize = 16;
 const DNS_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl ControlApi {
-    /// Lists the routes. This manager resolves their hosts on request.
+    /// Lists the routes. With `checks_dns`, also reports hosts whose DNS records miss the proxies.
     pub async fn list_routes(&self, checks_dns: bool) -> RouteList {
         let state = self.state();
         let mut list = route_list(&state);
@@ -48,7 +48,7 @@ impl ControlApi {
         list
     }
 
-    /// Repeats the failed order of a host now.
+    /// Repeats the failed certificate order of a host now, instead of after its delay.
     pub async fn retry_certificate(&self, host: &str) -> Result<(), Error> {
         let (host, _) = host_and_path(host).map_err(|problem| Invalid::new("Host", problem))?;
         let state = self.state();
@@ -73,7 +73,7 @@ impl ControlApi {
         }
         let mut changed = Certificate::clone(failed);
         changed.failures.next_at = Timestamp::default();
-        // A client that waits for the new order must not take the old error for its result.
+        // A client that waits for the new order must not mistake the old error for its result.
         changed.failures.error.clear();
         self.propose(vec![Action::Update(changed.into())]).await.map(drop)
     }
@@ -83,7 +83,7 @@ impl ControlApi {
 pub fn route_list(state: &State) -> RouteList {
     let mut views = BTreeMap::new();
     let routes = state.routes().map(|(route, service)| {
-        status(
+        route_status(
             state,
             route,
             views.entry(service.id).or_insert_with(|| ServiceView::new(state, service)),
@@ -104,7 +104,7 @@ pub fn route_list(state: &State) -> RouteList {
     list
 }
 
-fn status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus {
+fn route_status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus {
     let mut validity = None;
     let mut next_order_at = None;
     let mut problem = None;
@@ -122,7 +122,7 @@ fn status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus {
             None => Some(check::NO_AUTHORITY.to_owned()),
         };
     } else {
-        match check::own_chain(state, route) {
+        match check::secret_chain(state, route) {
             Ok(chain) => validity = chain.map(|chain| (chain.not_before, chain.not_after)),
             Err(error) => problem = Some(error),
         }
@@ -141,8 +141,9 @@ fn status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus {
     }
 }
 
-/// The problem if the addresses `found` in DNS do not lead to the proxies. Addresses of NAT and
-/// load balancers are unknown, unless the authority has reached a proxy through them.
+/// The problem if an address `found` in DNS does not lead to a proxy. The address of a NAT gateway
+/// or load balancer counts if the ACME authority has reached a proxy through it. With trusted
+/// proxies, an unknown address may be a load balancer, and is not reported.
 fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<String> {
     if found.is_empty() {
         return Some("the host has no address in DNS, or the manager's resolver fails".to_owned());
@@ -156,7 +157,7 @@ fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<St
         .chain(validated.flat_map(|certificate| certificate.addresses.iter().copied()))
         .collect();
     let has_balancer = !state.cluster()?.proxy_settings().trusted_proxies.is_empty();
-    // One wrong record suffices: clients choose any, and authorities prefer AAAA.
+    // One wrong record is a problem: visitors choose any record, and ACME authorities prefer AAAA.
     let wrong = found.difference(&known).next().filter(|_| !has_balancer)?;
     Some(format!("{host} points to {wrong}, which is not the address of a node with a proxy"))
 }

@@ -46,32 +46,29 @@ impl ControlApi {
         &self,
         update: UpdateContent<SecretId>,
     ) -> Result<ContentChanged<SecretId>, Error> {
-        let (read, services) = self.check_update(&update)?;
+        let (stored, services) = self.check_update(&update)?;
         let mut new_version = None;
         if let Some(sealed) = &update.data {
-            let plain = self.open_sent(&read.spec.name, sealed)?;
-            if read.spec.driver.is_some() {
-                validate::secret(&read.spec, Some(plain.len()))?;
+            let plain = self.open_sent(&stored.spec.name, sealed)?;
+            // A secret with a driver cannot have content, so this check returns the error for that.
+            if stored.spec.driver.is_some() {
+                validate::secret(&stored.spec, Some(plain.len()))?;
             }
             validate::data_size(plain.len(), SECRET_BYTES_MAX)?;
-            let id = read.id.into();
+            let id = stored.id.into();
             let vault = Vault::new(Some(self.store_key().await?));
-            let is_newest = match read.versions.last() {
+            let is_newest = match stored.versions.last() {
                 Some(newest) => vault.contains(id, newest, &plain)?,
                 None => false,
             };
             if !is_newest {
-                crate::route::check::new_content(
-                    &self.state(),
-                    id,
-                    &plain,
-                    None,
-                    self.system.now(),
-                )?;
-                new_version = Some(vault.encode(id, read.newest() + 1, &plain)?);
+                let stack = None;
+                let now = self.system.now();
+                crate::route::check::new_content(&self.state(), id, &plain, stack, now)?;
+                new_version = Some(vault.encode(id, stored.newest() + 1, &plain)?);
             }
         }
-        self.write_update(update, &read, services, new_version).await
+        self.write_update(update, &stored, services, new_version).await
     }
 
     /// Whether the newest version of a secret has this content. Only for callers that may update

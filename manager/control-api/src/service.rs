@@ -20,7 +20,7 @@ use types::{SecretBytes, Service, ServiceId, ServiceSpec, Task, TaskState, Times
 
 use crate::{ControlApi, Error, ImageOptions, JobView, content, key, names, network, validate};
 
-pub(crate) use promote::of_stack;
+pub(crate) use promote::stack_services;
 pub use rebalance::{PlannedMove, RebalancePlan};
 pub(crate) use update::check_change;
 pub use update::{UpdateService, UpdateTo};
@@ -40,7 +40,7 @@ pub struct ServiceView {
     pub desired_tasks: u64,
     /// Tasks of a job's last run that have completed.
     pub completed_tasks: u64,
-    /// Only if it is a job, and not in progress reports.
+    /// The runs of a job. `None` for other services, and in the reports of a [`ServiceWatch`].
     pub job: Option<JobView>,
 }
 
@@ -69,10 +69,10 @@ impl ControlApi {
         image: ImageOptions,
     ) -> Result<ServiceChanged, Error> {
         let unnamed = spec.name.is_empty();
-        self.name_service(&mut spec, 0);
+        let mut tries = 0;
+        self.name_service(&mut spec, tries);
         let warnings = self.check_new(&mut spec, &image).await?;
         self.permit_spec(&spec).await?;
-        let mut tries = 0;
         loop {
             match self.create_named(&spec, &image).await {
                 Err(Error::NameTaken { .. }) if unnamed && tries < NAME_TRIES_MAX => {
@@ -104,11 +104,11 @@ impl ControlApi {
         resolve(&self.state(), &mut spec.clone())?;
         settings::check(&self.state(), None, &Service::new(ServiceId::MIN, spec.clone()))?;
         self.check_level(required_level(spec))?;
-        let warning = self.resolve_image(spec, image).await?;
+        let image_warning = self.resolve_image(spec, image).await?;
         let warnings = validate::warnings(spec).into_iter();
         Ok(warnings
-            .chain(warning)
-            .chain(crate::route::check::warning(&self.state(), spec))
+            .chain(image_warning)
+            .chain(crate::route::check::plaintext_warning(&self.state(), spec))
             .collect())
     }
 
@@ -220,9 +220,9 @@ impl ServiceView {
                 u64::from(is_running(state, task) && service.side(task) == Side::Stable);
             desired_running += u64::from(task.desired_state == TaskState::Running);
             let is_completed = task.status.state == TaskState::Complete;
-            let is_of_run = task.job_iteration == service.job_iteration();
+            let is_of_last_run = task.job_iteration == service.job_iteration();
             let is_job = service.job_status.is_some();
-            completed_tasks += u64::from(is_job && is_of_run && is_completed);
+            completed_tasks += u64::from(is_job && is_of_last_run && is_completed);
         }
         let desired_tasks = match service.spec.mode {
             ServiceMode::Replicated { replicas } => replicas,
@@ -243,14 +243,14 @@ impl ServiceView {
     }
 }
 
-/// True if the task is running. The state of tasks on nodes that do not answer is unknown.
+/// True if the task counts as running. A task on a node that is down or unreachable does not.
 fn is_running(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     task.status.state == TaskState::Running
         && node.is_some_and(|node| match node.status.state {
             _ if node.status.is_unreachable => false,
             NodeState::Down => false,
-            // The node cannot confirm that a replaced task has stopped.
+            // Until the node reports, a task that was meant to stop may already have stopped.
             NodeState::Unknown => task.desired_state <= TaskState::Running,
             NodeState::Ready | NodeState::Disconnected => true,
         })

@@ -55,14 +55,14 @@ pub struct DeployStack {
 pub enum ResolveImages {
     #[default]
     Always,
-    /// Only those that changed in the files.
+    /// Only images whose name in the compose files has changed since the last deployment.
     Changed,
     Never,
 }
 
 impl ControlApi {
-    /// Creates and updates the objects of a stack. Returns them in the order of the files. A dry
-    /// run also returns their fields and the effects on tasks.
+    /// Creates and updates the objects of a stack. Returns them in the order of the compose files.
+    /// A dry run also returns their changed fields and the effects on tasks.
     ///
     /// # Errors
     /// [`Error::Objects`] lists everything that is invalid. Nothing changed then.
@@ -72,7 +72,8 @@ impl ControlApi {
         let has_key = !self.stored_cluster()?.content_key.is_empty();
         let mut inputs = Inputs::read(self, request).await?;
         if !dry_run && !has_key && inputs.vault.key().is_ok() {
-            // An invalid stack must not even create the key.
+            // The cluster's key for secrets does not exist yet. Validate with the temporary key
+            // first, so that an invalid stack does not even create the real one.
             let mut draft = Draft::new(self, &name);
             deploy::plan(&mut draft, &inputs)?;
             draft.finish()?;
@@ -102,13 +103,13 @@ impl ControlApi {
         changes.await.map(|(plan, _)| plan)
     }
 
-    /// Removes all objects of a stack. Networks follow when no task uses them. `waits` returns
-    /// after that.
+    /// Removes all objects of a stack. Its networks are removed later, when no task uses them. With
+    /// `waits`, returns only after its tasks and networks are gone.
     pub async fn remove_stack(&self, name: &str, waits: bool) -> Result<ChangePlan, Error> {
         let dry_run = false;
         let removed = self.change_stack(name, dry_run, Recording::AtOnce, |draft| {
             draft.forget_previous();
-            draft.remove_others(&Default::default());
+            draft.remove_all_except(&Default::default());
             Ok(())
         });
         let (plan, ids) = removed.await?;
@@ -118,7 +119,7 @@ impl ControlApi {
                 id => state.object(*id).is_some(),
             };
             let is_gone = |state: &State| !ids.iter().any(|id| is_left(state, id));
-            self.appears(|state| is_gone(state).then_some(())).await;
+            self.wait_until_found(|state| is_gone(state).then_some(())).await;
         }
         Ok(plan)
     }
@@ -177,10 +178,10 @@ impl ControlApi {
         let effects = self.plan(actions).await?;
         for object in &mut plan.objects {
             let mut planned = effects.objects.iter();
-            let same =
+            let simulated =
                 planned.find(|planned| planned.kind == object.kind && planned.name == object.name);
-            if let Some(same) = same.filter(|_| object.effect != ObjectEffect::Remove) {
-                object.fields.clone_from(&same.fields);
+            if let Some(simulated) = simulated.filter(|_| object.effect != ObjectEffect::Remove) {
+                object.fields.clone_from(&simulated.fields);
             }
         }
         Ok(ChangePlan { tasks: effects.tasks, kept_tasks: effects.kept_tasks, ..plan })

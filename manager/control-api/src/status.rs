@@ -17,6 +17,7 @@ pub trait MembershipStatus: Send + Sync + 'static {
     }
     /// True if the member with this Raft ID responded recently, to the leader if there is one.
     fn reachable(&self, raft_id: u64) -> bool;
+    /// The voters of the Raft group.
     fn managers(&self) -> Vec<RaftMember>;
     /// Removes a member that belongs to no node. The error is for users.
     async fn remove_member(&self, raft_id: u64) -> Result<(), String>;

@@ -53,16 +53,17 @@ impl ControlApi {
             tasks.extend(state.tasks().cloned());
         }
         tasks.retain(|task| !task.is_local() && filter::task(&filters, &state, task));
+        // An empty result may come from a filter with an unknown node, which is an error.
         if tasks.is_empty() {
             filter::check_nodes(&filters, &state)?;
         }
-        let tasks = tasks.iter().map(|task| explained(&state, task));
+        let tasks = tasks.iter().map(|task| with_wait_reason(&state, task));
         Ok(tasks.collect())
     }
 
     pub fn get_task(&self, key: &str) -> Result<Arc<Task>, Error> {
         let state = self.state();
-        key::task(&state, key).map(|task| explained(&state, task))
+        key::task(&state, key).map(|task| with_wait_reason(&state, task))
     }
 
     /// Whether the task needs no replacement for the current spec. `None` if it has no service.
@@ -76,7 +77,7 @@ impl ControlApi {
 }
 
 /// The task with the reason why it waits for another service, if it does.
-pub(crate) fn explained(state: &State, task: &Arc<Task>) -> Arc<Task> {
+pub(crate) fn with_wait_reason(state: &State, task: &Arc<Task>) -> Arc<Task> {
     match state.awaited_dependency(task) {
         None => task.clone(),
         Some(reason) => {

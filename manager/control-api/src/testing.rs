@@ -24,7 +24,7 @@ use crate::{ControlApi, Error, LeaderRequests, LogStream, MembershipStatus, Raft
 pub(crate) struct FakeMembership {
     unreachable: Mutex<BTreeSet<u64>>,
     members: Mutex<Vec<u64>>,
-    /// 1 if not set.
+    /// The Raft ID of the leader; manager 1 leads if it is not set.
     leader: Mutex<Option<u64>>,
 }
 
@@ -67,7 +67,8 @@ impl MembershipStatus for FakeMembership {
     }
 }
 
-/// Leader that returns a description of requests for logs, and these network checks.
+/// A leader that answers network checks with `checks`, and describes requests for logs in the
+/// `incomplete` field of its only batch.
 #[derive(Debug, Default)]
 pub(crate) struct FakeLeader {
     pub(crate) checks: Mutex<Vec<NodeCheck>>,
@@ -105,8 +106,8 @@ pub(crate) struct Fixture {
 }
 
 impl Fixture {
-    /// Creates `managers` managers, starting with node ID and Raft ID 1, and then `workers`
-    /// workers.
+    /// Creates `managers` managers and then `workers` workers, with the hostnames n1, n2 and so on.
+    /// These numbers are also their node IDs and Raft IDs. The API belongs to n1.
     pub(crate) async fn new(managers: u64, workers: u64) -> Self {
         let store = Store::new();
         let proposer = Arc::new(LocalProposer::new(store.clone()));
@@ -135,7 +136,7 @@ impl Fixture {
         self.api.create_service(spec(name)).await.unwrap().service
     }
 
-    /// Creates a task of the service in the given state.
+    /// Stores a task of the service. `number` becomes its ID, and `node` is the number of its node.
     pub(crate) async fn task(
         &self,
         number: u128,

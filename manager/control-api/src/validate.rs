@@ -70,12 +70,12 @@ impl Invalid {
 /// Result of a validation.
 pub type Checked = Result<(), Invalid>;
 
-/// The value of a field, or its error.
+/// Returns a parsed value, or its parse error as an [`Invalid`] for this field.
 pub(crate) fn valid<T>(field: impl Display, value: Result<T, impl Display>) -> Result<T, Invalid> {
     value.map_err(|problem| Invalid::new(field, problem))
 }
 
-/// Checks all values of a list.
+/// Applies `value` to each item of a list, and reports the first error with the item's index.
 fn each<I, T, E: Display>(
     field: &str,
     items: impl IntoIterator<Item = I>,
@@ -89,10 +89,10 @@ fn each<I, T, E: Display>(
 pub fn service_spec(spec: &ServiceSpec) -> Checked {
     name("Name", &spec.name)?;
     labels("Labels", &spec.labels)?;
-    mode(spec.mode)?;
+    check_mode(spec.mode)?;
     container_spec(&spec.task.container)?;
     resources(&spec.task.resources)?;
-    log_driver(spec.task.log_driver.as_ref())?;
+    check_log_driver(spec.task.log_driver.as_ref())?;
     placeholders::placeholders(spec)?;
     placement(&spec.task.placement, spec.mode)?;
     endpoint(spec)?;
@@ -101,7 +101,7 @@ pub fn service_spec(spec: &ServiceSpec) -> Checked {
         return Err(Invalid::new("UpdateConfig", problem));
     }
     if let Some(schedule) = &spec.schedule {
-        self::schedule(schedule, spec.mode)?;
+        check_schedule(schedule, spec.mode)?;
     }
     update_config("UpdateConfig", &spec.update_config)?;
     update_config("RollbackConfig", &spec.rollback_config)
@@ -111,11 +111,11 @@ pub fn service_spec(spec: &ServiceSpec) -> Checked {
 #[must_use]
 pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = placement::warnings(spec);
-    let is_divided = spec.update_steps().iter().any(|step| (1..100).contains(&step.share));
-    if is_divided && spec.endpoint.mode == EndpointMode::Dnsrr {
+    let divides_connections = spec.update_steps().iter().any(|step| (1..100).contains(&step.share));
+    if divides_connections && spec.endpoint.mode == EndpointMode::Dnsrr {
         warnings.push("with the endpoint mode dnsrr, new tasks receive no connections before a step with 100%".to_owned());
     }
-    if is_divided && spec.endpoint.affinity == Affinity::SourceIp {
+    if divides_connections && spec.endpoint.affinity == Affinity::SourceIp {
         warnings.push(
             "with the affinity source-ip, each update step moves most clients to another task"
                 .to_owned(),
@@ -124,7 +124,7 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     warnings
 }
 
-fn schedule(schedule: &Schedule, mode: ServiceMode) -> Checked {
+fn check_schedule(schedule: &Schedule, mode: ServiceMode) -> Checked {
     if !mode.is_job() {
         let problem = format!(
             "a {} service always runs: only replicated-job and global-job have a schedule",
@@ -157,14 +157,14 @@ pub(crate) fn labels(field: &str, labels: &Labels) -> Checked {
     Ok(())
 }
 
-fn log_driver(driver: Option<&LogDriver>) -> Checked {
+fn check_log_driver(driver: Option<&LogDriver>) -> Checked {
     let parsed = driver.map(LogDriver::parse).transpose();
     parsed
         .map(drop)
         .map_err(|error| Invalid::new(format!("LogDriver.{}", error.field), error.problem))
 }
 
-fn mode(mode: ServiceMode) -> Checked {
+fn check_mode(mode: ServiceMode) -> Checked {
     match mode {
         ServiceMode::Replicated { replicas } if replicas > REPLICAS_MAX => Err(Invalid::new(
             "Mode.Replicated.Replicas",

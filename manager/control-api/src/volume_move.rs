@@ -22,7 +22,7 @@ pub struct VolumeMoveView {
     pub to: String,
     /// Progress of the target.
     pub report: MoveReport,
-    /// Whether the move is decided, and each node has confirmed that or is not connected.
+    /// Whether the move has switched or is canceled, and all connected nodes have confirmed that.
     pub has_ended: bool,
 }
 
@@ -52,7 +52,7 @@ impl ControlApi {
         let plan = || {
             let state = self.state();
             scheduler::plan_move(&state, request, id, self.system.now()).map_err(|problem| {
-                let cause = absent_holder(&state, request).unwrap_or_default();
+                let cause = waiting_move_hint(&state, request).unwrap_or_default();
                 Error::Precondition(format!("{problem}{cause}"))
             })
         };
@@ -75,15 +75,15 @@ impl ControlApi {
         .await
     }
 
-    /// Cancels the move of a volume unless it has switched, and returns its ID. `from` names the
-    /// source, and can be empty if only one volume with this name is moving.
+    /// Cancels the move of a volume unless it has switched to the target, and returns its ID.
+    /// `from` names the source, and can be empty if only one volume with this name is moving.
     ///
     /// # Errors
     /// Fails if there is no such move.
     pub async fn cancel_volume_move(&self, volume: &str, from: &str) -> Result<u64, Error> {
         let from = self.optional_node(Some(from).filter(|key| !key.is_empty()))?;
         let request = MoveRequest { volume, from, to: None };
-        // A concurrent switch conflicts in the version of the cluster, so only one of both decides.
+        // The switch to the target also writes the cluster, so only one of the two succeeds.
         self.change_cluster(|cluster| {
             let mut moves = cluster.volume_moves.iter();
             if !moves.any(|moving| moving.volumes.contains(volume)) {
@@ -106,7 +106,7 @@ impl ControlApi {
         let description = state.node(moving.to).and_then(|node| node.description.as_ref());
         let mut reports = description.into_iter().flat_map(|description| &description.volume_moves);
         let mut pending = moving.pending.iter().filter_map(|id| state.node(*id));
-        let is_awaited = pending.any(|node| {
+        let awaits_confirmation = pending.any(|node| {
             matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
                 && !node.status.is_unreachable
         });
@@ -115,7 +115,7 @@ impl ControlApi {
             from: hostname(moving.from),
             to: hostname(moving.to),
             report: reports.find(|report| report.id == id).cloned().unwrap_or_default(),
-            has_ended: moving.phase.is_decided() && !is_awaited,
+            has_ended: moving.phase.is_decided() && !awaits_confirmation,
         })
     }
 
@@ -132,9 +132,8 @@ impl ControlApi {
     }
 }
 
-/// The end of an error, if the last move of a volume cannot end because the node with its data is
-/// not ready.
-fn absent_holder(state: &State, request: MoveRequest<'_>) -> Option<String> {
+/// A clause for an error if the volume's last move waits for the unready node that has its data.
+fn waiting_move_hint(state: &State, request: MoveRequest<'_>) -> Option<String> {
     state.volume_moves().iter().find_map(|moving| {
         let node = state.node(moving.holder())?;
         let waits = moving.volumes.contains(request.volume)

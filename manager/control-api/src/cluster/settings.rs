@@ -12,7 +12,7 @@ use crate::{ClusterView, ControlApi, Error, validate};
 pub struct ClusterUpdate {
     /// New settings, and the version of the settings that they are based on.
     pub spec: Option<(ClusterSpec, Version)>,
-    /// Replaces the unlock key. Offline managers need the old key once more.
+    /// Replaces the unlock key. A manager that is offline now needs the old key at its next start.
     pub rotate_unlock_key: bool,
     /// Replaces the keys that encrypt the Raft logs.
     pub rotate_data_keys: bool,
@@ -29,7 +29,7 @@ impl ControlApi {
         if let Some((spec, version)) = &mut update.spec {
             validate::cluster_spec(spec, self.cert_expiry_min)?;
             self.check_level(cluster_level(spec))?;
-            account = self.register(spec, version).await?;
+            account = self.register_acme_account(spec, version).await?;
         }
         let new_key = new_unlock_key()?;
         self.change_cluster(|cluster| {
@@ -44,9 +44,10 @@ impl ControlApi {
         self.cluster()
     }
 
-    /// Registers at a changed ACME authority, so that a wrong address fails the request, and
-    /// records its terms.
-    async fn register(
+    /// If `spec` names a new ACME authority, registers there, so that a wrong address fails the
+    /// request, and writes its terms of service into `spec`. Returns the new account. Does nothing
+    /// if `version` is stale, because `plan` then rejects the update.
+    async fn register_acme_account(
         &self,
         spec: &mut ClusterSpec,
         version: &mut Version,
@@ -56,12 +57,13 @@ impl ControlApi {
         else {
             return Ok(None);
         };
-        let known = before.acme().filter(|acme| {
+        let same_authority = before.acme().filter(|acme| {
             (&acme.acme_directory, &acme.acme_root)
                 == (&settings.acme_directory, &settings.acme_root)
         });
-        settings.acme_terms = known.map(|known| known.acme_terms.clone()).unwrap_or_default();
-        if known.is_some() || settings.acme_directory.is_empty() {
+        settings.acme_terms =
+            same_authority.map(|acme| acme.acme_terms.clone()).unwrap_or_default();
+        if same_authority.is_some() || settings.acme_directory.is_empty() {
             return Ok(None);
         }
         let key = self.store_key().await?;
@@ -80,7 +82,8 @@ impl ControlApi {
             ))
         })?;
         settings.acme_terms = terms;
-        // The first use of the store's key has changed the cluster.
+        // `store_key` may have created the key and thereby changed the version of the cluster. That
+        // must not make the user's update stale, unless the settings have changed too.
         let after = self.stored_cluster()?;
         if after.spec == before.spec {
             *version = after.meta.version;
@@ -159,32 +162,33 @@ mod tests {
         cluster
     }
 
-    fn lock(before: &Cluster, autolock: bool, unlock_key: bool, data_keys: bool) -> ClusterLock {
-        let mut spec = before.spec.clone();
+    fn lock_after(old: &Cluster, autolock: bool, unlock_key: bool, data_keys: bool) -> ClusterLock {
+        let mut spec = old.spec.clone();
         spec.autolock_managers = autolock;
         let update = ClusterUpdate {
-            spec: Some((spec, before.meta.version)),
+            spec: Some((spec, old.meta.version)),
             rotate_unlock_key: unlock_key,
             rotate_data_keys: data_keys,
         };
-        plan(before, &update, "new_key").unwrap().lock
+        plan(old, &update, "new_key").unwrap().lock
     }
 
     #[test]
     fn keys_depend_on_autolock_setting() {
-        let open = cluster(false, "");
+        let unlocked = cluster(false, "");
         let locked = cluster(true, "old");
+        // ((cluster, autolock, rotate unlock key, rotate data keys), (key, key version, epoch))
         let table = [
-            ((&open, false, false, false), ("", 3, 5)),
-            ((&open, false, false, true), ("", 3, 6)),
-            ((&open, true, false, false), ("new_key", 4, 6)),
+            ((&unlocked, false, false, false), ("", 3, 5)),
+            ((&unlocked, false, false, true), ("", 3, 6)),
+            ((&unlocked, true, false, false), ("new_key", 4, 6)),
             ((&locked, true, false, false), ("old", 3, 5)),
             ((&locked, true, true, false), ("new_key", 4, 6)),
             ((&locked, true, false, true), ("old", 3, 6)),
             ((&locked, false, false, false), ("", 4, 5)),
         ];
         for ((before, autolock, unlock_key, data_keys), expected) in table {
-            let after = lock(before, autolock, unlock_key, data_keys);
+            let after = lock_after(before, autolock, unlock_key, data_keys);
             let found = (after.unlock_key.as_str(), after.key_version, after.data_key_epoch);
             assert_eq!(found, expected, "{autolock} {unlock_key} {data_keys}");
         }

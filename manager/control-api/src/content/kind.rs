@@ -12,17 +12,17 @@ use types::{ConfigId, SecretId};
 use crate::validate::{self, Checked};
 use crate::{Error, key};
 
-/// The ID of a secret or config.
+/// Implemented by `SecretId` and `ConfigId`, so that generic code can handle both kinds of object.
 pub(crate) trait ContentKind:
     Copy + Display + Into<ContentId> + PartialEq + Send + Sync
 {
     const KIND: Kind;
 
-    fn new_id(ids: &mut dyn RandomSource) -> Self;
+    fn new_id(random: &mut dyn RandomSource) -> Self;
     /// Finds a secret or config by name, ID or unique ID prefix.
     fn find(state: &State, key: &str) -> Result<Arc<Content<Self>>, Error>;
-    fn named<'s>(state: &'s State, name: &str) -> Option<&'s Arc<Content<Self>>>;
-    /// Validates a new one. `size` is the size of its content, if it has any.
+    fn by_name<'s>(state: &'s State, name: &str) -> Option<&'s Arc<Content<Self>>>;
+    /// Validates a new secret or config. `size` is the size of its content, if it has any.
     fn check(spec: &ContentSpec, size: Option<usize>) -> Checked;
     fn object(content: Arc<Content<Self>>) -> Object;
     fn encoded_bytes(content: &Content<Self>) -> usize;
@@ -31,15 +31,15 @@ pub(crate) trait ContentKind:
 impl ContentKind for SecretId {
     const KIND: Kind = Kind::Secret;
 
-    fn new_id(ids: &mut dyn RandomSource) -> Self {
-        Self::generate(ids)
+    fn new_id(random: &mut dyn RandomSource) -> Self {
+        Self::generate(random)
     }
 
     fn find(state: &State, key: &str) -> Result<Arc<Content<Self>>, Error> {
         key::secret(state, key).cloned()
     }
 
-    fn named<'s>(state: &'s State, name: &str) -> Option<&'s Arc<Content<Self>>> {
+    fn by_name<'s>(state: &'s State, name: &str) -> Option<&'s Arc<Content<Self>>> {
         state.secret_by_name(name)
     }
 
@@ -59,15 +59,15 @@ impl ContentKind for SecretId {
 impl ContentKind for ConfigId {
     const KIND: Kind = Kind::Config;
 
-    fn new_id(ids: &mut dyn RandomSource) -> Self {
-        Self::generate(ids)
+    fn new_id(random: &mut dyn RandomSource) -> Self {
+        Self::generate(random)
     }
 
     fn find(state: &State, key: &str) -> Result<Arc<Content<Self>>, Error> {
         key::config(state, key).cloned()
     }
 
-    fn named<'s>(state: &'s State, name: &str) -> Option<&'s Arc<Content<Self>>> {
+    fn by_name<'s>(state: &'s State, name: &str) -> Option<&'s Arc<Content<Self>>> {
         state.config_by_name(name)
     }
 

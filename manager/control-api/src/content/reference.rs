@@ -9,8 +9,8 @@ use types::{ConfigId, SecretId, ServiceSpec};
 use super::ContentKind;
 use crate::{Error, Invalid};
 
-/// Resolves the references of a spec. Version 0 selects the newest version, and the ID `MIN` the
-/// object with this name.
+/// Fills in the IDs and versions of the secrets and configs that a spec refers to. A reference with
+/// version 0 gets the newest version, and one with the placeholder ID `MIN` is looked up by name.
 ///
 /// # Errors
 /// Fails if a secret, config or version does not exist, or if the ID and the name do not match.
@@ -53,14 +53,14 @@ fn not_found(kind: Kind, name: &str) -> Error {
     Error::NotFound { kind, key: name.to_owned() }
 }
 
-fn check_name(kind: Kind, given: &str, stored: &str) -> Result<(), Error> {
-    if given == stored {
+fn check_name(kind: Kind, requested: &str, stored: &str) -> Result<(), Error> {
+    if requested == stored {
         return Ok(());
     }
     Err(Error::Invalid(Invalid::new(
         format!("ContainerSpec.{kind}s"),
         format!(
-            "malformed {kind} reference: the ID belongs to {stored:?}, but the name is {given:?}"
+            "malformed {kind} reference: the ID belongs to {stored:?}, but the name is {requested:?}"
         ),
     )))
 }

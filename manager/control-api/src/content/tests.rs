@@ -9,7 +9,7 @@ use types::{Config, ConfigSpec, Secret, SecretId, SecretSpec, ServiceSpec};
 use crate::testing::{Fixture, spec};
 use crate::{ContentChanged, Error, UpdateContent, UpdateService, key};
 
-fn named(name: &str) -> SecretSpec {
+fn secret_named(name: &str) -> SecretSpec {
     SecretSpec { name: name.into(), ..SecretSpec::default() }
 }
 
@@ -26,7 +26,7 @@ fn file(name: &str) -> ReferenceTarget {
     })
 }
 
-fn using(name: &str, secrets: &[&Secret], configs: &[&Config]) -> ServiceSpec {
+fn service_using(name: &str, secrets: &[&Secret], configs: &[&Config]) -> ServiceSpec {
     let mut spec = spec(name);
     let container = &mut Arc::make_mut(&mut spec.task).container;
     for secret in secrets {
@@ -56,14 +56,14 @@ impl Fixture {
 
     async fn secret(&self, name: &str, text: &str) -> Arc<Secret> {
         let sealed = Some(self.sealed(name, text));
-        self.api.create_secret(named(name), sealed).await.unwrap()
+        self.api.create_secret(secret_named(name), sealed).await.unwrap()
     }
 
     async fn update(&self, read: &Secret, text: &str) -> Result<ContentChanged<SecretId>, Error> {
-        self.update_for(read, Some(text), None).await
+        self.update_limited_to(read, Some(text), None).await
     }
 
-    async fn update_for(
+    async fn update_limited_to(
         &self,
         read: &Secret,
         text: Option<&str>,
@@ -79,11 +79,11 @@ impl Fixture {
         self.api.update_secret(update).await
     }
 
-    fn stored(&self, name: &str) -> Arc<Secret> {
+    fn stored_secret(&self, name: &str) -> Arc<Secret> {
         key::secret(&self.store.state(), name).unwrap().clone()
     }
 
-    fn version_of(&self, service: &str) -> u64 {
+    fn secret_version_of(&self, service: &str) -> u64 {
         let view = self.api.get_service(service).unwrap();
         view.service.spec.task.container.secrets[0].version
     }
@@ -93,16 +93,16 @@ impl Fixture {
 async fn stored_secrets_are_encrypted() {
     let f = Fixture::new(1, 0).await;
     f.secret("db", "hunter2").await;
-    let secret = f.stored("db");
+    let secret = f.stored_secret("db");
     let key = f.api.store_key().await.unwrap();
     let version = &secret.versions[0];
-    assert!(!version.data.bytes().windows(7).any(|pair| pair == b"hunter2"));
+    assert!(!version.data.bytes().windows(7).any(|window| window == b"hunter2"));
     let id = types::secret::ContentId::Secret(secret.id);
     let context = types::secret::ContentKey { id, version: 1, task: None }.context();
     assert_eq!(key.open(&context, version.data.bytes()).unwrap().as_slice(), b"hunter2");
-    // The content is sealed for another name.
+    // Content that was sealed for the name `db` cannot be used for another secret.
     let stolen = f.sealed("db", "hunter2");
-    let error = f.api.create_secret(named("web"), Some(stolen)).await;
+    let error = f.api.create_secret(secret_named("web"), Some(stolen)).await;
     assert!(matches!(error, Err(Error::Invalid(_))), "{error:?}");
 }
 
@@ -110,17 +110,18 @@ async fn stored_secrets_are_encrypted() {
 async fn names_are_unique_and_drivers_provide_content() {
     let f = Fixture::new(1, 0).await;
     let secret = f.secret("db", "a").await;
-    let taken = f.api.create_secret(named("DB"), Some(f.sealed("DB", "b"))).await;
+    let taken = f.api.create_secret(secret_named("DB"), Some(f.sealed("DB", "b"))).await;
     assert!(matches!(taken, Err(Error::NameTaken { .. })), "{taken:?}");
-    let missing = f.api.create_secret(named("web"), None).await;
+    let missing = f.api.create_secret(secret_named("web"), None).await;
     assert!(missing.unwrap_err().to_string().contains("less than 512000 bytes"));
-    let mut external = named("vault");
+    let mut external = secret_named("vault");
     external.driver = Some(Driver { name: "vault".into(), ..Driver::default() });
     let external = f.api.create_secret(external, None).await.unwrap();
     assert!(external.versions.is_empty());
     let error = f.update(&external, "x").await.unwrap_err();
     assert!(error.to_string().contains("driver"), "{error}");
-    let service = f.api.create_service(using("web", &[&external, &secret], &[])).await.unwrap();
+    let service =
+        f.api.create_service(service_using("web", &[&external, &secret], &[])).await.unwrap();
     assert_eq!(service.service.spec.task.container.secrets[0].version, 1);
 }
 
@@ -130,29 +131,29 @@ async fn references_are_checked_and_used_content_is_kept() {
     let secret = f.secret("db", "a").await;
     let config = f.api.create_config(config_named("app"), b"x".to_vec()).await.unwrap();
     for name in ["one", "two"] {
-        f.api.create_service(using(name, &[&secret], &[&config])).await.unwrap();
+        f.api.create_service(service_using(name, &[&secret], &[&config])).await.unwrap();
     }
     let error = f.api.remove_secret("db").await.unwrap_err().to_string();
     assert_eq!(error, "secret \"db\" is in use by the following services: one, two");
     let error = f.api.remove_config("app").await.unwrap_err().to_string();
     assert_eq!(error, "config \"app\" is in use by the following services: one, two");
 
-    let mut wrong = using("three", &[&secret], &[]);
+    let mut wrong = service_using("three", &[&secret], &[]);
     Arc::make_mut(&mut wrong.task).container.secrets[0].secret_name = "other".into();
     let error = f.api.create_service(wrong).await.unwrap_err();
     assert!(error.to_string().contains("malformed secret reference"), "{error}");
-    let mut wrong = using("three", &[&secret], &[]);
+    let mut wrong = service_using("three", &[&secret], &[]);
     Arc::make_mut(&mut wrong.task).container.secrets[0].version = 7;
     let error = f.api.create_service(wrong).await.unwrap_err();
     assert!(error.to_string().contains("no version 7: valid versions are 1"), "{error}");
-    let twice = f.api.create_service(using("three", &[&secret, &secret], &[])).await;
+    let twice = f.api.create_service(service_using("three", &[&secret, &secret], &[])).await;
     assert!(twice.unwrap_err().to_string().contains("conflicting target"));
 
     for name in ["one", "two"] {
         f.api.remove_service(name).await.unwrap();
     }
     f.api.remove_secret("db").await.unwrap();
-    let missing = f.api.create_service(using("three", &[&secret], &[])).await;
+    let missing = f.api.create_service(service_using("three", &[&secret], &[])).await;
     assert_eq!(missing.unwrap_err().to_string(), "secret db not found");
 }
 
@@ -162,9 +163,9 @@ async fn new_content_updates_services_and_can_be_rolled_back() {
     let secret = f.secret("db", "a").await;
     let other = f.secret("other", "o").await;
     for name in ["one", "two"] {
-        f.api.create_service(using(name, &[&secret], &[])).await.unwrap();
+        f.api.create_service(service_using(name, &[&secret], &[])).await.unwrap();
     }
-    f.api.create_service(using("aside", &[&other], &[])).await.unwrap();
+    f.api.create_service(service_using("aside", &[&other], &[])).await.unwrap();
     let aside = f.api.get_service("aside").unwrap().service;
 
     let same = f.update(&secret, "a").await.unwrap();
@@ -173,18 +174,18 @@ async fn new_content_updates_services_and_can_be_rolled_back() {
 
     let changed = f.update(&secret, "b").await.unwrap();
     assert_eq!((changed.services.len(), changed.content.newest()), (2, 2));
-    assert_eq!((f.version_of("one"), f.version_of("two")), (2, 2));
+    assert_eq!((f.secret_version_of("one"), f.secret_version_of("two")), (2, 2));
     assert_eq!(f.api.get_service("aside").unwrap().service, aside);
     let stale = f.update(&secret, "c").await.unwrap_err();
     assert!(matches!(stale, Error::Stale { .. }), "{stale}");
 
     let one = f.api.get_service("one").unwrap().service;
     f.api.update_service(UpdateService::rollback(one.id, one.meta.version)).await.unwrap();
-    assert_eq!((f.version_of("one"), f.version_of("two")), (1, 2));
+    assert_eq!((f.secret_version_of("one"), f.secret_version_of("two")), (1, 2));
     // The same content updates the service that was rolled back.
     let again = f.update(&changed.content, "b").await.unwrap();
     assert_eq!((again.services.len(), again.content.newest()), (1, 2));
-    assert_eq!(f.version_of("one"), 2);
+    assert_eq!(f.secret_version_of("one"), 2);
 }
 
 #[tokio::test]
@@ -192,22 +193,23 @@ async fn updates_can_be_limited_to_services() {
     let f = Fixture::new(1, 0).await;
     let secret = f.secret("db", "a").await;
     for name in ["one", "two"] {
-        let spec = using(name, &[&secret], &[]);
+        let spec = service_using(name, &[&secret], &[]);
         f.api.create_service(spec).await.unwrap();
     }
     f.api.create_service(spec("other")).await.unwrap();
-    let versions = || (f.version_of("one"), f.version_of("two"));
+    let versions = || (f.secret_version_of("one"), f.secret_version_of("two"));
 
-    let unused = f.update_for(&secret, Some("b"), Some(&["other"])).await.unwrap_err().to_string();
+    let unused =
+        f.update_limited_to(&secret, Some("b"), Some(&["other"])).await.unwrap_err().to_string();
     assert_eq!(unused, r#"service "other" does not use secret "db""#);
-    let unknown = f.update_for(&secret, Some("b"), Some(&["web"])).await;
+    let unknown = f.update_limited_to(&secret, Some("b"), Some(&["web"])).await;
     assert!(matches!(unknown, Err(Error::NotFound { .. })), "{unknown:?}");
     assert_eq!(f.api.get_secret("db").unwrap().newest(), 1);
 
-    let stored = f.update_for(&secret, Some("b"), Some(&[])).await.unwrap();
+    let stored = f.update_limited_to(&secret, Some("b"), Some(&[])).await.unwrap();
     assert_eq!((stored.content.newest(), stored.services.len()), (2, 0));
     assert_eq!(versions(), (1, 1));
-    let switched = f.update_for(&stored.content, None, Some(&["two"])).await;
+    let switched = f.update_limited_to(&stored.content, None, Some(&["two"])).await;
     assert_eq!(switched.unwrap().services.len(), 1);
     assert_eq!(versions(), (1, 2));
 }
@@ -216,9 +218,10 @@ async fn updates_can_be_limited_to_services() {
 async fn many_services_are_updated_in_several_transactions() {
     let f = Fixture::new(1, 0).await;
     let secret = f.secret("db", "a").await;
+    // A transaction has at most 200 actions, so 230 services need two transactions.
     for number in 0..230 {
         let name = format!("s{number}");
-        f.api.create_service(using(&name, &[&secret], &[])).await.unwrap();
+        f.api.create_service(service_using(&name, &[&secret], &[])).await.unwrap();
     }
     let before = f.store.state().version().index;
     let changed = f.update(&secret, "b").await.unwrap();
@@ -256,12 +259,12 @@ async fn only_labels_and_content_can_change() {
         data: None,
         services: None,
     };
-    let renamed = f.api.update_secret(update(named("web"))).await.unwrap_err();
+    let renamed = f.api.update_secret(update(secret_named("web"))).await.unwrap_err();
     assert!(renamed.to_string().contains("only updates to Labels"), "{renamed}");
-    let before = f.stored("db").versions.clone();
-    let mut labeled = named("db");
+    let before = f.stored_secret("db").versions.clone();
+    let mut labeled = secret_named("db");
     labeled.labels.insert("owner".into(), "ops".into());
     let changed = f.api.update_secret(update(labeled)).await.unwrap();
     assert_eq!(changed.content.spec.labels["owner"], "ops");
-    assert_eq!(f.stored("db").versions, before, "content stays");
+    assert_eq!(f.stored_secret("db").versions, before, "content stays");
 }

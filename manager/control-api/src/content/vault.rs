@@ -1,4 +1,4 @@
-//! The data of secrets and configs as the store contains it: that of secrets is encrypted.
+//! Converts content to its stored form: encrypted for secrets, and unchanged for configs.
 
 use seal::{Plain, StoreKey};
 use types::secret::{ContentId, ContentKey, ContentVersion};
@@ -7,7 +7,7 @@ use crate::Error;
 
 /// Reads and writes the data of versions.
 pub(crate) struct Vault {
-    /// The key of the store; `None` is enough for configs.
+    /// The key that encrypts secrets in the store. May be `None` if only configs are handled.
     key: Option<StoreKey>,
 }
 
@@ -16,7 +16,7 @@ impl Vault {
         Self { key }
     }
 
-    /// The data of a new version.
+    /// Returns the bytes to store for a new version with this content.
     pub(crate) fn encode(
         &self,
         id: ContentId,
@@ -49,7 +49,7 @@ impl Vault {
         }
     }
 
-    /// The key for other data in the store.
+    /// The key of the store, which also encrypts the registry credentials of services.
     pub(crate) fn key(&self) -> Result<&StoreKey, Error> {
         self.key.as_ref().ok_or(Error::NotReady)
     }

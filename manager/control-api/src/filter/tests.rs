@@ -1,4 +1,4 @@
-//! Each list with its filters.
+//! Tests for the filters of the lists of nodes, services, tasks, networks and configs.
 
 use std::sync::Arc;
 
@@ -48,6 +48,7 @@ async fn services_and_tasks_are_selected() {
         assert_eq!(names.collect::<Vec<_>>().join(" "), expected, "{text}");
     }
 
+    // web.1 runs on n1, and web.2 has failed on n2. Both have the desired state `running`.
     fixture.task(1, &web, 1, 1, TaskState::Running).await;
     fixture.task(2, &web, 2, 2, TaskState::Failed).await;
     for (text, expected) in [

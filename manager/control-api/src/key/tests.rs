@@ -51,6 +51,7 @@ async fn nodes_are_found_by_self_hostname_and_prefix() {
 async fn task_name_selects_live_task() {
     let fixture = Fixture::new(1, 1).await;
     let web = fixture.service("web").await;
+    // Both tasks are in slot 1 on n2. Both are live until the old one is meant to shut down.
     let old = fixture.task(1, &web, 1, 2, TaskState::Failed).await;
     let new = fixture.task(2, &web, 1, 2, TaskState::Running).await;
     let find = |key: &str| fixture.api.get_task(key).map(|task| task.id);

@@ -21,7 +21,7 @@ pub struct ConnectOptions {
     pub task: String,
     /// Additional DNS names of the task on the network.
     pub aliases: Vec<String>,
-    /// Requested addresses, at most one per family. Others are allocated.
+    /// Requested addresses, at most one per family. A family without one gets a free address.
     pub addresses: Vec<IpAddr>,
 }
 
@@ -41,7 +41,7 @@ impl ControlApi {
         let mut tries = 0..TRIES_MAX;
         loop {
             let state = self.state();
-            let (network, task) = find(&state, &requested.network, &requested.task)?;
+            let (network, task) = find_pair(&state, &requested.network, &requested.task)?;
             let addresses = state.free_addresses(&network, task.id, &requested.addresses).map_err(
                 |(reason, text)| match reason {
                     RefusalReason::Malformed => Invalid::new("IPAddress", text).into(),
@@ -67,7 +67,7 @@ impl ControlApi {
             let action = Action::TaskConnect { task: task.id, attachment: attachment.clone() };
             match self.proposer.propose_recorded(vec![action], self.record()).await {
                 Ok(_) => return Ok(attachment),
-                // Another task has allocated the address. Another one may be free.
+                // Another task got the address first. The next try looks for a free one again.
                 Err(ProposeError::Refused(refusal)) if refusal.reason == RefusalReason::Stale => {
                     if tries.next().is_none() {
                         return Err(in_use(refusal.object));
@@ -85,14 +85,14 @@ impl ControlApi {
     /// network.
     pub async fn disconnect_network(&self, network: &str, task: &str) -> Result<(), Error> {
         let state = self.state();
-        let (network, task) = find(&state, network, task)?;
+        let (network, task) = find_pair(&state, network, task)?;
         state.check_disconnection(task.id, network.id).map_err(Error::from_check)?;
         let action = Action::TaskDisconnect { task: task.id, network: network.id };
         self.propose(vec![action]).await.map(drop)
     }
 }
 
-fn find(state: &State, network: &str, task: &str) -> Result<(Arc<Network>, Arc<Task>), Error> {
+fn find_pair(state: &State, network: &str, task: &str) -> Result<(Arc<Network>, Arc<Task>), Error> {
     if super::predefined(network).is_some() {
         return Err(Error::Precondition(format!(
             "{network} is a predefined network: use an attachable overlay network, created with \
@@ -123,7 +123,7 @@ mod tests {
         }
     }
 
-    /// A network with a subnet from the allocator.
+    /// Stores the network `side`, whose subnet has five addresses for tasks: 10.0.9.2 to 10.0.9.6.
     async fn network(fixture: &Fixture) -> Network {
         let network = Network {
             id: types::NetworkId::from_number(5),

@@ -28,18 +28,18 @@ pub(crate) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
                     Error::NotFound { key, .. } => Error::NoNetwork { key },
                     other => other,
                 })?;
-                let wrong = |problem: String| {
+                let invalid_target = |problem: String| {
                     Invalid::new(format!("Networks[{index}].Target"), problem).into()
                 };
                 if network.spec.ingress {
-                    return Err(wrong(format!(
+                    return Err(invalid_target(format!(
                         "service cannot be explicitly attached to the ingress network {}: publish \
                          a port instead, which attaches it",
                         network.spec.name
                     )));
                 }
                 if network.spec.config_only {
-                    return Err(wrong(format!(
+                    return Err(invalid_target(format!(
                         "network {} is configuration-only: create a network with --config-from {} \
                          and use it",
                         network.spec.name, network.spec.name
@@ -50,8 +50,8 @@ pub(crate) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
         };
         resolved.push(target);
     }
-    let same = networks.iter().map(|attachment| &attachment.target).eq(resolved.iter());
-    if !same {
+    let is_unchanged = networks.iter().map(|attachment| &attachment.target).eq(resolved.iter());
+    if !is_unchanged {
         let networks = &mut Arc::make_mut(&mut spec.task).networks;
         for (attachment, target) in networks.iter_mut().zip(resolved) {
             attachment.target = target;

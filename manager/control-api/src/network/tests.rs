@@ -30,7 +30,7 @@ fn option(spec: &mut NetworkSpec, key: &str, value: &str) {
     spec.options.insert(key.into(), value.into());
 }
 
-fn on(networks: &[&str]) -> ServiceSpec {
+fn service_on(networks: &[&str]) -> ServiceSpec {
     let mut spec = spec("web");
     let networks = networks.iter().map(|target| NetworkAttachmentSpec {
         target: (*target).into(),
@@ -51,6 +51,7 @@ fn publishing(name: &str, published: u16, mode: PublishMode) -> ServiceSpec {
     spec
 }
 
+/// Creates a network. Returns `ok` with its warnings, or the error message.
 async fn create(fixture: &Fixture, spec: NetworkSpec) -> String {
     match fixture.api.create_network(spec).await {
         Ok(created) => format!("ok {}", created.warnings.join(" ")).trim().to_owned(),
@@ -63,9 +64,10 @@ async fn create_service(fixture: &Fixture, spec: ServiceSpec) -> String {
     outcome.map_or_else(|error| error.to_string(), |_| "ok".to_owned())
 }
 
+/// A change to a valid spec, and a part of the result of [`create`] for the changed spec.
 type Case = (fn(&mut NetworkSpec), &'static str);
 
-/// Checks the error for each spec.
+/// Checks each case in a new cluster. The three predefined networks are always listed.
 async fn check_errors(table: &[Case]) {
     for (change, expected) in table {
         let fixture = Fixture::new(1, 0).await;

@@ -5,8 +5,9 @@ use types::network_check::NodeCheck;
 use crate::{ControlApi, Error, key};
 
 impl ControlApi {
-    /// Compares the networks of all nodes with the store and repairs differences. With a key,
-    /// returns only nodes on this network, and only differences that concern it.
+    /// Compares the networks of all nodes with the store and repairs differences. Unless `key` is
+    /// empty, returns only the nodes that are on this network or could not be checked, without the
+    /// differences of other networks. `with_hosts` also checks the machines and their connections.
     ///
     /// # Errors
     /// Fails if the key matches no network or several, or if the dispatcher is not available.
@@ -45,6 +46,7 @@ mod tests {
     use super::*;
     use crate::testing::Fixture;
 
+    /// The check of a node with one difference for each network, and one that concerns no network.
     fn node(number: u128, problem: &str, networks: Vec<NetworkId>) -> NodeCheck {
         let difference = |network| NetworkDifference {
             kind: "link".to_owned(),
@@ -80,15 +82,15 @@ mod tests {
             node(2, "", vec![back]),
             node(3, "the node is down", vec![]),
         ];
-        let shown = |checks: Vec<NodeCheck>| -> Vec<(String, usize)> {
-            let shown = checks.into_iter();
-            shown.map(|node| (node.hostname, node.check.differences.len())).collect()
+        let with_hosts = false;
+        let difference_counts = |checks: Vec<NodeCheck>| -> Vec<(String, usize)> {
+            checks.into_iter().map(|node| (node.hostname, node.check.differences.len())).collect()
         };
-        let all = shown(api.verify_networks("", false).await.unwrap());
+        let all = difference_counts(api.verify_networks("", with_hosts).await.unwrap());
         assert_eq!(all, [("n1".into(), 3), ("n2".into(), 2), ("n3".into(), 1)]);
-        let one = shown(api.verify_networks("front", false).await.unwrap());
+        let one = difference_counts(api.verify_networks("front", with_hosts).await.unwrap());
         assert_eq!(one, [("n1".into(), 2), ("n3".into(), 1)]);
-        let unknown = api.verify_networks("nope", false).await.unwrap_err();
+        let unknown = api.verify_networks("nope", with_hosts).await.unwrap_err();
         assert_eq!(unknown.to_string(), "network nope not found");
     }
 

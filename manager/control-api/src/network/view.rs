@@ -41,9 +41,9 @@ pub struct SubnetUsage {
 #[derive(Clone, Debug)]
 pub struct NetworkDetails {
     pub view: NetworkView,
-    /// Services on the network, by name.
+    /// Services on the network, sorted by name.
     pub services: Vec<NetworkService>,
-    /// Nodes with tasks on the network, by name.
+    /// Nodes with tasks on the network, sorted by name.
     pub peers: Vec<NetworkPeer>,
 }
 
@@ -91,7 +91,7 @@ pub struct NetworkPeer {
 }
 
 /// Creates the view of a stored network.
-pub(super) fn of(state: &State, network: &Arc<Network>) -> NetworkView {
+pub(super) fn stored(state: &State, network: &Arc<Network>) -> NetworkView {
     let subnets = network.subnets.iter().map(|subnet| SubnetUsage {
         addresses: AddressRange::of(network, subnet).count(),
         free: state.allocations().free(network, subnet),
@@ -120,7 +120,7 @@ fn conflict(state: &State, network: &Network) -> Option<String> {
     Some(format!("{}: {}", finding.problem, finding.remedy))
 }
 
-/// Creates the view of a predefined network.
+/// Creates the view of a predefined network. It is not stored, so its ID comes from its driver.
 pub(super) fn predefined(driver: NetworkDriver) -> NetworkView {
     let number = NetworkDriver::ALL.iter().position(|known| *known == driver);
     let network = Network {
@@ -157,8 +157,8 @@ impl NetworkDetails {
                         .unwrap_or_default(),
                 });
             }
-            let of_service = tasks.entry(task.service_id).or_default();
-            of_service.push(view_of_task(state, network.id, task));
+            let service_tasks = tasks.entry(task.service_id).or_default();
+            service_tasks.push(view_of_task(state, network.id, task));
         }
         let mut services: Vec<_> = state
             .services_on_network(network.id)
@@ -167,7 +167,7 @@ impl NetworkDetails {
                 view_of_service(network, service, tasks)
             })
             .collect();
-        // Local containers have no service.
+        // Local containers share the service ID `MIN`. Each is listed as a service of its own.
         let local = tasks.remove(&ServiceId::MIN).unwrap_or_default();
         services.extend(local.into_iter().map(|container| NetworkService {
             id: ServiceId::MIN,
@@ -190,7 +190,7 @@ impl NetworkDetails {
         services.sort_by(|a, b| a.name.cmp(&b.name));
         let mut peers: Vec<_> = peers.into_values().collect();
         peers.sort_by(|a, b| a.name.cmp(&b.name).then(a.node.cmp(&b.node)));
-        Self { view: of(state, network), services, peers }
+        Self { view: stored(state, network), services, peers }
     }
 }
 

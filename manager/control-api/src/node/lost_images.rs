@@ -8,8 +8,8 @@ use types::{Cluster, Node};
 /// Maximum number of entries. Each write of the cluster object contains them.
 const LOST_IMAGES_MAX: usize = 256;
 
-/// Records the images that are lost with a node, and forgets those that are back or no longer
-/// needed.
+/// Records the images of which `node` has the last available copy, and forgets recorded images that
+/// another node has again or that no service needs.
 pub(super) fn record(cluster: &mut Cluster, state: &State, node: &Node) {
     let nodes = state.nodes().map(|other| &**other);
     let mut images = Holders::of_all(state.images_without_registry(), nodes);
@@ -36,10 +36,10 @@ mod tests {
 
     #[tokio::test]
     async fn removed_node_is_recorded_unless_another_copy_runs() {
-        for (other, expected) in [(NodeState::Ready, vec![]), (NodeState::Down, vec!["n2"])] {
+        for (n3_state, expected) in [(NodeState::Ready, vec![]), (NodeState::Down, vec!["n2"])] {
             let fixture = Fixture::new(1, 2).await;
             let digest = format!("sha256:{}", "a".repeat(64));
-            for (name, state) in [("n2", NodeState::Down), ("n3", other)] {
+            for (name, state) in [("n2", NodeState::Down), ("n3", n3_state)] {
                 let mut node = Node::clone(&fixture.api.get_node(name).unwrap().node);
                 node.status.state = state;
                 node.description.as_mut().unwrap().images =
@@ -49,11 +49,12 @@ mod tests {
             let mut web = spec("web");
             Arc::make_mut(&mut web.task).container.image = format!("web:1@{digest}").into();
             fixture.api.create_service(web).await.unwrap();
-            fixture.api.remove_node("n2", false).await.unwrap();
+            let force = false;
+            fixture.api.remove_node("n2", force).await.unwrap();
             let state = fixture.store.state();
             let lost = state.cluster().unwrap().lost_images.iter();
             let hostnames: Vec<&str> = lost.map(|lost| lost.hostname.as_str()).collect();
-            assert_eq!(hostnames, expected, "{other:?}");
+            assert_eq!(hostnames, expected, "{n3_state:?}");
         }
     }
 }

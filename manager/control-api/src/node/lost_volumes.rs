@@ -20,8 +20,8 @@ impl ControlApi {
         all.filter(|lost| lost.node == node).cloned().collect()
     }
 
-    /// Gives up volumes of a removed node, or those that a node has lost, so that their tasks
-    /// start.
+    /// Gives up volumes of a removed node, or volumes that a present node reports as missing, so
+    /// that the tasks which wait for them start.
     ///
     /// # Errors
     /// Fails if one of them is not lost. None is given up then.
@@ -33,17 +33,18 @@ impl ControlApi {
         if let Ok(node) = key::node(&state, key, self.status.self_id())
             && !node.missing_volumes().is_empty()
         {
-            check_known(key, names, node.missing_volumes())?;
+            check_all_lost(key, names, node.missing_volumes())?;
             let mut description = node.description.clone().unwrap_or_default();
             description.missing_volumes.retain(|name| !names.contains(name));
             let changed = Node { description: Some(description), ..Node::clone(node) };
             return self.propose(vec![Action::Update(changed.into())]).await.map(drop);
         }
         self.change_cluster(|cluster| {
-            let node = removed_node(cluster, key)?.ok_or_else(|| self.has_no_lost_volumes(key))?;
-            let of_node = cluster.lost_volumes.iter().filter(|lost| lost.node == node);
-            let known: Vec<_> = of_node.map(|lost| lost.name.clone()).collect();
-            check_known(key, names, &known)?;
+            let node =
+                removed_node(cluster, key)?.ok_or_else(|| self.no_lost_volumes_error(key))?;
+            let node_volumes = cluster.lost_volumes.iter().filter(|lost| lost.node == node);
+            let lost_names: Vec<_> = node_volumes.map(|lost| lost.name.clone()).collect();
+            check_all_lost(key, names, &lost_names)?;
             cluster.lost_volumes.retain(|lost| lost.node != node || !names.contains(&lost.name));
             Ok(())
         })
@@ -61,7 +62,7 @@ impl ControlApi {
         .await
     }
 
-    fn has_no_lost_volumes(&self, key: &str) -> Error {
+    fn no_lost_volumes_error(&self, key: &str) -> Error {
         Error::Precondition(if self.get_node(key).is_ok() {
             format!(
                 "node {key} is part of the swarm and has lost no volume: if the machine is gone for good, remove it first with `swarmctl node rm {key}`"
@@ -75,12 +76,12 @@ impl ControlApi {
     }
 }
 
-fn check_known(key: &str, names: &[String], known: &[String]) -> Result<(), Error> {
-    match names.iter().find(|name| !known.contains(name)) {
+fn check_all_lost(key: &str, names: &[String], lost_names: &[String]) -> Result<(), Error> {
+    match names.iter().find(|name| !lost_names.contains(name)) {
         None => Ok(()),
         Some(name) => Err(Error::Precondition(format!(
             "no task waits for volume {name} of node {key}: select one of {}",
-            known.join(", ")
+            lost_names.join(", ")
         ))),
     }
 }
@@ -109,5 +110,5 @@ fn removed_node(cluster: &Cluster, key: &str) -> Result<Option<NodeId>, Error> {
         |lost: &&LostVolume| lost.node.as_str() == key || lost.hostname.eq_ignore_ascii_case(key);
     let matches = cluster.lost_volumes.iter().filter(is_match);
     let nodes: BTreeSet<_> = matches.map(|lost| lost.node).collect();
-    key::only(nodes.into_iter(), Kind::Node, key)
+    key::single_match(nodes.into_iter(), Kind::Node, key)
 }

@@ -9,7 +9,14 @@ use types::{NodeId, NodeRole, NodeSpec, Task, TaskState, Timestamp};
 use crate::testing::Fixture;
 use crate::{Error, MembershipStatus as _};
 
-async fn set(fixture: &Fixture, number: u64, change: impl Fn(&mut NodeSpec)) -> Result<(), Error> {
+const FORCE: bool = true;
+const NO_FORCE: bool = false;
+
+async fn update_spec(
+    fixture: &Fixture,
+    number: u64,
+    change: impl Fn(&mut NodeSpec),
+) -> Result<(), Error> {
     let id = NodeId::from_number(number.into());
     let node = fixture.api.get_node(id.as_str()).unwrap().node;
     let mut spec = node.spec.clone();
@@ -18,7 +25,7 @@ async fn set(fixture: &Fixture, number: u64, change: impl Fn(&mut NodeSpec)) -> 
 }
 
 async fn demote(fixture: &Fixture, number: u64) -> Result<(), Error> {
-    set(fixture, number, |spec| spec.role = NodeRole::Worker).await
+    update_spec(fixture, number, |spec| spec.role = NodeRole::Worker).await
 }
 
 #[tokio::test]
@@ -28,12 +35,12 @@ async fn availability_and_labels_can_change() {
         spec.availability = Availability::Drain;
         spec.labels.insert("zone".into(), "a".into());
     };
-    set(&fixture, 2, drain).await.unwrap();
+    update_spec(&fixture, 2, drain).await.unwrap();
     let node = fixture.api.get_node("n2").unwrap().node;
     assert_eq!(node.spec.availability, Availability::Drain);
     assert_eq!(node.spec.labels["zone"], "a");
     let unnamed = |spec: &mut NodeSpec| drop(spec.labels.insert(String::new(), "a".into()));
-    let error = set(&fixture, 2, unnamed).await.unwrap_err();
+    let error = update_spec(&fixture, 2, unnamed).await.unwrap_err();
     assert_eq!(error.to_string(), "Labels: the label with value \"a\" has no name");
 }
 
@@ -94,15 +101,15 @@ async fn views_show_leader_and_reachability() {
 #[tokio::test]
 async fn removal_without_force_requires_worker_that_is_down() {
     let fixture = Fixture::new(1, 1).await;
-    let error = fixture.api.remove_node("n1", true).await.unwrap_err().to_string();
+    let error = fixture.api.remove_node("n1", FORCE).await.unwrap_err().to_string();
     assert!(
         error.ends_with("is a manager and must be demoted to worker before removal"),
         "{error}"
     );
-    let error = fixture.api.remove_node("n2", false).await.unwrap_err().to_string();
+    let error = fixture.api.remove_node("n2", NO_FORCE).await.unwrap_err().to_string();
     assert!(error.contains("is not down and can't be removed"), "{error}");
     fixture.node_state(2, NodeState::Down).await;
-    let id = fixture.api.remove_node("n2", false).await.unwrap();
+    let id = fixture.api.remove_node("n2", NO_FORCE).await.unwrap();
     assert_eq!(id, NodeId::from_number(2));
     assert!(fixture.api.get_node("n2").is_err());
     let revoked = fixture.store.state().cluster().unwrap().revoked.clone();
@@ -116,11 +123,11 @@ async fn demoted_manager_cannot_be_removed_before_leaving_raft_group() {
     let mut node = types::Node::clone(&fixture.api.get_node("n3").unwrap().node);
     node.role = NodeRole::Worker;
     fixture.act(Action::Update(Object::from(node))).await;
-    assert!(fixture.api.remove_node("n3", true).await.is_err());
+    assert!(fixture.api.remove_node("n3", FORCE).await.is_err());
     let mut node = types::Node::clone(&fixture.api.get_node("n3").unwrap().node);
     node.manager_status = None;
     fixture.act(Action::Update(Object::from(node))).await;
-    fixture.api.remove_node("n3", true).await.unwrap();
+    fixture.api.remove_node("n3", FORCE).await.unwrap();
 }
 
 #[tokio::test]
@@ -133,7 +140,7 @@ async fn members_without_a_node_are_listed_and_removable() {
     let member = &nodes.last().unwrap().node;
     assert_eq!(nodes.len(), 4);
     assert_eq!(member.manager_status.as_ref().unwrap().raft_id, 3);
-    fixture.api.remove_node("raft-member-3", false).await.unwrap();
+    fixture.api.remove_node("raft-member-3", NO_FORCE).await.unwrap();
     assert_eq!(fixture.api.list_nodes(&[]).unwrap().nodes.len(), 3);
     assert!(fixture.api.get_node("raft-member-3").is_err());
 }
@@ -144,14 +151,15 @@ async fn live_tasks_of_removed_nodes_are_orphaned() {
     let web = fixture.service("web").await;
     let other_node = fixture.task(1, &web, 1, 3, TaskState::Running).await;
     let ended = fixture.task(2, &web, 2, 2, TaskState::Failed).await;
+    // 500 tasks on n2 do not fit into one transaction.
     for number in 3..503 {
         let slot = u64::try_from(number).unwrap();
         fixture.task(number, &web, slot, 2, TaskState::Running).await;
     }
-    fixture.api.remove_node("n2", true).await.unwrap();
+    fixture.api.remove_node("n2", FORCE).await.unwrap();
     let state = fixture.store.state();
-    let states = |task: &&std::sync::Arc<Task>| task.status.state == TaskState::Orphaned;
-    assert_eq!(state.tasks().filter(states).count(), 500);
+    let is_orphaned = |task: &&std::sync::Arc<Task>| task.status.state == TaskState::Orphaned;
+    assert_eq!(state.tasks().filter(is_orphaned).count(), 500);
     assert_eq!(state.task(other_node).unwrap().status.state, TaskState::Running);
     assert_eq!(state.task(ended).unwrap().status.state, TaskState::Failed);
 }

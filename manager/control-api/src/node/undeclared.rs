@@ -35,7 +35,7 @@ impl ControlApi {
         members.into_iter().map(|member| Arc::new(node(member))).collect()
     }
 
-    /// Returns the member with this ID or name.
+    /// Returns the placeholder node with this ID or hostname.
     pub(super) fn undeclared_member(&self, state: &State, key: &str) -> Option<Arc<Node>> {
         let is_named = |node: &Arc<Node>| {
             let hostname =
@@ -47,8 +47,8 @@ impl ControlApi {
 
     /// Removes the member behind a placeholder node from the Raft group.
     pub(super) async fn remove_undeclared(&self, node: &Node) -> Result<NodeId, Error> {
-        let member = node.manager_status.as_ref().map_or(0, |status| status.raft_id);
-        let removed = self.status.remove_member(member).await;
+        let raft_id = node.manager_status.as_ref().map_or(0, |status| status.raft_id);
+        let removed = self.status.remove_member(raft_id).await;
         removed.map_err(Error::Precondition)?;
         Ok(node.id)
     }

@@ -23,8 +23,8 @@ const DURATIONS: &[&str] = &[
 /// The fields that differ. Those of a new object are compared with the default values.
 pub(crate) fn changes(old: Option<&Object>, new: &Object, state: &State) -> Vec<FieldChange> {
     let is_new = old.is_none();
-    let mut old = old.map_or_else(|| defaults(new), spec);
-    let mut new = spec(new);
+    let mut old = old.map_or_else(|| default_spec_json(new), spec_json);
+    let mut new = spec_json(new);
     name_networks(&mut old, state);
     name_networks(&mut new, state);
     let mut changes = vec![];
@@ -36,7 +36,7 @@ pub(crate) fn changes(old: Option<&Object>, new: &Object, state: &State) -> Vec<
     changes
 }
 
-fn spec(object: &Object) -> Value {
+fn spec_json(object: &Object) -> Value {
     match object {
         Object::Node(node) => json(&node.spec),
         Object::Service(service) => json(&service.spec),
@@ -49,7 +49,7 @@ fn spec(object: &Object) -> Value {
     }
 }
 
-fn defaults(object: &Object) -> Value {
+fn default_spec_json(object: &Object) -> Value {
     match object {
         Object::Node(_) => json(&NodeSpec::default()),
         Object::Service(_) => json(&ServiceSpec::default()),
@@ -65,7 +65,7 @@ fn json(value: &impl Serialize) -> Value {
     serde_json::to_value(value).expect("specs can be serialized")
 }
 
-/// A new content only shows as a new version.
+/// The spec with the number of its newest version, which shows new content without revealing it.
 fn with_version(spec: &ContentSpec, newest: u64) -> Value {
     let mut value = json(spec);
     value["Version"] = newest.into();
@@ -100,7 +100,7 @@ fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<FieldChange>)
                 compare(&inner, old, new, changes);
             }
         }
-        // Entries of objects that did not exist are compared one by one, too.
+        // A new JSON object is compared with an empty one, so that each field is listed by itself.
         (Value::Null, Value::Object(_)) => {
             compare(path, &Value::Object(serde_json::Map::new()), new, changes);
         }

@@ -9,7 +9,7 @@ use types::node::NodeState;
 use types::{ChangePlan, Node, NodeId, Service, ServiceId};
 
 use super::simulation::Simulation;
-use super::{active, objects, tasks};
+use super::{active_tasks, object_plans, plan_with_tasks};
 use crate::{ControlApi, Error};
 
 impl ControlApi {
@@ -24,26 +24,28 @@ impl ControlApi {
             let id = node.id;
             let mut ids = system.random();
             let mut simulation = Simulation::new(&state, system.now(), &mut ids);
+            // A global service may start a task on the node even if it has none there now.
             let globals = state.services().filter(|service| service.spec.mode.is_global());
             globals.for_each(|service| simulation.include(service));
-            let last_proxy = last_proxy(&state, &node);
+            let proxy_warning = last_proxy_warning(&state, &node);
             let actions = [Action::Update(node.into())];
             let changed = simulation
                 .begin(&actions)
                 .map_err(|refusal| Error::from_propose(ProposeError::Refused(refusal)))?;
-            let objects = objects(&state, &changed, &actions);
+            let objects = object_plans(&state, &changed, &actions);
             let after = simulation.run();
-            let on_node = state
+            let node_services = state
                 .tasks_on_node(id)
                 .chain(after.tasks_on_node(id))
                 .filter_map(|task| state.service(task.service_id));
             let services: BTreeMap<ServiceId, _> =
-                on_node.map(|service| (service.id, service)).collect();
-            let mut plan = tasks(&state, &after, &services.keys().copied().collect(), objects);
+                node_services.map(|service| (service.id, service)).collect();
+            let mut plan =
+                plan_with_tasks(&state, &after, &services.keys().copied().collect(), objects);
             for service in services.values() {
                 plan.warnings.extend(outages(&state, &after, service, id));
             }
-            plan.warnings.extend(last_proxy);
+            plan.warnings.extend(proxy_warning);
             plan.warnings.sort_unstable();
             Ok(plan)
         })
@@ -52,7 +54,7 @@ impl ControlApi {
 }
 
 /// The warning if this change of a node stops the last proxy that serves.
-fn last_proxy(state: &State, changed: &Node) -> Option<String> {
+fn last_proxy_warning(state: &State, changed: &Node) -> Option<String> {
     let (route, _) = state.routes().next()?;
     // The node takes on the requested role a moment later.
     let after = Node { role: changed.spec.role, ..changed.clone() };
@@ -67,13 +69,13 @@ fn last_proxy(state: &State, changed: &Node) -> Option<String> {
     })
 }
 
-/// Tells why tasks of a service that belong to this node would run nowhere.
+/// Warnings that explain why tasks that a service had on this node would run nowhere.
 fn outages(before: &State, after: &State, service: &Service, node: NodeId) -> Vec<String> {
     let name = &service.spec.name;
-    let remaining = active(after, service.id);
+    let remaining = active_tasks(after, service.id);
     if service.spec.mode.is_global() {
-        let ends = remaining.is_empty() && !active(before, service.id).is_empty();
-        let reason = || format!("it runs on no other node{}", volumes(service));
+        let ends = remaining.is_empty() && !active_tasks(before, service.id).is_empty();
+        let reason = || format!("it runs on no other node{}", volumes_clause(service));
         return Vec::from_iter(
             ends.then(|| format!("service {name} will stay down: {}", reason())),
         );
@@ -92,7 +94,7 @@ fn outages(before: &State, after: &State, service: &Service, node: NodeId) -> Ve
 }
 
 /// The end of a sentence that names the volumes of a service, if it has any.
-fn volumes(service: &Service) -> String {
+fn volumes_clause(service: &Service) -> String {
     let mounts = service.spec.task.container.mounts.iter();
     let named = mounts.filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty());
     match named.map(|mount| &*mount.source).collect::<Vec<_>>()[..] {

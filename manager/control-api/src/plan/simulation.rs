@@ -25,10 +25,10 @@ pub(super) struct Simulation<'a> {
     now: Timestamp,
     ids: &'a mut dyn RandomSource,
     planners: [Box<dyn Planner>; 4],
-    /// Services whose tasks the nodes run.
+    /// Services that have changed so far. The simulated nodes only start and stop their tasks.
     services: BTreeSet<ServiceId>,
-    /// Services that the user changes. The trials of others keep waiting.
-    tried: BTreeSet<ServiceId>,
+    /// Services that the user changes. Only their trials are promoted; other trials keep waiting.
+    changed_by_user: BTreeSet<ServiceId>,
 }
 
 impl<'a> Simulation<'a> {
@@ -47,23 +47,24 @@ impl<'a> Simulation<'a> {
                 Box::new(scheduler),
             ],
             services: BTreeSet::new(),
-            tried: BTreeSet::new(),
+            changed_by_user: BTreeSet::new(),
         }
     }
 
     /// Applies the change of the user, and returns the state after it.
     pub(super) fn begin(&mut self, actions: &[Action]) -> Result<State, Refusal> {
+        // The result shows the specs as requested, whereas the simulation gets faster updates.
         let mut exact = self.state.clone();
         exact.apply(next_version(&exact), &self.transaction(actions.to_vec()))?;
         self.apply(actions.iter().cloned().map(with_few_steps).collect())?;
-        self.tried = self.services.clone();
+        self.changed_by_user = self.services.clone();
         Ok(exact)
     }
 
     /// Plans a service even if no change concerns it.
     pub(super) fn include(&mut self, service: &Arc<Service>) {
-        let side = || Some(Object::Service(service.clone()));
-        self.observe(&Change { old: side(), new: side() });
+        let unchanged = || Some(Object::Service(service.clone()));
+        self.observe(&Change { old: unchanged(), new: unchanged() });
     }
 
     /// Runs until nothing changes, and returns the last state.
@@ -90,7 +91,8 @@ impl<'a> Simulation<'a> {
                 is_settled = false;
                 self.apply(reports).expect("reports are never rejected");
             }
-            is_settled &= !self.pass_steps();
+            is_settled &= !self.promote_waiting_trials();
+            // When all is settled, the clock jumps to the next time for which a planner waits.
             match wake_at {
                 _ if !is_settled => {}
                 Some(at) if at > self.now => self.now = at,
@@ -101,8 +103,8 @@ impl<'a> Simulation<'a> {
     }
 
     /// Promotes the trials that the change starts or continues. Returns false if none waits.
-    fn pass_steps(&mut self) -> bool {
-        let services = self.tried.iter().filter_map(|id| self.state.service(*id));
+    fn promote_waiting_trials(&mut self) -> bool {
+        let services = self.changed_by_user.iter().filter_map(|id| self.state.service(*id));
         let waiting = services.filter(|service| {
             service.trial.is_some_and(|trial| trial.state == TrialState::Waiting)
         });
@@ -134,7 +136,7 @@ impl<'a> Simulation<'a> {
         self.planners.iter_mut().for_each(|planner| planner.observe(change));
     }
 
-    /// The reports of the nodes.
+    /// The status reports of nodes on which each task reaches its desired state at once.
     fn reports(&self) -> Vec<Action> {
         let services = self.services.iter();
         let tasks = services.flat_map(|id| self.state.tasks_of_service(*id));

@@ -44,7 +44,7 @@ async fn plan(fixture: &Fixture, edit: impl FnOnce(&mut ServiceSpec)) -> ChangeP
     fixture.api.plan_update(update).await.unwrap()
 }
 
-/// Such as `stop web.1 n1`.
+/// The planned tasks as lines such as `stop web.1 n1`.
 fn tasks(plan: &ChangePlan) -> Vec<String> {
     let line = |task: &types::change_plan::TaskPlan| {
         let effect = format!("{:?}", task.effect).to_lowercase();
@@ -53,7 +53,7 @@ fn tasks(plan: &ChangePlan) -> Vec<String> {
     plan.tasks.iter().map(line).collect()
 }
 
-/// Such as `Mode.Replicated.Replicas: 3 -> 5`.
+/// The changed fields as lines such as `Mode.Replicated.Replicas: 3 -> 5`; `-` means not set.
 fn fields(plan: &ChangePlan) -> Vec<String> {
     let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
     let fields = plan.objects[0].fields.iter();
@@ -147,18 +147,18 @@ async fn large_updates_are_planned_quickly() {
     let (fixture, web) = cluster().await;
     let scaled = UpdateService::to(web.id, web.meta.version, replicas(1000));
     fixture.api.update_service(scaled).await.unwrap();
-    let spec = fixture.store.state().service(web.id).cloned().unwrap();
+    let service = fixture.store.state().service(web.id).cloned().unwrap();
     for slot in 4..=1000 {
-        let task = Task {
+        let mut task = Task {
             node_id: Some(NodeId::from_number(1)),
-            ..Task::new(types::TaskId::from_number(slot.into()), &spec, slot)
+            ..Task::new(types::TaskId::from_number(slot.into()), &service, slot)
         };
-        let mut task = task;
         task.status.state = TaskState::Running;
         fixture.put(task).await;
     }
     let changed = plan(&fixture, |spec| {
         Arc::make_mut(&mut spec.task).container.image = "web:2".into();
     });
+    // Each of the 1000 slots has a task that stops and one that starts.
     assert_eq!(changed.await.tasks.len(), 2000);
 }

@@ -1,4 +1,4 @@
-//! Checks routes, their own certificates, and the settings of the cluster for them.
+//! Checks routes, their certificates in secrets, and the cluster's settings for routes.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use crate::Invalid;
 pub(super) const NO_AUTHORITY: &str = "the swarm has no authority for certificates: accept the terms of one with `swarmctl update --acme letsencrypt`";
 /// Maximum number of constraints, and of trusted proxies.
 const LIST_MAX: usize = 100;
-/// A new certificate can begin this much later than the clock of the manager.
+/// The validity of a new certificate may begin this far in the future, because clocks differ.
 const CLOCK_SKEW_MAX: Duration = Duration::from_mins(5);
 
-/// The problem with the routes of a new or changed service. The store finds conflicts with others.
+/// The problem with the routes of a service. The store checks conflicts between services.
 pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service) -> Option<String> {
     let spec = &service.spec;
     if spec.mode.is_job() {
@@ -28,15 +28,16 @@ pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service)
     if let Some(network) = spec.task.networks.iter().find(|network| network.target.is_exclusive()) {
         return Some(format!("proxies cannot reach tasks on network {}", network.target));
     }
-    let known = stored.map(|stored| stored.spec.routes()).unwrap_or_default();
+    let stored_routes = stored.map(|stored| stored.spec.routes()).unwrap_or_default();
     let stable = service.stable_spec().routes();
     let has_authority = state.cluster().is_some_and(|cluster| cluster.acme().is_some());
+    // During a trial, the stable tasks also get requests, so their port for a route must be known.
     let lacks_stable_target = |route: &Route| {
         service.open_trial().is_some()
-            && stable.iter().all(|known| known.port != route.port && !known.has_name_of(route))
+            && stable.iter().all(|old| old.port != route.port && !old.has_name_of(route))
     };
     spec.routes().iter().find_map(|route| match &route.tls {
-        Tls::Auto if !has_authority && !known.contains(route) => {
+        Tls::Auto if !has_authority && !stored_routes.contains(route) => {
             Some(format!("{NO_AUTHORITY}, or add tls=off or tls=secret:NAME"))
         }
         Tls::Secret(name) if state.secret_by_name(name).is_none() => {
@@ -52,12 +53,12 @@ pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service)
              the steps",
             route.port
         )),
-        _ => own_chain(state, route).err(),
+        _ => secret_chain(state, route).err(),
     })
 }
 
-/// The certificate in the secret of a route.
-pub(super) fn own_chain(state: &State, route: &Route) -> Result<Option<Chain>, String> {
+/// The certificate chain in the secret of a route; `None` if the route uses no secret.
+pub(super) fn secret_chain(state: &State, route: &Route) -> Result<Option<Chain>, String> {
     // The key is missing in the dry run of a stack with the first secret of the cluster, which uses
     // a temporary key. Nothing can be checked then.
     let key =
@@ -86,9 +87,10 @@ pub(crate) fn new_content(
 ) -> Result<(), Invalid> {
     for (route, service) in state.routes_with(id) {
         let is_stored_valid = || {
-            own_chain(state, route)
+            secret_chain(state, route)
                 .is_ok_and(|stored| stored.is_some_and(|stored| stored.is_valid_at(now)))
         };
+        // A certificate that is not valid now may only replace one that is not valid either.
         let problem = match Chain::check(pem, &route.host) {
             Ok(chain)
                 if chain.is_valid_at(now)
@@ -111,8 +113,8 @@ pub(crate) fn new_content(
     Ok(())
 }
 
-/// The warning for the first HTTPS route.
-pub(crate) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
+/// Warns, for the cluster's first HTTPS route, that an unencrypted ingress network is plaintext.
+pub(crate) fn plaintext_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let is_first = spec.routes().iter().any(|route| route.tls != Tls::Off)
         && state.routes().all(|(route, _)| route.tls == Tls::Off);
     (is_first && !state.ingress()?.spec.encrypted).then(|| {

@@ -1,6 +1,7 @@
 //! Requests with routes, and their conflicts.
 
 use store::Action;
+use types::feature_level::ROUTE_LEVEL;
 use types::network::PublishedPort;
 use types::service::ServiceMode;
 use types::service::labels::{AUTOSCALE, ROUTE, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE, UPDATE_STEPS};
@@ -12,11 +13,11 @@ use types::{
 use crate::testing::{Fixture, spec};
 use crate::{ClusterUpdate, Error, UpdateContent, UpdateService};
 
-/// A cluster that has not used routes yet.
-async fn upgraded() -> Fixture {
+/// A cluster whose nodes support routes, but whose feature level is still too low for them.
+async fn upgraded_cluster() -> Fixture {
     let fixture = Fixture::new(1, 1).await;
-    let cluster =
-        Cluster { feature_level: 6, ..Cluster::clone(&fixture.api.stored_cluster().unwrap()) };
+    let mut cluster = Cluster::clone(&fixture.api.stored_cluster().unwrap());
+    cluster.feature_level = ROUTE_LEVEL - 1;
     fixture.act(Action::Update(cluster.into())).await;
     for node in fixture.store.state().nodes() {
         let mut node = Node::clone(node);
@@ -47,7 +48,7 @@ fn publishing(name: &str, published_port: u16) -> ServiceSpec {
 }
 
 #[track_caller]
-fn refused<T>(result: Result<T, Error>, problem: &str) {
+fn assert_refused<T>(result: Result<T, Error>, problem: &str) {
     let error = result.err().expect(problem).to_string();
     assert!(error.contains(problem), "{error}");
 }
@@ -63,7 +64,7 @@ async fn set_ports(fixture: &Fixture, http: u16, https: u16) -> Result<(), Error
 
 #[tokio::test]
 async fn conflicting_routes_are_refused_with_their_owner() {
-    let Fixture { api, .. } = upgraded().await;
+    let Fixture { api, .. } = upgraded_cluster().await;
     let web = api.create_service(labeled("web", ROUTE, "a.test,tls=off")).await.unwrap().service;
     let job =
         ServiceSpec { mode: ServiceMode::GlobalJob {}, ..labeled("x", ROUTE, "b.test,tls=off") };
@@ -79,7 +80,7 @@ async fn conflicting_routes_are_refused_with_their_owner() {
         (labeled("x", UPDATE_MAX_ERROR_RATE, "1%"), "needs a route"),
         (labeled("x", AUTOSCALE, "max=2,rps=9"), "needs a route"),
     ] {
-        refused(api.create_service(spec).await, problem);
+        assert_refused(api.create_service(spec).await, problem);
     }
     let web = api
         .update_service(UpdateService::to(web.id, web.meta.version, spec("web")))
@@ -87,7 +88,7 @@ async fn conflicting_routes_are_refused_with_their_owner() {
         .unwrap()
         .service;
     api.create_service(labeled("next", ROUTE, "a.test,tls=off")).await.unwrap();
-    refused(
+    assert_refused(
         api.update_service(UpdateService::rollback(web.id, web.meta.version)).await,
         "belongs to service next",
     );
@@ -95,19 +96,19 @@ async fn conflicting_routes_are_refused_with_their_owner() {
 
 #[tokio::test]
 async fn routes_use_other_ports_beside_traefik() {
-    let fixture = upgraded().await;
+    let fixture = upgraded_cluster().await;
     let api = &fixture.api;
     let web = labeled("web", ROUTE, "a.test,tls=off");
     api.create_service(publishing("traefik", 80)).await.unwrap();
-    refused(api.create_service(web.clone()).await, "service traefik");
+    assert_refused(api.create_service(web.clone()).await, "service traefik");
     set_ports(&fixture, 81, 444).await.unwrap();
     api.create_service(web).await.unwrap();
     for (port, problem) in
         [(80, "service traefik"), (2377, "managers"), (444, "must differ"), (30000, "30000 to")]
     {
-        refused(set_ports(&fixture, port, 444).await, problem);
+        assert_refused(set_ports(&fixture, port, 444).await, problem);
     }
-    // The update of an earlier client.
+    // An older client omits the settings for routes, which must keep their values.
     let mut cluster = api.cluster().unwrap();
     let settings = cluster.spec.routes.take();
     let update = ClusterUpdate {
@@ -119,7 +120,8 @@ async fn routes_use_other_ports_beside_traefik() {
 
 #[tokio::test]
 async fn label_from_an_earlier_manager_is_applied_as_it_was() {
-    let fixture = upgraded().await;
+    let fixture = upgraded_cluster().await;
+    // Below the feature level for routes, the label has no meaning, so the two do not conflict.
     for (id, name) in [(1, "a"), (2, "b")] {
         fixture.put(Service::new(ServiceId::from_number(id), labeled(name, ROUTE, "a.test"))).await;
     }
@@ -128,7 +130,7 @@ async fn label_from_an_earlier_manager_is_applied_as_it_was() {
 
 #[tokio::test]
 async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
-    let Fixture { api, .. } = upgraded().await;
+    let Fixture { api, .. } = upgraded_cluster().await;
     let content = |host: &str| {
         let new = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
         let pem = new.cert.pem() + &new.signing_key.serialize_pem();
@@ -136,15 +138,18 @@ async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
     };
     let spec = SecretSpec { name: "Cert".to_owned(), ..SecretSpec::default() };
     let secret = api.create_secret(spec.clone(), content("a.test")).await.unwrap();
-    refused(
+    assert_refused(
         api.create_service(labeled("web", ROUTE, "b.test,tls=secret:Cert")).await,
         "not for b.test",
     );
     let created =
         api.create_service(labeled("web", ROUTE, "a.test,tls=secret:Cert")).await.unwrap();
     assert!(created.warnings.concat().contains("plaintext"));
-    refused(api.create_service(labeled("api", ROUTE, "a.test/api,tls=off")).await, "must agree");
-    refused(api.remove_secret("Cert").await, "service: web");
+    assert_refused(
+        api.create_service(labeled("api", ROUTE, "a.test/api,tls=off")).await,
+        "must agree",
+    );
+    assert_refused(api.remove_secret("Cert").await, "service: web");
     let update = |host| UpdateContent {
         id: secret.id,
         version: secret.meta.version,
@@ -152,25 +157,27 @@ async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
         data: content(host),
         services: None,
     };
-    refused(api.update_secret(update("b.test")).await, "route a.test of service web");
+    assert_refused(api.update_secret(update("b.test")).await, "route a.test of service web");
+    // An expired certificate cannot replace a valid one.
     let mut expired = rcgen::CertificateParams::new(["a.test".to_owned()]).unwrap();
     expired.not_after = rcgen::date_time_ymd(1976, 1, 1);
     let key = rcgen::KeyPair::generate().unwrap();
     let pem = expired.self_signed(&key).unwrap().pem() + &key.serialize_pem();
     let data = api.seal_key().seal(b"Cert", pem.into_bytes().into()).ok();
-    refused(
+    assert_refused(
         api.update_secret(UpdateContent { data, ..update("a.test") }).await,
         "the present one is still valid",
     );
     assert_eq!(api.update_secret(update("a.test")).await.unwrap().services, []);
-    let list = api.list_routes(true).await;
+    let checks_dns = true;
+    let list = api.list_routes(checks_dns).await;
     assert!(list.routes[0].not_after.is_set() && list.routes[0].dns_problem.contains("no address"));
     assert_eq!(list.proxies.len(), 1);
 }
 
 #[tokio::test]
 async fn services_of_a_stack_exchange_their_routes() {
-    let fixture = upgraded().await;
+    let fixture = upgraded_cluster().await;
     let deploy = |hosts: [&str; 2]| {
         let routed = |(name, host)| labeled(name, ROUTE, &format!("{host},tls=off"));
         let services = ["s_blue", "s_green"].into_iter().zip(hosts).map(routed);
@@ -191,13 +198,13 @@ async fn services_of_a_stack_exchange_their_routes() {
     deploy(["a.test", "b.test"]).await.unwrap();
     deploy(["b.test", "a.test"]).await.unwrap();
     assert_eq!(host_of_blue(), "b.test");
-    refused(deploy(["c.test", "c.test"]).await, "belongs to service");
+    assert_refused(deploy(["c.test", "c.test"]).await, "belongs to service");
     assert_eq!(host_of_blue(), "b.test");
 }
 
 #[tokio::test]
 async fn plan_of_a_node_names_the_loss_of_the_last_proxy() {
-    let Fixture { api, .. } = upgraded().await;
+    let Fixture { api, .. } = upgraded_cluster().await;
     let web = labeled("web", ROUTE, "a.test,tls=off");
     api.create_service(web).await.unwrap();
     let mut cluster = api.cluster().unwrap();
@@ -222,7 +229,7 @@ async fn plan_of_a_node_names_the_loss_of_the_last_proxy() {
 
 #[tokio::test]
 async fn dns_must_name_only_addresses_of_proxies() {
-    let fixture = upgraded().await;
+    let fixture = upgraded_cluster().await;
     let [private, public, other]: [std::net::IpAddr; 3] =
         ["10.0.0.1", "203.0.113.1", "2001:db8::9"].map(|text| text.parse().unwrap());
     let mut node = Node::clone(fixture.store.state().managers().next().unwrap());

@@ -10,8 +10,8 @@ use types::{Service, ServiceSpec};
 
 use crate::{Error, Invalid, key};
 
-/// Checks the dependencies of a service: the others must exist and be able to reach the state, and
-/// must not depend on the service themselves.
+/// Checks the dependencies of a service. Each must exist unless it is optional, must be able to
+/// meet its condition, and must not lead back to the service.
 pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
     for dependency in &spec.depends_on {
         let name = &dependency.service;
@@ -43,17 +43,17 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
     )
 }
 
-/// Checks that a service does not depend on itself. `of` returns the dependencies of a service.
+/// Checks that the service `name` does not depend on itself, directly or indirectly.
 pub(crate) fn check_cycle<'s>(
     name: &str,
-    of: impl Fn(&str) -> Option<&'s [Dependency]>,
+    dependencies_of: impl Fn(&str) -> Option<&'s [Dependency]>,
 ) -> Result<(), Error> {
-    // Each path is continued once per service, so that it ends.
+    // A depth-first search. Each service is visited once, so that other cycles cannot trap it.
     let mut seen = BTreeSet::new();
     let mut paths = vec![vec![name.to_owned()]];
     while let Some(path) = paths.pop() {
         let last = path.last().map_or("", String::as_str);
-        for next in of(last).into_iter().flatten() {
+        for next in dependencies_of(last).into_iter().flatten() {
             let path = [&path[..], std::slice::from_ref(&next.service)].concat();
             if next.service == name {
                 let problem = format!("the service waits for itself: {}", path.join(" → "));
@@ -77,19 +77,20 @@ fn is_endless(service: &Service) -> bool {
     !service.spec.mode.is_job() && condition == RestartCondition::Any
 }
 
-/// The other services whose tasks an update of this service replaces.
+/// The services that restart after an update of the service `updated`, directly or through other
+/// dependencies, each with its restart applied.
 pub(crate) fn restarted(state: &State, updated: &str) -> impl Iterator<Item = Service> {
     let mut restarted: Vec<&Arc<Service>> = vec![];
-    let mut updated = vec![updated];
-    while let Some(name) = updated.pop() {
-        let follows = |other: &&Arc<Service>| {
+    let mut pending = vec![updated];
+    while let Some(name) = pending.pop() {
+        let restarts_with_it = |other: &&Arc<Service>| {
             let mut dependencies = other.spec.depends_on.iter();
             dependencies.any(|dependency| dependency.restart && dependency.service == name)
         };
-        for service in state.services().filter(follows) {
+        for service in state.services().filter(restarts_with_it) {
             if !restarted.iter().any(|known| known.id == service.id) {
                 restarted.push(service);
-                updated.push(&service.spec.name);
+                pending.push(&service.spec.name);
             }
         }
     }
@@ -101,7 +102,7 @@ mod tests {
     use super::*;
     use crate::testing::{Fixture, spec};
 
-    /// A spec that depends on other services, each with `!` if an update of it restarts this one.
+    /// A spec that depends on the services `on`. A `!` after a name sets the option `restart`.
     fn depending(name: &str, on: &[&str]) -> ServiceSpec {
         let dependency = |name: &&str| Dependency {
             service: name.trim_end_matches('!').to_owned(),
@@ -154,11 +155,12 @@ mod tests {
         let mut db = spec("db");
         db.labels.insert("a".into(), "b".into());
         update(&fixture, db.clone()).await.unwrap();
-        let forced = |name: &str| api.get_service(name).unwrap().service.spec.task.force_update;
-        let all = || ["db", "api", "web", "other"].map(forced);
-        assert_eq!(all(), [0; 4], "no task changes");
+        let restart_count =
+            |name: &str| api.get_service(name).unwrap().service.spec.task.force_update;
+        let restart_counts = || ["db", "api", "web", "other"].map(restart_count);
+        assert_eq!(restart_counts(), [0; 4], "no task changes");
         Arc::make_mut(&mut db.task).container.env = vec!["A=1".into()];
         update(&fixture, db).await.unwrap();
-        assert_eq!(all(), [0, 1, 1, 0]);
+        assert_eq!(restart_counts(), [0, 1, 1, 0]);
     }
 }

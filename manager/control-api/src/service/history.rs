@@ -16,14 +16,14 @@ impl ControlApi {
         let earlier = state.history(ObjectId::Service(service.id)).iter();
         let specs = earlier.map(Earlier::spec).chain([Some(service.spec.clone())]);
         let mut views: Vec<DeploymentView> = vec![];
-        let mut before = None;
-        for (entry, spec) in history::of_service(&state, service).iter().zip(specs) {
+        let mut previous_spec = None;
+        for (entry, spec) in history::service_entries(&state, service).iter().zip(specs) {
             let number = entry.deployment.number;
-            let follows = views.last().is_some_and(|last| last.number + 1 == number);
-            let old = before.filter(|_| follows);
+            let follows_previous = views.last().is_some_and(|last| last.number + 1 == number);
+            let old = previous_spec.filter(|_| follows_previous);
             let changes = changes(&state, number, old, spec.clone());
             views.push(self.deployment_view(entry, changes));
-            before = spec;
+            previous_spec = spec;
         }
         if let Some(present) = views.last_mut() {
             present.trial = service.trial_position().unwrap_or_default();
@@ -42,9 +42,10 @@ impl ControlApi {
         let earlier = history::find(entries, service.present_deployment().number, number)?;
         let spec = earlier.spec().ok_or_else(|| history::too_large(earlier))?;
         history::check_references(state, &spec)?;
-        let is_running = spec.task.container.image == service.spec.task.container.image;
-        // Only the nodes use the credentials of a service.
-        if !is_running && service.registry_auth.is_empty() {
+        let is_present_image = spec.task.container.image == service.spec.task.container.image;
+        // An image that needs the service's credentials cannot be checked here, because only the
+        // nodes use these credentials.
+        if !is_present_image && service.registry_auth.is_empty() {
             self.check_earlier_image(&spec).await?;
         }
         Ok(spec)
@@ -68,7 +69,7 @@ fn changes(
         let warning = "the spec before it is no longer known: these are all of its settings";
         plan.warnings.push(warning.to_owned());
     }
-    // Each spec has the scale with which its deployment ended.
+    // Scaling is not a deployment, so a different number of replicas is not shown as a change.
     let old = old.map(|old| ServiceSpec { mode: new.mode, ..old });
     let object = |spec: ServiceSpec| Object::from(Service::new(ServiceId::MIN, spec));
     let name = new.name.clone();

@@ -11,7 +11,7 @@ use types::trial::TrialState;
 use crate::{ControlApi, Error, key};
 
 impl ControlApi {
-    /// Ends the present step of a trial, or all of them. Resumes a paused trial.
+    /// Ends the present step of a trial, or with `skips_all` all steps. Resumes a paused trial.
     pub async fn promote_service(
         &self,
         key: &str,
@@ -21,8 +21,8 @@ impl ControlApi {
         self.promote(vec![service], skips_all).await
     }
 
-    /// Promotes the trials of a stack that wait for it, in one transaction. With `skips_all`, all
-    /// trials that are not paused end.
+    /// Promotes, in one transaction, the trials of a stack that wait for a promotion. With
+    /// `skips_all`, ends all of its trials that are not paused.
     pub async fn promote_stack(
         &self,
         name: &str,
@@ -34,9 +34,9 @@ impl ControlApi {
             })
         };
         let state = self.state();
-        let services: Vec<_> = of_stack(&state, name).filter(is_selected).cloned().collect();
+        let services: Vec<_> = stack_services(&state, name).filter(is_selected).cloned().collect();
         if services.is_empty() {
-            return Err(Error::Precondition(match of_stack(&state, name).next() {
+            return Err(Error::Precondition(match stack_services(&state, name).next() {
                 Some(_) => format!("no service of stack {name} waits for a promotion"),
                 None => format!("nothing found in stack: {name}"),
             }));
@@ -56,26 +56,26 @@ impl ControlApi {
 
     async fn promote(
         &self,
-        read: Vec<Arc<Service>>,
+        selected: Vec<Arc<Service>>,
         skips_all: bool,
     ) -> Result<Vec<Arc<Service>>, Error> {
         self.propose_with_retries(|| {
             let state = self.state();
-            let actions = read.iter().map(|service| self.promotion(&state, service, skips_all));
+            let actions = selected.iter().map(|service| self.promotion(&state, service, skips_all));
             Ok((actions.collect::<Result<Vec<_>, Error>>()?, ()))
         })
         .await?;
-        read.iter().map(|service| self.stored_service(service.id)).collect()
+        selected.iter().map(|service| self.stored_service(service.id)).collect()
     }
 
-    fn promotion(&self, state: &State, read: &Service, skips_all: bool) -> Result<Action, Error> {
-        let service = key::service(state, read.id.as_str())?;
+    fn promotion(&self, state: &State, seen: &Service, skips_all: bool) -> Result<Action, Error> {
+        let service = key::service(state, seen.id.as_str())?;
         let refused = |reason: &str| {
-            Error::Precondition(format!("cannot promote service {}: {reason}", read.spec.name))
+            Error::Precondition(format!("cannot promote service {}: {reason}", seen.spec.name))
         };
         // A retry must not promote a later step, another spec, or candidates that have failed
         // meanwhile.
-        if service.trial != read.trial {
+        if service.trial != seen.trial {
             return Err(refused("its trial has just changed"));
         }
         match service.promoted(skips_all, self.system.now()) {
@@ -91,7 +91,10 @@ impl ControlApi {
 }
 
 /// The services of a stack.
-pub(crate) fn of_stack<'s>(state: &'s State, name: &str) -> impl Iterator<Item = &'s Arc<Service>> {
+pub(crate) fn stack_services<'s>(
+    state: &'s State,
+    name: &str,
+) -> impl Iterator<Item = &'s Arc<Service>> {
     state.services().filter(move |service| {
         service.spec.labels.get(STACK_LABEL).is_some_and(|stack| stack == name)
     })

@@ -14,7 +14,7 @@ use crate::{ControlApi, Error, key};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RebalancePlan {
     pub moves: Vec<PlannedMove>,
-    /// The reasons by service name.
+    /// The reason why each skipped service does not move, by the name of the service.
     pub skipped: BTreeMap<String, String>,
 }
 
@@ -28,8 +28,8 @@ pub struct PlannedMove {
 }
 
 impl ControlApi {
-    /// Starts to move the tasks of these services, or of all whose tasks move without an
-    /// interruption.
+    /// Starts to move tasks of the services `keys` to balance the nodes. Without keys, selects all
+    /// services whose tasks can move without an interruption. `dry_run` only returns the plan.
     ///
     /// # Errors
     /// Fails without any change if one of the named services cannot move.
@@ -78,8 +78,9 @@ fn plan(
     for service in state.services() {
         let name = &service.spec.name;
         let obstacle = scheduler::rebalancing_obstacle(service);
+        // An obstacle is an error if the user has named the service, and otherwise only skips it.
         match obstacle {
-            _ if named.is_empty() => match obstacle.or_else(|| needs_name(service, now)) {
+            _ if named.is_empty() => match obstacle.or_else(|| reason_to_skip(service, now)) {
                 Some(reason) => drop(plan.skipped.insert(name.clone(), reason)),
                 None => services.push(&**service),
             },
@@ -105,7 +106,7 @@ fn plan(
 }
 
 /// The reason why a service only moves if the user names it.
-fn needs_name(service: &Service, now: Timestamp) -> Option<String> {
+fn reason_to_skip(service: &Service, now: Timestamp) -> Option<String> {
     if service.spec.update_config.order == UpdateOrder::StopFirst {
         return Some("stop-first; name it to move it with an interruption".to_owned());
     }

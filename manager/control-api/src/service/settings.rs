@@ -26,8 +26,9 @@ pub(crate) fn check(
     let settings = spec.settings();
     let has_routes = !settings.routes.is_empty();
     for (key, value) in &spec.labels {
-        // An earlier version may have stored the label for another program.
-        let is_known = stored.is_some_and(|stored| stored.spec.labels.get(key) == Some(value));
+        // An invalid label is tolerated if it is unchanged: it may have been stored for another
+        // program before swarmd gave it a meaning.
+        let is_unchanged = stored.is_some_and(|stored| stored.spec.labels.get(key) == Some(value));
         let problem = match key.as_str() {
             ROUTE if has_routes => crate::route::check::routes(state, stored, service),
             _ if needs_route(key, &settings) && !has_routes => {
@@ -35,14 +36,14 @@ pub(crate) fn check(
             }
             UPDATE_STEPS if !settings.update_steps.is_empty() => mode_problem(spec)
                 .or_else(|| steps_problem(service))
-                .or_else(|| returns_visitors(stored?, service, &settings.update_steps)),
+                .or_else(|| lower_share_problem(stored?, service, &settings.update_steps)),
             AUTOSCALE if settings.autoscale.is_some() => {
                 mode_problem(spec).or_else(|| autoscale_problem(spec, settings.autoscale?))
             }
             REBALANCE if settings.rebalances => {
                 mode_problem(spec).or_else(|| rebalance_problem(spec))
             }
-            _ if is_known => None,
+            _ if is_unchanged => None,
             _ => labels::check(key, value).err(),
         };
         if let Some(problem) = problem {
@@ -51,9 +52,9 @@ pub(crate) fn check(
             return Err(Invalid::new(format!("Labels[{key:?}]"), problem).into());
         }
     }
-    let starts = |has: fn(&Service) -> bool| has(service) && !stored.is_some_and(has);
-    if starts(|service| service.open_trial().is_some())
-        || starts(|service| service.scaling.is_some())
+    let begins_to_have = |has: fn(&Service) -> bool| has(service) && !stored.is_some_and(has);
+    if begins_to_have(|service| service.open_trial().is_some())
+        || begins_to_have(|service| service.scaling.is_some())
     {
         check_nodes(state, RELEASE_LEVEL)?;
     }
@@ -108,17 +109,17 @@ fn steps_problem(service: &Service) -> Option<String> {
     }
     let stable = &service.stable_spec().endpoint.ports;
     let target = |port: &PublishedPort| (port.target_port, port.protocol, port.mode);
-    let new =
+    let new_port =
         ports.iter().find(|port| !stable.iter().any(|known| target(known) == target(port)))?;
     Some(format!(
         "the stable tasks do not have the target port {}: publish it in an update of its own, or remove the steps",
-        new.target_port
+        new_port.target_port
     ))
 }
 
 /// Once the candidates have all visitors, changed steps must not send any back to the stable tasks.
 /// Returns the problem if they would.
-fn returns_visitors(stored: &Service, changed: &Service, steps: &[Step]) -> Option<String> {
+fn lower_share_problem(stored: &Service, changed: &Service, steps: &[Step]) -> Option<String> {
     let trial = changed.open_trial().filter(|trial| trial.share == 100)?;
     let mut remaining = steps.iter().skip(usize::from(trial.passed_steps));
     let is_lower = steps != stored.spec.update_steps() && remaining.any(|step| step.share < 100);
@@ -130,13 +131,14 @@ fn returns_visitors(stored: &Service, changed: &Service, steps: &[Step]) -> Opti
 
 fn autoscale_problem(spec: &ServiceSpec, settings: Autoscale) -> Option<String> {
     let limit = spec.task.resources.limits.nano_cpus;
+    let cpu_target_max = limit / 5 * 4;
     if settings.max > REPLICAS_MAX {
         return Some(format!("max can be at most {REPLICAS_MAX}"));
     }
-    if limit > 0 && settings.nano_cpus > limit / 5 * 4 {
+    if limit > 0 && settings.nano_cpus > cpu_target_max {
         return Some(format!(
             "cpu can be at most {}, which is 80% of the limit of a task",
-            cpus::decimal(limit / 5 * 4)
+            cpus::decimal(cpu_target_max)
         ));
     }
     let volume = &scheduler::named_volumes(&spec.task).next()?.source;

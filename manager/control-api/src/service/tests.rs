@@ -78,13 +78,13 @@ async fn name_and_mode_cannot_change() {
     let renamed = UpdateService::to(web.id, web.meta.version, renamed);
     let global = ServiceSpec { mode: ServiceMode::Global {}, ..web.spec.clone() };
     let global = UpdateService::to(web.id, web.meta.version, global);
-    for (change, words) in [
+    for (change, expected) in [
         (renamed, "renaming services is not supported"),
         (global, "service mode change is not allowed"),
     ] {
         let error = fixture.api.update_service(change).await.unwrap_err();
         assert!(matches!(error, Error::Unsupported(_)), "{error}");
-        assert!(error.to_string().contains(words), "{error}");
+        assert!(error.to_string().contains(expected), "{error}");
     }
 }
 
@@ -163,6 +163,7 @@ async fn update_resumes_paused_update() {
 async fn tasks_that_may_have_stopped_unnoticed_are_not_running() {
     let fixture = Fixture::new(1, 2).await;
     let web = fixture.api.create_service(with_replicas(&spec("web"), 3)).await.unwrap().service;
+    // Arguments of `task`: ID, service, slot, node, state.
     let task = fixture.task(1, &web, 1, 2, TaskState::Running).await;
     fixture.task(2, &web, 2, 3, TaskState::Running).await;
     fixture.task(3, &web, 3, 3, TaskState::Starting).await;
@@ -182,7 +183,7 @@ async fn tasks_that_may_have_stopped_unnoticed_are_not_running() {
     assert_eq!(counts(), (1, 3));
 }
 
-async fn next(watch: &mut ServiceWatch) -> ServiceProgress {
+async fn next_progress(watch: &mut ServiceWatch) -> ServiceProgress {
     tokio::time::timeout(Duration::from_secs(10), watch.next())
         .await
         .expect("a change is reported")
@@ -195,11 +196,11 @@ async fn watch_reports_changes_until_service_is_removed() {
     let web = fixture.service("web").await;
     let other = fixture.service("other").await;
     let mut watch = fixture.api.watch_service("web").unwrap();
-    assert!(next(&mut watch).await.tasks.is_empty());
+    assert!(next_progress(&mut watch).await.tasks.is_empty());
 
     fixture.task(1, &other, 1, 2, TaskState::Running).await;
     let old = fixture.task(2, &web, 1, 2, TaskState::Running).await;
-    let view = next(&mut watch).await;
+    let view = next_progress(&mut watch).await;
     assert_eq!(view.tasks.len(), 1, "other services are not included");
     assert!(view.tasks[0].current);
 
@@ -207,20 +208,20 @@ async fn watch_reports_changes_until_service_is_removed() {
     let mut labeled = web.spec.clone();
     labeled.labels.insert("a".into(), "b".into());
     let web = update(&fixture, labeled).await.unwrap();
-    assert!(next(&mut watch).await.tasks[0].current);
+    assert!(next_progress(&mut watch).await.tasks[0].current);
 
     let web = update(&fixture, with_image(&web.spec, "web:2")).await.unwrap();
-    assert!(!next(&mut watch).await.tasks[0].current);
+    assert!(!next_progress(&mut watch).await.tasks[0].current);
 
     fixture.act(Action::TaskDesired { task: old, desired: TaskState::Shutdown }).await;
-    let view = next(&mut watch).await;
+    let view = next_progress(&mut watch).await;
     assert_eq!(view.tasks[0].id, old, "a slot without a live task shows its newest");
     let new = fixture.task(3, &web, 1, 2, TaskState::Starting).await;
-    let view = next(&mut watch).await;
+    let view = next_progress(&mut watch).await;
     assert_eq!(view.tasks.iter().map(|task| task.id).collect::<Vec<_>>(), [new]);
 
     fixture.api.remove_service("web").await.unwrap();
-    assert!(next(&mut watch).await.service.is_none());
+    assert!(next_progress(&mut watch).await.service.is_none());
     assert!(watch.next().await.is_none());
     assert!(fixture.api.remove_service("web").await.is_err());
     fixture.act(Action::Remove { id: ObjectId::Task(new), version: None }).await;
@@ -230,33 +231,33 @@ async fn watch_reports_changes_until_service_is_removed() {
 async fn watch_reports_last_failed_task_and_its_replacement() {
     let fixture = Fixture::new(1, 1).await;
     let web = fixture.service("web").await;
-    let status = |task, state, err: &str| {
+    let report_status = |task, state, err: &str| {
         let status = TaskStatus { state, err: err.to_owned(), ..TaskStatus::default() };
         fixture.act(Action::TaskStatus { task, status })
     };
     let old = fixture.task(1, &web, 1, 2, TaskState::Preparing).await;
-    status(old, TaskState::Rejected, "No such image: web:1").await;
+    report_status(old, TaskState::Rejected, "No such image: web:1").await;
     let desired = TaskState::Shutdown;
     fixture.act(Action::TaskDesired { task: old, desired }).await;
     let new = fixture.task(2, &web, 1, 2, TaskState::Preparing).await;
     let mut watch = fixture.api.watch_service("web").unwrap();
-    let shown = |view: ServiceProgress| {
+    let shown_ids = |view: ServiceProgress| {
         let mut ids: Vec<_> = view.tasks.iter().map(|task| task.id).collect();
         ids.sort_unstable();
         ids
     };
-    assert_eq!(shown(next(&mut watch).await), [old, new]);
-    status(new, TaskState::Running, "").await;
-    assert_eq!(shown(next(&mut watch).await), [old, new]);
+    assert_eq!(shown_ids(next_progress(&mut watch).await), [old, new]);
+    report_status(new, TaskState::Running, "").await;
+    assert_eq!(shown_ids(next_progress(&mut watch).await), [old, new]);
 
-    status(new, TaskState::Failed, "task: non-zero exit (1)").await;
+    report_status(new, TaskState::Failed, "task: non-zero exit (1)").await;
     let action = Action::TaskDesired { task: new, desired };
     fixture.act(action).await;
     let newest = fixture.task(3, &web, 1, 2, TaskState::Running).await;
-    assert_eq!(shown(next(&mut watch).await), [new, newest]);
+    assert_eq!(shown_ids(next_progress(&mut watch).await), [new, newest]);
 }
 
-/// Otherwise a user would wait for a task that no update replaces.
+/// Updates skip paused nodes, so a user would otherwise wait forever for this task.
 #[tokio::test]
 async fn global_task_on_paused_node_counts_as_updated() {
     let fixture = Fixture::new(1, 1).await;
@@ -268,14 +269,14 @@ async fn global_task_on_paused_node_counts_as_updated() {
     let update = UpdateService::to(agent.id, agent.meta.version, changed);
     fixture.api.update_service(update).await.unwrap();
     let mut watch = fixture.api.watch_service("agent").unwrap();
-    assert!(!next(&mut watch).await.tasks[0].current);
+    assert!(!next_progress(&mut watch).await.tasks[0].current);
 
     let node = fixture.api.get_node("n2").unwrap().node;
     let mut paused = node.spec.clone();
     paused.availability = Availability::Pause;
     let update = fixture.api.update_node(node.id, node.meta.version, paused);
     update.await.unwrap();
-    assert!(next(&mut watch).await.tasks[0].current);
+    assert!(next_progress(&mut watch).await.tasks[0].current);
 }
 
 #[tokio::test]
@@ -310,7 +311,7 @@ async fn log_keys_select_services_before_tasks() {
 async fn default_log_driver_without_logs_fails_with_one_message() {
     let fixture = Fixture::new(1, 2).await;
     let web = fixture.service("web").await;
-    let describe = async |node: u64| {
+    let make_logs_unreadable = async |node: u64| {
         let description =
             NodeDescription { has_unreadable_logs: true, ..NodeDescription::default() };
         fixture
@@ -326,7 +327,7 @@ async fn default_log_driver_without_logs_fails_with_one_message() {
         let logs = fixture.api.logs(&keys, LogOptions::default()).await;
         logs.map(drop).map_err(|error| error.to_string())
     };
-    describe(2).await;
+    make_logs_unreadable(2).await;
     assert_eq!(logs("web").await, Ok(()), "a service without tasks");
     fixture.task(1, &web, 1, 2, TaskState::Running).await;
     fixture.task(2, &web, 2, 2, TaskState::Running).await;
@@ -336,7 +337,7 @@ async fn default_log_driver_without_logs_fails_with_one_message() {
     };
     assert_eq!(logs("web").await, unreadable("web"));
     assert_eq!(logs("web.1").await, unreadable("web.1"));
-    // Another node has logs.
+    // One task on a node with readable logs is enough.
     fixture.task(3, &web, 3, 3, TaskState::Running).await;
     assert_eq!(logs("web").await, Ok(()));
 }
@@ -371,6 +372,7 @@ async fn token_rotation_keeps_other_token_and_root() {
     assert_eq!(after.worker_token, token);
     assert_ne!(after.worker_token, before.worker_token);
     assert_eq!(after.manager_token, before.manager_token);
+    // A token ends with its secret, and the part before contains the digest of the root CA.
     let root = |token: &str| token.rsplit_once('-').unwrap().0.to_owned();
     assert_eq!(
         root(&after.worker_token),

@@ -62,7 +62,7 @@ impl ControlApi {
         Ok(ServiceChanged { service: self.stored_service(update.id)?, warnings })
     }
 
-    /// The update of a service, and of those that restart with it.
+    /// The actions that update a service and restart the services that depend on it with `restart`.
     pub(crate) fn update_actions(&self, changed: Service) -> Vec<Action> {
         let state = self.state();
         // During a trial, the dependent services already wait for their restart.
@@ -108,22 +108,23 @@ impl ControlApi {
         // This call only reports errors before the slow query of the registry.
         self.with_new_spec(&state, stored, spec.clone())?;
         self.check_level(required_level(&spec))?;
-        // The stored image has its digest, so a tag means that the user wants its newest image.
-        let warning = if spec.task.container.image == stored.spec.task.container.image {
+        // Only a changed image is resolved. The stored image is pinned to a digest, so a plain tag
+        // always differs from it, and gets the newest image.
+        let image_warning = if spec.task.container.image == stored.spec.task.container.image {
             None
         } else {
             self.resolve_image(&mut spec, &update.image).await?
         };
         let requested = spec.mode;
         let changed = self.with_new_spec(&state, stored, spec)?;
-        let ignored = (requested != stored.spec.mode && requested != changed.spec.mode).then(|| {
+        let scale_ignored = (requested != stored.spec.mode && requested != changed.spec.mode).then(|| {
             format!("service {} scales automatically, so the number of replicas is ignored: change min and max in its label {AUTOSCALE}", stored.spec.name)
         });
         let warnings = validate::warnings(&changed.spec)
             .into_iter()
-            .chain(warning)
-            .chain(ignored)
-            .chain(crate::route::check::warning(&state, &changed.spec))
+            .chain(image_warning)
+            .chain(scale_ignored)
+            .chain(crate::route::check::plaintext_warning(&state, &changed.spec))
             .collect();
         Ok((changed, warnings))
     }
@@ -153,14 +154,15 @@ impl ControlApi {
             with_running_version(state, stored, &spec, self.system.now()).with_spec(spec);
         settings::check(state, Some(stored), &changed)?;
         state.check_route_conflicts(changed.id, &changed.spec).map_err(Error::from_check)?;
-        // A change of a secret does not repeat a job, but one by a user does.
+        // A user's update of the spec repeats a job, whereas `secret update` does not.
         changed.job_status = stored.updated_job(&changed.spec, self.system.now());
         Ok(changed)
     }
 }
 
-/// The stored service, with its spec marked as the version that works if a running task proves that
-/// although its deployment has no result yet. A rollback of `new` then returns to this spec.
+/// Returns the stored service before an update to `new`. If its deployment has no result yet, but a
+/// running task shows that its spec works, that spec is marked as the working version. A rollback
+/// of `new` then returns to it.
 fn with_running_version(
     state: &State,
     stored: &Service,
@@ -169,24 +171,25 @@ fn with_running_version(
 ) -> Service {
     let rollout = stored.rollout();
     let task = &stored.spec.task;
-    // The time for which a task of the stored spec must have run; `None` if no task is proof.
-    let proof = match stored.fallback() {
+    // How long a task must have run to show that the stored spec works; `None` if no time suffices.
+    let required_run_time = match stored.fallback() {
         _ if rollout.outcome != Outcome::Unfinished || stored.job_status.is_some() => None,
         // The stored spec is the first version, so there is no better one to return to.
         None => Some(Duration::ZERO),
         Some(_) if stored.trial.is_some() => None,
-        // The stored spec has passed its trial, which another placement must not repeat.
+        // The stored spec has passed its trial, and `new` runs the same version, for example with
+        // another placement. The trial must not be repeated.
         Some(_) if !stored.spec.update_steps().is_empty() && stored.spec.is_same_release(new) => {
             Some(Duration::ZERO)
         }
-        // A new secret must not be lost to the failure of the version that interrupts its
-        // deployment.
+        // The stored spec only adds newer secrets or a restart to the working version. If `new`
+        // fails, its rollback should not bring the old secrets back.
         Some(old) if old.task.is_only_behind(task) && old.needs_other_tasks(new) => {
             Some(stored.spec.update_config.monitor)
         }
         Some(_) => None,
     };
-    let has_run = |time| {
+    let has_run_for = |time| {
         state.tasks_of_service(stored.id).any(|running| {
             running.status.state == TaskState::Running
                 && (running.spec == *task
@@ -195,8 +198,11 @@ fn with_running_version(
         })
     };
     let mut service = stored.clone();
-    let ends_first_tasks = stored.fallback().is_none() && new.mode.replicas() == Some(0);
-    if (stored.spec.needs_other_tasks(new) || ends_first_tasks) && proof.is_some_and(has_run) {
+    let scales_first_version_to_zero =
+        stored.fallback().is_none() && new.mode.replicas() == Some(0);
+    if (stored.spec.needs_other_tasks(new) || scales_first_version_to_zero)
+        && required_run_time.is_some_and(has_run_for)
+    {
         service.rollout = Some(Rollout { working: Working::Spec, ..rollout });
     }
     service
@@ -214,7 +220,7 @@ fn scale_warning(present: &ServiceSpec, earlier: &ServiceSpec) -> Option<String>
     }
 }
 
-/// The name and the mode cannot change, as in Docker Swarm.
+/// Fails if an update changes the name or the mode, as in Docker Swarm.
 pub(crate) fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Error> {
     if old.name != new.name {
         return Err(Error::Unsupported(format!(

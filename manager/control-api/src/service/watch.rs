@@ -12,7 +12,7 @@ use types::service::ServiceMode;
 use types::{NodeId, Service, ServiceId, Task, TaskId, TaskState};
 
 use super::ServiceView;
-use crate::task::explained;
+use crate::task::with_wait_reason;
 use crate::{ControlApi, Error, key};
 
 /// Minimum time between two reports. A service with hundreds of tasks changes thousands of times
@@ -53,9 +53,9 @@ pub struct ServiceWatch {
     id: ServiceId,
     store: store::Store,
     watch: Watch,
-    next_at: Instant,
-    changed: bool,
-    removed: bool,
+    next_report_at: Instant,
+    has_unreported_change: bool,
+    has_reported_removal: bool,
 }
 
 impl ControlApi {
@@ -66,9 +66,9 @@ impl ControlApi {
             id,
             store: self.store.clone(),
             watch,
-            next_at: Instant::now(),
-            changed: true,
-            removed: false,
+            next_report_at: Instant::now(),
+            has_unreported_change: true,
+            has_reported_removal: false,
         })
     }
 }
@@ -79,19 +79,20 @@ impl ServiceWatch {
     ///
     /// This method is cancel-safe.
     pub async fn next(&mut self) -> Option<ServiceProgress> {
-        if self.removed {
+        if self.has_reported_removal {
             return None;
         }
-        while !self.changed {
+        while !self.has_unreported_change {
             let event = self.watch.next().await;
-            self.changed = self.is_relevant(&event);
+            self.has_unreported_change = self.is_relevant(&event);
         }
-        tokio::time::sleep_until(self.next_at).await;
+        tokio::time::sleep_until(self.next_report_at).await;
+        // The report reads the newest state, which includes all events that have arrived since.
         while self.watch.try_next().is_some() {}
-        self.next_at = Instant::now() + REPORT_INTERVAL_MIN;
-        self.changed = false;
+        self.next_report_at = Instant::now() + REPORT_INTERVAL_MIN;
+        self.has_unreported_change = false;
         let progress = progress(&self.store.state(), self.id);
-        self.removed = progress.service.is_none();
+        self.has_reported_removal = progress.service.is_none();
         Some(progress)
     }
 
@@ -145,7 +146,7 @@ fn progress(state: &State, id: ServiceId) -> ServiceProgress {
         service: Some(ServiceView::new(state, service)),
         tasks: tasks
             .into_iter()
-            .map(|task| task_progress(state, service, &explained(state, task)))
+            .map(|task| task_progress(state, service, &with_wait_reason(state, task)))
             .collect(),
     }
 }
@@ -168,11 +169,13 @@ fn shown_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
         }
     }
     let live_slots: BTreeSet<_> = live.iter().map(|task| slot(task)).collect();
-    live.extend(ended.into_iter().filter_map(|(at, task)| {
+    // An ended task is shown beside a live one only for an error of the current spec, and alone
+    // only if its slot still exists.
+    live.extend(ended.into_iter().filter_map(|(slot_key, task)| {
         let has_error = !task.status.err.is_empty() && is_up_to_date(state, service, task);
-        (has_error || !live_slots.contains(&at))
+        (has_error || !live_slots.contains(&slot_key))
             .then_some(task)
-            .filter(|task| live_slots.contains(&at) || has_slot(state, service, task))
+            .filter(|task| live_slots.contains(&slot_key) || has_slot(state, service, task))
     }));
     live.sort_by_key(|task| (slot(task), task.meta.created_at));
     live
@@ -185,7 +188,7 @@ fn has_slot(state: &State, service: &Service, task: &Task) -> bool {
         || node.is_some_and(|node| has_slot_on(service, node))
 }
 
-/// True if updates skip the task: those of global services keep the tasks of paused nodes.
+/// True if updates skip the task, because it belongs to a global service and its node is paused.
 fn is_skipped(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     let is_paused = node.is_some_and(|node| node.spec.availability == Availability::Pause);

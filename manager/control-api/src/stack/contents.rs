@@ -20,7 +20,7 @@ impl Draft<'_> {
         vault: &Vault,
     ) {
         self.attempt(Id::KIND, &spec.name, |draft| {
-            let Some(stored) = Id::named(&draft.state, &spec.name).cloned() else {
+            let Some(stored) = Id::by_name(&draft.state, &spec.name).cloned() else {
                 let api = draft.api;
                 let state = &draft.state;
                 let new = api.new_content::<Id>(state, spec.clone(), plain, vault)?;
@@ -44,16 +44,17 @@ impl Draft<'_> {
                     Some(&draft.stack),
                     draft.now,
                 )?;
-                // Routes always use the newest version.
-                let reusable = draft.state.routes_with(id).next().map_or(usize::MAX, |_| 1);
-                let mut known = None;
-                for candidate in stored.versions.iter().rev().take(reusable) {
-                    if known.is_none() && vault.contains(id, candidate, plain)? {
-                        known = Some(candidate.number);
+                // An earlier version with the same content is reused. For the certificate of a
+                // route only the newest version qualifies, because routes always use that version.
+                let reusable_count = draft.state.routes_with(id).next().map_or(usize::MAX, |_| 1);
+                let mut same_version = None;
+                for candidate in stored.versions.iter().rev().take(reusable_count) {
+                    if same_version.is_none() && vault.contains(id, candidate, plain)? {
+                        same_version = Some(candidate.number);
                     }
                 }
-                version = match known {
-                    Some(known) => known,
+                version = match same_version {
+                    Some(same_version) => same_version,
                     None => {
                         changed.push_version(draft.now, vault.encode(id, version + 1, plain)?);
                         changed.newest()
@@ -70,8 +71,8 @@ impl Draft<'_> {
         });
     }
 
-    /// Selects the versions that belong to the files, which are not the newest ones after a
-    /// rollback.
+    /// Points references without a version to the versions with the content in the compose files.
+    /// After a rollback, these are not the newest versions.
     pub(super) fn select_versions(&self, container: &mut ContainerSpec) {
         let state = &self.state;
         for reference in container.secrets.iter_mut().filter(|secret| secret.version == 0) {

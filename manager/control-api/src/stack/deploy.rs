@@ -16,8 +16,8 @@ use crate::{Error, ObjectProblem, network, validate};
 pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> {
     draft.problems.clone_from(&inputs.problems);
     if inputs.prune {
-        // First, because new services can publish the same ports.
-        draft.remove_services(&inputs.names);
+        // Old services are removed first, because new services may publish the same ports.
+        draft.remove_services_except(&inputs.names);
     }
     for spec in &inputs.networks {
         draft.attempt(Kind::Network, &spec.name, |draft| deploy_network(draft, spec));
@@ -30,7 +30,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> 
     }
     deploy_services(draft, inputs);
     if inputs.prune {
-        draft.remove_others(&inputs.names);
+        draft.remove_all_except(&inputs.names);
     }
     draft.sort(&inputs.names);
     Ok(())
@@ -73,17 +73,17 @@ fn deploy_network(draft: &mut Draft<'_>, spec: &NetworkSpec) -> Result<(), Error
     draft.update(changed.into())
 }
 
-/// Plans the services. Objects that are missing because they are invalid themselves are reported
-/// once.
+/// Plans the services. If a service only misses an object because that object is invalid, this is
+/// not reported again, and only the ports of the service are checked.
 fn deploy_services(draft: &mut Draft<'_>, inputs: &Inputs) {
     let failed = draft.attempt_all(
         &inputs.services,
         |service| &service.spec,
         |draft, service| deploy_service(draft, inputs, service),
     );
-    let names = failed.iter().map(|(service, _)| (Kind::Service, service.spec.name.clone()));
-    let others = draft.problems.iter().map(|problem| (problem.kind, problem.name.clone()));
-    let invalid: BTreeSet<_> = names.chain(others).collect();
+    let failed_names = failed.iter().map(|(service, _)| (Kind::Service, service.spec.name.clone()));
+    let reported_names = draft.problems.iter().map(|problem| (problem.kind, problem.name.clone()));
+    let invalid: BTreeSet<_> = failed_names.chain(reported_names).collect();
     for (service, error) in failed {
         let found = match &error {
             Error::NotFound { kind, key } if invalid.contains(&(*kind, key.clone())) => {
@@ -92,7 +92,7 @@ fn deploy_services(draft: &mut Draft<'_>, inputs: &Inputs) {
             Error::NoNetwork { key } if invalid.contains(&(Kind::Network, key.clone())) => {
                 port_problem(&draft.state, &service.spec)
             }
-            error => Some(problem(&draft.state, &service.spec, error)),
+            error => Some(service_problem(&draft.state, &service.spec, error)),
         };
         draft.problems.extend(found);
     }
@@ -112,7 +112,7 @@ fn deploy_service(
     input.image.apply(task, stored.as_ref().map(|stored| &stored.spec));
     draft.select_versions(&mut task.container);
     draft.changes.warnings.extend(validate::warnings(&spec));
-    draft.changes.warnings.extend(crate::route::check::warning(&draft.state, &spec));
+    draft.changes.warnings.extend(crate::route::check::plaintext_warning(&draft.state, &spec));
     let Some(stored) = stored else {
         let mut service = draft.api.new_service(&draft.state, spec)?;
         if let Some(json) = &input.credentials {
@@ -126,7 +126,7 @@ fn deploy_service(
     Arc::make_mut(&mut spec.task).force_update = base.spec.task.force_update;
     let mut changed = draft.api.with_new_spec(&draft.state, &base, spec)?;
     if restarts && changed.spec == base.spec {
-        // The restart alone resumes nothing, but repeats a job.
+        // Only a dependency has changed. The restart repeats a job, but resumes no paused update.
         changed = Service { job_status: stored.updated_job(&base.spec, draft.now), ..base };
     }
     if let Some(json) = &input.credentials
@@ -138,7 +138,7 @@ fn deploy_service(
     if changed.spec == stored.spec
         && changed.scaling == stored.scaling
         && changed.registry_auth == stored.registry_auth
-        && !is_paused(&stored)
+        && !has_paused_update(&stored)
     {
         draft.keep(&old);
         return Ok(());
@@ -149,9 +149,9 @@ fn deploy_service(
     draft.update(changed.into())
 }
 
-/// True if the same spec has to be written again, to continue its update. Only a promotion resumes
-/// a trial.
-pub(super) fn is_paused(service: &Service) -> bool {
+/// True if the service has a paused update, which writing the same spec again resumes. A paused
+/// trial does not count, because only a promotion resumes it.
+pub(super) fn has_paused_update(service: &Service) -> bool {
     service.trial.is_none() && service.is_paused()
 }
 
@@ -160,12 +160,12 @@ fn has_credentials(inputs: &Inputs, service: &Service, json: &Plain) -> Result<b
         return Ok(false);
     }
     let context = Service::registry_context(service.id);
-    let known = inputs.vault.key()?.open(&context, service.registry_auth.bytes());
-    Ok(known.map_err(Error::Seal)? == *json)
+    let stored_json = inputs.vault.key()?.open(&context, service.registry_auth.bytes());
+    Ok(stored_json.map_err(Error::Seal)? == *json)
 }
 
 /// The problem of a service, with the field that causes it.
-fn problem(state: &State, spec: &ServiceSpec, error: &Error) -> ObjectProblem {
+fn service_problem(state: &State, spec: &ServiceSpec, error: &Error) -> ObjectProblem {
     let mut problem = problem_of(Kind::Service, &spec.name, String::new(), error.to_string());
     match error {
         Error::Invalid(invalid) => problem.field.clone_from(&invalid.field),
@@ -195,9 +195,9 @@ fn port_problem(state: &State, spec: &ServiceSpec) -> Option<ObjectProblem> {
     let id = stored.map_or(ServiceId::MIN, |stored| stored.id);
     let mut ports = spec.endpoint.ports.iter().enumerate();
     ports.find_map(|(index, port)| {
-        let mut only = ServiceSpec::default();
-        only.endpoint.ports = vec![port.clone()];
-        let (_, reason) = state.check_service(id, &only).err()?;
+        let mut only_this_port = ServiceSpec::default();
+        only_this_port.endpoint.ports = vec![port.clone()];
+        let (_, reason) = state.check_service(id, &only_this_port).err()?;
         let field = format!("EndpointSpec.Ports[{index}]");
         Some(ObjectProblem {
             value: port.published_port.to_string(),

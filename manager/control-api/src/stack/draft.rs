@@ -13,13 +13,13 @@ use types::update::FailureAction;
 use types::{Cluster, Labels, NetworkId, Service, ServiceSpec, StackId, Timestamp, Version};
 
 use crate::plan::name as name_of;
-use crate::service::of_stack;
+use crate::service::stack_services;
 use crate::{ControlApi, Error, ObjectProblem};
 
-/// Names of the objects that remain, by kind and in lower case, with their positions in the files.
+/// The position in the compose files of each object of a stack, by kind and lowercase name.
 pub(super) type Names = BTreeMap<(Kind, String), usize>;
 
-/// Numbers names in this order.
+/// Builds [`Names`] with the positions that the names have in this iterator.
 pub(super) fn numbered<'n>(names: impl Iterator<Item = (Kind, &'n String)>) -> Names {
     let names = names.enumerate();
     names.map(|(index, (kind, name))| ((kind, name.to_lowercase()), index)).collect()
@@ -69,17 +69,18 @@ pub(super) struct Draft<'a> {
     pub(super) versions: BTreeMap<ContentId, u64>,
     /// Names of services whose tasks are replaced.
     pub(super) replaced: BTreeSet<String>,
-    /// Networks that still have tasks.
+    /// Networks that the stack no longer has, and that are removed when their last task has ended.
     pub(super) leaving: Vec<NetworkId>,
     /// The number of the deployment to which this change returns.
     pub(super) restores: Option<u64>,
+    /// Whether the stack's record keeps what a rollback needs. False if the stack is removed.
     keeps_previous: bool,
 }
 
 impl<'a> Draft<'a> {
     pub(super) fn new(api: &'a ControlApi, stack: &str) -> Self {
         let before = api.state();
-        let known = before.stack_by_name(stack);
+        let stored = before.stack_by_name(stack);
         Self {
             api,
             now: api.system.now(),
@@ -90,7 +91,7 @@ impl<'a> Draft<'a> {
             problems: vec![],
             versions: BTreeMap::new(),
             replaced: BTreeSet::new(),
-            leaving: known.map_or_else(Vec::new, |known| known.leaving.clone()),
+            leaving: stored.map_or_else(Vec::new, |stored| stored.leaving.clone()),
             restores: None,
             keeps_previous: true,
             before,
@@ -128,13 +129,13 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn create(&mut self, object: Object) -> Result<(), Error> {
-        self.act(Action::Create(object.clone()))?;
+        self.apply(Action::Create(object.clone()))?;
         self.report(&object, ObjectEffect::Create);
         Ok(())
     }
 
     pub(super) fn update(&mut self, object: Object) -> Result<(), Error> {
-        self.act(Action::Update(object.clone()))?;
+        self.apply(Action::Update(object.clone()))?;
         self.report(&object, ObjectEffect::Update);
         Ok(())
     }
@@ -144,12 +145,12 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn remove(&mut self, object: &Object) -> Result<(), Error> {
-        self.act(Action::Remove { id: object.id(), version: None })?;
+        self.apply(Action::Remove { id: object.id(), version: None })?;
         self.report(object, ObjectEffect::Remove);
         Ok(())
     }
 
-    fn act(&mut self, action: Action) -> Result<(), Error> {
+    fn apply(&mut self, action: Action) -> Result<(), Error> {
         let index = self.state.version().index + 1;
         let transaction = Transaction { now: self.now, actions: vec![action] };
         let applied = self.state.apply(Version { index }, &transaction);
@@ -218,7 +219,10 @@ impl<'a> Draft<'a> {
         }
         match self.raise_level(ROUTE_EXCHANGE_LEVEL) {
             Ok(()) => vec![],
-            Err(error) => vec![(failed.remove(0).0, error)],
+            Err(error) => {
+                let (first_service, _) = failed.remove(0);
+                vec![(first_service, error)]
+            }
         }
     }
 
@@ -232,8 +236,8 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// A service that cannot be changed yet is tried again after the others, because it may publish
-    /// a port that another one releases.
+    /// Plans services in rounds until a round makes no progress, and returns those that still fail.
+    /// A service may need a port that another one only releases later in the same round.
     fn attempt_in_any_order<'s, S>(
         &mut self,
         mut pending: Vec<&'s S>,
@@ -250,13 +254,13 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Removes the services of the stack that do not remain.
-    pub(super) fn remove_services(&mut self, remaining: &Names) {
+    /// Removes the services of the stack that are not in `remaining`.
+    pub(super) fn remove_services_except(&mut self, remaining: &Names) {
         self.remove_members(Kind::Service, remaining);
     }
 
-    /// Removes the objects of the stack that do not remain.
-    pub(super) fn remove_others(&mut self, remaining: &Names) {
+    /// Removes the objects of the stack that are not in `remaining`.
+    pub(super) fn remove_all_except(&mut self, remaining: &Names) {
         for kind in [Kind::Service, Kind::Secret, Kind::Config, Kind::Network] {
             self.remove_members(kind, remaining);
         }
@@ -269,7 +273,7 @@ impl<'a> Draft<'a> {
                 continue;
             }
             if let Object::Network(network) = &object
-                && self.has_only_old_users(network.id)
+                && self.is_only_used_by_leftovers(network.id)
             {
                 if !self.leaving.contains(&network.id) {
                     self.leaving.push(network.id);
@@ -277,7 +281,7 @@ impl<'a> Draft<'a> {
                 }
                 continue;
             }
-            if let Some(service) = self.automatic_rollback_with(object.id()) {
+            if let Some(service) = self.service_needing_for_rollback(object.id()) {
                 self.changes.warnings.push(format!(
                     "{kind} {name} remains until the next deployment: an automatic rollback of service {service} needs it"
                 ));
@@ -289,7 +293,7 @@ impl<'a> Draft<'a> {
     }
 
     /// The name of a service whose update could be rolled back to tasks with this secret or config.
-    fn automatic_rollback_with(&self, id: ObjectId) -> Option<String> {
+    fn service_needing_for_rollback(&self, id: ObjectId) -> Option<String> {
         let id = match id {
             ObjectId::Secret(id) => ContentId::Secret(id),
             ObjectId::Config(id) => ContentId::Config(id),
@@ -297,7 +301,7 @@ impl<'a> Draft<'a> {
         };
         let uses =
             |spec: &ServiceSpec| spec.task.container.contents().any(|content| content.id == id);
-        let service = of_stack(&self.state, &self.stack).find(|service| {
+        let service = stack_services(&self.state, &self.stack).find(|service| {
             service.spec.update_config.failure_action == FailureAction::Rollback
                 && service.phase() == Phase::Rolling
                 && self.restores.is_none()
@@ -307,7 +311,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Whether no service requests the network, but tasks or addresses on it remain.
-    fn has_only_old_users(&self, id: NetworkId) -> bool {
+    fn is_only_used_by_leftovers(&self, id: NetworkId) -> bool {
         let requests = |service: &Service| {
             let mut networks = service.spec.task.networks.iter();
             networks.any(|network| network.target.id() == Some(id))
@@ -331,7 +335,8 @@ impl<'a> Draft<'a> {
         });
     }
 
-    /// Returns the changes if all objects are valid.
+    /// Returns the changes and their actions, if all objects are valid. The last action writes or
+    /// removes the stack's own record, with its deployment and what a rollback needs.
     pub(super) fn finish(mut self) -> Result<(Changes, Vec<Action>), Error> {
         if !self.problems.is_empty() {
             return Err(Error::Objects(self.problems));
@@ -339,26 +344,27 @@ impl<'a> Draft<'a> {
         let stored = self.stored().cloned();
         let is_leaving = |id: &NetworkId| self.state.network(*id).is_some();
         let leaving: Vec<_> = self.leaving.iter().copied().filter(is_leaving).collect();
-        let known = stored.as_ref().map_or(&[][..], |stack| &stack.leaving);
-        if self.actions.is_empty() && leaving == known && self.keeps_previous {
+        let stored_leaving = stored.as_ref().map_or(&[][..], |stack| &stack.leaving);
+        if self.actions.is_empty() && leaving == stored_leaving && self.keeps_previous {
             return Ok((self.changes, vec![]));
         }
         self.api.record_deployments(&self.before, &mut self.actions, self.now);
-        let (deployment, previous) = if self.keeps_previous { self.record() } else { (None, None) };
+        let (deployment, previous) =
+            if self.keeps_previous { self.deployment_and_previous() } else { (None, None) };
         let is_needed = deployment.is_some() || previous.is_some() || !leaving.is_empty();
         match stored {
             Some(stored) if !is_needed => {
                 let id = ObjectId::Stack(stored.id);
-                self.act(Action::Remove { id, version: None })?;
+                self.apply(Action::Remove { id, version: None })?;
             }
-            Some(stored) => self.act(Action::Update(Object::from(Stack {
+            Some(stored) => self.apply(Action::Update(Object::from(Stack {
                 previous,
                 leaving,
                 deployment,
                 ..Stack::clone(&stored)
             })))?,
             None if is_needed => {
-                self.act(Action::Create(Object::from(Stack {
+                self.apply(Action::Create(Object::from(Stack {
                     id: StackId::generate(&mut self.api.system.random()),
                     meta: types::Meta::default(),
                     name: self.stack.clone(),
@@ -377,7 +383,7 @@ impl<'a> Draft<'a> {
 pub(super) fn members(state: &State, stack: &str, kind: Kind) -> Vec<Object> {
     let is_member = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|value| value == stack);
     match kind {
-        Kind::Service => of_stack(state, stack).cloned().map(Object::Service).collect(),
+        Kind::Service => stack_services(state, stack).cloned().map(Object::Service).collect(),
         Kind::Network => {
             let members = state.networks().filter(|network| is_member(&network.spec.labels));
             members.cloned().map(Object::Network).collect()

@@ -8,7 +8,7 @@ use types::deployment::{Deployment, DeploymentView, Outcome};
 use super::draft::{Draft, members};
 use crate::history::Entry;
 use crate::plan::fields;
-use crate::service::of_stack;
+use crate::service::stack_services;
 use crate::{ControlApi, Error, history};
 
 /// Maximum size of the fields that a deployment records.
@@ -26,11 +26,11 @@ impl ControlApi {
         }
         let stack = state.stack_by_name(name);
         let earlier = stack.map_or(&[][..], |stack| state.history(ObjectId::Stack(stack.id)));
-        let entries = history::entries(earlier, present(&state, &state, name));
+        let entries = history::entries(earlier, present_entry(&state, &state, name));
         let view =
             |entry: &Entry| self.deployment_view(entry, store::decode_changes(&entry.deployment));
         let mut views: Vec<_> = entries.iter().map(view).collect();
-        let trials = of_stack(&state, name).filter_map(|service| {
+        let trials = stack_services(&state, name).filter_map(|service| {
             Some(format!("{} {}", service.spec.name, service.trial_position()?))
         });
         if let Some(present) = views.last_mut() {
@@ -52,7 +52,7 @@ impl Draft<'_> {
         if !is_recorded && !has_members(&self.before, &self.stack) {
             return first;
         }
-        let present = present(&self.before, &self.state, &self.stack);
+        let present = present_entry(&self.before, &self.state, &self.stack);
         Deployment {
             number: present.deployment.number + 1,
             replaced: present.outcome,
@@ -101,19 +101,20 @@ fn size(change: &FieldChange) -> usize {
     change.field.len() + values.map(String::len).sum::<usize>()
 }
 
-/// The present deployment of a stack. Its result is the worst of those that its services had at its
-/// time. Docker's CLI and earlier versions record no deployment, so the present ones of the
-/// services count.
+/// The present deployment of a stack. Its result is the worst result among the deployments that its
+/// services had at that time. Docker's CLI and earlier daemons record no deployment of the stack;
+/// the present deployments of the services count then.
 ///
-/// `next` is the state after a further change, which can end the deployments of services.
-fn present(state: &State, next: &State, name: &str) -> Entry {
+/// `next` is the state after the change being planned, which can end deployments of services. It
+/// equals `state` if there is no such change.
+fn present_entry(state: &State, next: &State, name: &str) -> Entry {
     let stack = state.stack_by_name(name);
     let recorded = stack.and_then(|stack| stack.deployment.clone());
-    let results = of_stack(state, name).filter_map(|service| {
+    let results = stack_services(state, name).filter_map(|service| {
         // A paused service counts as failed, even if the change tries it again.
         let entries = match next.service(service.id) {
-            Some(changed) if !service.is_paused() => history::of_service(next, changed),
-            _ => history::of_service(state, service),
+            Some(changed) if !service.is_paused() => history::service_entries(next, changed),
+            _ => history::service_entries(state, service),
         };
         let entry = entries.into_iter().rfind(|entry| {
             entry.deployment.number <= service.present_deployment().number
@@ -121,7 +122,7 @@ fn present(state: &State, next: &State, name: &str) -> Entry {
         })?;
         Some((entry.outcome, entry.is_rejected))
     });
-    // The failure of one service says more than the rollback of another.
+    // Among equal outcomes, a real failure takes priority over a rollback by a user.
     let worst = results.max_by_key(|(outcome, is_rejected)| (*outcome, !is_rejected));
     let (outcome, is_rejected) = worst.unwrap_or((Outcome::Succeeded, false));
     Entry {

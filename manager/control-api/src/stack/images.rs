@@ -34,18 +34,19 @@ pub(super) enum ImageChoice {
 impl ImageChoice {
     /// Sets the image of a task.
     pub(super) fn apply(&self, task: &mut TaskSpec, stored: Option<&ServiceSpec>) {
-        let from = match (self, stored) {
+        let source = match (self, stored) {
             (Self::Resolved(task), _) => task,
             (Self::Stored, Some(stored)) => &stored.task,
             // The service was removed in the meantime.
             (Self::Stored, None) => return,
         };
-        // Only a registry knows the platforms. While it does not respond, the same image is no
-        // change.
-        let same = stored.filter(|stored| stored.task.container.image == from.container.image);
-        let from = same.map_or(from, |stored| &stored.task);
-        task.container.image.clone_from(&from.container.image);
-        task.placement.platforms.clone_from(&from.placement.platforms);
+        // An image that was found on the nodes has no platforms. If it is the stored image, keep
+        // the stored platforms, so that an unreachable registry does not cause an update.
+        let with_same_image =
+            stored.filter(|stored| stored.task.container.image == source.container.image);
+        let source = with_same_image.map_or(source, |stored| &stored.task);
+        task.container.image.clone_from(&source.container.image);
+        task.placement.platforms.clone_from(&source.placement.platforms);
     }
 }
 
@@ -55,15 +56,16 @@ impl ControlApi {
         let state = self.state();
         let services = &request.spec.services;
         let image_of = |spec: &ServiceSpec| spec.task.container.image.to_string();
-        // The running image belongs to the same text in the files.
-        let is_same = |spec: &ServiceSpec| {
+        // The label holds the image as the compose files name it, before it is pinned to a digest.
+        let is_unchanged = |spec: &ServiceSpec| {
             let stored = state.service_by_name(&spec.name);
             let label = |spec: &ServiceSpec| spec.labels.get(STACK_IMAGE_LABEL).cloned();
             stored.is_some_and(|stored| {
                 label(&stored.spec).is_some() && label(&stored.spec) == label(spec)
             })
         };
-        let is_kept = |spec: &ServiceSpec| request.images != ResolveImages::Always && is_same(spec);
+        let is_kept =
+            |spec: &ServiceSpec| request.images != ResolveImages::Always && is_unchanged(spec);
         let unresolved: BTreeMap<_, _> = services
             .iter()
             .filter(|spec| !is_kept(spec))
@@ -71,7 +73,7 @@ impl ControlApi {
             .collect();
         let mut answers = vec![];
         for (image, spec) in unresolved {
-            answers.push(async move { (image, self.resolve_one(request, spec).await) });
+            answers.push(async move { (image, self.resolve_service_image(request, spec).await) });
         }
         let answers: BTreeMap<_, _> =
             futures::stream::iter(answers).buffer_unordered(REQUESTS_MAX).collect().await;
@@ -86,7 +88,7 @@ impl ControlApi {
                     warnings.extend(warning.clone());
                     ImageChoice::Resolved(task.clone())
                 }
-                Some(Err(error)) if is_same(spec) => {
+                Some(Err(error)) if is_unchanged(spec) => {
                     warnings.push(format!("service {} keeps its image: {error}", spec.name));
                     ImageChoice::Stored
                 }
@@ -104,7 +106,7 @@ impl ControlApi {
         Images { choices, warnings, problems }
     }
 
-    async fn resolve_one(
+    async fn resolve_service_image(
         &self,
         request: &DeployStack,
         spec: &ServiceSpec,

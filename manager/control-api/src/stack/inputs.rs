@@ -1,4 +1,4 @@
-//! Everything that a deployment needs and that can only be read asynchronously.
+//! Prepares the inputs of a deployment, so that planning it needs no asynchronous calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,13 +20,13 @@ pub(super) struct Inputs {
     pub(super) networks: Vec<NetworkSpec>,
     pub(super) secrets: Vec<(ContentSpec, Option<Plain>)>,
     pub(super) configs: Vec<(ContentSpec, Option<Plain>)>,
-    /// Each service follows those on which it depends.
+    /// Sorted so that each service comes after its dependencies.
     pub(super) services: Vec<ServiceInput>,
     pub(super) names: Names,
     pub(super) vault: Vault,
     pub(super) prune: bool,
     pub(super) warnings: Vec<String>,
-    /// Images that do not exist.
+    /// One problem for each service whose image could not be resolved.
     pub(super) problems: Vec<ObjectProblem>,
 }
 
@@ -51,7 +51,7 @@ impl Inputs {
             .chain(stack.networks.iter_mut().map(|network| &mut network.labels))
             .chain(stack.services.iter_mut().map(|service| &mut service.labels));
         labels.for_each(|labels| labels.extend([label.clone()]));
-        let names = names(&request)?;
+        let names = unique_names(&request)?;
         let images = api.resolve_images(&request).await;
         let vault = api.vault_for(&request).await?;
         let services = std::mem::take(&mut request.spec.services);
@@ -74,7 +74,7 @@ impl Inputs {
             secrets: secrets.collect::<Result<_, Error>>()?,
             configs: request.spec.configs.into_iter().map(plain).collect(),
             networks: request.spec.networks,
-            services: in_order(inputs)?,
+            services: in_dependency_order(inputs)?,
             names,
             vault,
             prune: request.prune,
@@ -121,7 +121,7 @@ impl DeployStack {
 }
 
 /// The names of all objects, which must be unique.
-fn names(request: &DeployStack) -> Result<Names, Error> {
+fn unique_names(request: &DeployStack) -> Result<Names, Error> {
     let stack = &request.spec;
     let networks = stack.networks.iter().map(|network| (Kind::Network, &network.name));
     let secrets = stack.secrets.iter().map(|secret| (Kind::Secret, &secret.spec.name));
@@ -147,14 +147,15 @@ pub(super) fn problem_of(kind: Kind, name: &str, field: String, problem: String)
 }
 
 /// Moves each service behind those on which it depends. Otherwise, the order stays the same.
-fn in_order(services: Vec<ServiceInput>) -> Result<Vec<ServiceInput>, Error> {
+fn in_dependency_order(services: Vec<ServiceInput>) -> Result<Vec<ServiceInput>, Error> {
     let specs =
         services.iter().map(|service| (service.spec.name.clone(), service.spec.depends_on.clone()));
     let dependencies: BTreeMap<_, _> = specs.collect();
     let mut problems = vec![];
     for name in dependencies.keys() {
-        let of = |name: &str| dependencies.get(name).map(|dependencies| &**dependencies);
-        if let Err(error) = check_cycle(name, of) {
+        let dependencies_of =
+            |name: &str| dependencies.get(name).map(|dependencies| &**dependencies);
+        if let Err(error) = check_cycle(name, dependencies_of) {
             let field = "DependsOn".to_owned();
             problems.push(problem_of(Kind::Service, name, field, error.to_string()));
         }
@@ -166,11 +167,11 @@ fn in_order(services: Vec<ServiceInput>) -> Result<Vec<ServiceInput>, Error> {
     let mut ordered = vec![];
     let mut rest = services;
     while !rest.is_empty() {
-        let is_next = |input: &ServiceInput| {
+        let has_placed_dependencies = |input: &ServiceInput| {
             let mut others = input.spec.depends_on.iter().map(|dependency| &dependency.service);
             others.all(|other| placed.contains(other) || !dependencies.contains_key(other))
         };
-        let (next, later): (Vec<_>, Vec<_>) = rest.into_iter().partition(is_next);
+        let (next, later): (Vec<_>, Vec<_>) = rest.into_iter().partition(has_placed_dependencies);
         placed.extend(next.iter().map(|input| input.spec.name.clone()));
         ordered.extend(next);
         rest = later;

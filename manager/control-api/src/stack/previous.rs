@@ -10,11 +10,11 @@ use super::write::fits;
 
 impl Draft<'_> {
     /// The present deployment after this change, and the objects before it.
-    pub(super) fn record(&mut self) -> (Option<Deployment>, Option<StackObjects>) {
+    pub(super) fn deployment_and_previous(&mut self) -> (Option<Deployment>, Option<StackObjects>) {
         if let Some(stored) = self.stored()
             && self.only_resumes(stored)
         {
-            // Another attempt with the same files must not replace the way back.
+            // Deploying the same files again must keep the objects to which a rollback returns.
             return (stored.deployment.clone(), stored.previous.clone());
         }
         let deployment = self.deployment();
@@ -32,27 +32,29 @@ impl Draft<'_> {
     /// Whether the changes only resume updates, replace credentials or complete interrupted
     /// removals.
     fn only_resumes(&self, stored: &Stack) -> bool {
-        let planned = stored.previous.as_ref().map_or(&[][..], |objects| &objects.removed);
+        let removals = stored.previous.as_ref().map_or(&[][..], |objects| &objects.removed);
         let resumes = |action: &Action| match action {
             Action::Update(Object::Service(new)) => {
                 let old = self.before.service(new.id);
                 old.is_some_and(|old| old.spec == new.spec)
             }
-            Action::Remove { id, .. } => planned.iter().any(|planned| planned == id.text()),
+            Action::Remove { id, .. } => removals.iter().any(|removed| removed == id.text()),
             _ => false,
         };
         !self.actions.is_empty() && self.actions.iter().all(resumes)
     }
 
+    /// The objects of the stack before this change. Only removed secrets and configs keep their
+    /// data, because the store still has the data of the others.
     fn objects_before(&self) -> StackObjects {
         let mut objects = StackObjects::default();
-        let known = self.stored().map_or(&[][..], |stack| &stack.leaving);
+        let leaving_networks = self.stored().map_or(&[][..], |stack| &stack.leaving);
         for kind in [Kind::Network, Kind::Secret, Kind::Config, Kind::Service] {
             for object in members(&self.before, &self.stack, kind) {
                 let id = object.id();
                 let is_removed = self.state.object(id).is_none();
                 match object {
-                    Object::Network(network) if !known.contains(&network.id) => {
+                    Object::Network(network) if !leaving_networks.contains(&network.id) => {
                         objects.networks.push(network.as_ref().clone());
                     }
                     Object::Secret(secret) if is_removed => {
@@ -81,13 +83,13 @@ impl Draft<'_> {
         objects
     }
 
-    /// The spec of a service in the present deployment of the stack. An update of the service alone
-    /// only becomes part of that when it has worked.
+    /// The spec to which a rollback of the stack returns a service. If the service was updated by
+    /// itself since the stack's deployment, that update only counts once it has worked.
     fn deployed_spec<'s>(&self, service: &'s Service) -> &'s ServiceSpec {
-        let own = self.stored().and_then(|stack| stack.deployment.as_ref());
-        let is_later =
-            own.is_some_and(|own| own.created_at < service.present_deployment().created_at);
-        service.fallback().filter(|_| is_later).unwrap_or(&service.spec)
+        let recorded = self.stored().and_then(|stack| stack.deployment.as_ref());
+        let was_updated_alone = recorded
+            .is_some_and(|recorded| recorded.created_at < service.present_deployment().created_at);
+        service.fallback().filter(|_| was_updated_alone).unwrap_or(&service.spec)
     }
 
     /// Whether a transaction can store the data of the secrets and configs that this change

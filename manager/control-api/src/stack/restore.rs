@@ -10,7 +10,7 @@ use types::service::JobStatus;
 use types::stack::ServiceCredentials;
 use types::{Meta, Network, SecretBytes, Service, ServiceId, ServiceSpec};
 
-use super::deploy::is_paused;
+use super::deploy::has_paused_update;
 use super::draft::{Draft, numbered};
 use super::target::{lacks_data, select};
 use crate::Error;
@@ -38,7 +38,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, to: Option<u64>) -> Result<(), Error> 
     let services = previous.services.iter().map(|service| (Kind::Service, &service.name));
     let names = networks.chain(secrets).chain(configs).chain(services);
     let names = numbered(names);
-    draft.remove_services(&names);
+    draft.remove_services_except(&names);
     for network in &previous.networks {
         draft.attempt(Kind::Network, &network.spec.name, |draft| restore_network(draft, network));
     }
@@ -55,7 +55,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, to: Option<u64>) -> Result<(), Error> 
     for (spec, error) in draft.attempt_all(&previous.services, |spec| spec, restore) {
         draft.attempt(Kind::Service, &spec.name, |_| Err(error));
     }
-    draft.remove_others(&names);
+    draft.remove_all_except(&names);
     draft.sort(&names);
     Ok(())
 }
@@ -82,8 +82,8 @@ fn restore_content<Id: ContentKind>(draft: &mut Draft<'_>, previous: &Content<Id
     draft.attempt(Id::KIND, &previous.spec.name, |draft| {
         let Ok(stored) = Id::find(&draft.state, &previous.id.to_string()) else {
             let name = &previous.spec.name;
-            if lacks_data(previous) || Id::named(&draft.state, name).is_some() {
-                // The services that need it report the error.
+            if lacks_data(previous) || Id::by_name(&draft.state, name).is_some() {
+                // Each service that needs this secret or config then fails with its own error.
                 let warning = format!("{} {name} was removed, and cannot be restored", Id::KIND);
                 draft.changes.warnings.push(warning);
                 return Ok(());
@@ -124,12 +124,13 @@ fn restore_service(
     check_change(&stored.spec, spec)?;
     let old = Object::from(stored.clone());
     let (mut restored, warnings) = rolled_back(&draft.state, &stored, spec.clone(), draft.now)?;
-    if restored.spec == stored.spec && !is_paused(&stored) {
+    if restored.spec == stored.spec && !has_paused_update(&stored) {
         draft.keep(&old);
         return Ok(());
     }
     draft.changes.warnings.extend(warnings);
-    // For the same registry, the newer credentials are more likely to be valid.
+    // The earlier credentials are only restored if the registry changes back. For the same
+    // registry, the newer credentials are more likely to be valid.
     if let Some(kept) = credentials.filter(|_| registry(spec) != registry(&stored.spec)) {
         restored.registry_auth = reseal(&draft.state, kept, stored.id)?;
     }

@@ -20,7 +20,7 @@ pub(super) struct Target {
     pub(super) objects: StackObjects,
     /// The number for [`Deployment::restores`], if it is known.
     pub(super) origin: Option<u64>,
-    /// Says that later deployments were skipped.
+    /// A warning if the rollback skips deployments that came after the target.
     pub(super) warning: Option<String>,
 }
 
@@ -59,29 +59,29 @@ pub(super) fn select(state: &State, name: &str, to: Option<u64>) -> Result<Optio
     }))
 }
 
-/// The objects before a deployment that a manager without histories has applied.
+/// The target for a stack without a history, which an earlier daemon has deployed.
 fn unrecorded(stack: &Stack) -> Option<Target> {
     Some(Target { objects: stack.previous.clone()?, origin: None, warning: None })
 }
 
-/// The latest deployment with other settings that has succeeded. If none has, a deployment without
-/// a result is the best choice: the one that a rollback has just replaced, or one before the
-/// present settings.
+/// The latest deployment that has succeeded, among those whose settings differ from the present
+/// ones. If none has, the latest plausible one: the deployment that a user has just rolled back, or
+/// an unfinished one that directly precedes the present deployment or is older than its settings.
 fn latest_that_worked<'a>(entries: &'a [Earlier], present: &Deployment) -> Option<&'a Earlier> {
     let others =
         || entries.iter().filter(|earlier| earlier.deployment.origin() != present.origin());
-    let is_possible = |earlier: &&Earlier| {
+    let is_plausible = |earlier: &&Earlier| {
         let is_last = earlier.deployment.number + 1 == present.number;
-        is_last && present.rejects && present.restores.is_some()
-            || earlier.outcome == Outcome::Unfinished
-                && (is_last || earlier.deployment.number < present.origin())
+        let was_just_rolled_back = is_last && present.rejects && present.restores.is_some();
+        let precedes_present = is_last || earlier.deployment.number < present.origin();
+        was_just_rolled_back || earlier.outcome == Outcome::Unfinished && precedes_present
     };
     let worked = others().rfind(|earlier| earlier.outcome == Outcome::Succeeded);
-    worked.or_else(|| others().rfind(is_possible))
+    worked.or_else(|| others().rfind(is_plausible))
 }
 
-/// Completes secrets or configs from a later deployment. The history contains their data only in
-/// the deployment right before their removal.
+/// Fills in the data of secrets or configs from a later deployment. The history contains their data
+/// only in the deployment right before their removal.
 fn add_removed_data<Id: Copy + PartialEq>(contents: &mut [Content<Id>], later: &[Content<Id>]) {
     for content in contents.iter_mut().filter(|content| lacks_data(content)) {
         let mut complete = later.iter().filter(|other| !lacks_data(other));
@@ -127,13 +127,13 @@ impl ControlApi {
         for spec in &objects.services {
             let image = &spec.task.container.image;
             let stored = state.service_by_name(&spec.name);
-            let is_running =
+            let is_present_image =
                 stored.is_some_and(|service| service.spec.task.container.image == *image);
-            // Only the nodes use the credentials of a service.
+            // An image that needs a service's credentials cannot be checked: only nodes use them.
             let mut credentials = objects.credentials.iter();
             let has_credentials = credentials.any(|kept| kept.service_name == spec.name)
                 || stored.is_some_and(|service| !service.registry_auth.is_empty());
-            if !is_running && !has_credentials {
+            if !is_present_image && !has_credentials {
                 specs.insert(image, spec);
             }
         }

@@ -1,4 +1,5 @@
-//! Deployments and removals of stacks.
+//! Tests for deployments and removals of stacks. Expected results name each object after a sign:
+//! `+` created, `~` updated, `=` unchanged, `-` removed.
 
 mod history;
 mod prune;
@@ -32,7 +33,8 @@ fn file(name: &str) -> ReferenceTarget {
     })
 }
 
-/// A database with a secret, and a web server with a config that depends on it.
+/// The stack `shop`: service 0 is a web server with a config, and depends on service 1, a database
+/// with a secret. `secret` and `config` are their contents.
 fn shop(fixture: &Fixture, secret: &str, config: &str) -> StackSpec {
     let content = |name: &str, data: Vec<u8>| StackContent {
         spec: SecretSpec { name: name.into(), ..SecretSpec::default() },
@@ -69,7 +71,7 @@ fn shop(fixture: &Fixture, secret: &str, config: &str) -> StackSpec {
         networks: vec![NetworkSpec { name: "shop_back".into(), ..NetworkSpec::default() }],
         secrets: vec![content("shop_key", sealed)],
         configs: vec![content("shop_site", config.as_bytes().to_vec())],
-        // The order does not matter.
+        // `web` comes before its dependency, which a deployment must accept.
         services: vec![web, db],
     }
 }
@@ -83,7 +85,7 @@ fn publish(spec: &mut ServiceSpec, port: u16) {
         vec![PublishedPort { target_port: 80, published_port: port, ..PublishedPort::default() }];
 }
 
-/// Deploys a stack and returns one word per object.
+/// Deploys and prunes a stack, and returns each object with its sign.
 async fn deploy(fixture: &Fixture, spec: StackSpec) -> Vec<String> {
     shown(try_deploy(fixture, spec, Unlisted::Prune).await.unwrap())
 }
@@ -94,6 +96,9 @@ enum Unlisted {
     Keep,
     Prune,
 }
+
+const NO_DRY_RUN: bool = false;
+const NO_WAIT: bool = false;
 
 async fn try_deploy(
     fixture: &Fixture,
@@ -224,9 +229,9 @@ async fn occupied_port_names_the_port() {
     publish(&mut second.services[1], 80);
     let moved = deploy(&fixture, second).await;
     assert_eq!(moved[3..], ["~shop_web", "~shop_db"]);
-    // And back, in both directions.
+    // The first rollback moves the port back, and the second one moves it again.
     for _ in 0..2 {
-        fixture.api.roll_back_stack("shop", None, false).await.unwrap();
+        fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap();
     }
 }
 
@@ -260,7 +265,7 @@ async fn removal_leaves_networks_until_tasks_end() {
     attached.attachments = vec![attachment];
     fixture.act(Action::Update(attached.into())).await;
 
-    let removed = shown(fixture.api.remove_stack("shop", false).await.unwrap());
+    let removed = shown(fixture.api.remove_stack("shop", NO_WAIT).await.unwrap());
     assert_eq!(removed.len(), 5);
     let state = fixture.store.state();
     assert_eq!(state.services().count() + state.secrets().count(), 0);
@@ -271,7 +276,8 @@ async fn removal_leaves_networks_until_tasks_end() {
     let stack = fixture.store.state().stack_by_name("shop").cloned();
     assert!(stack.unwrap().leaving.is_empty());
     assert_eq!(fixture.api.stack_history("shop").unwrap()[0].number, 1);
-    let nothing = fixture.api.remove_stack("other", true).await.unwrap();
+    let waits = true;
+    let nothing = fixture.api.remove_stack("other", waits).await.unwrap();
     assert!(nothing.objects.is_empty());
 }
 
@@ -287,7 +293,7 @@ async fn large_stacks_are_written_in_parts_or_refused() {
     deploy(&fixture, spec.clone()).await;
     let state = fixture.store.state();
     assert_eq!((state.configs().count(), state.services().count()), (4, 2));
-    fixture.api.remove_stack("shop", false).await.unwrap();
+    fixture.api.remove_stack("shop", NO_WAIT).await.unwrap();
 
     let services = (0..250).map(|index| crate::testing::spec(&format!("shop_s{index}")));
     spec.services.extend(services);
@@ -299,10 +305,10 @@ async fn large_stacks_are_written_in_parts_or_refused() {
 #[test]
 fn image_of_the_nodes_keeps_the_platforms_from_the_registry() {
     let mut stored = spec("web");
-    let of_nodes = images::ImageChoice::Resolved(stored.task.clone());
+    let image_of_nodes = images::ImageChoice::Resolved(stored.task.clone());
     let platforms = vec![types::Platform::new("linux", "arm64")];
     Arc::make_mut(&mut stored.task).placement.platforms = platforms;
     let mut task = types::TaskSpec::clone(&spec("web").task);
-    of_nodes.apply(&mut task, Some(&stored));
+    image_of_nodes.apply(&mut task, Some(&stored));
     assert_eq!(task, *stored.task);
 }

@@ -1,4 +1,5 @@
-//! Writes the changes of a stack, completely or not at all. Only many removals can be interrupted.
+//! Writes the changes of a stack, completely or not at all. The exception are removals that need
+//! several transactions: an interruption can leave some of them undone.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +51,8 @@ impl Transactions {
             let ports = published_ports(&parts.main);
             let mut changed = parts.main.iter().filter_map(changed_service);
             let takes_routes = changed.any(|service| service.spec.has_routes());
-            let can_follow = |action: &Action| match action {
+            // Removals can follow the main transaction, unless it needs their ports or routes.
+            let can_be_postponed = |action: &Action| match action {
                 Action::Remove { id: ObjectId::Service(id), .. } => {
                     !state.service(*id).is_some_and(|service| {
                         holds_any(service, &ports) || takes_routes && service.spec.has_routes()
@@ -61,7 +63,7 @@ impl Transactions {
                 | Action::Update(Object::Stack(_)) => recording == Recording::Last,
                 action => matches!(action, Action::Remove { .. }),
             };
-            (parts.last, parts.main) = parts.main.into_iter().partition(can_follow);
+            (parts.last, parts.main) = parts.main.into_iter().partition(can_be_postponed);
         }
         if fits(&parts.main) && parts.last.chunks(1).all(fits) {
             return Ok(parts);
@@ -87,7 +89,7 @@ impl ControlApi {
         let mut written = batches(first);
         written.extend((!main.is_empty()).then_some(main));
         if let Err(error) = self.propose_all(written).await {
-            self.withdraw(created).await;
+            self.remove_created(created).await;
             return Err(error);
         }
         self.propose_all(batches(last)).await
@@ -100,9 +102,9 @@ impl ControlApi {
         Ok(())
     }
 
-    /// Removes the objects of an interrupted deployment. The next one finds and uses those that
-    /// remain.
-    async fn withdraw(&self, created: Vec<ObjectId>) {
+    /// Removes the objects that a failed deployment has created. If that fails too, the next
+    /// deployment finds and uses them.
+    async fn remove_created(&self, created: Vec<ObjectId>) {
         let state = self.state();
         let left = created.into_iter().filter(|id| state.object(*id).is_some());
         let remove = left.map(|id| Action::Remove { id, version: None });
@@ -153,18 +155,18 @@ fn bytes(actions: &[Action]) -> usize {
 /// Divides actions into transactions, in the same order.
 fn batches(actions: Vec<Action>) -> Vec<Vec<Action>> {
     let mut batches: Vec<Vec<Action>> = vec![];
-    let mut used = usize::MAX;
+    let mut batch_bytes = usize::MAX;
     for action in actions {
         let size = bytes(std::slice::from_ref(&action));
         let is_full = |batch: &Vec<Action>| batch.len() == TRANSACTION_ACTIONS_MAX;
         match batches.last_mut() {
-            Some(batch) if used + size <= TRANSACTION_BYTES_MAX && !is_full(batch) => {
+            Some(batch) if batch_bytes + size <= TRANSACTION_BYTES_MAX && !is_full(batch) => {
                 batch.push(action);
-                used += size;
+                batch_bytes += size;
             }
             _ => {
                 batches.push(vec![action]);
-                used = size;
+                batch_bytes = size;
             }
         }
     }

@@ -18,33 +18,33 @@ const NAMESERVERS_MAX: usize = 3;
 pub fn container_spec(spec: &ContainerSpec) -> Checked {
     valid("ContainerSpec.Image", spec.image.value())?;
     labels("ContainerSpec.Labels", &spec.labels)?;
-    texts("ContainerSpec.Command", &spec.command)?;
-    texts("ContainerSpec.Args", &spec.args)?;
+    check_no_nul("ContainerSpec.Command", &spec.command)?;
+    check_no_nul("ContainerSpec.Args", &spec.args)?;
     hostname("ContainerSpec.Hostname", &spec.hostname)?;
     each("ContainerSpec.Env", &spec.env, |text| Variable::parse(text))?;
     valid("ContainerSpec.Dir", spec.dir.optional())?;
     user("ContainerSpec.User", &spec.user)?;
-    groups(&spec.groups)?;
+    check_groups(&spec.groups)?;
     valid("ContainerSpec.StopSignal", spec.stop_signal.optional())?;
     mounts("ContainerSpec.Mounts", &spec.mounts)?;
     each("ContainerSpec.CapabilityAdd", &spec.capability_add, |capability| capability.value())?;
     each("ContainerSpec.CapabilityDrop", &spec.capability_drop, |capability| capability.value())?;
-    ulimits(&spec.ulimits)?;
+    check_ulimits(&spec.ulimits)?;
     spec.healthcheck.as_ref().map_or(Ok(()), healthcheck)?;
-    dns(&spec.dns)?;
-    hosts(&spec.hosts)?;
+    check_dns(&spec.dns)?;
+    check_hosts(&spec.hosts)?;
     options(spec)?;
     references(spec)
 }
 
-fn texts(field: &str, texts: &[String]) -> Checked {
+fn check_no_nul(field: &str, texts: &[String]) -> Checked {
     texts
         .iter()
         .enumerate()
         .try_for_each(|(index, text)| text::no_nul(format!("{field}[{index}]"), text))
 }
 
-fn groups(groups: &[String]) -> Checked {
+fn check_groups(groups: &[String]) -> Checked {
     for (index, group) in groups.iter().enumerate() {
         if group.is_empty() || group.contains([':', '\0']) || group.contains(char::is_whitespace) {
             return Err(Invalid::new(
@@ -56,7 +56,7 @@ fn groups(groups: &[String]) -> Checked {
     Ok(())
 }
 
-fn dns(dns: &DnsConfig) -> Checked {
+fn check_dns(dns: &DnsConfig) -> Checked {
     if dns.nameservers.len() > NAMESERVERS_MAX {
         let count = dns.nameservers.len();
         return Err(Invalid::new(
@@ -73,6 +73,7 @@ fn dns(dns: &DnsConfig) -> Checked {
         }
     }
     for (index, domain) in dns.search.iter().enumerate() {
+        // A single dot means no search domain, as in Docker.
         if domain != "." {
             domain_name(&format!("ContainerSpec.DNSConfig.Search[{index}]"), domain)?;
         }
@@ -89,14 +90,14 @@ fn dns(dns: &DnsConfig) -> Checked {
     Ok(())
 }
 
-fn hosts(hosts: &[HostAlias]) -> Checked {
+fn check_hosts(hosts: &[HostAlias]) -> Checked {
     for (index, host) in hosts.iter().enumerate() {
         domain_name(&format!("ContainerSpec.Hosts[{index}]"), &host.name)?;
     }
     Ok(())
 }
 
-fn ulimits(ulimits: &[Ulimit]) -> Checked {
+fn check_ulimits(ulimits: &[Ulimit]) -> Checked {
     let mut seen = BTreeSet::new();
     for (index, ulimit) in ulimits.iter().enumerate() {
         let field = format!("ContainerSpec.Ulimits[{index}]");

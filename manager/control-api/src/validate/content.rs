@@ -50,12 +50,12 @@ pub fn data_size(size: usize, max: usize) -> Checked {
 /// Validates the name of a secret or config: at most 64 letters, digits, `-`, `_` and `.`, with a
 /// letter or digit at both ends.
 pub fn content_name(field: &str, name: &str) -> Checked {
-    let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    let outer = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    let is_valid_end = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
     let is_valid = name.len() <= NAME_LEN_MAX
-        && name.chars().all(inner)
-        && outer(name.chars().next())
-        && outer(name.chars().next_back());
+        && name.chars().all(is_allowed)
+        && is_valid_end(name.chars().next())
+        && is_valid_end(name.chars().next_back());
     if is_valid {
         return Ok(());
     }
@@ -81,11 +81,11 @@ pub fn references(container: &ContainerSpec) -> Checked {
         let field = format!("ContainerSpec.{}[{name:?}]", field_name(reference.id));
         let target = match (reference.target, reference.file()) {
             (ReferenceTarget::Env(variable), _) => {
-                env_name(&field, variable)?;
+                check_env_name(&field, variable)?;
                 variable.clone()
             }
             (ReferenceTarget::File(file), path) => {
-                file_target(&field, file)?;
+                check_file_target(&field, file)?;
                 plain_path(&path.map_or_else(String::new, |(path, _)| path))
             }
         };
@@ -107,10 +107,12 @@ fn field_name(id: ContentId) -> &'static str {
     }
 }
 
-fn env_name(field: &str, name: &str) -> Checked {
+fn check_env_name(field: &str, name: &str) -> Checked {
     text::no_nul(format!("{field}.Env"), name)?;
-    let fits = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    if !name.is_empty() && name.chars().all(fits) && !name.starts_with(|c: char| c.is_ascii_digit())
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    if !name.is_empty()
+        && name.chars().all(is_allowed)
+        && !name.starts_with(|c: char| c.is_ascii_digit())
     {
         return Ok(());
     }
@@ -122,26 +124,26 @@ fn env_name(field: &str, name: &str) -> Checked {
     ))
 }
 
-fn file_target(field: &str, file: &FileTarget) -> Checked {
+fn check_file_target(field: &str, file: &FileTarget) -> Checked {
     let name = &file.name;
     text::no_nul(format!("{field}.File.Name"), name)?;
     let path = plain_path(name);
-    let first = path.trim_start_matches('/').split('/').next();
-    let why = if path.is_empty() {
+    let top_directory = path.trim_start_matches('/').split('/').next();
+    let reason = if path.is_empty() {
         Some("a target is required")
     } else if name.ends_with('/') {
         Some("it must be a file")
     } else if name.split('/').any(|part| part == "..") {
         Some("it must not contain \"..\"")
-    } else if name.starts_with('/') && first == Some("proc") {
+    } else if name.starts_with('/') && top_directory == Some("proc") {
         Some("targets in /proc are not allowed")
     } else {
         None
     };
-    if let Some(why) = why {
+    if let Some(reason) = reason {
         return Err(Invalid::new(
             format!("{field}.File.Name"),
-            format!("invalid target {name:?}: {why}"),
+            format!("invalid target {name:?}: {reason}"),
         ));
     }
     for (part, id) in [("UID", &file.uid), ("GID", &file.gid)] {
@@ -244,14 +246,15 @@ mod tests {
     #[test]
     fn targets() {
         let env = |name: &str| ReferenceTarget::Env(name.into());
-        let mut odd = file("x");
-        if let ReferenceTarget::File(file) = &mut odd {
+        let mut named_owner = file("x");
+        if let ReferenceTarget::File(file) = &mut named_owner {
             file.uid = "root".into();
         }
-        let mut wild = file("x");
-        if let ReferenceTarget::File(file) = &mut wild {
+        let mut setuid = file("x");
+        if let ReferenceTarget::File(file) = &mut setuid {
             file.mode = 0o4755;
         }
+        // An empty problem means valid. Relative targets of secrets are below /run/secrets.
         for (secrets, configs, problem) in [
             (vec![file("a"), file("b")], vec![file("a"), file("/etc/x")], ""),
             (vec![file("/etc/a/./b")], vec![file("etc/a//b")], "conflicting target \"/etc/a/b\""),
@@ -264,8 +267,8 @@ mod tests {
             (vec![file("../a")], vec![], "must not contain"),
             (vec![file("/proc/a")], vec![], "targets in /proc"),
             (vec![file("/")], vec![], "a target is required"),
-            (vec![odd], vec![], "must be a number"),
-            (vec![wild], vec![], "not a valid file mode"),
+            (vec![named_owner], vec![], "must be a number"),
+            (vec![setuid], vec![], "not a valid file mode"),
         ] {
             match references(&container(&secrets, &configs)) {
                 Ok(()) => assert_eq!(problem, "", "{secrets:?} {configs:?}"),

@@ -21,16 +21,16 @@ const ALIASES_MAX: usize = 64;
 
 /// Validates the ports and networks of a service, as far as possible without the cluster.
 pub fn endpoint(spec: &ServiceSpec) -> Checked {
-    networks(&spec.task.networks)?;
-    sysctls(&spec.task)?;
+    check_networks(&spec.task.networks)?;
+    check_sysctls(&spec.task)?;
     let is_on_host = spec.task.networks.iter().any(|network| network.target == NetworkTarget::Host);
     Bandwidth::check(&spec.task.container.labels, is_on_host)
         .map_err(|problem| Invalid::new("ContainerSpec.Labels", problem))?;
-    ports(&spec.endpoint)?;
-    let publishes = |port: &PublishedPort| port.mode == PublishMode::Ingress;
+    check_ports(&spec.endpoint)?;
+    let uses_routing_mesh = |port: &PublishedPort| port.mode == PublishMode::Ingress;
     let mut networks = spec.task.networks.iter();
     if let Some(network) = networks.find(|network| network.target.is_exclusive())
-        && spec.endpoint.ports.iter().any(publishes)
+        && spec.endpoint.ports.iter().any(uses_routing_mesh)
     {
         return Err(Invalid::new(
             "EndpointSpec.Ports",
@@ -45,14 +45,14 @@ pub fn endpoint(spec: &ServiceSpec) -> Checked {
 }
 
 /// A container on the network of its node cannot change the kernel parameters of this network.
-fn sysctls(spec: &TaskSpec) -> Checked {
+fn check_sysctls(spec: &TaskSpec) -> Checked {
     let mut networks = spec.networks.iter();
     if !networks.any(|network| network.target == NetworkTarget::Host) {
         return Ok(());
     }
     let mut names = spec.container.sysctls.keys();
-    let changed = names.find(|name| name.value() == Ok(&Sysctl::Network));
-    changed.map_or(Ok(()), |name| {
+    let network_sysctl = names.find(|name| name.value() == Ok(&Sysctl::Network));
+    network_sysctl.map_or(Ok(()), |name| {
         Err(Invalid::new(
             format!("ContainerSpec.Sysctls[{name:?}]"),
             "a service on network \"host\" cannot change parameters of the node's network: remove it, or \
@@ -61,7 +61,7 @@ fn sysctls(spec: &TaskSpec) -> Checked {
     })
 }
 
-fn ports(spec: &EndpointSpec) -> Checked {
+fn check_ports(spec: &EndpointSpec) -> Checked {
     if spec.ports.len() > PORTS_MAX {
         return Err(Invalid::new(
             "EndpointSpec.Ports",
@@ -78,7 +78,7 @@ fn ports(spec: &EndpointSpec) -> Checked {
     let mut published = BTreeSet::new();
     for (index, port) in spec.ports.iter().enumerate() {
         let field = format!("EndpointSpec.Ports[{index}]");
-        self::port(&field, port)?;
+        check_port(&field, port)?;
         if spec.mode == EndpointMode::Dnsrr && port.mode == PublishMode::Ingress {
             return Err(Invalid::new(
                 field,
@@ -102,7 +102,7 @@ fn ports(spec: &EndpointSpec) -> Checked {
     Ok(())
 }
 
-fn port(field: &str, port: &PublishedPort) -> Checked {
+fn check_port(field: &str, port: &PublishedPort) -> Checked {
     if port.target_port == 0 {
         return Err(Invalid::new(
             format!("{field}.TargetPort"),
@@ -132,7 +132,7 @@ fn port(field: &str, port: &PublishedPort) -> Checked {
     Ok(())
 }
 
-fn networks(networks: &[NetworkAttachmentSpec]) -> Checked {
+fn check_networks(networks: &[NetworkAttachmentSpec]) -> Checked {
     if networks.len() > NETWORKS_MAX {
         return Err(Invalid::new(
             "Networks",
@@ -147,14 +147,14 @@ fn networks(networks: &[NetworkAttachmentSpec]) -> Checked {
                 "a network name or ID is required",
             ));
         }
-        let alone = network.target.is_exclusive();
-        if alone && networks.len() > 1 {
+        let is_host_or_none = network.target.is_exclusive();
+        if is_host_or_none && networks.len() > 1 {
             return Err(Invalid::new(
                 "Networks",
                 "a service on network \"none\" or \"host\" cannot use another network",
             ));
         }
-        if alone && !network.aliases.is_empty() {
+        if is_host_or_none && !network.aliases.is_empty() {
             return Err(Invalid::new(
                 format!("{field}.Aliases"),
                 format!("network \"{}\" does not support aliases: omit alias", network.target),

@@ -16,8 +16,8 @@ pub fn mounts(field: &str, mounts: &[Mount]) -> Checked {
         let field = format!("{field}[{index}]");
         let target = valid(format!("{field}.Target"), mount.target.value())?;
         match mount.kind {
-            MountKind::Bind => bind(&field, mount)?,
-            MountKind::Tmpfs => tmpfs(&field, mount)?,
+            MountKind::Bind => check_bind_mount(&field, mount)?,
+            MountKind::Tmpfs => check_tmpfs(&field, mount)?,
             MountKind::Volume | MountKind::Image => {}
         }
         volume::volume_and_image(&field, mount)?;
@@ -31,7 +31,7 @@ pub fn mounts(field: &str, mounts: &[Mount]) -> Checked {
     Ok(())
 }
 
-fn bind(field: &str, mount: &Mount) -> Checked {
+fn check_bind_mount(field: &str, mount: &Mount) -> Checked {
     valid(format!("{field}.Source"), check_bind_source(&mount.source))?;
     if mount.bind.recursive == BindRecursive::Readonly && !mount.read_only {
         return Err(Invalid::new(
@@ -42,7 +42,7 @@ fn bind(field: &str, mount: &Mount) -> Checked {
     Ok(())
 }
 
-fn tmpfs(field: &str, mount: &Mount) -> Checked {
+fn check_tmpfs(field: &str, mount: &Mount) -> Checked {
     if !mount.source.is_empty() {
         return Err(Invalid::new(
             format!("{field}.Source"),
@@ -52,7 +52,7 @@ fn tmpfs(field: &str, mount: &Mount) -> Checked {
     if mount.bind != BindOptions::default() {
         return Err(Invalid::new(format!("{field}.BindOptions"), "is not valid for a tmpfs"));
     }
-    // Nodes of earlier versions would ignore these options.
+    // Services must not use these options, because nodes of earlier versions would ignore them.
     if let Some(option) = mount.tmpfs_options.first() {
         return Err(Invalid::new(
             format!("{field}.TmpfsOptions.Options"),

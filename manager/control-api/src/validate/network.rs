@@ -23,6 +23,9 @@ const PREFIX_MIN_V6: u8 = 32;
 const PREFIX_MAX_V4: u8 = 30;
 const PREFIX_MAX_V6: u8 = 126;
 
+/// Maximum length of the name of an interface in Linux.
+const INTERFACE_LEN_MAX: usize = 15;
+
 /// Driver option for the MTU, and its short form.
 const MTU_KEYS: [&str; 2] = [MTU_OPTION, "mtu"];
 
@@ -30,16 +33,16 @@ const MTU_KEYS: [&str; 2] = [MTU_OPTION, "mtu"];
 pub fn network_spec(spec: &NetworkSpec) -> Checked {
     name("Name", &spec.name)?;
     labels("Labels", &spec.labels)?;
-    driver(spec)?;
+    check_driver(spec)?;
     if !spec.ipv4 {
         return Err(Invalid::new("EnableIPv4", "IPv4 cannot be disabled: use --ipv6 to add IPv6"));
     }
-    combinations(spec)?;
-    options(spec)?;
-    pools(spec)
+    check_combinations(spec)?;
+    check_options(spec)?;
+    check_pools(spec)
 }
 
-fn driver(spec: &NetworkSpec) -> Checked {
+fn check_driver(spec: &NetworkSpec) -> Checked {
     match spec.driver {
         NetworkDriver::Overlay
         | NetworkDriver::Bridge
@@ -57,36 +60,36 @@ fn driver(spec: &NetworkSpec) -> Checked {
 }
 
 /// Rejects combinations of settings that exclude each other.
-fn combinations(spec: &NetworkSpec) -> Checked {
+fn check_combinations(spec: &NetworkSpec) -> Checked {
     let is_overlay = spec.driver == NetworkDriver::Overlay;
-    let wrong = |field: &str, problem: &str| Err(Invalid::new(field, problem));
+    let invalid = |field: &str, problem: &str| Err(Invalid::new(field, problem));
     if spec.ingress && !is_overlay {
-        return wrong("Ingress", "an ingress network must be an overlay network: use -d overlay");
+        return invalid("Ingress", "an ingress network must be an overlay network: use -d overlay");
     }
     if spec.ingress && spec.attachable {
-        return wrong("Attachable", "the ingress network cannot be attachable");
+        return invalid("Attachable", "the ingress network cannot be attachable");
     }
     if spec.ingress && spec.internal {
-        return wrong("Internal", "the ingress network cannot be internal");
+        return invalid("Internal", "the ingress network cannot be internal");
     }
     if spec.encrypted && !is_overlay {
-        return wrong(
+        return invalid(
             "DriverConfiguration.Options[\"encrypted\"]",
             "only overlay networks support encryption: use -d overlay, or omit the option",
         );
     }
     if spec.config_only && (spec.ingress || spec.attachable || spec.internal) {
-        return wrong(
+        return invalid(
             "ConfigOnly",
             "a configuration-only network cannot be ingress, attachable \
              or internal",
         );
     }
     if spec.config_only && spec.config_from.is_some() {
-        return wrong("ConfigFrom", "a configuration-only network cannot use --config-from");
+        return invalid("ConfigFrom", "a configuration-only network cannot use --config-from");
     }
     if spec.config_only && is_overlay {
-        return wrong(
+        return invalid(
             "ConfigOnly",
             "configuration-only networks require driver bridge, macvlan or ipvlan: select it \
              with -d",
@@ -94,14 +97,14 @@ fn combinations(spec: &NetworkSpec) -> Checked {
     }
     if spec.config_from.is_some() {
         if is_overlay {
-            return wrong(
+            return invalid(
                 "ConfigFrom",
                 "overlay networks do not support --config-from: use -d bridge, macvlan or ipvlan, or \
                  omit it",
             );
         }
         if !spec.pools.is_empty() || !spec.options.is_empty() || spec.ipv6 {
-            return wrong(
+            return invalid(
                 "ConfigFrom",
                 "the configuration contains subnets, options and --ipv6: omit them",
             );
@@ -111,7 +114,7 @@ fn combinations(spec: &NetworkSpec) -> Checked {
 }
 
 /// Rejects unknown options. Otherwise, a typo in `encrypted` would result in plaintext traffic.
-fn options(spec: &NetworkSpec) -> Checked {
+fn check_options(spec: &NetworkSpec) -> Checked {
     let known: &[&str] = match spec.driver {
         NetworkDriver::Overlay if spec.ingress => &[VXLAN_IDS_OPTION, PROXY_ADDRESS_OPTION],
         NetworkDriver::Overlay => &[VXLAN_IDS_OPTION],
@@ -140,7 +143,7 @@ fn options(spec: &NetworkSpec) -> Checked {
             return Err(Invalid::new(field, unknown_option(spec, known)));
         }
         if key == VXLAN_IDS_OPTION {
-            vnis(&field, value, spec.pools.len())?;
+            check_vxlan_ids(&field, value, spec.pools.len())?;
         }
         if key == PROXY_ADDRESS_OPTION && spec.proxy_address().is_none() {
             let problem =
@@ -187,7 +190,7 @@ fn unknown_option(spec: &NetworkSpec, known: &[&str]) -> String {
     )
 }
 
-fn vnis(field: &str, value: &str, subnets: usize) -> Checked {
+fn check_vxlan_ids(field: &str, value: &str, subnets: usize) -> Checked {
     let ids: Vec<Option<u32>> = value.split(',').map(|id| id.trim().parse().ok()).collect();
     let valid = |id: &Option<u32>| id.is_some_and(|id| (1..=VNI_MAX).contains(&id));
     if !ids.iter().all(valid) {
@@ -213,7 +216,7 @@ fn vnis(field: &str, value: &str, subnets: usize) -> Checked {
 
 /// Validates the name of a network interface.
 pub(super) fn interface(field: &str, name: &str) -> Checked {
-    let is_valid = (1..=15).contains(&name.len())
+    let is_valid = (1..=INTERFACE_LEN_MAX).contains(&name.len())
         && name != "."
         && name != ".."
         && name.chars().all(|c| c.is_ascii_graphic() && c != '/');
@@ -228,7 +231,7 @@ pub(super) fn interface(field: &str, name: &str) -> Checked {
     ))
 }
 
-fn pools(spec: &NetworkSpec) -> Checked {
+fn check_pools(spec: &NetworkSpec) -> Checked {
     if spec.pools.len() > POOLS_MAX {
         return Err(Invalid::new(
             "IPAMOptions.Configs",
@@ -238,9 +241,9 @@ fn pools(spec: &NetworkSpec) -> Checked {
     for (index, pool) in spec.pools.iter().enumerate() {
         let field = format!("IPAMOptions.Configs[{index}]");
         subnet(&format!("{field}.Subnet"), pool.subnet)?;
-        self::pool(&field, pool)?;
-        let before = spec.pools[..index].iter().map(|other| other.subnet);
-        for other in before {
+        check_pool(&field, pool)?;
+        let earlier_subnets = spec.pools[..index].iter().map(|other| other.subnet);
+        for other in earlier_subnets {
             if other.contains(&pool.subnet.network()) || pool.subnet.contains(&other.network()) {
                 return Err(Invalid::new(
                     format!("{field}.Subnet"),
@@ -249,8 +252,8 @@ fn pools(spec: &NetworkSpec) -> Checked {
             }
         }
     }
-    let of_v6 = |pool: &&AddressPool| matches!(pool.subnet, IpNet::V6(_));
-    let v6 = spec.pools.iter().filter(of_v6).count();
+    let is_v6 = |pool: &&AddressPool| matches!(pool.subnet, IpNet::V6(_));
+    let v6 = spec.pools.iter().filter(is_v6).count();
     let v4 = spec.pools.len() - v6;
     if v6 > 0 && !spec.ipv6 {
         return Err(Invalid::new(
@@ -258,6 +261,7 @@ fn pools(spec: &NetworkSpec) -> Checked {
             "ipam configuration: an IPv6 subnet requires --ipv6",
         ));
     }
+    // A network without an IPv4 subnet gets one from the default pools.
     if v6 > v4.max(1) {
         return Err(Invalid::new(
             "IPAMOptions.Configs",
@@ -273,17 +277,17 @@ fn pools(spec: &NetworkSpec) -> Checked {
 
 /// Validates the subnet of a network or an address pool.
 pub(super) fn subnet(field: &str, subnet: IpNet) -> Checked {
-    let wrong =
+    let invalid =
         |problem: String| Err(Invalid::new(field, format!("ipam configuration: {problem}")));
     if subnet != subnet.trunc() {
-        return wrong(format!("{subnet} is a host address: did you mean {}?", subnet.trunc()));
+        return invalid(format!("{subnet} is a host address: did you mean {}?", subnet.trunc()));
     }
     let (min, max) = match subnet {
         IpNet::V4(_) => (PREFIX_MIN_V4, PREFIX_MAX_V4),
         IpNet::V6(_) => (PREFIX_MIN_V6, PREFIX_MAX_V6),
     };
     if !(min..=max).contains(&subnet.prefix_len()) {
-        return wrong(format!("invalid prefix length in {subnet}: it must be /{min} to /{max}"));
+        return invalid(format!("invalid prefix length in {subnet}: it must be /{min} to /{max}"));
     }
     let reserved: &[(&str, &str)] = match subnet {
         IpNet::V4(_) => &[
@@ -301,7 +305,7 @@ pub(super) fn subnet(field: &str, subnet: IpNet) -> Checked {
     for (range, purpose) in reserved {
         let range: IpNet = range.parse().expect("the ranges in the table are valid");
         if range.contains(&subnet.network()) || subnet.contains(&range.network()) {
-            return wrong(format!(
+            return invalid(format!(
                 "{subnet} overlaps with {range}, which is reserved for {purpose}: use a private subnet, \
                  such as 10.1.0.0/24 or fd00:1::/64"
             ));
@@ -310,36 +314,36 @@ pub(super) fn subnet(field: &str, subnet: IpNet) -> Checked {
     Ok(())
 }
 
-fn pool(field: &str, pool: &AddressPool) -> Checked {
-    let wrong = |part: &str, problem: String| {
+fn check_pool(field: &str, pool: &AddressPool) -> Checked {
+    let invalid = |part: &str, problem: String| {
         Err(Invalid::new(format!("{field}.{part}"), format!("ipam configuration: {problem}")))
     };
     let subnet = pool.subnet;
     if let Some(range) = pool.range
         && (range != range.trunc() || !subnet.contains(&range))
     {
-        return wrong("IPRange", format!("{range} is not inside {subnet}"));
+        return invalid("IPRange", format!("{range} is not inside {subnet}"));
     }
-    let is_host = |address: &IpAddr| {
+    let is_host_address = |address: &IpAddr| {
         subnet.contains(address)
             && *address != subnet.network()
             && (address.is_ipv6() || *address != subnet.broadcast())
     };
     if let Some(gateway) = pool.gateway
-        && !is_host(&gateway)
+        && !is_host_address(&gateway)
     {
-        return wrong("Gateway", format!("{gateway} is not a host address of {subnet}"));
+        return invalid("Gateway", format!("{gateway} is not a host address of {subnet}"));
     }
     let mut seen: Vec<IpAddr> = pool.gateway.into_iter().collect();
     for (name, address) in &pool.aux {
-        if !is_host(address) {
-            return wrong(
+        if !is_host_address(address) {
+            return invalid(
                 "AuxiliaryAddresses",
                 format!("{name}={address} is not a host address of {subnet}"),
             );
         }
         if seen.contains(address) {
-            return wrong("AuxiliaryAddresses", format!("{name}={address} is already in use"));
+            return invalid("AuxiliaryAddresses", format!("{name}={address} is already in use"));
         }
         seen.push(*address);
     }

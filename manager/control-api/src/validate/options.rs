@@ -24,26 +24,26 @@ pub(super) fn options(spec: &ContainerSpec) -> Checked {
             return Err(Invalid::new(field, problem));
         }
     }
-    for (index, given) in spec.devices.iter().enumerate() {
-        device(&format!("ContainerSpec.Devices[{index}]"), given)?;
+    for (index, device) in spec.devices.iter().enumerate() {
+        check_device(&format!("ContainerSpec.Devices[{index}]"), device)?;
     }
     let rules = &spec.device_cgroup_rules;
     each("ContainerSpec.DeviceCgroupRules", rules, |rule| rule.value())?;
-    // Nodes of earlier versions would ignore this option.
+    // Services must not use this option, because nodes of earlier versions would ignore it.
     if spec.privileges.writable_cgroups {
         return Err(Invalid::new(
             "ContainerSpec.Privileges.WritableCgroups",
             "is not supported for services: remove the security option writable-cgroups",
         ));
     }
-    selinux(&spec.privileges.selinux)?;
-    let profile = "ContainerSpec.Privileges.AppArmor.Profile";
-    valid(profile, spec.privileges.apparmor.check())?;
-    let profile = "ContainerSpec.Privileges.Seccomp.Profile";
-    valid(profile, spec.privileges.seccomp.parse()).map(drop)
+    check_selinux(&spec.privileges.selinux)?;
+    let field = "ContainerSpec.Privileges.AppArmor.Profile";
+    valid(field, spec.privileges.apparmor.check())?;
+    let field = "ContainerSpec.Privileges.Seccomp.Profile";
+    valid(field, spec.privileges.seccomp.parse()).map(drop)
 }
 
-fn selinux(context: &SelinuxContext) -> Checked {
+fn check_selinux(context: &SelinuxContext) -> Checked {
     let SelinuxContext { disable, user, role, kind, level } = context;
     for (field, part, separators) in [
         ("User", user, "_.-"),
@@ -52,8 +52,8 @@ fn selinux(context: &SelinuxContext) -> Checked {
         ("Level", level, "_.-:,"),
     ] {
         let field = format!("ContainerSpec.Privileges.SELinuxContext.{field}");
-        let fits = |c: char| c.is_ascii_alphanumeric() || separators.contains(c);
-        if !part.chars().all(fits) {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || separators.contains(c);
+        if !part.chars().all(is_allowed) {
             let problem = format!("{part:?} is not a part of an SELinux label");
             return Err(Invalid::new(field, problem));
         }
@@ -64,31 +64,32 @@ fn selinux(context: &SelinuxContext) -> Checked {
     Ok(())
 }
 
-fn device(field: &str, device: &Device) -> Checked {
-    let host = &device.path_on_host;
-    let inside = &device.path_in_container;
-    text::no_nul(format!("{field}.PathOnHost"), host)?;
-    text::no_nul(format!("{field}.PathInContainer"), inside)?;
+fn check_device(field: &str, device: &Device) -> Checked {
+    let source = &device.path_on_host;
+    let target = &device.path_in_container;
+    text::no_nul(format!("{field}.PathOnHost"), source)?;
+    text::no_nul(format!("{field}.PathInContainer"), target)?;
+    // The Container Device Interface (CDI) names a device as `vendor/class=name`.
     if device.is_cdi() {
-        let parts = host.split_once('=').and_then(|(kind, name)| {
+        let parts = source.split_once('=').and_then(|(kind, name)| {
             let (vendor, class) = kind.split_once('/')?;
             Some([vendor, class, name])
         });
         if parts.is_none_or(|parts| parts.iter().any(|part| part.is_empty())) {
             let problem = format!(
-                "{host:?} is not a device: use an absolute path, or the name of a CDI device such as \
+                "{source:?} is not a device: use an absolute path, or the name of a CDI device such as \
                  nvidia.com/gpu=0"
             );
             return Err(Invalid::new(format!("{field}.PathOnHost"), problem));
         }
-        if !inside.is_empty() || !device.cgroup_permissions.is_empty() {
+        if !target.is_empty() || !device.cgroup_permissions.is_empty() {
             let problem = "a CDI device has no path and permissions in the container";
             return Err(Invalid::new(field, problem));
         }
         return Ok(());
     }
-    if !inside.is_empty() && (!inside.starts_with('/') || inside.ends_with('/')) {
-        let problem = format!("{inside:?} must be an absolute path of a file");
+    if !target.is_empty() && (!target.starts_with('/') || target.ends_with('/')) {
+        let problem = format!("{target:?} must be an absolute path of a file");
         return Err(Invalid::new(format!("{field}.PathInContainer"), problem));
     }
     valid(format!("{field}.CgroupPermissions"), device.access()).map(drop)

@@ -5,12 +5,13 @@ use types::{NodeId, Platform, Service, ServiceId, ServiceSpec, Task, TaskId};
 
 use super::{Checked, Invalid};
 
-/// Replaces all placeholders for a sample task, as its node does.
+/// Checks that all templates can be expanded, by expanding them for a sample task.
 pub(super) fn placeholders(spec: &ServiceSpec) -> Checked {
     let mut templates = spec.task.templates().peekable();
     if templates.peek().is_none() {
         return Ok(());
     }
+    // Tasks of global services have slot 0, and other slots start at 1.
     let slot = u64::from(!spec.mode.is_global());
     let service = Service::new(ServiceId::MAX, spec.clone());
     let sample = Task {

@@ -31,7 +31,7 @@ pub fn placement(placement: &Placement, mode: ServiceMode) -> Checked {
     }
 }
 
-/// Warnings about valid but unusual settings.
+/// A warning for each constraint with an unknown key, which no node can match.
 #[must_use]
 pub(super) fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let constraints = spec.task.placement.constraints.iter();

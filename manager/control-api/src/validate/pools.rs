@@ -11,8 +11,8 @@ const DATA_PATH_PORTS: std::ops::RangeInclusive<u16> = 1024..=49_151;
 /// Maximum number of pools.
 const POOLS_MAX: usize = 32;
 /// Maximum prefix length of subnets, which has space for a gateway, a service and some tasks.
-const SIZE_MAX_V4: u8 = 29;
-const SIZE_MAX_V6: u8 = 112;
+const PREFIX_MAX_V4: u8 = 29;
+const PREFIX_MAX_V6: u8 = 112;
 
 /// Validates the address pools and the data path of a new cluster.
 pub fn cluster_network(spec: &ClusterNetworkSpec) -> Checked {
@@ -35,8 +35,8 @@ pub fn cluster_network(spec: &ClusterNetworkSpec) -> Checked {
     for (index, pool) in spec.pools.iter().enumerate() {
         network::subnet("DefaultAddrPool", pool.base)?;
         let max = match pool.base {
-            IpNet::V4(_) => SIZE_MAX_V4,
-            IpNet::V6(_) => SIZE_MAX_V6,
+            IpNet::V4(_) => PREFIX_MAX_V4,
+            IpNet::V6(_) => PREFIX_MAX_V6,
         };
         if !(pool.base.prefix_len()..=max).contains(&pool.size) {
             return Err(Invalid::new(
@@ -49,11 +49,11 @@ pub fn cluster_network(spec: &ClusterNetworkSpec) -> Checked {
                 ),
             ));
         }
-        let mut before = spec.pools[..index].iter().map(|other| other.base);
+        let mut earlier_pools = spec.pools[..index].iter().map(|other| other.base);
         let overlaps = |other: &IpNet| {
             other.contains(&pool.base.network()) || pool.base.contains(&other.network())
         };
-        if let Some(other) = before.find(overlaps) {
+        if let Some(other) = earlier_pools.find(overlaps) {
             return Err(Invalid::new(
                 "DefaultAddrPool",
                 format!("{} overlaps with {other}", pool.base),

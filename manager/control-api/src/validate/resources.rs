@@ -9,24 +9,23 @@ const NANO_CPUS_MIN: u64 = 1_000_000;
 /// Minimum memory reservation in bytes.
 const MEMORY_RESERVATION_MIN: u64 = 4 << 20;
 
-/// Maximum tendency to swap.
+/// Maximum swappiness, as in Docker.
 const SWAPPINESS_MAX: u8 = 100;
 /// Range of CPU shares, from the kernel.
 const CPU_SHARES: std::ops::RangeInclusive<u64> = 2..=262_144;
 /// Range of the weight for block I/O.
 const IO_WEIGHTS: std::ops::RangeInclusive<u16> = 10..=1000;
 
-/// Billionths of a CPU in a CPU.
-const NANOS: u64 = 1_000_000_000;
+const NANO_CPUS_PER_CPU: u64 = 1_000_000_000;
 
 /// Validates CPUs, memory, swap, generic resources and block I/O. Zero means unlimited.
 pub fn resources(resources: &ResourceRequirements) -> Checked {
     let limits = &resources.limits;
     let reservations = &resources.reservations;
-    cpus("Resources.Limits.NanoCPUs", limits.nano_cpus)?;
-    memory("Resources.Limits.MemoryBytes", limits.memory_bytes, MEMORY_LIMIT_MIN)?;
-    cpus("Resources.Reservations.NanoCPUs", reservations.nano_cpus)?;
-    memory(
+    check_cpus("Resources.Limits.NanoCPUs", limits.nano_cpus)?;
+    check_memory("Resources.Limits.MemoryBytes", limits.memory_bytes, MEMORY_LIMIT_MIN)?;
+    check_cpus("Resources.Reservations.NanoCPUs", reservations.nano_cpus)?;
+    check_memory(
         "Resources.Reservations.MemoryBytes",
         reservations.memory_bytes,
         MEMORY_RESERVATION_MIN,
@@ -40,12 +39,12 @@ pub fn resources(resources: &ResourceRequirements) -> Checked {
             ));
         }
     }
-    swap(resources)?;
-    cpu_options(&resources.cpu)?;
-    block_io(&resources.block_io)
+    check_swap(resources)?;
+    check_cpu_options(&resources.cpu)?;
+    check_block_io(&resources.block_io)
 }
 
-fn swap(resources: &ResourceRequirements) -> Checked {
+fn check_swap(resources: &ResourceRequirements) -> Checked {
     if let Some(bytes) = resources.swap_bytes {
         if bytes < -1 {
             let problem = format!("{bytes} is negative: use -1 for unlimited");
@@ -65,7 +64,7 @@ fn swap(resources: &ResourceRequirements) -> Checked {
     }
 }
 
-fn cpu_options(cpu: &CpuOptions) -> Checked {
+fn check_cpu_options(cpu: &CpuOptions) -> Checked {
     if cpu.shares != 0 && !CPU_SHARES.contains(&cpu.shares) {
         let (least, most) = CPU_SHARES.into_inner();
         let problem = format!("{} is not between {least} and {most}", cpu.shares);
@@ -85,7 +84,7 @@ fn cpu_options(cpu: &CpuOptions) -> Checked {
     Ok(())
 }
 
-fn block_io(block_io: &BlockIo) -> Checked {
+fn check_block_io(block_io: &BlockIo) -> Checked {
     if block_io.weight != 0 && !IO_WEIGHTS.contains(&block_io.weight) {
         let problem = format!("{} is not between 10 and 1000", block_io.weight);
         return Err(Invalid::new("Resources.BlockIO.Weight", problem));
@@ -109,16 +108,16 @@ fn block_io(block_io: &BlockIo) -> Checked {
     Ok(())
 }
 
-fn cpus(field: &str, nano_cpus: u64) -> Checked {
+fn check_cpus(field: &str, nano_cpus: u64) -> Checked {
     if nano_cpus == 0 || nano_cpus >= NANO_CPUS_MIN {
         return Ok(());
     }
-    let value = format!("{}.{:09}", nano_cpus / NANOS, nano_cpus % NANOS);
+    let value = format!("{}.{:09}", nano_cpus / NANO_CPUS_PER_CPU, nano_cpus % NANO_CPUS_PER_CPU);
     let value = value.trim_end_matches('0');
     Err(Invalid::new(field, format!("invalid cpu value {value}: must be at least 0.001")))
 }
 
-fn memory(field: &str, bytes: u64, bytes_min: u64) -> Checked {
+fn check_memory(field: &str, bytes: u64, bytes_min: u64) -> Checked {
     if bytes == 0 || bytes >= bytes_min {
         return Ok(());
     }

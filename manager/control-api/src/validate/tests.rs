@@ -18,28 +18,30 @@ use types::service::ServiceMode;
 use super::*;
 use crate::testing::spec;
 
-/// Checks inputs and their expected errors. An empty error means valid.
+/// Checks inputs against parts of their expected errors; an empty part means valid. `check` must
+/// report errors for a field named `F`.
 fn table(check: impl Fn(&str) -> Checked, rows: &[(&str, &str)]) {
-    for (given, words) in rows {
-        match check(given) {
-            Ok(()) => assert_eq!(*words, "", "{given:?} must be rejected"),
+    for (input, expected) in rows {
+        match check(input) {
+            Ok(()) => assert_eq!(*expected, "", "{input:?} must be rejected"),
             Err(invalid) => {
                 let text = invalid.to_string();
-                assert!(!words.is_empty() && text.contains(words), "{given:?}: {text}");
+                assert!(!expected.is_empty() && text.contains(expected), "{input:?}: {text}");
                 assert!(text.starts_with("F: "), "{text}");
             }
         }
     }
 }
 
-/// Applies a change to a valid spec and returns the result.
+/// Validates a valid spec after this change. Returns `ok` or the error message.
 fn outcome(change: impl FnOnce(&mut ServiceSpec)) -> String {
     let mut spec = spec("web");
     change(&mut spec);
     service_spec(&spec).map_or_else(|invalid| invalid.to_string(), |()| "ok".to_owned())
 }
 
-fn container(change: impl FnOnce(&mut types::ContainerSpec)) -> String {
+/// Like [`outcome`], for a change of the container spec.
+fn container_outcome(change: impl FnOnce(&mut types::ContainerSpec)) -> String {
     outcome(|spec| change(&mut Arc::make_mut(&mut spec.task).container))
 }
 

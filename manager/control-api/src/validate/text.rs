@@ -17,9 +17,12 @@ pub fn name(field: &str, name: &str) -> Checked {
     if name.is_empty() {
         return Err(Invalid::new(field, "name must be provided"));
     }
-    let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    let outer = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
-    if !name.chars().all(inner) || !outer(name.chars().next()) || !outer(name.chars().next_back()) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    let is_valid_end = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
+    if !name.chars().all(is_allowed)
+        || !is_valid_end(name.chars().next())
+        || !is_valid_end(name.chars().next_back())
+    {
         return Err(Invalid::new(
             field,
             format!(
@@ -38,13 +41,13 @@ pub fn name(field: &str, name: &str) -> Checked {
     Ok(())
 }
 
-/// Validates a hostname: labels of letters, digits, `-` and `_`, separated by dots. Templates are
-/// validated with a sample task.
+/// Validates a hostname: labels of letters, digits, `-` and `_`, separated by dots. A template
+/// passes here, because `placeholders` checks it with a sample task.
 ///
 /// # Errors
 /// Fails if the hostname is invalid. An empty hostname is valid and selects the task ID.
 pub fn hostname(field: &str, name: &str) -> Checked {
-    let label = |label: &str| {
+    let is_valid_label = |label: &str| {
         !label.is_empty()
             && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
             && !label.starts_with('-')
@@ -53,7 +56,7 @@ pub fn hostname(field: &str, name: &str) -> Checked {
     let is_template = name.contains("{{") && !name.contains('\0');
     if name.is_empty()
         || is_template
-        || name.len() <= HOSTNAME_LEN_MAX && name.split('.').all(label)
+        || name.len() <= HOSTNAME_LEN_MAX && name.split('.').all(is_valid_label)
     {
         return Ok(());
     }
@@ -69,10 +72,11 @@ pub fn hostname(field: &str, name: &str) -> Checked {
 /// Validates a domain name: labels of letters, digits, `-` and `_`, separated by dots, with an
 /// optional dot at the end.
 pub(super) fn domain_name(field: &str, name: &str) -> Checked {
-    let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    let label = |label: &str| (1..=NAME_LEN_MAX).contains(&label.len()) && label.chars().all(inner);
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    let is_valid_label =
+        |label: &str| (1..=NAME_LEN_MAX).contains(&label.len()) && label.chars().all(is_allowed);
     let labels = name.strip_suffix('.').unwrap_or(name);
-    if name.len() <= DOMAIN_LEN_MAX && labels.split('.').all(label) {
+    if name.len() <= DOMAIN_LEN_MAX && labels.split('.').all(is_valid_label) {
         return Ok(());
     }
     Err(Invalid::new(
@@ -95,20 +99,20 @@ pub fn alias(field: &str, alias: &str) -> Checked {
 /// # Errors
 /// Fails if a part is empty or invalid. An empty text is valid and selects the image's user.
 pub fn user(field: &str, user: &str) -> Checked {
-    let part = |part: &str| {
+    let is_valid_part = |part: &str| {
         !part.is_empty()
             && !part.starts_with('-')
             && part.chars().all(|c| !c.is_whitespace() && !c.is_control() && c != ':')
     };
     let (name, group) =
         user.split_once(':').map_or((user, None), |(name, group)| (name, Some(group)));
-    if user.is_empty() || part(name) && group.is_none_or(part) {
+    if user.is_empty() || is_valid_part(name) && group.is_none_or(is_valid_part) {
         return Ok(());
     }
     Err(Invalid::new(field, format!("{user:?} is not valid: it must be user or user:group")))
 }
 
-/// The kernel truncates strings at a NUL character.
+/// Rejects a NUL character, at which the kernel would truncate the text.
 pub(super) fn no_nul(field: impl Display, text: &str) -> Checked {
     if text.contains('\0') {
         return Err(Invalid::new(field, "must not contain a NUL character"));

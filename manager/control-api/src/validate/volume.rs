@@ -8,6 +8,7 @@ use super::{Checked, Invalid, labels, text, valid};
 
 /// Validates the options for volumes and images of a mount, which depend on its type.
 pub(super) fn volume_and_image(field: &str, mount: &Mount) -> Checked {
+    // Each group of options, the only type of mount that may have it, and whether it is unset.
     let options = [
         ("VolumeOptions", MountKind::Volume, mount.volume == VolumeOptions::default()),
         ("ImageOptions", MountKind::Image, mount.image == ImageOptions::default()),
@@ -24,28 +25,28 @@ pub(super) fn volume_and_image(field: &str, mount: &Mount) -> Checked {
         return Err(Invalid::new(format!("{field}.{name}"), problem));
     }
     match mount.kind {
-        MountKind::Volume => volume(field, mount),
+        MountKind::Volume => check_volume(field, mount),
         MountKind::Image => {
             valid(format!("{field}.Source"), mount.source.parse::<ImageName>())?;
-            subpath(&format!("{field}.ImageOptions.Subpath"), &mount.image.subpath)
+            check_subpath(&format!("{field}.ImageOptions.Subpath"), &mount.image.subpath)
         }
         MountKind::Bind | MountKind::Tmpfs => Ok(()),
     }
 }
 
-fn volume(field: &str, mount: &Mount) -> Checked {
+fn check_volume(field: &str, mount: &Mount) -> Checked {
     let Mount { source, volume, .. } = mount;
     // The node validates templates after it expanded them.
     let is_template = source.contains("{{") && !source.contains(['\0', '/']);
     if !source.is_empty() && !is_template && !is_valid_volume_name(source) {
-        let what_to_do = if source.starts_with('/') {
+        let remedy = if source.starts_with('/') {
             "use the type bind to mount a path of the node"
         } else {
             "only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed"
         };
         return Err(Invalid::new(
             format!("{field}.Source"),
-            format!("{source:?} is not a valid volume name: {what_to_do}"),
+            format!("{source:?} is not a valid volume name: {remedy}"),
         ));
     }
     let options = format!("{field}.VolumeOptions");
@@ -63,10 +64,10 @@ fn volume(field: &str, mount: &Mount) -> Checked {
         let problem = "is not valid for a volume without a name, which is always new";
         return Err(Invalid::new(format!("{options}.Subpath"), problem));
     }
-    subpath(&format!("{options}.Subpath"), &volume.subpath)
+    check_subpath(&format!("{options}.Subpath"), &volume.subpath)
 }
 
-fn subpath(field: &str, path: &str) -> Checked {
+fn check_subpath(field: &str, path: &str) -> Checked {
     if path.starts_with('/') || path.split('/').any(|part| part == "..") {
         return Err(Invalid::new(
             field,
@@ -101,6 +102,7 @@ mod tests {
             ..Mount::default()
         };
         use MountKind::{Bind, Image, Volume};
+        // Arguments: type, source, subpath, driver, driver option. An empty error means valid.
         for (mount, expected) in [
             (mount(Volume, "db", "", "", ""), ""),
             (mount(Volume, "", "", "", ""), ""),

@@ -65,7 +65,8 @@ async fn conflicting_networks_are_rejected() {
     assert_eq!(create(&fixture, network("in", |s| s.ingress = true)).await, "ok");
     let second = create(&fixture, network("in2", |s| s.ingress = true)).await;
     assert!(second.contains("ingress network in already exists"), "{second}");
-    let missing = create(
+    // `config_from` must name a configuration-only network with the same driver.
+    let not_config_only = create(
         &fixture,
         network("c", |s| {
             s.driver = NetworkDriver::Bridge;
@@ -73,25 +74,26 @@ async fn conflicting_networks_are_rejected() {
         }),
     )
     .await;
-    assert!(missing.contains("network in (created with"), "{missing}");
-    let parent = |s: &mut NetworkSpec| {
+    assert!(not_config_only.contains("network in (created with"), "{not_config_only}");
+    let macvlan_config = |s: &mut NetworkSpec| {
         s.driver = NetworkDriver::Macvlan;
         s.options.insert("parent".into(), "eth0".into());
         s.config_only = true;
     };
-    assert_eq!(create(&fixture, network("wire", parent)).await, "ok");
-    let other = |s: &mut NetworkSpec| s.config_from = Some("Wire".into());
+    assert_eq!(create(&fixture, network("wire", macvlan_config)).await, "ok");
+    let use_wire_config = |s: &mut NetworkSpec| s.config_from = Some("Wire".into());
     let bridge = network("lan", |s| {
         s.driver = NetworkDriver::Bridge;
-        other(s);
+        use_wire_config(s);
     });
     let bridge = create(&fixture, bridge).await;
     assert!(bridge.contains("use -d macvlan"), "{bridge}");
     let lan = network("lan", |s| {
         s.driver = NetworkDriver::Macvlan;
-        other(s);
+        use_wire_config(s);
     });
     assert_eq!(create(&fixture, lan).await, "ok");
+    // Only unused networks that are not predefined can be removed.
     let used = fixture.api.remove_network("wire").await.unwrap_err();
     assert!(used.to_string().contains("in use by network lan"), "{used}");
     let removed = fixture.api.remove_network("in").await.unwrap();

@@ -1,4 +1,4 @@
-//! Published ports.
+//! Tests for conflicts between published ports, and for invalid ports.
 
 use super::*;
 
@@ -14,6 +14,7 @@ async fn published_ports_are_unique() {
         let taken = create_service(&fixture, publishing("api", 80, mode)).await;
         assert!(taken.starts_with("port 80/tcp is already in use by service web"), "{taken}");
     }
+    // Two services may share a port in host mode, because their tasks can run on different nodes.
     assert_eq!(create_service(&fixture, publishing("host1", 81, Host)).await, "ok");
     assert_eq!(create_service(&fixture, publishing("host2", 81, Host)).await, "ok");
     let removal = fixture.api.remove_network("ingress").await.unwrap_err();
@@ -50,7 +51,7 @@ async fn invalid_ports_are_rejected() {
             "omit prefer-local",
         ),
         (
-            |s| Arc::make_mut(&mut s.task).networks = on(&["host"]).task.networks.clone(),
+            |s| Arc::make_mut(&mut s.task).networks = service_on(&["host"]).task.networks.clone(),
             "cannot publish ports through the routing mesh",
         ),
         (

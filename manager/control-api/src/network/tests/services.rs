@@ -22,18 +22,18 @@ async fn services_require_existing_networks() {
         (&["front", "FRONT"], "is listed twice"),
         (&["front", "host"], "cannot use another network"),
     ] {
-        let outcome = create_service(&fixture, on(networks)).await;
+        let outcome = create_service(&fixture, service_on(networks)).await;
         assert!(outcome.contains(expected), "{outcome:?} does not contain {expected:?}");
     }
-    assert_eq!(create_service(&fixture, on(&["Front"])).await, "ok");
+    assert_eq!(create_service(&fixture, service_on(&["Front"])).await, "ok");
     let service = fixture.api.get_service("web").unwrap().service;
     let front = fixture.api.get_network("front").unwrap();
     let id = front.view.network.id.to_string();
     assert_eq!(service.spec.task.networks[0].target.to_string(), id, "names are replaced by IDs");
     assert_eq!(front.services[0].name, "web");
-    let check_errors = fixture.api.remove_network("front").await.unwrap_err();
+    let in_use = fixture.api.remove_network("front").await.unwrap_err();
     assert_eq!(
-        check_errors.to_string(),
+        in_use.to_string(),
         "network front is in use by service web: remove it, or update it with --network-rm, first"
     );
     fixture.api.remove_service("web").await.unwrap();
@@ -44,8 +44,8 @@ async fn services_require_existing_networks() {
 async fn details_show_free_addresses() {
     let fixture = Fixture::new(1, 0).await;
     create(&fixture, network("front", |_| {})).await;
-    create_service(&fixture, on(&["front"])).await;
-    // Allocates a subnet like the allocator.
+    create_service(&fixture, service_on(&["front"])).await;
+    // The fixture has no allocator, so the test assigns the subnet and the virtual IPs itself.
     let state = fixture.store.state();
     let stored = Network::clone(state.network_by_name("front").unwrap());
     let id = stored.id;
@@ -69,8 +69,8 @@ async fn details_show_free_addresses() {
     };
     fixture.act(Action::ServiceEndpoint { service, endpoint }).await;
     let details = fixture.api.get_network("front").unwrap();
-    let used = details.view.subnets[0];
-    assert_eq!((used.addresses, used.free), (5, 4));
+    let usage = details.view.subnets[0];
+    assert_eq!((usage.addresses, usage.free), (5, 4));
     assert_eq!(details.services[0].virtual_ips[0].to_string(), "10.0.0.2/29");
     assert_eq!(details.view.problem, "");
     let all = (2..=6).map(|last| VirtualIp {

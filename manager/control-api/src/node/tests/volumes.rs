@@ -8,11 +8,12 @@ use types::node::{Availability, NodeState, NodeVolume};
 use types::service::ServiceMode;
 use types::{Node, NodeId, NodeSpec, TaskState};
 
+use super::{FORCE, NO_FORCE};
 use crate::testing::{Fixture, spec};
 
-/// Three nodes, and services with a volume of the same name on n2. `db` and `agent` run there,
-/// `off` has no replicas, and no service uses the volume `old`. `web` has no volume, and runs on n2
-/// and n3.
+/// Three nodes. The services `db`, `agent` and `off` each use a volume of their own name on n2.
+/// `db` and `agent` run there, `off` has no replicas, and no service uses the volume `old`. `web`
+/// has no volume, and runs on n2 and n3.
 async fn cluster() -> Fixture {
     let fixture = Fixture::new(1, 2).await;
     for number in 1..=3 {
@@ -58,7 +59,7 @@ async fn cluster() -> Fixture {
     fixture
 }
 
-fn lost(fixture: &Fixture) -> Vec<String> {
+fn lost_on_n2(fixture: &Fixture) -> Vec<String> {
     let lost = fixture.api.lost_volumes(NodeId::from_number(2));
     lost.into_iter().map(|lost| lost.name).collect()
 }
@@ -89,6 +90,7 @@ async fn plan_of_a_drain_names_services_that_stay_down() {
     for (node, availability) in [("n2", Availability::Pause), ("n3", Availability::Drain)] {
         assert_eq!(plan(node, availability).await.unwrap().warnings, [""; 0]);
     }
+    // The default spec has the role worker, so it would demote n1.
     let demotion = plan("n1", Availability::Active).await.unwrap_err();
     assert!(demotion.to_string().contains("last manager"), "{demotion}");
     assert_eq!(fixture.store.state().version(), version);
@@ -99,24 +101,24 @@ async fn node_removal_keeps_volumes_and_everything_of_other_nodes() {
     let fixture = cluster().await;
     fixture.node_state(2, NodeState::Down).await;
     let before = fixture.store.state();
-    fixture.api.remove_node("n2", false).await.unwrap();
-    assert_eq!(lost(&fixture), ["db", "off"]);
+    fixture.api.remove_node("n2", NO_FORCE).await.unwrap();
+    assert_eq!(lost_on_n2(&fixture), ["db", "off"]);
     let after = fixture.store.state();
     let other = NodeId::from_number(3);
     assert!(after.services().eq(before.services()));
     assert!(after.tasks_on_node(other).eq(before.tasks_on_node(other)));
     assert_eq!(after.node(other), before.node(other));
 
-    assert!(fixture.api.remove_node("n2", false).await.is_err());
-    fixture.api.remove_node("n3", true).await.unwrap();
-    assert_eq!(lost(&fixture), ["db", "off"]);
+    assert!(fixture.api.remove_node("n2", NO_FORCE).await.is_err());
+    fixture.api.remove_node("n3", FORCE).await.unwrap();
+    assert_eq!(lost_on_n2(&fixture), ["db", "off"]);
 }
 
 #[tokio::test]
 async fn only_named_volumes_of_removed_nodes_are_given_up() {
     let fixture = cluster().await;
     fixture.node_state(2, NodeState::Down).await;
-    let id = fixture.api.remove_node("n2", false).await.unwrap();
+    let id = fixture.api.remove_node("n2", NO_FORCE).await.unwrap();
     let abandon = async |node: &str, names: &[&str]| {
         let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
         fixture.api.abandon_volumes(node, &names).await
@@ -129,10 +131,10 @@ async fn only_named_volumes_of_removed_nodes_are_given_up() {
     ] {
         let error = abandon(node, names).await.unwrap_err().to_string();
         assert!(error.contains(problem), "{error}");
-        assert_eq!(lost(&fixture), ["db", "off"]);
+        assert_eq!(lost_on_n2(&fixture), ["db", "off"]);
     }
     abandon(id.as_str(), &["db"]).await.unwrap();
-    assert_eq!(lost(&fixture), ["off"]);
+    assert_eq!(lost_on_n2(&fixture), ["off"]);
 }
 
 #[tokio::test]
@@ -141,11 +143,11 @@ async fn forced_removal_gives_up_volumes_also_afterward() {
         let fixture = cluster().await;
         fixture.node_state(2, NodeState::Down).await;
         if was_removed {
-            fixture.api.remove_node("n2", false).await.unwrap();
+            fixture.api.remove_node("n2", NO_FORCE).await.unwrap();
         }
-        fixture.api.remove_node("n2", true).await.unwrap();
-        assert_eq!(lost(&fixture), [""; 0]);
-        let error = fixture.api.remove_node("n2", true).await.unwrap_err();
+        fixture.api.remove_node("n2", FORCE).await.unwrap();
+        assert_eq!(lost_on_n2(&fixture), [""; 0]);
+        let error = fixture.api.remove_node("n2", FORCE).await.unwrap_err();
         assert_eq!(error.to_string(), "node n2 not found");
     }
 }

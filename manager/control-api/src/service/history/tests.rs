@@ -1,4 +1,4 @@
-//! Histories of services.
+//! Tests for the history of a service, and for rollbacks to its earlier deployments.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ fn web(fixture: &Fixture) -> Service {
     Service::clone(fixture.store.state().service_by_name("web").unwrap())
 }
 
-async fn change(fixture: &Fixture, edit: impl FnOnce(&mut ServiceSpec)) {
+async fn update_web(fixture: &Fixture, edit: impl FnOnce(&mut ServiceSpec)) {
     let mut service = web(fixture);
     edit(&mut service.spec);
     let update = UpdateService::to(service.id, service.meta.version, service.spec);
@@ -42,7 +42,7 @@ async fn store_results(fixture: &Fixture) {
 }
 
 async fn set_image(fixture: &Fixture, image: &str) {
-    change(fixture, |spec| {
+    update_web(fixture, |spec| {
         Arc::make_mut(&mut spec.task).container.image = image.into();
     })
     .await;
@@ -84,7 +84,7 @@ async fn scaling_is_not_a_deployment() {
     let fixture = Fixture::new(1, 0).await;
     fixture.service("web").await;
     let scaled = ServiceMode::Replicated { replicas: 5 };
-    change(&fixture, |spec| spec.mode = scaled).await;
+    update_web(&fixture, |spec| spec.mode = scaled).await;
     assert_eq!(fixture.api.service_history("web").unwrap().len(), 1);
 }
 
@@ -96,7 +96,7 @@ async fn scaling_changes_neither_result_nor_fields_of_a_deployment() {
     fixture.task(1, &web(&fixture), 1, 1, TaskState::Running).await;
     store_results(&fixture).await;
     let scaled = ServiceMode::Replicated { replicas: 5 };
-    change(&fixture, |spec| spec.mode = scaled).await;
+    update_web(&fixture, |spec| spec.mode = scaled).await;
     let views = fixture.api.service_history("web").unwrap();
     assert_eq!(views[1].outcome, Outcome::Succeeded);
     assert_eq!(views[1].changes.objects[0].fields.len(), 1);
@@ -108,7 +108,7 @@ async fn rollback_warns_of_another_scale() {
     fixture.service("web").await;
     set_image(&fixture, "web:2").await;
     let scaled = ServiceMode::Replicated { replicas: 5 };
-    change(&fixture, |spec| spec.mode = scaled).await;
+    update_web(&fixture, |spec| spec.mode = scaled).await;
     let service = web(&fixture);
     let update = UpdateService {
         to: UpdateTo::Deployment(1),
@@ -137,7 +137,7 @@ async fn rollback_names_valid_numbers_and_removed_objects() {
     fixture.service("web").await;
     let site = ConfigSpec { name: "site".into(), ..ConfigSpec::default() };
     let site = fixture.api.create_config(site, vec![7]).await.unwrap();
-    let namesake = site.spec.clone();
+    let same_name = site.spec.clone();
     let reference = ConfigReference {
         config_id: site.id,
         config_name: "site".into(),
@@ -149,27 +149,28 @@ async fn rollback_names_valid_numbers_and_removed_objects() {
             mode: 0o444,
         }),
     };
+    // Deployment 2 adds the config, and deployment 3 removes it.
     for configs in [vec![reference], vec![]] {
-        change(&fixture, |spec| {
+        update_web(&fixture, |spec| {
             Arc::make_mut(&mut spec.task).container.configs = configs;
         })
         .await;
     }
     fixture.api.remove_config("site").await.unwrap();
-    for (number, part) in [
+    for (number, expected) in [
         (2, "were removed since: config site"),
         (3, "is the present one: earlier ones are 1, 2"),
         (9, "is not in the history: earlier ones are 1, 2"),
     ] {
         let error = roll_back(&fixture, number).await.unwrap_err();
-        assert!(error.contains(part), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
-    fixture.api.create_config(namesake, vec![8]).await.unwrap();
+    fixture.api.create_config(same_name, vec![8]).await.unwrap();
     let error = roll_back(&fixture, 2).await.unwrap_err();
     assert!(error.contains("site (another one has its name"), "{error}");
 }
 
-/// The time is simulated.
+/// The registry accepts connections but never responds, so only nodes can provide the image.
 #[tokio::test(start_paused = true)]
 async fn earlier_image_needs_an_available_node() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

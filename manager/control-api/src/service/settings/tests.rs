@@ -16,7 +16,8 @@ use crate::{ServiceChanged, UpdateService};
 
 type Edit = fn(&mut ServiceSpec);
 
-async fn upgraded() -> Fixture {
+/// A cluster whose nodes support trials, but whose feature level is still too low for them.
+async fn upgraded_cluster() -> Fixture {
     let fixture = Fixture::new(1, 1).await;
     let mut cluster = types::Cluster::clone(&fixture.api.stored_cluster().unwrap());
     cluster.feature_level = RELEASE_LEVEL - 1;
@@ -50,7 +51,7 @@ fn publish(spec: &mut ServiceSpec, mode: PublishMode) {
     spec.endpoint.ports.push(PublishedPort { target_port: 80, mode, ..PublishedPort::default() });
 }
 
-fn level(fixture: &Fixture) -> u32 {
+fn feature_level(fixture: &Fixture) -> u32 {
     fixture.api.stored_cluster().unwrap().feature_level
 }
 
@@ -68,7 +69,7 @@ async fn refusals_name_the_label_and_keep_the_feature_level() {
     let limited: Edit =
         |spec| Arc::make_mut(&mut spec.task).resources.limits.nano_cpus = 1_000_000_000;
     let host_port: Edit = |spec| publish(spec, PublishMode::Host);
-    let fixture = upgraded().await;
+    let fixture = upgraded_cluster().await;
     for (key, value, edit, expected) in [
         (UPDATE_STEPS, "5", new_image as Edit, "such as 5%:10m,50%"),
         (UPDATE_STEPS, "5%", global, "not global"),
@@ -88,24 +89,24 @@ async fn refusals_name_the_label_and_keep_the_feature_level() {
         assert!([key, value, expected].iter().all(|part| error.contains(part)), "{error}");
     }
     fixture.api.create_service(labeled("other", "swarm.cronjob.enable", "x")).await.unwrap();
-    assert!(level(&fixture) < RELEASE_LEVEL);
+    assert!(feature_level(&fixture) < RELEASE_LEVEL);
     fixture.api.create_service(labeled("web", UPDATE_STEPS, "5%")).await.unwrap();
-    assert_eq!(level(&fixture), RELEASE_LEVEL);
+    assert_eq!(feature_level(&fixture), RELEASE_LEVEL);
     update(&fixture, "web", new_image).await.unwrap();
-    let with_version = |spec: &mut ServiceSpec| {
+    let new_version_with_port = |spec: &mut ServiceSpec| {
         Arc::make_mut(&mut spec.task).container.env.push("V=3".into());
         publish(spec, PublishMode::Ingress);
     };
-    let error = update(&fixture, "web", with_version).await.unwrap_err();
+    let error = update(&fixture, "web", new_version_with_port).await.unwrap_err();
     assert!(error.to_string().contains("target port 80"), "{error}");
 }
 
 #[tokio::test]
 async fn stored_label_of_another_program_stays_without_an_effect() {
-    let fixture = upgraded().await;
+    let fixture = upgraded_cluster().await;
     fixture.put(Service::new(ServiceId::from_number(7), labeled("web", AUTOSCALE, "true"))).await;
     let service = update(&fixture, "web", new_image).await.unwrap().service;
-    assert!(service.scaling.is_none() && level(&fixture) < RELEASE_LEVEL);
+    assert!(service.scaling.is_none() && feature_level(&fixture) < RELEASE_LEVEL);
 }
 
 #[tokio::test]
@@ -118,7 +119,7 @@ async fn trial_needs_all_nodes_upgraded() {
 
 #[tokio::test]
 async fn stack_promotion_advances_the_waiting_trials_at_once() {
-    let fixture = upgraded().await;
+    let fixture = upgraded_cluster().await;
     for (name, state) in
         [("a", TrialState::Waiting), ("b", TrialState::Waiting), ("c", TrialState::Paused)]
     {
@@ -127,12 +128,13 @@ async fn stack_promotion_advances_the_waiting_trials_at_once() {
         service.trial.as_mut().unwrap().state = state;
         fixture.act(Action::Update(service.into())).await;
     }
-    let [a, b] = &fixture.api.promote_stack("shop", false).await.unwrap()[..] else {
+    let skips_all = false;
+    let [a, b] = &fixture.api.promote_stack("shop", skips_all).await.unwrap()[..] else {
         panic!("two services wait");
     };
     assert_eq!((a.meta.version, a.trial_step()), (b.meta.version, Some((2, 2))));
-    fixture.api.promote_stack("shop", false).await.unwrap_err();
-    let error = fixture.api.promote_service("a", false).await.unwrap_err();
+    fixture.api.promote_stack("shop", skips_all).await.unwrap_err();
+    let error = fixture.api.promote_service("a", skips_all).await.unwrap_err();
     assert!(error.to_string().contains("do not run yet"), "{error}");
 
     let failed = Service::clone(&fixture.api.get_service("c").unwrap().service).with_status(Some(
@@ -142,13 +144,14 @@ async fn stack_promotion_advances_the_waiting_trials_at_once() {
         },
     ));
     fixture.act(Action::Update(failed.into())).await;
-    let error = fixture.api.promote_stack("shop", true).await.unwrap_err();
+    let skips_all = true;
+    let error = fixture.api.promote_stack("shop", skips_all).await.unwrap_err();
     assert!(error.to_string().contains("has failed"), "{error}");
 }
 
 #[tokio::test]
 async fn update_that_was_read_before_a_scaling_keeps_its_number() {
-    let fixture = upgraded().await;
+    let fixture = upgraded_cluster().await;
     let read = fixture
         .api
         .create_service(labeled("web", AUTOSCALE, "min=2,max=9,cpu=1"))
@@ -157,6 +160,7 @@ async fn update_that_was_read_before_a_scaling_keeps_its_number() {
         .service;
     assert_eq!(read.spec.mode.replicas(), Some(2));
     fixture.act(Action::Scale { service: read.id, replicas: 7, scaling: Scaling::default() }).await;
+    // Neither a write of the outdated service nor an explicit number undoes the autoscaler's 7.
     fixture.act(Action::Update(read.clone().into())).await;
     let changed =
         update(&fixture, "web", |spec| spec.mode = ServiceMode::Replicated { replicas: 3 })
@@ -171,7 +175,7 @@ async fn update_that_was_read_before_a_scaling_keeps_its_number() {
 
 #[tokio::test]
 async fn stop_first_service_only_moves_if_it_is_named() {
-    let fixture = upgraded().await;
+    let fixture = upgraded_cluster().await;
     let service = fixture.service("mail").await;
     for slot in [1, 2] {
         fixture.task(slot.into(), &service, slot, 1, TaskState::Running).await;
@@ -183,6 +187,6 @@ async fn stop_first_service_only_moves_if_it_is_named() {
         assert_eq!((plan.moves.len(), &*plan.moves[0].to), (1, "n2"));
         let is_requested =
             fixture.api.get_service("mail").unwrap().service.rebalancing.is_requested;
-        assert_eq!([is_requested, level(&fixture) == RELEASE_LEVEL], [!dry_run; 2]);
+        assert_eq!([is_requested, feature_level(&fixture) == RELEASE_LEVEL], [!dry_run; 2]);
     }
 }

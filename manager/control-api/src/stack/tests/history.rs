@@ -11,7 +11,7 @@ fn service(fixture: &Fixture, name: &str) -> Service {
 }
 
 /// Ends the updates of all services in this state.
-async fn finish(fixture: &Fixture, state: UpdateState) {
+async fn end_updates(fixture: &Fixture, state: UpdateState) {
     let before = fixture.store.state();
     for stored in before.services() {
         let mut changed = Service::clone(stored)
@@ -24,7 +24,7 @@ async fn finish(fixture: &Fixture, state: UpdateState) {
 }
 
 async fn roll_back(fixture: &Fixture, to: Option<u64>) -> Result<ChangePlan, String> {
-    let plan = fixture.api.roll_back_stack("shop", to, false).await;
+    let plan = fixture.api.roll_back_stack("shop", to, NO_DRY_RUN).await;
     plan.map_err(|error| error.to_string())
 }
 
@@ -37,13 +37,14 @@ fn outcomes(fixture: &Fixture) -> Vec<(u64, Outcome)> {
 async fn rollback_skips_any_number_of_failed_deployments() {
     let fixture = Fixture::new(1, 0).await;
     deploy(&fixture, shop(&fixture, "good", "1")).await;
-    finish(&fixture, UpdateState::Completed).await;
+    end_updates(&fixture, UpdateState::Completed).await;
     let good = service(&fixture, "shop_db").spec;
     for attempt in 0..12 {
         deploy(&fixture, shop(&fixture, &format!("bad{attempt}"), "1")).await;
-        finish(&fixture, UpdateState::Paused).await;
+        end_updates(&fixture, UpdateState::Paused).await;
     }
     let listed = outcomes(&fixture);
+    // Of 13 deployments the history keeps 10, including the last one that succeeded.
     assert_eq!(listed.len(), 10);
     assert_eq!(listed[..2], [(1, Outcome::Succeeded), (5, Outcome::Failed)]);
     roll_back(&fixture, None).await.unwrap();
@@ -60,7 +61,7 @@ async fn rollback_skips_any_number_of_failed_deployments() {
 async fn automatic_rollback_of_a_service_fails_the_deployment() {
     let fixture = Fixture::new(1, 0).await;
     deploy(&fixture, shop(&fixture, "good", "1")).await;
-    finish(&fixture, UpdateState::Completed).await;
+    end_updates(&fixture, UpdateState::Completed).await;
     deploy(&fixture, shop(&fixture, "bad", "1")).await;
     let failed = service(&fixture, "shop_db");
     let now = types::Timestamp(u64::MAX);
@@ -69,7 +70,7 @@ async fn automatic_rollback_of_a_service_fails_the_deployment() {
     deployment.is_automatic = true;
     deployment.created_at = now;
     fixture.act(Action::Update(db.into())).await;
-    finish(&fixture, UpdateState::RollbackCompleted).await;
+    end_updates(&fixture, UpdateState::RollbackCompleted).await;
     let expected = [(1, Outcome::Succeeded), (2, Outcome::Failed)];
     assert_eq!(outcomes(&fixture), expected);
 
@@ -110,10 +111,10 @@ async fn secret_of_the_history_can_be_removed_and_is_then_named() {
     assert_eq!(fixture.store.state().version(), version);
 }
 
-/// Deploys a database whose new version has no secret.
+/// Deploys `shop`, and then a version whose database has no secret and rolls back on failure.
 async fn drop_secret(fixture: &Fixture, unlisted: Unlisted) -> ChangePlan {
     deploy(fixture, shop(fixture, "a", "1")).await;
-    finish(fixture, UpdateState::Completed).await;
+    end_updates(fixture, UpdateState::Completed).await;
     let mut second = shop(fixture, "a", "1");
     second.secrets.clear();
     container(&mut second.services[1]).secrets.clear();

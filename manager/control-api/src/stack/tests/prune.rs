@@ -19,6 +19,7 @@ async fn pruning_and_rollback_keep_objects_outside_of_the_stack() {
         names.sort_unstable();
         names.join(" ")
     };
+    // `shop_own` and `shop2_web` look like services of the stack `shop`, but do not belong to it.
     fixture.service("shop_own").await;
     deploy(&fixture, stack("shop2", &["shop2_web"])).await;
     deploy(&fixture, stack("shop", &["shop_db", "shop_web"])).await;
@@ -30,6 +31,6 @@ async fn pruning_and_rollback_keep_objects_outside_of_the_stack() {
     assert_eq!(services(), "shop2_web shop_own shop_web");
 
     deploy(&fixture, stack("shop", &["shop_new", "shop_web"])).await;
-    fixture.api.roll_back_stack("shop", None, false).await.unwrap();
+    fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap();
     assert_eq!(services(), "shop2_web shop_own shop_web");
 }

@@ -1,4 +1,6 @@
-//! Removals of many objects, and the objects that removals keep.
+//! Tests for removals of many objects, and for the objects that removals keep. A transaction has at
+//! most 200 actions, which determines how many objects an interrupted removal leaves. In expected
+//! results, `=` marks an unchanged object and `-` a removed one.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,8 +17,8 @@ fn config(name: String, bytes: usize) -> StackContent {
     }
 }
 
-/// A stack in which each of these services has its own config.
-fn numbered(numbers: Range<usize>) -> StackSpec {
+/// The stack `big`, with one service and one config for each of these numbers.
+fn big_stack(numbers: Range<usize>) -> StackSpec {
     let service = |number| {
         let mut service = spec(&format!("big_s{number}"));
         container(&mut service).configs = vec![ConfigReference {
@@ -41,17 +43,20 @@ fn counts(fixture: &Fixture) -> (usize, usize) {
     (state.services().count(), state.configs().count())
 }
 
-/// Loses its leader after a number of transactions.
-struct Interrupting(Arc<dyn Propose>, AtomicUsize);
+/// A proposer that loses its leader after a number of transactions.
+struct Interrupting {
+    inner: Arc<dyn Propose>,
+    remaining: AtomicUsize,
+}
 
 #[boxed::future]
 impl Propose for Interrupting {
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
         assert!(write::fits(&actions));
         let take = |left: usize| left.checked_sub(1);
-        let left = self.1.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take);
+        let left = self.remaining.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take);
         left.map_err(|_| ProposeError::NoLeader)?;
-        self.0.propose(actions).await
+        self.inner.propose(actions).await
     }
 
     async fn read_barrier(&self) -> Result<(), ProposeError> {
@@ -61,7 +66,8 @@ impl Propose for Interrupting {
 
 fn interrupted_after(fixture: &Fixture, transactions: usize) -> ControlApi {
     let mut api = fixture.api.clone();
-    api.proposer = Arc::new(Interrupting(api.proposer.clone(), transactions.into()));
+    api.proposer =
+        Arc::new(Interrupting { inner: api.proposer.clone(), remaining: transactions.into() });
     api
 }
 
@@ -69,13 +75,13 @@ fn interrupted_after(fixture: &Fixture, transactions: usize) -> ControlApi {
 async fn large_stack_is_removed_also_after_an_interruption() {
     let fixture = Fixture::new(1, 0).await;
     for part in [0..150, 150..300] {
-        try_deploy(&fixture, numbered(part), Unlisted::Keep).await.unwrap();
+        try_deploy(&fixture, big_stack(part), Unlisted::Keep).await.unwrap();
     }
     let api = interrupted_after(&fixture, 2);
-    api.remove_stack("big", false).await.unwrap_err();
+    api.remove_stack("big", NO_WAIT).await.unwrap_err();
     assert_eq!(counts(&fixture), (100, 300));
     let api = interrupted_after(&fixture, usize::MAX);
-    let removed = api.remove_stack("big", false).await.unwrap();
+    let removed = api.remove_stack("big", NO_WAIT).await.unwrap();
     assert_eq!((removed.objects.len(), counts(&fixture)), (400, (0, 0)));
     assert!(fixture.store.state().stack_by_name("big").is_none());
 }
@@ -83,20 +89,20 @@ async fn large_stack_is_removed_also_after_an_interruption() {
 #[tokio::test]
 async fn repeated_prune_and_rollback_keep_their_target() {
     let fixture = Fixture::new(1, 0).await;
-    deploy(&fixture, numbered(0..120)).await;
-    let prune = DeployStack { spec: numbered(0..1), prune: true, ..DeployStack::default() };
+    deploy(&fixture, big_stack(0..120)).await;
+    let prune = DeployStack { spec: big_stack(0..1), prune: true, ..DeployStack::default() };
     let api = interrupted_after(&fixture, 2);
     api.deploy_stack(prune.clone()).await.unwrap_err();
     assert_eq!(counts(&fixture), (1, 39));
     fixture.api.deploy_stack(prune).await.unwrap();
     assert_eq!(counts(&fixture), (1, 1));
-    fixture.api.roll_back_stack("big", None, false).await.unwrap();
+    fixture.api.roll_back_stack("big", None, NO_DRY_RUN).await.unwrap();
     assert_eq!(counts(&fixture), (120, 120));
 
     let api = interrupted_after(&fixture, 1);
-    api.roll_back_stack("big", None, false).await.unwrap_err();
+    api.roll_back_stack("big", None, NO_DRY_RUN).await.unwrap_err();
     assert_eq!(counts(&fixture), (1, 39));
-    fixture.api.roll_back_stack("big", None, false).await.unwrap();
+    fixture.api.roll_back_stack("big", None, NO_DRY_RUN).await.unwrap();
     assert_eq!(counts(&fixture), (1, 1));
 }
 
@@ -106,7 +112,7 @@ async fn large_prune_releases_ports_for_new_services() {
     let ingress = NetworkSpec { name: "ingress".into(), ingress: true, ..NetworkSpec::default() };
     fixture.api.create_network(ingress).await.unwrap();
     for numbers in [0..110, 110..111] {
-        let mut stack = numbered(numbers);
+        let mut stack = big_stack(numbers);
         publish(&mut stack.services[0], 80);
         deploy(&fixture, stack).await;
     }
@@ -116,10 +122,10 @@ async fn large_prune_releases_ports_for_new_services() {
 #[tokio::test]
 async fn contents_that_are_too_large_for_a_rollback_are_pruned_with_a_warning() {
     let fixture = Fixture::new(1, 0).await;
-    let mut stack = numbered(0..1);
+    let mut stack = big_stack(0..1);
     stack.configs.extend((0..3).map(|number| config(format!("big_large{number}"), 900_000)));
     deploy(&fixture, stack).await;
-    let pruned = try_deploy(&fixture, numbered(0..1), Unlisted::Prune).await.unwrap();
+    let pruned = try_deploy(&fixture, big_stack(0..1), Unlisted::Prune).await.unwrap();
     assert!(pruned.warnings[0].contains("cannot be rolled back"), "{pruned:?}");
     assert_eq!(counts(&fixture), (1, 1));
 }
@@ -148,14 +154,14 @@ async fn prune_and_removal_keep_objects_of_others() {
     let unpruned = try_deploy(&fixture, user(&services[1..]), Unlisted::Keep).await;
     assert_eq!(shown(unpruned.unwrap()), ["=shop_db"]);
     assert_eq!(deploy(&fixture, user(&services[1..])).await, ["=shop_db", "-shop_web"]);
-    let removed = fixture.api.remove_stack("shop", false).await.unwrap();
+    let removed = fixture.api.remove_stack("shop", NO_WAIT).await.unwrap();
     assert_eq!(shown(removed), ["-shop_db"]);
     assert_eq!(members(), others);
 
     // Its own objects remain while another stack uses them.
     deploy(&fixture, user(&services)).await;
     let used = members();
-    let removed = fixture.api.remove_stack("shop_base", false).await.unwrap();
+    let removed = fixture.api.remove_stack("shop_base", NO_WAIT).await.unwrap();
     assert_eq!((removed.objects.len(), removed.warnings.len()), (0, 3));
     assert_eq!(members(), used);
 }

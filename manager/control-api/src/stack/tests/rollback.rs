@@ -1,4 +1,5 @@
-//! Rollbacks of stacks.
+//! Tests for rollbacks of stacks. Expected results name each object after a sign: `+` created, `~`
+//! updated, `=` unchanged, `-` removed.
 
 use types::Service;
 use types::update::{UpdateState, UpdateStatus};
@@ -8,10 +9,11 @@ use super::*;
 #[tokio::test]
 async fn rollback_restores_changed_and_removed_objects() {
     let fixture = Fixture::new(1, 0).await;
-    let error = fixture.api.roll_back_stack("shop", None, false).await.unwrap_err().to_string();
+    let error =
+        fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap_err().to_string();
     assert_eq!(error, "nothing found in stack: shop");
     deploy(&fixture, shop(&fixture, "a", "1")).await;
-    let error = fixture.api.roll_back_stack("shop", None, false).await.unwrap_err();
+    let error = fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap_err();
     assert!(error.to_string().contains("stack rm"), "{error}");
     let first = fixture.store.state().service_by_name("shop_db").cloned().unwrap();
 
@@ -24,7 +26,7 @@ async fn rollback_restores_changed_and_removed_objects() {
         deploy(&fixture, second).await,
         ["=shop_back", "~shop_key", "~shop_db", "+shop_new", "-shop_web", "-shop_site"]
     );
-    let restored = fixture.api.roll_back_stack("shop", None, false).await.unwrap();
+    let restored = fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap();
     let mut restored = shown(restored);
     restored.sort_unstable();
     assert_eq!(
@@ -55,7 +57,7 @@ async fn another_attempt_keeps_the_way_back() {
     fixture.act(Action::Update(paused.into())).await;
     let again = deploy(&fixture, shop(&fixture, "bad", "1")).await;
     assert_eq!(again[4], "~shop_db");
-    fixture.api.roll_back_stack("shop", None, false).await.unwrap();
+    fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap();
     assert_eq!(db().spec, good);
 }
 
@@ -75,7 +77,7 @@ async fn rollback_continues_a_paused_one() {
         ..db().with_spec(good.clone())
     };
     fixture.act(Action::Update(paused.into())).await;
-    let rolled_back = fixture.api.roll_back_stack("shop", Some(1), false);
+    let rolled_back = fixture.api.roll_back_stack("shop", Some(1), NO_DRY_RUN);
     rolled_back.await.unwrap();
     let state = db().update_status.map(|status| status.state);
     assert_eq!(state, Some(UpdateState::RollbackStarted));
@@ -90,7 +92,8 @@ async fn rollback_replaces_no_foreign_service() {
     without_web.services.remove(0);
     deploy(&fixture, without_web).await;
     fixture.service("shop_web").await;
-    let error = fixture.api.roll_back_stack("shop", None, false).await.unwrap_err().to_string();
+    let error =
+        fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap_err().to_string();
     assert!(error.contains("does not belong to stack shop"), "{error}");
 }
 
@@ -116,9 +119,11 @@ async fn rollback_restores_registry_credentials() {
         }
         fixture.api.deploy_stack(request).await.unwrap();
     };
+    // Each pair is a service and its registry. `pruned` disappears, `moved` changes its registry,
+    // and `renewed` only gets a new password, which the rollback keeps.
     deploy(&[("pruned", "a.test"), ("moved", "a.test"), ("renewed", "a.test")], "old").await;
     deploy(&[("moved", "b.test"), ("renewed", "a.test")], "new").await;
-    fixture.api.roll_back_stack("shop", None, false).await.unwrap();
+    fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap();
     let state = fixture.store.state();
     let key = fixture.api.store_key().await.unwrap();
     for (name, password) in [("pruned", "old"), ("moved", "old"), ("renewed", "new")] {

@@ -1,41 +1,43 @@
-//! Texts, name servers and resources of containers.
+//! Tests for the texts, placeholders, DNS settings, resources and log drivers of containers.
 
 use super::*;
 
 #[test]
 fn container_texts() {
-    for (change, expected) in [
-        (container(|c| c.env = vec!["A=".into(), "A=b=c".into(), "B".into()]), "ok"),
+    for (actual, expected) in [
+        (container_outcome(|c| c.env = vec!["A=".into(), "A=b=c".into(), "B".into()]), "ok"),
         (
-            container(|c| c.env = vec!["A=1".into(), "=x".into()]),
+            container_outcome(|c| c.env = vec!["A=1".into(), "=x".into()]),
             "ContainerSpec.Env[1]: \"=x\" is not a valid environment variable: it must be NAME=value, \
              or NAME to remove a variable of the image",
         ),
         (
-            container(|c| c.args = vec!["a\0b".into()]),
+            container_outcome(|c| c.args = vec!["a\0b".into()]),
             "ContainerSpec.Args[0]: must not contain a NUL character",
         ),
         (
-            container(|c| c.dir = "srv".into()),
+            container_outcome(|c| c.dir = "srv".into()),
             "ContainerSpec.Dir: the working directory \"srv\" is invalid: it must be an absolute \
              path",
         ),
         (
-            container(|c| c.capability_add = ["net_admin".into(), "CAP_NOPE".into()].into()),
+            container_outcome(|c| {
+                c.capability_add = ["net_admin".into(), "CAP_NOPE".into()].into()
+            }),
             "ContainerSpec.CapabilityAdd[1]: \"CAP_NOPE\" is not a valid capability: use a name such as \
              CAP_NET_ADMIN, or ALL",
         ),
-        (container(|c| c.capability_drop = ["all".into()].into()), "ok"),
+        (container_outcome(|c| c.capability_drop = ["all".into()].into()), "ok"),
         (
-            container(|c| c.groups = vec!["a b".into()]),
+            container_outcome(|c| c.groups = vec!["a b".into()]),
             "ContainerSpec.Groups[0]: \"a b\" is not a valid group name or GID",
         ),
         (
-            container(|c| drop(c.labels.insert(String::new(), "x".into()))),
+            container_outcome(|c| drop(c.labels.insert(String::new(), "x".into()))),
             "ContainerSpec.Labels: the label with value \"x\" has no name",
         ),
     ] {
-        assert_eq!(change, expected);
+        assert_eq!(actual, expected);
     }
 }
 
@@ -47,7 +49,7 @@ fn placeholders_must_be_known() {
             change(Arc::make_mut(&mut spec.task));
         })
     };
-    for (change, expected) in [
+    for (actual, expected) in [
         (spec(|task| task.container.hostname = "{{.Service.Name}}-{{.Task.Slot}}".into()), "ok"),
         (
             spec(|task| task.container.env = vec!["A={{.Service.Labels.tier}}{{\"{{\"}}".into()]),
@@ -93,7 +95,7 @@ fn placeholders_must_be_known() {
             "LogDriver.Options.tag: unknown placeholder {{.Nope}}",
         ),
     ] {
-        assert_eq!(change, expected);
+        assert_eq!(actual, expected);
     }
 }
 
@@ -104,26 +106,26 @@ fn dns_and_hosts() {
     let server = |text: &str| text.parse::<std::net::IpAddr>().unwrap();
     let servers = |texts: &[&str]| {
         let servers: Vec<_> = texts.iter().map(|text| server(text)).collect();
-        container(|c| c.dns.nameservers = servers)
+        container_outcome(|c| c.dns.nameservers = servers)
     };
     assert_eq!(servers(&["10.0.0.53", "fd00::53"]), "ok");
     let many = servers(&["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"]);
     assert!(many.contains("4 servers exceed the limit of 3"), "{many}");
     let any = servers(&["0.0.0.0"]);
     assert!(any.contains("Nameservers[0]: 0.0.0.0 is not a valid DNS server"), "{any}");
-    let search = |text: &str| container(|c| c.dns.search = vec![text.to_owned()]);
+    let search = |text: &str| container_outcome(|c| c.dns.search = vec![text.to_owned()]);
     assert_eq!((&*search("."), &*search("corp.example.")), ("ok", "ok"));
     for text in ["", "a b", "a..b", "x\nnameserver 1.2.3.4"] {
         assert!(search(text).contains("Search[0]"), "{text:?}");
     }
-    let option = |text: &str| container(|c| c.dns.options = vec![text.to_owned()]);
+    let option = |text: &str| container_outcome(|c| c.dns.options = vec![text.to_owned()]);
     assert_eq!(option("ndots:2"), "ok");
     assert!(option("a b").contains("use an option such as ndots:2"));
     assert!(option("").contains("Options[0]"));
-    let host = |text: &str| container(|c| c.hosts = vec![alias(text)]);
+    let host = |text: &str| container_outcome(|c| c.hosts = vec![alias(text)]);
     assert_eq!(host("db_1.corp"), "ok");
     assert!(host("db 1").contains("Hosts[0]: \"db 1\" is not a valid DNS name"));
-    let named = |name: &str| container(|c| c.hostname = name.to_owned());
+    let named = |name: &str| container_outcome(|c| c.hostname = name.to_owned());
     assert_eq!(
         named("{{.Node.Hostname}}-{{.Task.Slot}}"),
         "ok",

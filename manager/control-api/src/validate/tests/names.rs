@@ -1,11 +1,12 @@
-//! Names, hostnames and users.
+//! Tests for names, hostnames and users. Each row has an input and a part of its error, which is
+//! empty for a valid input. `F` stands for any field name.
 
 use super::*;
 
 #[test]
 fn names() {
-    let dns = "must be valid as a DNS name component";
-    let long = "a".repeat(64);
+    let not_dns_label = "must be valid as a DNS name component";
+    let too_long = "a".repeat(64);
     table(
         |text| name("F", text),
         &[
@@ -15,13 +16,13 @@ fn names() {
             ("7", ""),
             (&"a".repeat(63), ""),
             ("", "name must be provided"),
-            ("-web", dns),
-            ("web-", dns),
-            ("web.de", dns),
-            ("we b", dns),
-            ("wéb", dns),
-            ("web\0", dns),
-            (&long, "63 characters or fewer"),
+            ("-web", not_dns_label),
+            ("web-", not_dns_label),
+            ("web.de", not_dns_label),
+            ("we b", not_dns_label),
+            ("wéb", not_dns_label),
+            ("web\0", not_dns_label),
+            (&too_long, "63 characters or fewer"),
         ],
     );
 }
@@ -29,7 +30,7 @@ fn names() {
 #[test]
 fn hostnames_and_users() {
     let longest = "a".repeat(64);
-    let long = "a".repeat(65);
+    let too_long = "a".repeat(65);
     table(
         |text| hostname("F", text),
         &[
@@ -40,7 +41,7 @@ fn hostnames_and_users() {
             ("a b", "not a valid hostname"),
             ("my_db", ""),
             (&longest, ""),
-            (&long, "64 characters or fewer"),
+            (&too_long, "64 characters or fewer"),
         ],
     );
     table(

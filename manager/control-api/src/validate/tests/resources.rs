@@ -1,4 +1,4 @@
-//! Reservations, restart policies and runtime options.
+//! Tests for resources, failure ratios, sysctls, devices, seccomp profiles and SELinux labels.
 
 use super::*;
 
@@ -42,7 +42,7 @@ fn resources_and_ratios() {
 #[test]
 fn kernel_parameters() {
     let sysctl = |name: &str, value: &str| {
-        container(|c| drop(c.sysctls.insert(name.into(), value.to_owned())))
+        container_outcome(|c| drop(c.sysctls.insert(name.into(), value.to_owned())))
     };
     assert_eq!(sysctl("net.core.somaxconn", "5"), "ok");
     assert!(sysctl("kernel.core_pattern", "5").contains("is not limited to the container"));
@@ -65,15 +65,15 @@ fn kernel_parameters() {
 
 #[test]
 fn runtime_options() {
-    let device = |host: &str, inside: &str, access: &str| {
+    let device = |host_path: &str, container_path: &str, access: &str| {
         let device = Device {
-            path_on_host: host.to_owned(),
-            path_in_container: inside.to_owned(),
+            path_on_host: host_path.to_owned(),
+            path_in_container: container_path.to_owned(),
             cgroup_permissions: access.to_owned(),
         };
-        container(|c| c.devices = vec![device])
+        container_outcome(|c| c.devices = vec![device])
     };
-    for (host, inside, access, expected) in [
+    for (host_path, container_path, access, expected) in [
         ("/dev/fuse", "", "", "ok"),
         ("/dev/sda", "/dev/xvda", "rw", "ok"),
         ("nvidia.com/gpu=all", "", "", "ok"),
@@ -83,22 +83,22 @@ fn runtime_options() {
         ("nvidia.com/gpu=", "", "", "use an absolute path, or the name of a CDI device"),
         ("nvidia.com/gpu=0", "/dev/x", "", "has no path and permissions"),
     ] {
-        let outcome = device(host, inside, access);
-        assert!(outcome.contains(expected), "{host} {inside} {access}: {outcome}");
+        let outcome = device(host_path, container_path, access);
+        assert!(outcome.contains(expected), "{host_path} {container_path} {access}: {outcome}");
     }
-    let rule = |rule: &str| container(|c| c.device_cgroup_rules = vec![rule.into()]);
+    let rule = |rule: &str| container_outcome(|c| c.device_cgroup_rules = vec![rule.into()]);
     assert_eq!(rule("c 42:* rmw"), "ok");
     assert!(rule("c 42 r").contains("use a rule such as"));
     let seccomp = |mode, profile: &str| {
         let profile = profile.to_owned();
-        container(|c| c.privileges.seccomp = SeccompOptions { mode, profile })
+        container_outcome(|c| c.privileges.seccomp = SeccompOptions { mode, profile })
     };
     let profile = r#"{"defaultAction": "SCMP_ACT_ALLOW"}"#;
     assert_eq!(seccomp(SeccompMode::Custom, profile), "ok");
     assert!(seccomp(SeccompMode::Custom, "{}").contains("missing field `defaultAction`"));
     assert!(seccomp(SeccompMode::Custom, &" ".repeat(200_000)).contains("exceed the limit"));
     assert!(seccomp(SeccompMode::Default, profile).contains("requires the mode"));
-    assert!(container(|c| c.oom_score_adj = 1001).contains("between -1000 and 1000"));
+    assert!(container_outcome(|c| c.oom_score_adj = 1001).contains("between -1000 and 1000"));
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn selinux_labels() {
     let selinux = |disable, kind: &str, level: &str| {
         let kind = kind.to_owned();
         let level = level.to_owned();
-        container(|c| {
+        container_outcome(|c| {
             c.privileges.selinux =
                 SelinuxContext { disable, kind, level, ..SelinuxContext::default() }
         })

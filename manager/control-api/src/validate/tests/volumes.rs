@@ -1,11 +1,11 @@
-//! Mounts, networks and limits of containers.
+//! Tests for the ulimits, mounts and networks of containers.
 
 use super::*;
 
 #[test]
 fn ulimits() {
     let limits = |limits: &[(&str, i64, i64)]| {
-        container(|c| {
+        container_outcome(|c| {
             let ulimit = |(name, soft, hard): &(&str, i64, i64)| Ulimit {
                 name: (*name).into(),
                 soft: *soft,
@@ -32,7 +32,7 @@ fn mounts() {
     };
     let tmpfs =
         |target: &str| Mount { kind: MountKind::Tmpfs, target: target.into(), ..Mount::default() };
-    for (given, expected) in [
+    for (mounts, expected) in [
         (vec![bind("/a", "/b"), tmpfs("/c")], "ok"),
         (
             vec![bind("/a", "/b"), tmpfs("/b/./")],
@@ -64,13 +64,13 @@ fn mounts() {
             "ContainerSpec.Mounts[0].TmpfsOptions: is not valid for a mount of type bind",
         ),
     ] {
-        assert_eq!(container(|c| c.mounts = given), expected);
+        assert_eq!(container_outcome(|c| c.mounts = mounts), expected);
     }
 }
 
 #[test]
 fn networks() {
-    let on = |targets: &[&str]| {
+    let with_networks = |targets: &[&str]| {
         outcome(|spec| {
             let network = |target: &&str| NetworkAttachmentSpec {
                 target: (*target).into(),
@@ -80,11 +80,11 @@ fn networks() {
             Arc::make_mut(&mut spec.task).networks = targets.iter().map(network).collect();
         })
     };
-    assert_eq!(on(&[]), "ok");
-    assert_eq!(on(&["host"]), "ok");
-    assert_eq!(on(&["none"]), "ok");
-    assert_eq!(on(&["web", "db"]), "ok", "existence is checked later");
-    assert_eq!(on(&["web", "web"]), "Networks[1].Target: network web is listed twice");
-    assert_eq!(on(&[""]), "Networks[0].Target: a network name or ID is required");
-    assert!(on(&["host", "none"]).contains("cannot use another network"));
+    assert_eq!(with_networks(&[]), "ok");
+    assert_eq!(with_networks(&["host"]), "ok");
+    assert_eq!(with_networks(&["none"]), "ok");
+    assert_eq!(with_networks(&["web", "db"]), "ok", "existence is checked later");
+    assert_eq!(with_networks(&["web", "web"]), "Networks[1].Target: network web is listed twice");
+    assert_eq!(with_networks(&[""]), "Networks[0].Target: a network name or ID is required");
+    assert!(with_networks(&["host", "none"]).contains("cannot use another network"));
 }

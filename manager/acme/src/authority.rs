@@ -27,7 +27,7 @@ const ROOT_BYTES_MAX: usize = 64 << 10;
 /// Longest accepted `Retry-After`. The longest quota of Let's Encrypt is that of a week.
 const RETRY_AFTER_MAX: Duration = Duration::from_hours(7 * 24);
 
-/// Checks the address and the root of an authority, without contacting it.
+/// Checks the directory URL and the root certificate of an authority, without contacting it.
 pub fn check_settings(settings: &RouteSettings) -> Result<(), Error> {
     let url = &settings.acme_directory;
     let is_https = url.parse::<Uri>().is_ok_and(|uri| uri.scheme_str() == Some("https"));
@@ -37,7 +37,7 @@ pub fn check_settings(settings: &RouteSettings) -> Result<(), Error> {
     match settings.acme_root.len() {
         0 => Ok(()),
         ..=ROOT_BYTES_MAX if !settings.acme_root.contains("PRIVATE KEY") => {
-            internet::trusted(&settings.acme_root).map(drop).map_err(Error::invalid)
+            internet::trust_anchors(&settings.acme_root).map(drop).map_err(Error::invalid)
         }
         _ => Err(Error::Invalid(format!(
             "the root must have at most {ROOT_BYTES_MAX} bytes, and no private key"
@@ -45,20 +45,21 @@ pub fn check_settings(settings: &RouteSettings) -> Result<(), Error> {
     }
 }
 
-/// Registers the `known` account or a new one, and so accepts the terms. Returns the account and
-/// the URL of the terms.
+/// Registers the `existing` account or a new one, and so accepts the terms of service. Returns the
+/// account and the URL of the terms.
 #[boxed::future]
 pub async fn register(
     internet: Arc<dyn Internet>,
     system: System,
     settings: &RouteSettings,
-    known: Option<&AcmeAccount>,
+    existing: Option<&AcmeAccount>,
     store_key: &StoreKey,
 ) -> Result<(AcmeAccount, String), Error> {
-    let key = match known {
-        Some(known) => known.key.clone(),
+    let key = match existing {
+        Some(existing) => existing.key.clone(),
         None => {
-            let new = Plain::new(Key::generate_pkcs8()?.1.secret_pkcs8_der().to_vec());
+            let (_, der) = Key::generate_pkcs8()?;
+            let new = Plain::new(der.secret_pkcs8_der().to_vec());
             SecretBytes::new(store_key.seal(ACCOUNT_CONTEXT, new)?)
         }
     };
@@ -103,7 +104,8 @@ impl Authority {
         let der = PrivatePkcs8KeyDer::from(self.key.as_slice());
         let key = (Key::from_pkcs8_der(der.clone_key())?, der.clone_key().into());
         let builder = Account::builder_with_http(Box::new(self.clone()));
-        Ok(builder.create_from_key(key, self.directory.clone()).await?.0)
+        let (account, _) = builder.create_from_key(key, self.directory.clone()).await?;
+        Ok(account)
     }
 
     /// A client for the requests that need no account.
@@ -146,12 +148,13 @@ impl Authority {
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let mut response = sent.map_err(|error| failed(failure::chain(&error)))?;
-        // The header is evaluated here and replaced by 0: the library would add any number to the
-        // clock of the machine, and requires the header for renewal information.
+        // `Retry-After` is evaluated here and set to 0. `instant_acme` adds it to the real clock
+        // without a limit, and rejects renewal information that lacks the header.
         let header = response.headers_mut().insert(RETRY_AFTER, 0.into());
         let at = header.and_then(|header| retry_time(header.to_str().ok()?, self.system.now()));
         self.retry_after.store(at.unwrap_or_default().0, Ordering::Relaxed);
         match response.status() {
+            // An error with a JSON body is an ACME problem document, which `instant_acme` parses.
             status if status.is_success() || response.body().starts_with(b"{") => Ok(response),
             status => Err(failed(format!("status {status}"))),
         }
@@ -176,7 +179,7 @@ impl HttpClient for Authority {
     }
 }
 
-/// Parses seconds or a date.
+/// The time that a `Retry-After` header names, in seconds from now or as a date.
 fn retry_time(header: &str, now: Timestamp) -> Option<Timestamp> {
     let date = || httpdate::parse_http_date(header).ok()?.duration_since(UNIX_EPOCH).ok();
     let delay = match header.trim().parse() {

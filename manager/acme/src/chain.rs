@@ -11,7 +11,7 @@ use crate::Error;
 /// Maximum size of a chain with its key. Every handshake sends the chain.
 const BYTES_MAX: usize = 32 << 10;
 
-/// The certificate of the host in a chain.
+/// The leaf certificate of a checked chain, with its validity period.
 #[derive(Debug)]
 pub struct Chain {
     pub not_before: Timestamp,
@@ -27,6 +27,7 @@ impl Chain {
                 "chain and key can have at most {BYTES_MAX} bytes"
             )));
         }
+        // Chain and key are in one file. The first argument names that file in error messages.
         let file = PemFile::new("the same file", pem);
         let key = tls_client::certified_key(&file, &file);
         let leaf = key.map_err(|error| Error::Invalid(error.reason))?.cert.swap_remove(0);
@@ -59,7 +60,7 @@ impl Chain {
     }
 }
 
-/// Times that a [`Timestamp`] cannot hold become its limits.
+/// Converts Unix seconds, clamped to the range of a [`Timestamp`].
 pub(crate) fn from_unix(secs: i64) -> Timestamp {
     Timestamp(u64::try_from(secs).unwrap_or(0).saturating_mul(1_000_000_000))
 }

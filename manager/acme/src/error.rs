@@ -34,9 +34,10 @@ impl From<instant_acme::Error> for Error {
     fn from(error: instant_acme::Error) -> Self {
         match error {
             instant_acme::Error::Api(problem) => {
-                let is_nonce =
+                let is_bad_nonce =
                     problem.r#type.as_ref().is_some_and(|kind| kind.ends_with(":badNonce"));
-                if is_nonce || matches!(problem.status, Some(429 | 500..)) {
+                // A stale nonce, a rate limit (429) and server errors (5xx) are temporary.
+                if is_bad_nonce || matches!(problem.status, Some(429 | 500..)) {
                     Self::Unavailable(detail(&problem))
                 } else {
                     Self::Refused(detail(&problem))
@@ -50,6 +51,7 @@ impl From<instant_acme::Error> for Error {
     }
 }
 
+/// The text of an ACME problem document, shortened for the store.
 pub(crate) fn detail(problem: &Problem) -> String {
     let text = problem.detail.as_ref().or(problem.r#type.as_ref());
     text.map_or("the authority gives no reason", String::as_str)

@@ -29,7 +29,7 @@ pub trait Internet: Send + Sync + 'static {
     async fn resolve(&self, host: String) -> BTreeSet<IpAddr>;
 }
 
-/// Reaches nothing.
+/// Fails every request, and resolves no host.
 pub struct Offline;
 
 #[boxed::future]
@@ -62,7 +62,7 @@ impl Internet for HostInternet {
             return exchange(Box::new(stream), request).await;
         }
         let trusted =
-            background::blocking(move || trusted(&root)).await.map_err(io::Error::other)?;
+            background::blocking(move || trust_anchors(&root)).await.map_err(io::Error::other)?;
         let config =
             tls_client::config(Arc::new(trusted), None, false).map_err(io::Error::other)?;
         let name = host.try_into().map_err(io::Error::other)?;
@@ -76,7 +76,7 @@ impl Internet for HostInternet {
     }
 }
 
-pub(crate) fn trusted(root: &str) -> Result<TrustedCertificates, PemFileError> {
+pub(crate) fn trust_anchors(root: &str) -> Result<TrustedCertificates, PemFileError> {
     if root.is_empty() {
         return Ok(tls_client::system_certificates());
     }
@@ -89,6 +89,7 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
+/// Sends one HTTP/1 request over the stream. The authority of its URL moves to the `Host` header.
 async fn exchange(
     stream: Box<dyn Stream>,
     mut request: Request<Bytes>,
@@ -114,5 +115,6 @@ async fn exchange(
         Ok(Response::from_parts(head, body.to_bytes()))
     };
     // The connection ends when the sender is dropped. Its errors also appear in the response.
-    tokio::join!(response, connection).0
+    let (result, _) = tokio::join!(response, connection);
+    result
 }

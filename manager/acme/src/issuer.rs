@@ -1,4 +1,4 @@
-//! The leader's loop: starts a job for each host whose certificate needs something.
+//! The leader's loop: orders, renews and removes certificates, with one job for each due host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use crate::{Error, Internet, schedule};
 
 /// Maximum number of hosts that are served at the same time.
 const JOBS_MAX: usize = 4;
-/// Time between two jobs for a host, unless something has changed.
-const REST: Duration = Duration::from_mins(1);
+/// Minimum time between two jobs for a host, unless the cluster or the certificate has changed.
+const COOLDOWN: Duration = Duration::from_mins(1);
 /// Longest sleep between two plans, because timers do not notice when the clock is set.
 const SLEEP_MAX: Duration = Duration::from_mins(10);
 /// Time in which changes are collected, because each plan reads all routes.
-const PAUSE: Duration = Duration::from_millis(50);
+const DEBOUNCE: Duration = Duration::from_millis(50);
 
 /// Orders, renews and removes the certificates of routes.
 #[derive(Clone)]
@@ -39,22 +39,22 @@ impl Issuer {
     pub async fn run(&self, monitor: LoopMonitor) {
         let mut watch = self.store.watch();
         let mut jobs = JoinSet::new();
-        let mut busy = BTreeSet::new();
-        // The end of the last job of each host, and the versions at that time. The host rests until
-        // `REST` has passed or a version changes.
-        let mut ended: BTreeMap<String, (Timestamp, Versions)> = BTreeMap::new();
+        let mut busy_hosts = BTreeSet::new();
+        // The end of the last job of each host, and the versions at that time. The next job waits
+        // for `COOLDOWN`, unless a version changes or the clock is set back.
+        let mut last_jobs: BTreeMap<String, (Timestamp, Versions)> = BTreeMap::new();
         loop {
             let state = self.store.state();
             let now = self.system.now();
             let mut due = due_times(&state);
-            ended.retain(|host, (at, seen)| {
+            last_jobs.retain(|host, (at, seen)| {
                 due.contains_key(host) && *at <= now && *seen == versions(&state, host)
             });
-            due.retain(|host, _| !busy.contains(host));
-            let rested = |(host, at): (String, Timestamp)| {
-                (ended.get(&host).map_or(at, |(end, _)| end.plus(REST).max(at)), host)
+            due.retain(|host, _| !busy_hosts.contains(host));
+            let with_start_time = |(host, at): (String, Timestamp)| {
+                (last_jobs.get(&host).map_or(at, |(end, _)| end.plus(COOLDOWN).max(at)), host)
             };
-            let mut queue: BTreeSet<_> = due.into_iter().map(rested).collect();
+            let mut queue: BTreeSet<_> = due.into_iter().map(with_start_time).collect();
             let mut delay = None;
             while jobs.len() < JOBS_MAX
                 && delay.is_none()
@@ -63,15 +63,15 @@ impl Issuer {
                 if at > now {
                     delay = Some(at.since(now).min(SLEEP_MAX));
                 } else {
-                    busy.insert(host.clone());
+                    busy_hosts.insert(host.clone());
                     let this = self.clone();
-                    jobs.spawn(async move { (this.serve(&host).await, host) });
+                    jobs.spawn(async move { (this.process_host(&host).await, host) });
                 }
             }
             monitor.record_run(now, state.version(), jobs.len());
             drop(state);
             tokio::select! {
-                () = self.changed(&mut watch, &monitor, jobs.len()) => {}
+                () = self.wait_for_change(&mut watch, &monitor, jobs.len()) => {}
                 () = tokio::time::sleep(delay.unwrap_or_default()), if delay.is_some() => {}
                 Some(done) = jobs.join_next() => {
                     let Some((result, host)) = background::joined(done) else { return };
@@ -79,16 +79,16 @@ impl Issuer {
                         tracing::warn!(host, error = failure::chain(&error), "failed to update a certificate");
                         monitor.record_error(self.system.now(), error);
                     }
-                    busy.remove(&host);
+                    busy_hosts.remove(&host);
                     let seen = versions(&self.store.state(), &host);
-                    ended.insert(host, (self.system.now(), seen));
+                    last_jobs.insert(host, (self.system.now(), seen));
                 }
             }
         }
     }
 
     /// Waits for a change that can affect certificates.
-    async fn changed(&self, watch: &mut Watch, monitor: &LoopMonitor, jobs: usize) {
+    async fn wait_for_change(&self, watch: &mut Watch, monitor: &LoopMonitor, jobs: usize) {
         while let Event::Commit(commit) = watch.next().await {
             monitor.record_run(self.system.now(), commit.version, jobs);
             let mut kinds = commit.changes.iter().map(|change| change.object().id().kind());
@@ -98,15 +98,15 @@ impl Issuer {
                 && kinds
                     .any(|kind| matches!(kind, Kind::Service | Kind::Cluster | Kind::Certificate))
             {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(DEBOUNCE).await;
                 break;
             }
         }
         while watch.try_next().is_some() {}
     }
 
-    /// Runs the job for a host, or removes its certificate if no route has needed it for long.
-    async fn serve(&self, host: &str) -> Result<(), Error> {
+    /// Runs the job for a host, or removes its certificate if it is unused and past [`kept_until`].
+    async fn process_host(&self, host: &str) -> Result<(), Error> {
         let state = self.store.state();
         if is_needed(&state, host) {
             let job = Job::new(self, &state, host)?;

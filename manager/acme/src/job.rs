@@ -2,8 +2,8 @@
 //!
 //! An order is stored with its key as soon as it exists, so that another attempt or another leader
 //! continues it. The proxies answer the authority's HTTP-01 challenge on their own, from the
-//! thumbprint of the account; the leader only checks that they are ready. [`Job::complete`] follows
-//! the status that the authority reports:
+//! thumbprint of the account; the leader only checks that they are ready. [`Job::await_chain`]
+//! follows the status that the authority reports:
 //!
 //! ```text
 //! no order     create a key and an order, and store both
@@ -39,11 +39,12 @@ use crate::{Chain, Error, Issuer, schedule};
 
 /// Time limit for an attempt. The next one continues its order.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(3);
-/// Delay between two polls of an order, doubled from the first to the second value.
+/// Delay between two polls of an order. It doubles from `POLL_MIN` up to `POLL_MAX`.
 const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(3);
-/// Time that proxies have to learn of a new route, and time for the response of one.
+/// Time that proxies have to learn of a new route.
 const PROXIES_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for the response of one proxy.
 const PROXY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of proxies that are checked before a challenge.
 const PROXIES_MAX: usize = 16;
@@ -53,7 +54,7 @@ const FAILURES_PER_ORDER: u32 = 8;
 const ADDRESSES_MAX: usize = 16;
 const NO_ADDRESS: &str = "the host has no address in DNS, or the manager's resolver fails";
 
-/// One attempt to do what the certificate of a host needs.
+/// One attempt to order the certificate of a host, or to update the time of its renewal.
 pub(crate) struct Job<'a> {
     issuer: &'a Issuer,
     authority: Authority,
@@ -78,6 +79,8 @@ impl<'a> Job<'a> {
             Some(stored) if stored.directory == settings.acme_directory => {
                 Certificate::clone(stored)
             }
+            // With another authority, the order and the failures start again. The issued
+            // certificate serves until it is replaced.
             stored => Certificate {
                 id: stored.map_or_else(
                     || CertificateId::generate(&mut issuer.system.random()),
@@ -110,7 +113,7 @@ impl<'a> Job<'a> {
     }
 
     pub(crate) async fn run(mut self) -> Result<(), Error> {
-        if self.present().is_some_and(|issued| issued.renew_at > self.now()) {
+        if self.current().is_some_and(|issued| issued.renew_at > self.now()) {
             self.request_window().await;
         } else if self.resolve().await && self.certificate.failures.next_at <= self.now() {
             let ordered = timeout(ATTEMPT_TIMEOUT, Box::pin(self.order())).await;
@@ -130,7 +133,7 @@ impl<'a> Job<'a> {
     }
 
     /// The issued certificate, unless it is from another authority than the configured one.
-    fn present(&self) -> Option<&Issued> {
+    fn current(&self) -> Option<&Issued> {
         self.certificate
             .issued
             .as_ref()
@@ -140,7 +143,7 @@ impl<'a> Job<'a> {
     /// The identifier of the present certificate, for requests about its renewal (RFC 9773).
     fn identifier(&self) -> Option<CertificateIdentifier<'static>> {
         let chain =
-            Chain::check(&self.open(&self.present()?.pem).ok()?, &self.certificate.host).ok()?;
+            Chain::check(&self.unseal(&self.current()?.pem).ok()?, &self.certificate.host).ok()?;
         CertificateIdentifier::try_from(&chain.leaf).ok()
     }
 
@@ -206,7 +209,7 @@ impl<'a> Job<'a> {
     async fn order(&mut self) -> Result<(), Error> {
         let account = self.authority.account().await?;
         let (mut order, key) = match &self.certificate.order {
-            Some(open) => (account.order(open.url.clone()).await?, self.open(&open.key)?),
+            Some(open) => (account.order(open.url.clone()).await?, self.unseal(&open.key)?),
             None => {
                 let key = Plain::new(KeyPair::generate()?.serialize_pem().into_bytes());
                 let order = self.new_order(&account).await?;
@@ -216,7 +219,7 @@ impl<'a> Job<'a> {
                 (order, key)
             }
         };
-        let chain = self.complete(&mut order, &key).await?;
+        let chain = self.await_chain(&mut order, &key).await?;
         let pem = Plain::new([chain.as_bytes(), b"\n", &key].concat());
         let Chain { not_before, not_after, .. } = Chain::check(&pem, &self.certificate.host)?;
         self.certificate.issued = Some(Issued {
@@ -245,15 +248,15 @@ impl<'a> Job<'a> {
         Ok(account.new_order(&NewOrder::new(&names)).await?)
     }
 
-    /// Takes an order from any status to its chain.
-    async fn complete(&self, order: &mut Order, key: &[u8]) -> Result<String, Error> {
+    /// Advances an order from any status until it is valid, and returns its certificate chain.
+    async fn await_chain(&self, order: &mut Order, key: &[u8]) -> Result<String, Error> {
         let mut handled = None;
         let mut pause = POLL_MIN;
         loop {
             let status = order.state().status;
             let step = match status {
                 OrderStatus::Valid => return Ok(order.certificate().await?.unwrap_or_default()),
-                OrderStatus::Invalid => return Err(Error::Refused(reason(order).await)),
+                OrderStatus::Invalid => return Err(Error::Refused(failure_reason(order).await)),
                 OrderStatus::Pending if handled != Some(status) => {
                     self.accept_challenges(order).await
                 }
@@ -275,8 +278,8 @@ impl<'a> Job<'a> {
     }
 
     async fn accept_challenges(&self, order: &mut Order) -> Result<(), Error> {
-        // The order continues after the timeout, because a proxy that does not answer may not be in
-        // DNS.
+        // The order continues after the timeout: the authority only contacts the proxies that DNS
+        // names, and the silent one may not be among them.
         drop(timeout(PROXIES_TIMEOUT, self.until_proxies_answer()).await);
         if !is_needed(&self.issuer.store.state(), &self.certificate.host) {
             return Err(Error::Unavailable("the route was removed during the order".to_owned()));
@@ -302,7 +305,8 @@ impl<'a> Job<'a> {
             let ready = state.proxy_nodes().filter(|node| node.status.state == NodeState::Ready);
             let addrs =
                 ready.filter_map(|node| Some(SocketAddr::new(node.status.addr?, self.http_port)));
-            let probes: Vec<_> = addrs.take(PROXIES_MAX).map(|addr| self.answers(addr)).collect();
+            let probes: Vec<_> =
+                addrs.take(PROXIES_MAX).map(|addr| self.probe_proxy(addr)).collect();
             if !probes.is_empty() && !futures::future::join_all(probes).await.contains(&false) {
                 return;
             }
@@ -312,7 +316,7 @@ impl<'a> Job<'a> {
 
     /// Whether a proxy answers challenges for the host. A timeout also counts, because a firewall
     /// between the nodes can hide the answer.
-    async fn answers(&self, proxy: SocketAddr) -> bool {
+    async fn probe_proxy(&self, proxy: SocketAddr) -> bool {
         let Ok(request) = http::Request::get(format!(
             "http://{proxy}/.well-known/acme-challenge/check-of-the-swarm-leader"
         ))
@@ -340,7 +344,7 @@ impl<'a> Job<'a> {
         Ok(SecretBytes::new(self.store_key.seal(&key_context(&self.certificate.host), plain)?))
     }
 
-    fn open(&self, sealed: &SecretBytes) -> Result<Plain, Error> {
+    fn unseal(&self, sealed: &SecretBytes) -> Result<Plain, Error> {
         Ok(self.store_key.open(&key_context(&self.certificate.host), sealed.bytes())?)
     }
 
@@ -363,14 +367,16 @@ impl<'a> Job<'a> {
 }
 
 /// Why an order is invalid.
-async fn reason(order: &mut Order) -> String {
-    let own = order.state().error.as_ref().map(detail);
-    let authorization = order.authorizations().next().await.and_then(|authorization| {
+async fn failure_reason(order: &mut Order) -> String {
+    let order_error = order.state().error.as_ref().map(detail);
+    let challenge_error = order.authorizations().next().await.and_then(|authorization| {
         authorization
             .ok()?
             .challenges
             .iter()
             .find_map(|challenge| challenge.error.as_ref().map(detail))
     });
-    authorization.or(own).unwrap_or_else(|| "the order has expired or was refused".to_owned())
+    challenge_error
+        .or(order_error)
+        .unwrap_or_else(|| "the order has expired or was refused".to_owned())
 }

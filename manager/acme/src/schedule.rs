@@ -1,5 +1,5 @@
-//! When certificates are ordered, as pure functions. The limits are below those of Let's Encrypt:
-//! five failures of a name in an hour, and 1,152 in a row, of which one is forgiven each day.
+//! When certificates are ordered. The limits are below those of Let's Encrypt: five failures of a
+//! name in an hour, and 1,152 in a row, of which one is forgiven each day.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use types::{Certificate, Timestamp};
 const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);
 const FAILURES_PER_HOUR: usize = 4;
-/// Number of failures after which new addresses no longer advance an attempt: those of a CDN change
-/// all the time.
+/// Number of failures after which new DNS addresses no longer bring the next attempt forward,
+/// because the addresses of a CDN change all the time.
 const ADVANCED_FAILURES_MAX: u32 = 50;
 
 /// The time of the next order at this authority.
@@ -25,7 +25,8 @@ pub fn order_at(certificate: &Certificate, directory: &str) -> Timestamp {
         .unwrap_or_default()
 }
 
-/// The time from which there is something to do. Between failures, that is to watch the addresses.
+/// The time from which the host needs a job. Without a certificate from this authority it always
+/// does, so that its DNS addresses are watched between failed orders.
 pub(crate) fn due_at(certificate: &Certificate, directory: &str) -> Timestamp {
     let issued = certificate
         .issued
@@ -41,11 +42,11 @@ pub(crate) fn record_failure(
     retry_after: Timestamp,
     now: Timestamp,
 ) {
-    // A private authority can issue certificates for a day, which would expire between two
-    // attempts.
+    // The delay shrinks with the lifetime, because a private authority can issue certificates for a
+    // day, which must not expire between two attempts.
     let lifetime =
         certificate.issued.as_ref().map(|issued| issued.not_after.since(issued.not_before));
-    let later = lifetime.map_or(6 * HOUR, |time| (time / 48).clamp(HOUR / 4, 6 * HOUR));
+    let long_delay = lifetime.map_or(6 * HOUR, |time| (time / 48).clamp(HOUR / 4, 6 * HOUR));
     let failures = &mut certificate.failures;
     if failures.count == 0 {
         failures.first_at = now;
@@ -57,8 +58,8 @@ pub(crate) fn record_failure(
         1 => Duration::from_mins(1),
         2 => Duration::from_mins(5),
         3 => Duration::from_mins(15),
-        4 => later.min(HOUR),
-        _ if now.since(failures.first_at) < 7 * DAY => later,
+        4 => long_delay.min(HOUR),
+        _ if now.since(failures.first_at) < 7 * DAY => long_delay,
         _ => DAY,
     };
     failures.error = error;
@@ -66,13 +67,14 @@ pub(crate) fn record_failure(
     failures.next_at = now.plus(delay).max(earliest(failures));
 }
 
-/// The earliest time to which an attempt can be advanced.
+/// The earliest time for the next attempt that respects the hourly limit and `Retry-After`.
 #[must_use]
 pub fn earliest(failures: &Failures) -> Timestamp {
     let oldest = failures.recent.iter().rev().nth(FAILURES_PER_HOUR - 1);
     oldest.map(|at| at.plus(HOUR)).unwrap_or_default().max(failures.retry_after)
 }
 
+/// Brings the next attempt forward, because new DNS addresses may have solved the problem.
 pub(crate) fn record_new_addresses(failures: &mut Failures) {
     if failures.count < ADVANCED_FAILURES_MAX {
         failures.next_at = earliest(failures);
@@ -86,7 +88,8 @@ pub(crate) fn default_renewal(validity: Range<Timestamp>, now: Timestamp) -> Tim
     validity.start.plus(2 * third).max(now.plus(third.min(2 * DAY)))
 }
 
-/// Follows the window that the authority suggests (RFC 9773), if it has given one.
+/// Sets the renewal to a time in the window that the authority suggests (RFC 9773), if there is
+/// one. `ask_at` is the time at which the authority wants the next request for a window.
 pub(crate) fn record_window(
     issued: &mut Issued,
     window: Option<Range<Timestamp>>,

@@ -82,7 +82,7 @@ impl World {
         self.apply(Action::Create(service.into())).await;
     }
 
-    async fn remove(&self) {
+    async fn remove_service(&self) {
         self.apply(Action::Remove {
             id: ObjectId::Service(ServiceId::from_number(1)),
             version: None,
@@ -91,7 +91,7 @@ impl World {
     }
 
     /// Runs a new leader for this time.
-    async fn lead(&self, time: Duration) {
+    async fn run_leader(&self, time: Duration) {
         timeout(time, self.issuer.run(LoopMonitor::default())).await.unwrap_err();
     }
 
@@ -99,8 +99,8 @@ impl World {
         self.issuer.store.state().certificate(HOST).unwrap().clone()
     }
 
-    /// The times of all orders, in this unit.
-    fn orders(&self, unit: Duration) -> Vec<u64> {
+    /// The times of all orders since the start, in whole multiples of `unit`.
+    fn order_times(&self, unit: Duration) -> Vec<u64> {
         self.authority
             .records()
             .orders
@@ -112,14 +112,16 @@ impl World {
 
 #[tokio::test(start_paused = true)]
 async fn leader_lost_at_any_request_leaves_one_certificate() {
-    let complete = World::new().await;
-    complete.lead(MINUTE).await;
-    let requests = complete.authority.records().requests.clone();
+    let undisturbed = World::new().await;
+    undisturbed.run_leader(MINUTE).await;
+    let requests = undisturbed.authority.records().requests.clone();
     assert!(requests.len() >= 10);
+    // For each request of that run, a leader stops while it awaits the response. Its successor must
+    // get the certificate, and only one order may get past "pending".
     for at in requests {
         let world = World::new().await;
-        let until = world.start.plus(at.since(complete.start) + LATENCY / 2);
-        world.lead(until.since(world.issuer.system.now())).await;
+        let until = world.start.plus(at.since(undisturbed.start) + LATENCY / 2);
+        world.run_leader(until.since(world.issuer.system.now())).await;
         assert!(
             world
                 .issuer
@@ -128,7 +130,7 @@ async fn leader_lost_at_any_request_leaves_one_certificate() {
                 .certificates()
                 .all(|certificate| certificate.issued.is_none())
         );
-        world.lead(MINUTE / 2).await;
+        world.run_leader(MINUTE / 2).await;
         assert!(world.certificate().issued.is_some());
         assert_eq!(
             world
@@ -148,19 +150,20 @@ async fn month_of_failures_stays_within_the_limits_and_ends_alone() {
     let world = World::new().await;
     world.authority.records().fails_validation = true;
     for _ in 0..72 {
-        world.lead(10 * HOUR).await;
+        world.run_leader(10 * HOUR).await;
     }
-    let times = world.orders(MINUTE);
-    let pauses: Vec<u64> = times.windows(2).map(|two| two[1] - two[0]).collect();
+    let times = world.order_times(MINUTE);
+    let minutes_between: Vec<u64> = times.windows(2).map(|two| two[1] - two[0]).collect();
+    // After four short delays, attempts come every 6 hours for a week, and then daily.
     let expected = [1, 5, 15, 60].into_iter().chain([360; 28]).chain([1440; 22]);
-    assert_eq!(pauses.len(), 54, "{pauses:?}");
+    assert_eq!(minutes_between.len(), 54, "{minutes_between:?}");
     assert!(
-        expected.zip(&pauses).all(|(least, pause)| (least..least + 3).contains(pause)),
-        "{pauses:?}"
+        expected.zip(&minutes_between).all(|(least, pause)| (least..least + 3).contains(pause)),
+        "{minutes_between:?}"
     );
     assert_eq!(world.certificate().failures.error, "port 80 timed out");
     world.authority.records().fails_validation = false;
-    world.lead(DAY).await;
+    world.run_leader(DAY).await;
     assert!(world.certificate().issued.is_some() && world.certificate().failures.count == 0);
 }
 
@@ -168,42 +171,44 @@ async fn month_of_failures_stays_within_the_limits_and_ends_alone() {
 async fn changed_addresses_advance_four_attempts_in_an_hour() {
     let world = World::new().await;
     world.authority.records().addresses.clear();
-    world.lead(HOUR).await;
+    world.run_leader(HOUR).await;
     assert_eq!(world.authority.records().requests, []);
     world.authority.records().fails_validation = true;
-    for last in 0..60 {
-        world.authority.records().addresses = [[192, 0, 2, last].into()].into();
-        world.lead(MINUTE).await;
+    for last_octet in 0..60 {
+        world.authority.records().addresses = [[192, 0, 2, last_octet].into()].into();
+        world.run_leader(MINUTE).await;
     }
-    assert_eq!(world.orders(MINUTE), [60, 61, 62, 63]);
+    assert_eq!(world.order_times(MINUTE), [60, 61, 62, 63]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn outage_keeps_the_expired_certificate_and_respects_retry_after() {
     let world = World::new().await;
-    world.lead(MINUTE).await;
+    world.run_leader(MINUTE).await;
     let issued = world.certificate().issued.clone();
     sleep(100 * DAY).await;
+    // The second value is `u64::MAX`, which is capped at a week.
     for (header, pause) in [("7200", 2 * HOUR), ("18446744073709551615", 7 * DAY)] {
         world.authority.records().outage = Some(header);
         world.authority.records().requests.clear();
-        world.lead(pause - MINUTE).await;
+        world.run_leader(pause - MINUTE).await;
         assert_eq!(world.authority.records().requests.len(), 1);
         assert_eq!(world.certificate().issued, issued);
     }
     world.authority.records().outage = None;
-    world.lead(HOUR).await;
-    assert_eq!(world.orders(DAY), [0, 107]);
+    world.run_leader(HOUR).await;
+    assert_eq!(world.order_times(DAY), [0, 107]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn renewal_is_in_the_window_of_the_authority_or_after_two_thirds() {
     let world = World::new().await;
-    world.lead(61 * DAY).await;
+    world.run_leader(61 * DAY).await;
     world.authority.records().window =
         Some(world.start.plus(63 * DAY)..world.start.plus(63 * DAY + HOUR / 2));
-    world.lead(2 * DAY + 50 * MINUTE).await;
-    assert_eq!(world.orders(DAY), [0, 60, 63]);
+    world.run_leader(2 * DAY + 50 * MINUTE).await;
+    // Certificates last 90 days: day 60 is the default renewal, and day 63 is in the window.
+    assert_eq!(world.order_times(DAY), [0, 60, 63]);
     let replaces: Vec<_> =
         world.authority.records().orders.iter().map(|order| order.replaces.is_string()).collect();
     assert_eq!(replaces, [false, false, true]);
@@ -212,30 +217,30 @@ async fn renewal_is_in_the_window_of_the_authority_or_after_two_thirds() {
 #[tokio::test(start_paused = true)]
 async fn certificate_outlives_its_route_until_it_expires() {
     let world = World::new().await;
-    world.lead(MINUTE).await;
-    world.remove().await;
-    world.lead(30 * DAY).await;
+    world.run_leader(MINUTE).await;
+    world.remove_service().await;
+    world.run_leader(30 * DAY).await;
     world.deploy(HOST).await;
-    world.lead(MINUTE).await;
-    world.remove().await;
-    world.lead(61 * DAY).await;
-    assert_eq!(world.orders(DAY), [0]);
+    world.run_leader(MINUTE).await;
+    world.remove_service().await;
+    world.run_leader(61 * DAY).await;
+    assert_eq!(world.order_times(DAY), [0]);
     assert_eq!(world.issuer.store.state().certificates().count(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn four_orders_are_open_and_another_authority_replaces_all() {
     let world = World::new().await;
-    world.remove().await;
+    world.remove_service().await;
     world.deploy("a.test a.test/path b.test c.test d.test e.test f.test,tls=off").await;
-    world.lead(Duration::from_secs(5)).await;
-    assert_eq!(world.orders(DAY).len(), 4);
-    world.lead(MINUTE).await;
+    world.run_leader(Duration::from_secs(5)).await;
+    assert_eq!(world.order_times(DAY).len(), 4);
+    world.run_leader(MINUTE).await;
     let mut cluster = Cluster::clone(world.issuer.store.state().cluster().unwrap());
     cluster.spec.routes.as_mut().unwrap().acme_directory += "/other";
     world.apply(Action::Update(cluster.into())).await;
-    world.lead(MINUTE).await;
-    assert_eq!(world.orders(DAY).len(), 10);
+    world.run_leader(MINUTE).await;
+    assert_eq!(world.order_times(DAY).len(), 10, "five hosts with TLS, two authorities");
 }
 
 #[test]

@@ -20,8 +20,8 @@ pub struct Allocator {
     services: BTreeSet<ServiceId>,
     /// NEW tasks.
     tasks: BTreeSet<TaskId>,
-    /// Whether machines may use addresses of the ingress network.
-    ingress: bool,
+    /// Whether the ingress subnet must be checked for conflicts with the networks of the machines.
+    is_ingress_dirty: bool,
 }
 
 impl Planner for Allocator {
@@ -36,14 +36,14 @@ impl Planner for Allocator {
             Some(Object::Network(network)) if network.subnets.is_empty() => {
                 self.networks.insert(network.id);
             }
-            Some(Object::Network(network)) => self.ingress |= network.spec.ingress,
+            Some(Object::Network(network)) => self.is_ingress_dirty |= network.spec.ingress,
             Some(Object::Node(node)) => {
                 let old = match &change.old {
                     Some(Object::Node(old)) => old.description.as_ref(),
                     _ => None,
                 };
                 let new = node.description.as_ref();
-                self.ingress |= old.map(|description| &description.network)
+                self.is_ingress_dirty |= old.map(|description| &description.network)
                     != new.map(|description| &description.network);
             }
             Some(
@@ -63,7 +63,7 @@ impl Planner for Allocator {
         self.tasks = tasks.map(|task| task.id).collect();
         self.services = state.services().map(|service| service.id).collect();
         self.networks = state.networks().map(|network| network.id).collect();
-        self.ingress = true;
+        self.is_ingress_dirty = true;
     }
 
     /// Keys stay marked until the state shows that their plan was applied. Therefore a failed
@@ -71,12 +71,13 @@ impl Planner for Allocator {
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut pass = AllocationPass::new(context.state, context.now);
         let mut plan = Plan::default();
-        pass.networks(&mut self.networks, &mut plan);
-        let services = pass.services(&mut self.services);
-        let tasks = without_delaying_raft(self.tasks.len(), || pass.tasks(&mut self.tasks));
+        pass.allocate_networks(&mut self.networks, &mut plan);
+        let services = pass.allocate_services(&mut self.services);
+        let tasks =
+            without_delaying_raft(self.tasks.len(), || pass.allocate_tasks(&mut self.tasks));
         plan.add_independent(services);
         plan.add_independent(tasks);
-        self.ingress = self.ingress && !pass.move_ingress(&mut plan);
+        self.is_ingress_dirty = self.is_ingress_dirty && !pass.move_ingress(&mut plan);
         plan
     }
 }
@@ -122,15 +123,15 @@ impl<'a> AllocationPass<'a> {
 
     /// Allocates subnets for networks without any. Each network has its own transaction, because it
     /// may conflict with a network that was created in the meantime.
-    fn networks(&mut self, dirty: &mut BTreeSet<NetworkId>, plan: &mut Plan) {
+    fn allocate_networks(&mut self, dirty: &mut BTreeSet<NetworkId>, plan: &mut Plan) {
         let state = self.state;
         dirty.retain(|id| state.network(*id).is_some_and(|network| lacks_subnets(network)));
         if dirty.is_empty() {
             return;
         }
-        let mut chooser = SubnetAllocator::of(state);
+        let mut subnet_allocator = SubnetAllocator::of(state);
         for network in dirty.iter().filter_map(|id| state.network(*id)) {
-            match chooser.choose(network) {
+            match subnet_allocator.choose(network) {
                 Ok(subnets) => {
                     let network = Network { subnets, ..Network::clone(network) };
                     self.new_networks.insert(network.id);
@@ -146,7 +147,7 @@ impl<'a> AllocationPass<'a> {
     }
 
     /// Allocates endpoints for services whose settings have changed.
-    fn services(&mut self, dirty: &mut BTreeSet<ServiceId>) -> Vec<Action> {
+    fn allocate_services(&mut self, dirty: &mut BTreeSet<ServiceId>) -> Vec<Action> {
         let mut actions = vec![];
         dirty.retain(|id| {
             let Some(service) = self.state.service(*id) else {
@@ -156,7 +157,7 @@ impl<'a> AllocationPass<'a> {
                 return false;
             }
             match service::endpoint(self, service) {
-                // Node-local networks have no virtual IPs.
+                // `has_endpoint` also expects virtual IPs on node-local networks, which get none.
                 Ok(endpoint) if endpoint == service.endpoint => return false,
                 Ok(endpoint) => actions.push(Action::ServiceEndpoint { service: *id, endpoint }),
                 Err(error) => {
@@ -169,14 +170,14 @@ impl<'a> AllocationPass<'a> {
     }
 
     /// Allocates addresses for NEW tasks, or reports why they must wait.
-    fn tasks(&mut self, dirty: &mut BTreeSet<TaskId>) -> Vec<Action> {
+    fn allocate_tasks(&mut self, dirty: &mut BTreeSet<TaskId>) -> Vec<Action> {
         let state = self.state;
         dirty.retain(|id| state.task(*id).is_some_and(|task| is_new(task)));
         let tasks = dirty.iter().filter_map(|id| state.task(*id));
-        tasks.filter_map(|task| self.task(task)).collect()
+        tasks.filter_map(|task| self.allocate_task(task)).collect()
     }
 
-    fn task(&mut self, task: &Task) -> Option<Action> {
+    fn allocate_task(&mut self, task: &Task) -> Option<Action> {
         let service = self.state.service(task.service_id);
         // A task that will not run needs no resources, and only has to reach a final state.
         let service = service.filter(|_| task.is_runnable());
@@ -213,10 +214,10 @@ impl<'a> AllocationPass<'a> {
 
     /// Allocates addresses of a network, one per address family. All of them are from the same
     /// segment, which consists of the subnets with the same VNI.
-    pub(crate) fn take(
+    pub(crate) fn allocate(
         &mut self,
         network: &Network,
-        holder: store::AddressOwner,
+        owner: store::AddressOwner,
     ) -> Result<Vec<ipnet::IpNet>, AllocationError> {
         if let Some(reason) = self.exhausted_networks.get(&network.id) {
             return Err(AllocationError::Unavailable(reason.clone()));
@@ -228,7 +229,7 @@ impl<'a> AllocationPass<'a> {
         let vnis = network.subnets.iter().map(|subnet| subnet.vni);
         for vni in vnis.filter(|vni| tried.insert(*vni)) {
             let segment = network.subnets.iter().filter(|subnet| subnet.vni == vni);
-            if let Some(addresses) = self.take_in_segment(network, segment, holder) {
+            if let Some(addresses) = self.take_in_segment(network, segment, owner) {
                 return Ok(addresses);
             }
         }
@@ -245,11 +246,11 @@ impl<'a> AllocationPass<'a> {
         &mut self,
         network: &Network,
         segment: impl Iterator<Item = &'s Subnet>,
-        holder: store::AddressOwner,
+        owner: store::AddressOwner,
     ) -> Option<Vec<ipnet::IpNet>> {
         let mut addresses: Vec<ipnet::IpNet> = vec![];
         for subnet in segment {
-            let Some(address) = self.allocations.take(network, subnet, holder) else {
+            let Some(address) = self.allocations.take(network, subnet, owner) else {
                 for taken in addresses {
                     self.allocations.release(network.id, taken.addr());
                 }

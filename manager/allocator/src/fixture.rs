@@ -48,7 +48,6 @@ pub(crate) fn port(published: u16, target: u16, mode: PublishMode) -> PublishedP
     }
 }
 
-/// A store, and the allocator of the current leader.
 pub(crate) struct World {
     pub(crate) state: State,
     allocator: Allocator,
@@ -61,7 +60,7 @@ impl World {
         world
     }
 
-    /// A cluster with these address pools.
+    /// A cluster with these address pools, each with the prefix length of its subnets.
     pub(crate) fn with_pools(pools: &[(&str, u8)]) -> Self {
         let mut world = Self::new();
         let mut cluster = Cluster::clone(world.state.cluster().unwrap());
@@ -87,14 +86,13 @@ impl World {
     }
 
     /// Creates a NEW task with the current spec of its service.
-    pub(crate) fn task(&mut self, id: u128, service: u128) {
+    pub(crate) fn create_task(&mut self, id: u128, service: u128) {
         let service = self.state.service(ServiceId::from_number(service)).unwrap();
         let task = Task::new(TaskId::from_number(id), service, 1);
         self.create(task);
     }
 
-    /// Lets a task fail.
-    pub(crate) fn end(&mut self, id: u128) {
+    pub(crate) fn fail_task(&mut self, id: u128) {
         self.apply(vec![Action::TaskStatus {
             task: TaskId::from_number(id),
             status: TaskStatus { state: TaskState::Failed, ..TaskStatus::default() },
@@ -139,24 +137,23 @@ impl World {
         let addresses: Vec<_> = task
             .attachments
             .iter()
-            .flat_map(|on| &on.addresses)
+            .flat_map(|attachment| &attachment.addresses)
             .map(|net| net.addr().to_string())
             .collect();
         addresses.join(" ")
     }
 
-    /// Virtual IPs and ports of a service.
-    pub(crate) fn endpoint(&self, id: u128) -> (Vec<String>, Vec<u16>) {
+    pub(crate) fn virtual_ips(&self, id: u128) -> Vec<String> {
         let service = self.state.service(ServiceId::from_number(id)).unwrap();
-        let endpoint = &service.endpoint;
-        let vips = endpoint.virtual_ips.iter();
-        let ports = endpoint.ports.iter();
-        (
-            vips.map(|vip| vip.address.to_string()).collect(),
-            ports.map(|port| port.published_port).collect(),
-        )
+        service.endpoint.virtual_ips.iter().map(|vip| vip.address.to_string()).collect()
     }
 
+    pub(crate) fn published_ports(&self, id: u128) -> Vec<u16> {
+        let service = self.state.service(ServiceId::from_number(id)).unwrap();
+        service.endpoint.ports.iter().map(|port| port.published_port).collect()
+    }
+
+    /// The subnets of a network, each as "SUBNET GATEWAY VNI".
     pub(crate) fn subnets(&self, id: u128) -> Vec<String> {
         let network = self.state.network(NetworkId::from_number(id)).unwrap();
         let subnets = network.subnets.iter();

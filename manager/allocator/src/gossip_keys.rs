@@ -10,7 +10,7 @@ use types::{Cluster, SecretBytes};
 const PERIOD: Duration = Duration::from_secs(12 * 3600);
 /// Number of keys that every node has: the current one, the previous one and the next one. Nodes
 /// therefore do not have to switch at the same time.
-const KEYS: usize = 3;
+const KEY_COUNT: usize = 3;
 
 /// Generates and rotates the gossip keys.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ impl Planner for GossipKeys {
             return plan;
         };
         let due = cluster.gossip_keys_at.plus(PERIOD);
-        if cluster.gossip_keys.len() == KEYS && context.now < due {
+        if cluster.gossip_keys.len() == KEY_COUNT && context.now < due {
             plan.wake_at_latest(due);
             return plan;
         }
@@ -49,8 +49,8 @@ fn rotated(keys: &[SecretBytes], random: &mut dyn RandomSource) -> Vec<SecretByt
         SecretBytes::new(key)
     };
     match keys {
-        [primary, _, next] => vec![next.clone(), primary.clone(), fresh()],
-        _ => (0..KEYS).map(|_| fresh()).collect(),
+        [current, _, next] => vec![next.clone(), current.clone(), fresh()],
+        _ => (0..KEY_COUNT).map(|_| fresh()).collect(),
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
             state.apply(version, &transaction).unwrap();
         };
         apply(&mut state, now, vec![Action::Create(fixture::cluster().into())]);
-        let mut before: Vec<SecretBytes> = vec![];
+        let mut old_keys: Vec<SecretBytes> = vec![];
         for round in 0..4 {
             let due = plan(&state, now);
             assert_eq!(due.wake_at, Some(now.plus(PERIOD)));
@@ -86,16 +86,16 @@ mod tests {
             };
             apply(&mut state, now, transaction.clone());
             let keys = state.cluster().unwrap().gossip_keys.clone();
-            assert_eq!(keys.len(), KEYS);
+            assert_eq!(keys.len(), KEY_COUNT);
             assert!(keys.iter().all(|key| key.len() == 32));
-            if let [primary, _, next] = before.as_slice() {
-                assert_eq!(keys[..2], [next.clone(), primary.clone()], "round {round}");
-                assert!(!before.contains(&keys[2]), "round {round}");
+            if let [current, _, next] = old_keys.as_slice() {
+                assert_eq!(keys[..2], [next.clone(), current.clone()], "round {round}");
+                assert!(!old_keys.contains(&keys[2]), "round {round}");
             }
-            before = keys;
-            let rest = plan(&state, now.plus(PERIOD / 2));
-            assert!(rest.transactions.is_empty(), "round {round}: {rest:?}");
-            assert_eq!(rest.wake_at, due.wake_at);
+            old_keys = keys;
+            let early_plan = plan(&state, now.plus(PERIOD / 2));
+            assert!(early_plan.transactions.is_empty(), "round {round}: {early_plan:?}");
+            assert_eq!(early_plan.wake_at, due.wake_at);
             now = now.plus(PERIOD);
         }
     }

@@ -22,32 +22,35 @@ use types::{Network, Node, ServiceId, Task, TaskId, address_conflict};
 use crate::allocator::AllocationPass;
 
 impl AllocationPass<'_> {
-    /// Plans the next step. Returns whether there is nothing left to do before a node changes.
+    /// Plans the next step of the move. Returns true if no step is needed or possible, so that the
+    /// check can rest until a node or the network changes.
     pub(crate) fn move_ingress(&mut self, plan: &mut Plan) -> bool {
         let Some(ingress) = self.ingress else {
             return true;
         };
         let conflicts = |subnet: &&Subnet| {
             let nodes = self.state.nodes().map(|node| -> &Node { node });
+            // A subnet in 240.0.0.0/4, where a move leads, stays: otherwise a malicious node could
+            // keep it moving by reporting conflicts.
             !address_conflict::is_class_e(&subnet.subnet)
                 && address_conflict::conflict(&[subnet.subnet], nodes).is_some()
         };
         // The subnets of a segment move together, because each task has one address in each of
         // them.
-        let old: BTreeSet<u32> =
+        let conflicting_vnis: BTreeSet<u32> =
             ingress.subnets.iter().filter(conflicts).map(|subnet| subnet.vni).collect();
-        let Some(current) = ingress.subnets.first().filter(|_| !old.is_empty()) else {
+        let Some(current) = ingress.subnets.first().filter(|_| !conflicting_vnis.is_empty()) else {
             return true;
         };
-        if old.contains(&current.vni) {
-            let Some(mut subnets) = self.other_subnets(ingress) else {
+        if conflicting_vnis.contains(&current.vni) {
+            let Some(mut subnets) = self.replacement_subnets(ingress) else {
                 return true;
             };
             subnets.extend(&ingress.subnets);
             plan.transactions.push(vec![with_subnets(ingress, subnets)]);
             return false;
         }
-        let is_old = |subnet: &Subnet| old.contains(&subnet.vni);
+        let is_old = |subnet: &Subnet| conflicting_vnis.contains(&subnet.vni);
         let owners = self.owners(ingress, is_old);
         if owners.is_empty() {
             let mut subnets = ingress.subnets.clone();
@@ -69,7 +72,7 @@ impl AllocationPass<'_> {
 
     /// Allocates subnets for the network as if it had none, regardless of those that the user
     /// chose.
-    fn other_subnets(&self, ingress: &Network) -> Option<Vec<Subnet>> {
+    fn replacement_subnets(&self, ingress: &Network) -> Option<Vec<Subnet>> {
         let mut automatic = ingress.clone();
         automatic.subnets.clear();
         automatic.spec.pools.clear();
@@ -87,7 +90,7 @@ impl AllocationPass<'_> {
     }
 
     /// Allocates addresses in the first segment; `None` if it is full.
-    fn take_current(
+    fn take_in_first_segment(
         &mut self,
         network: &Network,
         owner: AddressOwner,
@@ -99,7 +102,7 @@ impl AllocationPass<'_> {
 
     fn move_service(&mut self, ingress: &Network, id: ServiceId) -> Option<Action> {
         let service = self.state.service(id)?;
-        let addresses = self.take_current(ingress, AddressOwner::Service(id))?;
+        let addresses = self.take_in_first_segment(ingress, AddressOwner::Service(id))?;
         let mut endpoint = service.endpoint.clone();
         endpoint.virtual_ips.retain(|vip| vip.network != ingress.id);
         endpoint.virtual_ips.extend(
@@ -110,12 +113,12 @@ impl AllocationPass<'_> {
 
     fn move_task(&mut self, ingress: &Network, id: TaskId) -> Option<Action> {
         let task = self.state.task(id)?;
-        // Older nodes would keep the previous address.
+        // A node below this feature level cannot change the address of a running task.
         let node = task.node_id.and_then(|id| self.state.node(id));
         if node.is_some_and(|node| !supports(node, ADDRESS_CHANGE_LEVEL)) {
             return None;
         }
-        let addresses = self.take_current(ingress, AddressOwner::Task(id))?;
+        let addresses = self.take_in_first_segment(ingress, AddressOwner::Task(id))?;
         let mut task = Task::clone(task);
         for attachment in &mut task.attachments {
             if attachment.network == ingress.id {
@@ -163,7 +166,7 @@ mod tests {
         world.create(node(1, ADDRESS_CHANGE_LEVEL, "192.0.2.0/24"));
         world.create(node(2, ADDRESS_CHANGE_LEVEL - 1, "192.0.2.0/24"));
         for id in [1, 2] {
-            world.task(id, 1);
+            world.create_task(id, 1);
             world.settle();
             assign(&mut world, id, id);
         }
@@ -172,7 +175,8 @@ mod tests {
         assert_eq!(before, ["10.255.0.0/24 10.255.0.1 4096"]);
         assert_eq!(world.addresses(2), "10.255.0.4");
 
-        // The task of the older node keeps its address, and with it the subnet.
+        // Node 3 conflicts with the ingress subnet. Task 2 keeps its address, and with it the old
+        // subnet, because its node has a lower feature level.
         world.create(node(3, ADDRESS_CHANGE_LEVEL, "10.255.0.128/25"));
         for _ in 0..3 {
             for transaction in world.plan().transactions {
@@ -182,14 +186,15 @@ mod tests {
         let new = "241.0.0.0/16 241.0.0.1 4097".to_owned();
         assert_eq!(world.subnets(9), [new.clone(), before[0].clone()]);
         assert_eq!(world.addresses(1), "241.0.0.2");
-        assert_eq!(world.endpoint(1).0, ["241.0.0.3/16"]);
+        assert_eq!(world.virtual_ips(1), ["241.0.0.3/16"]);
         assert_eq!(world.addresses(2), "10.255.0.4");
-        world.task(3, 1);
+        world.create_task(3, 1);
         world.settle();
         assert_eq!(world.addresses(3), "241.0.0.4");
 
+        // The old subnet is removed with its last address.
         world.change_leader();
-        world.end(2);
+        world.fail_task(2);
         world.settle();
         assert_eq!(world.subnets(9), std::slice::from_ref(&new));
 

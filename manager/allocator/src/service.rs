@@ -1,5 +1,4 @@
-//! Allocates the endpoint of a service: a virtual IP on each network, and ports without a number in
-//! the spec.
+//! Allocates the endpoint of a service: a virtual IP on each network, and missing port numbers.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +17,8 @@ pub(crate) fn has_endpoint(service: &Service, ingress: Option<&Network>) -> bool
         return false;
     }
     let held: BTreeSet<NetworkId> = endpoint.virtual_ips.iter().map(|vip| vip.network).collect();
-    // Node-local networks have no virtual IPs. They are included here, which causes only a closer
-    // check by the allocator.
+    // Node-local networks get no virtual IPs, but cannot be recognized by their IDs. A service with
+    // one therefore fails this check, and the allocator compares its complete endpoint.
     let mut wanted: BTreeSet<NetworkId> = match service.spec.endpoint.mode {
         EndpointMode::Vip => networks(service).collect(),
         EndpointMode::Dnsrr => BTreeSet::new(),
@@ -53,7 +52,7 @@ pub(crate) fn endpoint(
         let held: Vec<_> =
             service.endpoint.virtual_ips.iter().filter(|vip| vip.network == network.id).collect();
         if held.is_empty() {
-            let addresses = pass.take(network, AddressOwner::Service(service.id))?;
+            let addresses = pass.allocate(network, AddressOwner::Service(service.id))?;
             virtual_ips.extend(
                 addresses.into_iter().map(|address| VirtualIp { network: network.id, address }),
             );
@@ -76,10 +75,11 @@ fn ports(
 ) -> Result<Vec<PublishedPort>, AllocationError> {
     let mut ports = vec![];
     for requested in &service.spec.endpoint.ports {
-        let chosen = requested.published_port != 0 || requested.mode == PublishMode::Host;
+        // Port 0 requests a free port. In host mode, the node selects it.
+        let is_fixed = requested.published_port != 0 || requested.mode == PublishMode::Host;
         let number = match allocated_port(service, requested) {
-            _ if chosen => requested.published_port,
-            Some(given) => given,
+            _ if is_fixed => requested.published_port,
+            Some(allocated) => allocated,
             None => free_port(pass, service, requested)?,
         };
         ports.push(PublishedPort { published_port: number, ..requested.clone() });

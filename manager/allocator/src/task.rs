@@ -7,14 +7,14 @@ use types::{Service, Task, TaskState, TaskStatus, Timestamp};
 use crate::allocator::{AllocationError, AllocationPass};
 
 /// Allocates the attachments of a task: to the networks of its spec, and to ingress if its service
-/// publishes ports.
+/// publishes ports or has routes.
 pub(crate) fn attachments(
     pass: &mut AllocationPass<'_>,
     task: &Task,
     service: &Service,
 ) -> Result<Vec<NetworkAttachment>, AllocationError> {
     let mut attachments = vec![];
-    let outcome = fill(pass, task, service, &mut attachments);
+    let outcome = add_attachments(pass, task, service, &mut attachments);
     if outcome.is_err() {
         // Releases the addresses so that another task can use them.
         for attachment in &attachments {
@@ -26,20 +26,20 @@ pub(crate) fn attachments(
     outcome.map(|()| attachments)
 }
 
-fn fill(
+fn add_attachments(
     pass: &mut AllocationPass<'_>,
     task: &Task,
     service: &Service,
     attachments: &mut Vec<NetworkAttachment>,
 ) -> Result<(), AllocationError> {
-    let holder = AddressOwner::Task(task.id);
+    let owner = AddressOwner::Task(task.id);
     for requested in &task.spec.networks {
         let Some(network) = pass.network(&requested.target)? else {
             continue;
         };
         // Nodes allocate the addresses of node-local networks.
         let addresses =
-            if network.spec.driver.is_global() { pass.take(network, holder)? } else { vec![] };
+            if network.spec.driver.is_global() { pass.allocate(network, owner)? } else { vec![] };
         attachments.push(NetworkAttachment {
             network: network.id,
             addresses,
@@ -49,7 +49,7 @@ fn fill(
     if let Some(ingress) = pass.ingress_of(service)? {
         attachments.push(NetworkAttachment {
             network: ingress.id,
-            addresses: pass.take(ingress, holder)?,
+            addresses: pass.allocate(ingress, owner)?,
             aliases: vec![],
         });
     }

@@ -17,8 +17,7 @@ use types::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp
 use self::demand::{Demand, Load, Target, WINDOW};
 use self::requests::RequestRates;
 
-/// Time in which a new task counts with at most the target, so that a costly start causes no
-/// growth.
+/// Time in which a new task counts with at most the CPU target, so that its start adds no replicas.
 const WARM_UP: Duration = Duration::from_secs(30);
 
 /// Sets the replicas of services with autoscaling. Only the result is stored, so a new leader
@@ -26,11 +25,11 @@ const WARM_UP: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub struct Autoscaler {
     services: BTreeMap<ServiceId, Demands>,
-    tasks: HashMap<TaskId, Measured>,
+    tasks: HashMap<TaskId, MeasuredTask>,
     planned_at: Timestamp,
 }
 
-/// The measurements of a service, for each of its two possible targets.
+/// The measurements of a service for its two possible targets: CPU usage and request rate.
 #[derive(Debug, Default)]
 struct Demands {
     cpu: Demand,
@@ -39,11 +38,11 @@ struct Demands {
 }
 
 #[derive(Debug)]
-struct Measured {
+struct MeasuredTask {
     /// The time at which the task began to run. The task does not keep it, because later statuses,
     /// such as a failing health check, replace its time.
     running_since: Timestamp,
-    last: TaskLoad,
+    last_load: TaskLoad,
 }
 
 impl Planner for Autoscaler {
@@ -59,9 +58,9 @@ impl Planner for Autoscaler {
     }
 
     fn resync(&mut self, state: &State) {
-        let mut known = std::mem::take(&mut self.services);
+        let mut previous = std::mem::take(&mut self.services);
         for service in state.services().filter(|service| service.scaling.is_some()) {
-            self.services.insert(service.id, known.remove(&service.id).unwrap_or_default());
+            self.services.insert(service.id, previous.remove(&service.id).unwrap_or_default());
         }
         self.tasks.retain(|id, _| state.task(*id).is_some());
     }
@@ -119,16 +118,16 @@ impl Autoscaler {
         }
     }
 
-    /// Records reports of nodes for the next plan.
+    /// Records the CPU usage of tasks, as their nodes report it, for the next plan.
     pub fn record(&mut self, state: &State, loads: impl IntoIterator<Item = TaskLoad>) {
-        for last in loads {
-            if let Some(known) = self.tasks.get_mut(&last.task) {
-                known.last = last;
+        for last_load in loads {
+            if let Some(known) = self.tasks.get_mut(&last_load.task) {
+                known.last_load = last_load;
             } else if let Some(task) =
-                state.task(last.task).filter(|task| task.status.state == TaskState::Running)
+                state.task(last_load.task).filter(|task| task.status.state == TaskState::Running)
             {
                 let running_since = task.status.applied_at;
-                self.tasks.insert(task.id, Measured { running_since, last });
+                self.tasks.insert(task.id, MeasuredTask { running_since, last_load });
             }
         }
     }
@@ -139,17 +138,19 @@ impl Autoscaler {
 fn scale(
     state: &State,
     service: &Service,
-    measured: &HashMap<TaskId, Measured>,
+    measured: &HashMap<TaskId, MeasuredTask>,
     proxies: &[&Node],
     demands: &mut Demands,
     now: Timestamp,
 ) -> Option<Action> {
     let settings = service.spec.autoscale()?;
-    let stored = service.scaling.as_ref()?;
-    let present = service.spec.mode.replicas()?;
+    let stored_scaling = service.scaling.as_ref()?;
+    let current = service.spec.mode.replicas()?;
     let (load, problem) = cpu_load(state, service, &settings, measured, now);
-    let (rate, silent) = demands.rates.sum(proxies, present.saturating_mul(settings.nano_rps), now);
-    let problem = problem.or(silent.filter(|_| settings.nano_rps > 0));
+    let (rate, proxy_problem) =
+        demands.rates.sum(proxies, current.saturating_mul(settings.nano_rps), now);
+    let problem = problem.or(proxy_problem.filter(|_| settings.nano_rps > 0));
+    let may_shrink = !service.is_changing();
     let mut decisions = vec![];
     for (demand, load, nanos, unit) in [
         (&mut demands.cpu, load, settings.nano_cpus, "CPUs in use"),
@@ -160,34 +161,29 @@ fn scale(
             continue;
         }
         demand.add(load, settings.cooldown, now);
-        decisions.push(demand.decide(
-            &settings,
-            Target { nanos, unit },
-            present,
-            !service.is_changing(),
-            now,
-        ));
+        decisions.push(demand.decide(&settings, Target { nanos, unit }, current, may_shrink, now));
     }
     // There is no decision until the measurements of every target cover the window.
-    let decision = decisions.into_iter().reduce(|a, b| Some(a?.larger(b?, present)))??;
-    let limit = decision
+    let decision = decisions.into_iter().reduce(|a, b| Some(a?.larger(b?, current)))??;
+    let limit_problem = decision
         .is_limited
         .then(|| format!("the load needs more tasks than the maximum of {}", settings.max));
-    let problem = problem.or(limit).unwrap_or_default();
+    let problem = problem.or(limit_problem).unwrap_or_default();
     let (replicas, scaling) = match decision.change {
         Some((replicas, reason)) => (replicas, Scaling { reason, problem, ..Scaling::default() }),
-        None if problem == stored.problem => return None,
-        None => (present, Scaling { problem, ..stored.clone() }),
+        None if problem == stored_scaling.problem => return None,
+        None => (current, Scaling { problem, ..stored_scaling.clone() }),
     };
     Some(Action::Scale { service: service.id, replicas, scaling })
 }
 
-/// The load of the tasks that receive connections, and the first problem with a task.
+/// The CPU usage of the tasks that receive connections, and a message about the first task that
+/// finds no node or whose node reports no load.
 fn cpu_load(
     state: &State,
     service: &Service,
     settings: &Autoscale,
-    measured: &HashMap<TaskId, Measured>,
+    measured: &HashMap<TaskId, MeasuredTask>,
     now: Timestamp,
 ) -> (Load, Option<String>) {
     let mut load = Load::default();
@@ -200,8 +196,8 @@ fn cpu_load(
             continue;
         }
         let recent =
-            measured.get(&task.id).filter(|known| now.since(known.last.received_at) <= WINDOW);
-        let Some(Measured { running_since, last }) = recent else {
+            measured.get(&task.id).filter(|known| now.since(known.last_load.received_at) <= WINDOW);
+        let Some(MeasuredTask { running_since, last_load }) = recent else {
             // Without a recent report, the task can be anywhere between idle and its target.
             load.add(0, settings.nano_cpus);
             let node = task.node_id.and_then(|id| state.node(id));
@@ -210,10 +206,10 @@ fn cpu_load(
             }
             continue;
         };
-        let used = if last.received_at.since(*running_since) <= WARM_UP {
-            last.nano_cpus.min(settings.nano_cpus)
+        let used = if last_load.received_at.since(*running_since) <= WARM_UP {
+            last_load.nano_cpus.min(settings.nano_cpus)
         } else {
-            last.nano_cpus
+            last_load.nano_cpus
         };
         load.add(used, used);
     }

@@ -5,29 +5,29 @@ use store::{Action, Object, TRANSACTION_ACTIONS_MAX, TRANSACTION_BYTES_MAX};
 /// Estimated size in bytes of an action without a spec.
 const ACTION_BYTES: usize = 256;
 
-/// Packs the groups in order. A group is only split if it exceeds the size of a transaction.
+/// Packs the groups in order. A group is only split if it has more actions than a transaction.
 pub(crate) fn pack(groups: Vec<Vec<Action>>) -> Vec<Vec<Action>> {
-    let mut sizes = Sizes::default();
+    let mut sizes = SizeEstimator::default();
     let mut transactions = Vec::new();
-    let mut open: Vec<Action> = Vec::new();
-    let mut open_bytes = 0;
+    let mut current: Vec<Action> = Vec::new();
+    let mut current_bytes = 0;
     for group in groups {
-        let bytes: usize = group.iter().map(|action| sizes.of(action)).sum();
-        let full = open.len() + group.len() > TRANSACTION_ACTIONS_MAX
-            || open_bytes + bytes > TRANSACTION_BYTES_MAX;
-        if full && !open.is_empty() {
-            transactions.push(std::mem::take(&mut open));
-            open_bytes = 0;
+        let bytes: usize = group.iter().map(|action| sizes.estimate(action)).sum();
+        let overflows = current.len() + group.len() > TRANSACTION_ACTIONS_MAX
+            || current_bytes + bytes > TRANSACTION_BYTES_MAX;
+        if overflows && !current.is_empty() {
+            transactions.push(std::mem::take(&mut current));
+            current_bytes = 0;
         }
-        open.extend(group);
-        open_bytes += bytes;
-        while open.len() > TRANSACTION_ACTIONS_MAX {
-            let rest = open.split_off(TRANSACTION_ACTIONS_MAX);
-            transactions.push(std::mem::replace(&mut open, rest));
+        current.extend(group);
+        current_bytes += bytes;
+        while current.len() > TRANSACTION_ACTIONS_MAX {
+            let rest = current.split_off(TRANSACTION_ACTIONS_MAX);
+            transactions.push(std::mem::replace(&mut current, rest));
         }
     }
-    if !open.is_empty() {
-        transactions.push(open);
+    if !current.is_empty() {
+        transactions.push(current);
     }
     transactions
 }
@@ -35,12 +35,12 @@ pub(crate) fn pack(groups: Vec<Vec<Action>>) -> Vec<Vec<Action>> {
 /// Estimates encoded sizes. Stores the size of the last spec, because consecutive tasks usually
 /// share it.
 #[derive(Default)]
-struct Sizes {
+struct SizeEstimator {
     last_spec: Option<(*const types::TaskSpec, usize)>,
 }
 
-impl Sizes {
-    fn of(&mut self, action: &Action) -> usize {
+impl SizeEstimator {
+    fn estimate(&mut self, action: &Action) -> usize {
         let Action::Create(Object::Task(task)) = action else {
             return ACTION_BYTES;
         };
@@ -64,19 +64,20 @@ mod tests {
 
     use super::*;
 
-    fn desire(number: u128) -> Action {
+    fn shutdown(number: u128) -> Action {
         Action::TaskDesired { task: TaskId::from_number(number), desired: TaskState::Shutdown }
     }
 
     #[test]
     fn groups_are_not_split_and_transactions_are_limited() {
-        let groups: Vec<_> = (0..150).map(|n| vec![desire(n), desire(n)]).collect();
+        // A transaction has at most 200 actions.
+        let groups: Vec<_> = (0..150).map(|n| vec![shutdown(n), shutdown(n)]).collect();
         let transactions = pack(groups);
         assert_eq!(transactions.iter().map(Vec::len).collect::<Vec<_>>(), [200, 100]);
 
-        let groups = vec![vec![desire(1); 150], vec![desire(2); 100]];
+        let groups = vec![vec![shutdown(1); 150], vec![shutdown(2); 100]];
         assert_eq!(pack(groups).iter().map(Vec::len).collect::<Vec<_>>(), [150, 100]);
-        assert_eq!(pack(vec![vec![desire(1); 450]]).iter().map(Vec::len).max(), Some(200));
+        assert_eq!(pack(vec![vec![shutdown(1); 450]]).iter().map(Vec::len).max(), Some(200));
         assert!(pack(vec![]).is_empty());
     }
 

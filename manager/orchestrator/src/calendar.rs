@@ -10,6 +10,8 @@ use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 use types::{Schedule, Timestamp};
 
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
 /// The parsed schedule of a job.
 #[derive(Clone, Debug)]
 pub struct Calendar {
@@ -30,7 +32,7 @@ impl Calendar {
     /// Fails if the expression or the time zone is invalid, or if the expression matches no date.
     pub fn new(schedule: &Schedule) -> Result<Self, InvalidSchedule> {
         let invalid = |field, problem| InvalidSchedule { field, problem };
-        let text = schedule.expression.trim_matches(['\u{feff}', ' ']);
+        let text = schedule.expression.trim_matches([BYTE_ORDER_MARK, ' ']);
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
             .year(Year::Disallowed)
@@ -59,18 +61,19 @@ impl Calendar {
         Ok(calendar)
     }
 
-    /// The first time after `time`.
+    /// The first scheduled time after `time`.
     #[must_use]
     pub fn after(&self, time: Timestamp) -> Option<Timestamp> {
         let nanos = i128::from(time.0);
         let time = jiff::Timestamp::from_nanosecond(nanos).ok()?;
         let time = ZonedDateTime::new(time, self.zone.clone());
-        let next = self.cron.find_next_occurrence(&time, false).ok()?;
+        let inclusive = false;
+        let next = self.cron.find_next_occurrence(&time, inclusive).ok()?;
         let nanos = next.timestamp().as_nanosecond();
         u64::try_from(nanos).ok().map(Timestamp)
     }
 
-    /// The last time after `from`, up to and including `to`.
+    /// The last scheduled time after `from`, up to and including `to`.
     pub(crate) fn last_between(&self, from: Timestamp, to: Timestamp) -> Option<Timestamp> {
         let times = std::iter::successors(self.after(from), |time| self.after(*time));
         times.take_while(|time| *time <= to).last()
@@ -96,7 +99,7 @@ mod tests {
 
     #[test]
     fn daylight_saving_time_skips_and_repeats_no_run() {
-        // Berlin has no 2:30 on 2026-03-29, and two on 2026-10-25.
+        // Berlin has no 2:30 on 2026-03-29, and two on 2026-10-25. Rows list the next three runs.
         let table: [(&str, &str, [&str; 3]); 5] = [
             (
                 "30 2 * * *",
@@ -135,7 +138,7 @@ mod tests {
 
     #[test]
     fn fields_for_days_are_alternatives_unless_joined() {
-        // 2026-01-01 is a Thursday.
+        // Odd days or Mondays; with `+`, odd days that are Mondays. 2026-01-12 is a Monday.
         for (expression, days) in [
             ("0 0 */2 * 1", ["01-09", "01-11", "01-12"]),
             ("0 0 */2 * +1", ["01-19", "02-09", "02-23"]),

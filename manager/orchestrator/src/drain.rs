@@ -15,7 +15,7 @@ use crate::slot::{Slot, has_no_node};
 /// ends.
 const REPLACEMENT_WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// Starts the replacement of `old`, which continues to run.
+/// Starts a replacement beside `old`, or stops `old` if the restart policy allows no further one.
 pub(crate) fn begin(
     view: &ServiceContext<'_>,
     key: SlotKey,
@@ -32,7 +32,7 @@ pub(crate) fn begin(
     plan.add(vec![action]);
 }
 
-/// Stops `old` if its replacement runs, or if waiting for it is useless. Otherwise waits.
+/// Stops `old` if its replacement runs, finds no node or is overdue. Otherwise waits.
 pub(crate) fn finish(
     view: &ServiceContext<'_>,
     key: SlotKey,
@@ -42,15 +42,15 @@ pub(crate) fn finish(
     plan: &mut ServicePlan<'_>,
 ) -> Option<Action> {
     // The time limit runs from the first replacement, so that restarts do not extend it.
-    let first = slot
+    let first_replacement = slot
         .successors(old)
         .find(|task| task.spec.is_same_work(&replacement.spec))
         .unwrap_or(replacement);
-    let latest = first.meta.created_at.plus(REPLACEMENT_WAIT_MAX);
-    if view.runs(replacement) || has_no_node(replacement) || view.now >= latest {
+    let deadline = first_replacement.meta.created_at.plus(REPLACEMENT_WAIT_MAX);
+    if view.runs(replacement) || has_no_node(replacement) || view.now >= deadline {
         return Some(desire(old, TaskState::Shutdown));
     }
-    plan.wake_slot(key, latest);
+    plan.wake_slot(key, deadline);
     None
 }
 
@@ -60,19 +60,19 @@ mod tests {
     use types::task::RestartCondition::{self, Any, None as Never};
     use types::update::UpdateOrder;
 
-    use crate::fixture::{Fixture, TaskOf, slot};
+    use crate::fixture::{Fixture, TaskBuilder, slot};
 
     /// A service whose first task runs on the drained node 1.
-    fn drained(replacements: impl IntoIterator<Item = TaskOf>) -> Fixture {
+    fn drained(replacements: impl IntoIterator<Item = TaskBuilder>) -> Fixture {
         drained_with(Any, replacements)
     }
 
     fn drained_with(
         condition: RestartCondition,
-        replacements: impl IntoIterator<Item = TaskOf>,
+        replacements: impl IntoIterator<Item = TaskBuilder>,
     ) -> Fixture {
         let fixture = Fixture::replicated(1, 3)
-            .policy(condition, 5, 0, 0)
+            .restart_condition(condition)
             .service(|service| service.spec.update_config.order = UpdateOrder::StartFirst)
             .task(slot(1))
             .drained(1);
@@ -81,6 +81,7 @@ mod tests {
 
     #[test]
     fn old_task_serves_until_its_replacement_runs() {
+        // "2 shutdown" stops the second added task; "create 1 ready" prepares a task in slot 1.
         let table: [(&str, Fixture, &[&str]); 9] = [
             ("begin", drained([]), &["create 1 running"]),
             ("starting", drained([slot(1).on(2).is(Starting)]), &[]),
@@ -93,7 +94,7 @@ mod tests {
             ),
             (
                 "it may not be repeated",
-                drained_with(Never, [slot(1).on(2).is(Failed).wanted(Shutdown)]),
+                drained_with(Never, [slot(1).on(2).is(Failed).desired(Shutdown)]),
                 &["1 shutdown"],
             ),
             ("too late", drained([slot(1).on(2).is(Starting)]).now(600), &["1 shutdown"]),
@@ -113,14 +114,14 @@ mod tests {
             ),
         ];
         for (what, fixture, expected) in table {
-            assert_eq!(fixture.lines(), expected, "{what}");
+            assert_eq!(fixture.actions(), expected, "{what}");
         }
     }
 
     #[test]
     fn old_task_stops_if_no_node_can_run_another() {
         let mut fixture = drained([slot(1).unassigned()]);
-        assert_eq!(fixture.lines(), [""; 0]);
+        assert_eq!(fixture.actions(), [""; 0]);
         let status = types::TaskStatus {
             state: Pending,
             err: "no suitable node".to_owned(),
@@ -128,6 +129,6 @@ mod tests {
         };
         let task = Fixture::task_id(2);
         fixture.apply(fixture.now, vec![store::Action::TaskStatus { task, status }]);
-        assert_eq!(fixture.lines(), ["1 shutdown"]);
+        assert_eq!(fixture.actions(), ["1 shutdown"]);
     }
 }

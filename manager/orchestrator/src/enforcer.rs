@@ -44,7 +44,7 @@ impl Planner for Enforcer {
                 let tasks: Vec<&Task> =
                     context.state.tasks_on_node(id).map(|task| &**task).collect();
                 checked += tasks.len();
-                let rejected = ineligible(context.state, node, tasks);
+                let rejected = ineligible_tasks(context.state, node, tasks);
                 actions.extend(rejected.map(|task| rejection(task, context.now)));
             }
         }
@@ -62,7 +62,7 @@ fn relevant_properties(node: &Node) -> impl PartialEq + use<'_> {
 
 /// Tasks that the node can no longer run. If its resources are insufficient, the oldest tasks
 /// remain.
-fn ineligible<'s>(
+fn ineligible_tasks<'s>(
     state: &'s State,
     node: &'s Node,
     mut tasks: Vec<&'s Task>,
@@ -82,13 +82,13 @@ fn ineligible<'s>(
                 false
             }
             Some(_) => true,
+            // The node has not reported its resources.
             None => false,
         }
     })
 }
 
-/// Checks the current constraints of the service, or those of the task if the service no longer
-/// exists.
+/// Whether the node meets the constraints of the service, or of the task if the service is gone.
 fn meets_constraints(state: &State, task: &Task, node: &Node) -> bool {
     let placement = match state.service(task.service_id) {
         // The orchestrator moves tasks of global services itself. A rejection would count as a
@@ -97,8 +97,8 @@ fn meets_constraints(state: &State, task: &Task, node: &Node) -> bool {
         // The constraints of a deployment do not apply to the tasks that it has not replaced.
         Some(service) if service.side(task) == Side::Stable => {
             let is_old = task.spec != service.spec.task;
-            let own = service.fallback().filter(|_| is_old);
-            &own.unwrap_or(service.stable_spec()).task.placement
+            let working_spec = service.fallback().filter(|_| is_old);
+            &working_spec.unwrap_or(service.stable_spec()).task.placement
         }
         Some(service) => &service.spec.task.placement,
         None => &task.spec.placement,

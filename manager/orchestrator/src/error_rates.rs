@@ -15,7 +15,7 @@ const PERIOD: Duration = Duration::from_millis(500);
 /// changes, so a new leader counts again.
 #[derive(Debug, Default)]
 pub struct ErrorRates {
-    /// The start of each step, and its requests.
+    /// For each service, the start of the current step of its trial, and the requests since then.
     steps: BTreeMap<ServiceId, (Timestamp, RequestCounts)>,
 }
 
@@ -30,9 +30,9 @@ impl ErrorRates {
     }
 
     /// Starts a new sum when the trial of a service has reached a step whose error rate counts.
-    fn follow(&mut self, service: &Service) {
+    fn track_step(&mut self, service: &Service) {
         if let Some(start) = service.counted_since().filter(|start| start.is_set())
-            && self.steps.get(&service.id).is_none_or(|(known, _)| *known != start)
+            && self.steps.get(&service.id).is_none_or(|(tracked_start, _)| *tracked_start != start)
         {
             self.steps.insert(service.id, (start, RequestCounts::default()));
         }
@@ -42,12 +42,12 @@ impl ErrorRates {
 impl Planner for ErrorRates {
     fn observe(&mut self, change: &Change) {
         if let Some(service) = change.object().as_service() {
-            self.follow(service);
+            self.track_step(service);
         }
     }
 
     fn resync(&mut self, state: &State) {
-        state.services().for_each(|service| self.follow(service));
+        state.services().for_each(|service| self.track_step(service));
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
@@ -69,7 +69,8 @@ impl Planner for ErrorRates {
     }
 }
 
-/// The service with these requests, if they have another verdict than the stored ones.
+/// The service with `requests` stored in its trial. `None` if they are too few for a verdict, or
+/// have the same verdict as the stored counts.
 fn with_verdict(service: &Service, requests: RequestCounts) -> Option<Service> {
     let trial = service.trial?;
     let limit = service.spec.max_error_rate()?;

@@ -1,5 +1,4 @@
-//! A small cluster for tests, with nodes, a service and tasks in any state. Plans are converted to
-//! short lines.
+//! A small cluster for tests: nodes, a service and tasks in any state. See [`describe`] for plans.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +7,7 @@ use store::{Action, Object, Plan, PlanContext, Planner, State, Transaction};
 use types::id::RandomSource;
 use types::node::{Availability, NodeState};
 use types::service::{JobIteration, ServiceMode};
-use types::task::RestartCondition;
+use types::task::{RestartCondition, RestartPolicy};
 use types::{
     Node, NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSpec, TaskState, TaskStatus,
     Timestamp, Version,
@@ -23,7 +22,7 @@ pub(crate) const START: u64 = 1000;
 pub(crate) struct Fixture {
     pub(crate) state: State,
     pub(crate) now: Timestamp,
-    tasks_made: u128,
+    task_count: u128,
 }
 
 /// Generates IDs that differ from those used by tests.
@@ -43,32 +42,32 @@ pub(crate) fn at(secs: u64) -> Timestamp {
 
 /// Builder for tasks. Times are in seconds after the start.
 #[derive(Clone)]
-pub(crate) struct TaskOf {
+pub(crate) struct TaskBuilder {
     slot: u64,
     node: Option<u128>,
     state: TaskState,
     desired: TaskState,
-    made: u64,
+    created: u64,
     reached: u64,
     version: Option<u64>,
     spec: Option<TaskSpec>,
 }
 
 /// A task in this slot that runs on node 1.
-pub(crate) fn slot(slot: u64) -> TaskOf {
-    TaskOf {
+pub(crate) fn slot(slot: u64) -> TaskBuilder {
+    TaskBuilder {
         slot,
         node: Some(1),
         state: TaskState::Running,
         desired: TaskState::Running,
-        made: 0,
+        created: 0,
         reached: 0,
         version: None,
         spec: None,
     }
 }
 
-impl TaskOf {
+impl TaskBuilder {
     pub(crate) fn on(self, node: u128) -> Self {
         Self { node: Some(node), ..self }
     }
@@ -78,11 +77,11 @@ impl TaskOf {
     pub(crate) fn is(self, state: TaskState) -> Self {
         Self { state, ..self }
     }
-    pub(crate) fn wanted(self, desired: TaskState) -> Self {
+    pub(crate) fn desired(self, desired: TaskState) -> Self {
         Self { desired, ..self }
     }
-    pub(crate) fn made(self, made: u64) -> Self {
-        Self { made, reached: self.reached.max(made), ..self }
+    pub(crate) fn created(self, created: u64) -> Self {
+        Self { created, reached: self.reached.max(created), ..self }
     }
     /// Time at which the task reached its state.
     pub(crate) fn reached(self, reached: u64) -> Self {
@@ -113,7 +112,7 @@ impl Fixture {
     }
 
     pub(crate) fn of(mode: ServiceMode, nodes: u128) -> Self {
-        let mut fixture = Self { state: State::default(), now: at(0), tasks_made: 0 };
+        let mut fixture = Self { state: State::default(), now: at(0), task_count: 0 };
         for number in 1..=nodes {
             fixture.apply(at(0), vec![Action::Create(types::testing::node(number).into())]);
         }
@@ -137,7 +136,6 @@ impl Fixture {
         self
     }
 
-    /// Advances the current time.
     pub(crate) fn later(mut self, by: Duration) -> Self {
         self.now = self.now.plus(by);
         self
@@ -151,20 +149,24 @@ impl Fixture {
         self
     }
 
-    pub(crate) fn policy(
-        self,
-        condition: RestartCondition,
-        delay: u64,
-        max_attempts: u64,
-        window: u64,
-    ) -> Self {
-        self.service(|service| {
-            let policy = &mut Arc::make_mut(&mut service.spec.task).restart_policy;
-            policy.condition = condition;
-            policy.delay = Duration::from_secs(delay);
-            policy.max_attempts = max_attempts;
-            policy.window = Duration::from_secs(window);
-        })
+    fn restart_policy(self, edit: impl FnOnce(&mut RestartPolicy)) -> Self {
+        self.service(|service| edit(&mut Arc::make_mut(&mut service.spec.task).restart_policy))
+    }
+
+    pub(crate) fn restart_condition(self, condition: RestartCondition) -> Self {
+        self.restart_policy(|policy| policy.condition = condition)
+    }
+
+    pub(crate) fn restart_delay_secs(self, secs: u64) -> Self {
+        self.restart_policy(|policy| policy.delay = Duration::from_secs(secs))
+    }
+
+    pub(crate) fn max_restarts(self, attempts: u64) -> Self {
+        self.restart_policy(|policy| policy.max_attempts = attempts)
+    }
+
+    pub(crate) fn restart_window_secs(self, secs: u64) -> Self {
+        self.restart_policy(|policy| policy.window = Duration::from_secs(secs))
     }
 
     pub(crate) fn node(mut self, number: u128, edit: impl FnOnce(&mut Node)) -> Self {
@@ -183,28 +185,28 @@ impl Fixture {
     }
 
     /// Adds a task. Tasks are numbered from 1 in this order.
-    pub(crate) fn task(mut self, of: TaskOf) -> Self {
-        self.tasks_made += 1;
+    pub(crate) fn task(mut self, builder: TaskBuilder) -> Self {
+        self.task_count += 1;
         let service = self.state.service(SERVICE).unwrap();
-        let spec_version = of.version.map_or(service.spec_version, |index| Version { index });
-        let spec = of.spec.map_or_else(|| service.spec.task.clone(), Arc::new);
+        let spec_version = builder.version.map_or(service.spec_version, |index| Version { index });
+        let spec = builder.spec.map_or_else(|| service.spec.task.clone(), Arc::new);
         let task = Task {
             service_id: SERVICE,
-            slot: of.slot,
-            node_id: of.node.map(NodeId::from_number),
+            slot: builder.slot,
+            node_id: builder.node.map(NodeId::from_number),
             spec,
             spec_version,
             job_iteration: service.job_status.map(|_| JobIteration::default()),
             status: TaskStatus {
-                state: of.state,
-                timestamp: at(of.reached),
-                applied_at: at(of.reached),
+                state: builder.state,
+                timestamp: at(builder.reached),
+                applied_at: at(builder.reached),
                 ..TaskStatus::default()
             },
-            desired_state: of.desired,
-            ..types::testing::task(self.tasks_made)
+            desired_state: builder.desired,
+            ..types::testing::task(self.task_count)
         };
-        self.apply(at(of.made), vec![Action::Create(task.into())]);
+        self.apply(at(builder.created), vec![Action::Create(task.into())]);
         self
     }
 
@@ -217,21 +219,27 @@ impl Fixture {
         planner.plan(&mut PlanContext { state: &self.state, now: self.now, ids: &mut ids })
     }
 
-    /// Actions planned by a new planner, as lines, and the time of its next run.
+    /// The actions that a new planner plans, and the second after the start at which it runs again.
     pub(crate) fn plan(&self, mut planner: impl Planner) -> (Vec<String>, Option<u64>) {
         planner.resync(&self.state);
         let plan = self.plan_with(&mut planner);
-        let lines = plan.transactions.iter().flatten().map(line).collect();
+        let lines = plan.transactions.iter().flatten().map(describe).collect();
         (lines, plan.wake_at.map(|at| at.0 / 1_000_000_000 - START))
     }
 
+    pub(crate) fn actions_of(&self, planner: impl Planner) -> Vec<String> {
+        self.plan(planner).0
+    }
+
     /// Actions planned by the orchestrator.
-    pub(crate) fn lines(&self) -> Vec<String> {
-        self.plan(crate::Orchestrator::default()).0
+    pub(crate) fn actions(&self) -> Vec<String> {
+        self.actions_of(crate::Orchestrator::default())
     }
 }
 
-fn line(action: &Action) -> String {
+/// Formats an action: "create SLOT [IMAGE] DESIRED" (slot `n1` is that of node 1), "TASK DESIRED",
+/// "TASK is STATE", "delete TASK", or an update status.
+fn describe(action: &Action) -> String {
     let short = |id: TaskId| id.as_str().trim_start_matches('0').to_owned();
     match action {
         Action::Create(Object::Task(task)) => {

@@ -8,12 +8,11 @@ use types::{Node, Service};
 
 use crate::held::Views;
 use crate::replicated::{fill, remove};
-use crate::service_context::{ServiceContext, SlotState, is_valid};
+use crate::service_context::{ServiceContext, SlotState, can_keep_tasks};
 use crate::service_plan::{ServicePlan, SlotKey};
 use crate::slot::Slot;
 use crate::supervise::{Replacement, supervise};
 
-/// Plans a global service.
 pub(crate) fn plan(
     views: Views<'_, '_>,
     mut slots: BTreeMap<SlotKey, Slot<'_>>,
@@ -27,10 +26,10 @@ pub(crate) fn plan(
         match eligibility(view, node) {
             Eligibility::Unfit => stop(view, &slot, plan),
             Eligibility::Paused => {
-                supervise(views.of(&slot), key, &slot, Replacement::Forbidden, plan)
+                supervise(views.for_slot(&slot), key, &slot, Replacement::Forbidden, plan)
             }
             Eligibility::Fit if view.slot_state(&slot) == SlotState::Vacant => {
-                fill(views.of(&slot), key, &slot, plan);
+                fill(views.for_slot(&slot), key, &slot, plan);
             }
             Eligibility::Fit => {
                 updatable.insert(key, slot);
@@ -39,7 +38,7 @@ pub(crate) fn plan(
     }
     for (key, slot) in &slots {
         match key {
-            // The history of removed nodes is deleted, as in Swarm.
+            // The remaining slots belong to removed nodes. Their history is deleted, as in Swarm.
             SlotKey::Node(node) if view.state.node(*node).is_none() => plan.add(remove(slot)),
             SlotKey::Node(_) | SlotKey::Number(_) => {}
         }
@@ -62,7 +61,7 @@ pub(crate) enum Eligibility {
 /// meets the constraints.
 #[must_use]
 pub fn has_slot_on(service: &Service, node: &Node) -> bool {
-    is_valid(node) && all_match(&service.spec.task.placement.constraints, node)
+    can_keep_tasks(node) && all_match(&service.spec.task.placement.constraints, node)
 }
 
 pub(crate) fn eligibility(view: &ServiceContext<'_>, node: &Node) -> Eligibility {
@@ -70,6 +69,7 @@ pub(crate) fn eligibility(view: &ServiceContext<'_>, node: &Node) -> Eligibility
         return Eligibility::Unfit;
     }
     match node.spec.availability {
+        // A node without a daemon cannot start a task, but its containers still run.
         Availability::Active if node.status.state == NodeState::Disconnected => Eligibility::Paused,
         Availability::Active => Eligibility::Fit,
         Availability::Pause => Eligibility::Paused,

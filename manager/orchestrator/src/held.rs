@@ -24,26 +24,26 @@ use crate::slot::{Slot, has_ended_badly, has_no_node};
 use crate::supervise::{Replacement, supervise};
 use crate::update::{self, RunningSince};
 
-/// The service as if it had the spec that works, with a spec version of at most `latest`.
+/// A copy of the service with the working `spec`, and a spec version of at most `max_version`.
 pub(crate) fn working_side(
     service: &Service,
     spec: ServiceSpec,
-    latest: Version,
+    max_version: Version,
     tasks: &[&Task],
 ) -> Service {
     // Tasks with the same spec version must have the same spec, but the working spec can have
     // received a new secret. If no task has this spec, it gets a version that no task uses.
     let routes = spec.routes();
-    let same = tasks.iter().filter(|task| {
-        task.spec_version <= latest
+    let tasks_with_spec = tasks.iter().filter(|task| {
+        task.spec_version <= max_version
             && task.spec == spec.task
             && task.routes == routes
             && (!spec.needs_ingress() || task.status.state == TaskState::New || is_on_ingress(task))
     });
-    let spec_version = same.map(|task| task.spec_version).max().unwrap_or_else(|| {
+    let spec_version = tasks_with_spec.map(|task| task.spec_version).max().unwrap_or_else(|| {
         let used: BTreeSet<u64> = tasks.iter().map(|task| task.spec_version.index).collect();
-        let index = (0..=latest.index).rfind(|index| !used.contains(index));
-        index.map_or(latest, |index| Version { index })
+        let index = (0..=max_version.index).rfind(|index| !used.contains(index));
+        index.map_or(max_version, |index| Version { index })
     });
     Service {
         spec,
@@ -60,6 +60,7 @@ fn has_started(task: &Task) -> bool {
     task.desired_state != TaskState::Ready && task.status.container_status.is_some()
 }
 
+/// Whether the task has started with a named volume or a writable bind mount.
 pub(crate) fn has_started_on_data(task: &Task) -> bool {
     has_started(task) && task.spec.lasting_data().is_some()
 }
@@ -81,46 +82,48 @@ impl<'v, 's> Views<'v, 's> {
     /// The view with which a slot is planned. A slot keeps the deployed version once that version
     /// has run on its lasting data, which the earlier version may no longer understand. Only a
     /// rollback returns such a slot to the earlier version.
-    pub(crate) fn of(self, slot: &Slot<'_>) -> &'v ServiceContext<'s> {
-        let is_foreign = |task: &Task| self.held.is_foreign(task);
+    pub(crate) fn for_slot(self, slot: &Slot<'_>) -> &'v ServiceContext<'s> {
+        let is_other_version = |task: &Task| self.held.is_other_version(task);
         let has_written = match slot.tasks.iter().rfind(|task| has_started(task)) {
-            Some(last) => has_started_on_data(last) && is_foreign(last),
-            // The history of a slot is removed with it, but its data is not.
+            Some(last) => has_started_on_data(last) && is_other_version(last),
+            // No task of the slot has started, but a removed slot with this key may have left data.
             None => self.deployed.service.rollout().has_touched_data,
         };
-        if has_written && slot.live().all(is_foreign) { self.deployed } else { self.held }
+        if has_written && slot.live().all(is_other_version) { self.deployed } else { self.held }
     }
 
     /// Plans the filled slots of a service without a trial.
     pub(crate) fn plan(self, filled: &BTreeMap<SlotKey, Slot<'_>>, plan: &mut ServicePlan<'_>) {
         if self.deployed.service.is_paused() {
-            self.keep(filled, plan);
+            self.maintain(filled, plan);
         } else {
             update::plan(self.deployed, filled, self.running_since, plan);
         }
     }
 
-    /// Keeps these slots running.
-    pub(crate) fn keep(self, slots: &BTreeMap<SlotKey, Slot<'_>>, plan: &mut ServicePlan<'_>) {
-        let refreshed = self.next_refreshed(slots, plan);
+    /// Keeps these slots running without an update, but with refreshes (see `needs_refresh`).
+    pub(crate) fn maintain(self, slots: &BTreeMap<SlotKey, Slot<'_>>, plan: &mut ServicePlan<'_>) {
+        let refreshed = self.slots_to_refresh(slots, plan);
         let postponed = update::postponed_stops(self.held, slots);
         for (key, slot) in slots {
-            let view = self.of(slot);
-            // The failed version gets no further start.
+            let view = self.for_slot(slot);
+            // A task of the failed version that has not started yet must not start.
             let is_unwanted = |task: &Task| {
                 view.working == Working::Spec
                     && task.status.state < TaskState::Starting
-                    && view.is_foreign(task)
+                    && view.is_other_version(task)
             };
             // If the failed version is not restarted, the slot still gets the version that works.
             let is_given_up = |task: &Task| {
-                view.working == Working::Spec && has_ended_badly(task) && view.is_foreign(task)
+                view.working == Working::Spec
+                    && has_ended_badly(task)
+                    && view.is_other_version(task)
             };
-            let gives_way = match slot.live().next() {
+            let returns_to_working_spec = match slot.live().next() {
                 Some(_) => slot.live().all(is_unwanted),
                 None => slot.newest().is_some_and(is_given_up),
             };
-            if refreshed.contains(key) || gives_way {
+            if refreshed.contains(key) || returns_to_working_spec {
                 update::replace(view, *key, slot, plan);
             } else if !postponed.contains(key) {
                 supervise(view, *key, slot, Replacement::Allowed, plan);
@@ -128,41 +131,43 @@ impl<'v, 's> Views<'v, 's> {
         }
     }
 
-    /// Whether a task lacks a restart, a version of a secret or the ingress network.
-    fn lags(self, task: &Task) -> bool {
+    /// Whether a task predates a forced restart or a new version of a secret, or lacks the ingress
+    /// network. Its replacement for one of these reasons is called a refresh.
+    fn needs_refresh(self, task: &Task) -> bool {
         let is_behind = |view: &ServiceContext<'_>| task.spec.is_behind(&view.service.spec.task);
         self.held.revision.lacks_ingress(task)
             || is_behind(self.held)
-            || is_behind(self.deployed) && self.held.is_foreign(task)
+            || is_behind(self.deployed) && self.held.is_other_version(task)
     }
 
-    /// The slots whose lagging tasks are replaced now.
-    fn next_refreshed(
+    /// The slots whose tasks are refreshed now, within the parallelism of the spec that works.
+    fn slots_to_refresh(
         self,
         slots: &BTreeMap<SlotKey, Slot<'_>>,
         plan: &mut ServicePlan<'_>,
     ) -> BTreeSet<SlotKey> {
-        let lags = |slot: &Slot<'_>| {
-            let view = self.of(slot);
+        let is_due = |slot: &Slot<'_>| {
+            let view = self.for_slot(slot);
             let mut live = slot.live().peekable();
-            live.peek().is_some() && live.all(|task| self.lags(task) && view.is_dirty(task))
+            live.peek().is_some()
+                && live.all(|task| self.needs_refresh(task) && view.is_outdated(task))
         };
-        // The old tasks of a paused update without a working version only lack that update.
+        // If a paused update has no working version, old tasks wait for it and are not refreshed.
         let is_held = self.held.working == Working::Spec || self.held.service.trial.is_some();
-        if !is_held || !slots.values().any(lags) || self.held.has_restart_obstacle() {
+        if !is_held || !slots.values().any(is_due) || self.held.has_restart_obstacle() {
             return BTreeSet::new();
         }
         let mut due = vec![];
         let mut busy = 0;
         for (key, slot) in slots {
-            let view = self.of(slot);
+            let view = self.for_slot(slot);
             // After the failure of a refreshed task, no further slot is refreshed until its
             // successor has run for the monitoring period.
             let has_failed = |task: &&Task| {
-                !view.is_dirty(task) && update::has_failed(view, task, self.running_since)
+                !view.is_outdated(task) && update::has_failed(view, task, self.running_since)
             };
             if slot.tasks.iter().any(has_failed) {
-                let Some(at) = update::monitored_at(view, slot, self.running_since) else {
+                let Some(at) = update::monitoring_ends_at(view, slot, self.running_since) else {
                     return BTreeSet::new();
                 };
                 if at > view.now {
@@ -170,19 +175,19 @@ impl<'v, 's> Views<'v, 's> {
                     return BTreeSet::new();
                 }
             }
-            if lags(slot) {
+            if is_due(slot) {
                 due.push((slot.live().any(|task| view.runs(task)), *key));
             } else {
-                // A task that finds no node only counts as busy if it replaces a lagging task.
-                // Otherwise the service has lost nothing by it.
-                let replaces = slot.tasks.iter().any(|task| self.lags(task));
-                let starts = |task: &Task| !view.runs(task) && (replaces || !has_no_node(task));
+                // A task that finds no node only counts as busy if it is part of a refresh.
+                // Otherwise no running task was stopped for it.
+                let refreshes = slot.tasks.iter().any(|task| self.needs_refresh(task));
+                let starts = |task: &Task| !view.runs(task) && (refreshes || !has_no_node(task));
                 busy += usize::from(slot.live().any(starts));
             }
         }
         // Slots without a running task come first.
         due.sort_unstable();
-        let room = self.held.parallelism().saturating_sub(busy);
-        due.into_iter().take(room).map(|(_, key)| key).collect()
+        let free_parallelism = self.held.parallelism().saturating_sub(busy);
+        due.into_iter().take(free_parallelism).map(|(_, key)| key).collect()
     }
 }

@@ -24,19 +24,17 @@ const NEW_TASKS_MAX: usize = 10_000;
 /// Maximum number of runs at the same time.
 const RUNS_MAX: u64 = 10;
 
-/// A run with its tasks.
 struct Run<'s> {
     /// The service as it was during this run.
     service: Service,
     tasks: Vec<&'s Task>,
 }
 
-/// The runs that may be active: the last one, and earlier ones if they may overlap.
+/// The runs that may be active, oldest first: earlier ones if they may overlap, and the last one.
 fn runs<'s>(service: &Service, tasks: &[&'s Task]) -> impl Iterator<Item = Run<'s>> {
     let status = service.job_status.unwrap_or_default();
     (0..=status.earlier_runs).rev().map(move |age| {
-        let of_run = tasks.iter().copied();
-        let tasks = of_run.filter(|task| service.active_run(task) == age);
+        let tasks = tasks.iter().copied().filter(|task| service.active_run(task) == age);
         let mut run = Run { service: service.clone(), tasks: tasks.collect() };
         if let Some(status) = &mut run.service.job_status {
             status.job_iteration.index -= age.min(status.job_iteration.index);
@@ -87,27 +85,27 @@ pub fn next_run(state: &State, service: &Service, now: Timestamp) -> Option<JobS
     }
 }
 
-/// Number of runs since the first one that has not ended; 0 if all have.
+/// Number of runs from the oldest active one to the last one, inclusive; 0 if none is active.
 #[must_use]
 pub fn active_runs(state: &State, service: &Service, now: Timestamp) -> u64 {
     if service.job_status.is_none() || service.awaits_first_run() {
         return 0;
     }
     let tasks: Vec<&Task> = state.tasks_of_service(service.id).map(|task| &**task).collect();
-    let last = service.job_iteration().unwrap_or_default().index;
+    let last_index = service.job_iteration().unwrap_or_default().index;
     let mut runs = runs(service, &tasks);
     let active = runs.find(|run| is_active(state, run, now));
-    let first = active.and_then(|run| run.service.job_iteration());
-    first.map_or(0, |first| last - first.index + 1)
+    let oldest_active = active.and_then(|run| run.service.job_iteration());
+    oldest_active.map_or(0, |oldest_active| last_index - oldest_active.index + 1)
 }
 
 /// Whether a task of the last run has failed and may not be repeated.
 #[must_use]
 pub fn has_failed(state: &State, service: &Service) -> bool {
     let tasks = state.tasks_of_service(service.id).map(|task| &**task);
-    let last: Vec<&Task> =
+    let last_run_tasks: Vec<&Task> =
         tasks.filter(|task| task.job_iteration == service.job_iteration()).collect();
-    let slots = slot::group(&last);
+    let slots = slot::group(&last_run_tasks);
     let mut settled = slots.values().filter(|slot| has_settled(slot));
     settled.any(|slot| slot.newest().is_some_and(|task| task.status.state != TaskState::Complete))
 }
@@ -118,14 +116,14 @@ fn is_active(state: &State, run: &Run<'_>, now: Timestamp) -> bool {
     let mut tasks = run.tasks.clone();
     tasks.retain(|task| task.job_iteration == run.service.job_iteration());
     let slots = slot::group(&tasks);
-    let is_open = |key| !slots.get(&key).is_some_and(has_settled);
+    let is_unfinished = |key| !slots.get(&key).is_some_and(has_settled);
     match run.service.spec.mode {
         ServiceMode::ReplicatedJob { total_completions, .. } => {
-            (1..=total_completions).map(SlotKey::Number).any(is_open)
+            (1..=total_completions).map(SlotKey::Number).any(is_unfinished)
         }
         _ => state.nodes().any(|node| {
             let key = SlotKey::Node(node.id);
-            matches!(eligibility(&view, node), Eligibility::Fit) && is_open(key)
+            matches!(eligibility(&view, node), Eligibility::Fit) && is_unfinished(key)
         }),
     }
 }
@@ -144,15 +142,15 @@ fn plan_replicated(
     mut slots: BTreeMap<SlotKey, Slot<'_>>,
     plan: &mut ServicePlan<'_>,
 ) {
-    // Only the spec of an earlier run needed more slots.
+    // Slots above `total_completions` remain from an earlier run with a higher number.
     for slot in slots.split_off(&SlotKey::Number(total_completions.saturating_add(1))).values() {
         plan.add(remove(slot));
     }
     let mut active = 0;
-    let mut leaving = BTreeSet::new();
+    let mut stopping_keys = BTreeSet::new();
     for (key, slot) in &mut slots {
-        if leave_earlier_runs(view, slot, plan) {
-            leaving.insert(*key);
+        if stop_earlier_runs(view, slot, plan) {
+            stopping_keys.insert(*key);
         } else if view.slot_state(slot) == SlotState::Live {
             supervise(view, *key, slot, Replacement::Allowed, plan);
             active += u64::from(!has_settled(slot));
@@ -161,15 +159,15 @@ fn plan_replicated(
     let vacant = (1..=total_completions).map(SlotKey::Number).filter(|key| {
         let slot = slots.get(key);
         let is_vacant = slot.is_none_or(|slot| view.slot_state(slot) == SlotState::Vacant);
-        is_vacant && !leaving.contains(key)
+        is_vacant && !stopping_keys.contains(key)
     });
-    let room = usize::try_from(max_concurrent.saturating_sub(active)).unwrap_or(usize::MAX);
-    let next: Vec<SlotKey> = vacant.take(room.min(NEW_TASKS_MAX)).collect();
-    if next.len() == NEW_TASKS_MAX {
-        // New tasks only trigger plans of their own slots.
+    let openings = usize::try_from(max_concurrent.saturating_sub(active)).unwrap_or(usize::MAX);
+    let keys_to_fill: Vec<SlotKey> = vacant.take(openings.min(NEW_TASKS_MAX)).collect();
+    if keys_to_fill.len() == NEW_TASKS_MAX {
+        // New tasks only trigger plans of their own slots, so the remaining slots need a timer.
         plan.wake(view.now);
     }
-    for key in next {
+    for key in keys_to_fill {
         let slot = slots.remove(&key).unwrap_or_default();
         fill(view, key, &slot, plan);
     }
@@ -188,7 +186,7 @@ fn plan_global(
         if slot.tasks.is_empty() && !is_last {
             continue;
         }
-        if leave_earlier_runs(view, &mut slot, plan) {
+        if stop_earlier_runs(view, &mut slot, plan) {
             continue;
         }
         match eligibility(view, node) {
@@ -200,14 +198,16 @@ fn plan_global(
             Eligibility::Fit => supervise(view, key, &slot, Replacement::Allowed, plan),
         }
     }
+    // The remaining slots belong to removed nodes.
     for slot in slots.values() {
         plan.add(remove(slot));
     }
 }
 
-/// Stops the tasks of earlier runs, and leaves only those in the slot that delay their successors.
-/// Returns whether there were any to stop. Tasks that have ended remain as history.
-fn leave_earlier_runs(
+/// Stops the tasks of earlier runs, and returns whether there were any to stop. Afterwards `slot`
+/// only lists the tasks of the current run, and earlier ones that were already stopping, for which
+/// a new task must wait. The other tasks remain in the store as history.
+fn stop_earlier_runs(
     view: &ServiceContext<'_>,
     slot: &mut Slot<'_>,
     plan: &mut ServicePlan<'_>,

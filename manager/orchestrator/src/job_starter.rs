@@ -1,7 +1,7 @@
 //! The control loop that starts the runs of scheduled jobs.
 //!
-//! The service contains the last time that was started or skipped, and the store rejects an update
-//! of another version. Therefore each time starts at most one run, whichever manager leads.
+//! The service stores the last scheduled time that was started or skipped, and the store rejects an
+//! update of an old version. Therefore each time starts at most one run, whichever manager leads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,19 +12,18 @@ use types::{Service, ServiceId, Timestamp};
 use crate::calendar::Calendar;
 use crate::job;
 
-/// Starts the runs of scheduled jobs.
 #[derive(Debug, Default)]
 pub struct JobStarter {
-    /// Jobs whose next time is unknown.
+    /// Jobs whose schedule must be evaluated.
     dirty: BTreeSet<ServiceId>,
-    /// The next time of each job.
-    next: BTreeMap<ServiceId, Timestamp>,
+    /// The next scheduled time of all other jobs.
+    due_at: BTreeMap<ServiceId, Timestamp>,
 }
 
 impl Planner for JobStarter {
     fn observe(&mut self, change: &Change) {
         if let Object::Service(service) = change.object() {
-            self.next.remove(&service.id);
+            self.due_at.remove(&service.id);
             if change.new.is_some() {
                 self.mark(service);
             }
@@ -39,11 +38,11 @@ impl Planner for JobStarter {
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let state = context.state;
         let now = context.now;
-        let due = self.next.iter().filter(|(_, at)| **at <= now);
+        let due = self.due_at.iter().filter(|(_, at)| **at <= now);
         self.dirty.extend(due.map(|(id, _)| *id));
         let mut plan = Plan::default();
         self.dirty.retain(|id| {
-            self.next.remove(id);
+            self.due_at.remove(id);
             let Some(service) = state.service(*id) else {
                 return false;
             };
@@ -56,12 +55,12 @@ impl Planner for JobStarter {
                     true
                 }
                 Step::Wait(next) => {
-                    self.next.extend(next.map(|at| (*id, at)));
+                    self.due_at.extend(next.map(|at| (*id, at)));
                     false
                 }
             }
         });
-        plan.wake_at = self.next.values().min().copied();
+        plan.wake_at = self.due_at.values().min().copied();
         plan
     }
 }
@@ -77,11 +76,12 @@ impl JobStarter {
 enum Step {
     /// A time of the schedule is due: store this status, which starts or skips its run.
     Store(JobStatus),
-    /// Nothing is due before this time.
+    /// Nothing is due before this time, or ever if it is `None`.
     Wait(Option<Timestamp>),
 }
 
-/// Starts or skips the latest time of the schedule that is due. Earlier due times count as missed.
+/// Starts or skips the latest time of the schedule that is due. Earlier due times, and those that
+/// are older than the window of the schedule, are missed.
 fn step(state: &State, service: &Service, now: Timestamp) -> Step {
     let (Some(schedule), Some(status)) = (&service.spec.schedule, service.job_status) else {
         return Step::Wait(None);
@@ -111,15 +111,14 @@ mod tests {
 
     use types::schedule::{Overlap, Schedule};
     use types::service::{JobIteration, ServiceMode};
-    use types::task::RestartCondition::Any;
 
     use super::*;
     use crate::fixture::{Fixture, START, slot};
 
-    /// A job that is due every hour, has run once, and was last scheduled at the start.
+    /// A job that is due every hour, may start 600 s late, and has run once, at `START`.
     fn hourly(overlap: Overlap) -> Fixture {
         let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
-        Fixture::of(mode, 1).policy(Any, 0, 0, 0).service(|service| {
+        Fixture::of(mode, 1).restart_delay_secs(0).service(|service| {
             service.spec.schedule = Some(Schedule {
                 expression: "0 * * * *".to_owned(),
                 overlap,
@@ -132,7 +131,8 @@ mod tests {
         })
     }
 
-    /// The status of the job after the plan, and the time of the next plan, both since the epoch.
+    /// The status that the plan stores, as `(run index, earlier active runs, scheduled time)`, and
+    /// the time of the next plan. Times are seconds since the epoch.
     fn plan(fixture: &Fixture) -> (Option<(u64, u64, u64)>, Option<u64>) {
         let mut starter = JobStarter::default();
         starter.resync(&fixture.state);
@@ -152,6 +152,7 @@ mod tests {
     #[test]
     fn runs_start_on_time_or_within_the_window() {
         let fixture = || hourly(Overlap::Forbid).task(slot(1).is(types::TaskState::Complete));
+        // The input counts from `START`, which is 1000, so 2600 is the first full hour.
         let table = [
             ("before", 2599, (None, Some(3600))),
             ("on time", 2600, (Some((1, 0, 3600)), None)),
@@ -178,17 +179,17 @@ mod tests {
 
     #[test]
     fn parallel_runs_have_their_own_tasks() {
-        let second = |service: &mut Service| {
+        let second_run = |service: &mut Service| {
             let status = service.job_status.as_mut().unwrap();
             status.job_iteration = JobIteration { index: 1 };
             status.earlier_runs = 1;
         };
-        let fixture = hourly(Overlap::Allow).task(slot(1)).service(second);
-        assert_eq!(fixture.lines(), ["create 1 running"]);
+        let fixture = hourly(Overlap::Allow).task(slot(1)).service(second_run);
+        assert_eq!(fixture.actions(), ["create 1 running"]);
         let failed =
-            hourly(Overlap::Allow).task(slot(1).is(types::TaskState::Failed)).service(second);
+            hourly(Overlap::Allow).task(slot(1).is(types::TaskState::Failed)).service(second_run);
         let repeated = ["1 shutdown", "create 1 running", "create 1 running"];
-        assert_eq!(failed.lines(), repeated);
+        assert_eq!(failed.actions(), repeated);
     }
 
     #[test]
@@ -197,6 +198,6 @@ mod tests {
             let schedule = service.spec.schedule.as_ref();
             service.job_status = Some(JobStatus::new(schedule, Timestamp::from_secs(START)));
         });
-        assert_eq!(fixture.lines(), [""; 0]);
+        assert_eq!(fixture.actions(), [""; 0]);
     }
 }

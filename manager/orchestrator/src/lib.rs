@@ -8,7 +8,7 @@
 //!   (`replicated`, `global`, `job`). Then it processes each slot, either as part of an update
 //!   (`update`) or by checking its current task (`supervise`). The slots of a paused update, and
 //!   both sides of a `trial`, are only kept running (`held`).
-//! * [`Results`] stores whether deployments without an update have worked.
+//! * [`Results`] stores the results of deployments that no rolling update monitors.
 //! * [`ErrorRates`] adds up the requests and errors of the candidates of a trial.
 //! * [`Autoscaler`] sets the number of replicas from the load that nodes report.
 //! * [`JobStarter`] starts the runs of scheduled jobs.
@@ -17,8 +17,8 @@
 //! * [`VersionReaper`] deletes versions of secrets and configs that no task uses.
 //! * [`StackReaper`] deletes networks that a removed stack leaves behind.
 //!
-//! Apart from that load, plans depend on the stored state only. The loops keep in memory which
-//! parts to process next, so a new leader continues where the previous one stopped.
+//! Apart from reported loads and requests, plans depend on the stored state. The loops keep in
+//! memory which parts to process next, so a new leader continues where the previous one stopped.
 //!
 //! # Differences from Swarm
 //!

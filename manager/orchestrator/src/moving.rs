@@ -18,25 +18,26 @@ pub(crate) fn plan(
     slot: &Slot<'_>,
     plan: &mut ServicePlan<'_>,
 ) -> bool {
-    let is_sound = |task: &Task| {
-        view.can_continue(task) && !view.is_dirty(task) && !needs_stand_in(view, task)
+    let is_usable = |task: &Task| {
+        view.can_continue(task) && !view.is_outdated(task) && !needs_stand_in(view, task)
     };
-    let found = view.service.rebalancing.moves.iter().find_map(|moving| {
-        let old = slot.live().find(|task| task.id == moving.task && is_sound(task))?;
+    let current_move = view.service.rebalancing.moves.iter().find_map(|moving| {
+        let old = slot.live().find(|task| task.id == moving.task && is_usable(task))?;
         Some((old, moving.to))
     });
-    let Some((old, to)) = found else {
+    let Some((old, target_node)) = current_move else {
         return false;
     };
-    // With stop-first, the new node at least has the image before the interruption begins.
-    let awaited = if view.starts_new_first() { TaskState::Running } else { TaskState::Ready };
+    // The old task stops when its replacement has this state. With stop-first, READY ensures that
+    // the new node has the image before the interruption begins.
+    let takeover = if view.starts_new_first() { TaskState::Running } else { TaskState::Ready };
     match slot.live().find(|task| task.id != old.id) {
         None => {
-            let template = view.task_template().on(to);
-            let create = plan.create(view.service, key, template, awaited, view.now);
+            let template = view.task_template().on_node(target_node);
+            let create = plan.create(view.service, key, template, takeover, view.now);
             plan.add(vec![create]);
         }
-        Some(new) if new.status.state == new.desired_state && is_sound(new) => {
+        Some(new) if new.status.state == new.desired_state && is_usable(new) => {
             plan.add(vec![desire(old, TaskState::Shutdown)]);
         }
         Some(_) => {}

@@ -13,7 +13,7 @@ use types::{Node, NodeId, Service, ServiceId, Task, TaskState, Timestamp, Versio
 
 use crate::batch;
 use crate::held::{self, Views};
-use crate::service_context::{ServiceContext, SlotState, is_misplaced, is_valid};
+use crate::service_context::{ServiceContext, SlotState, can_keep_tasks, is_misplaced};
 use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::supervise::{Replacement, supervise};
 use crate::update::RunningSince;
@@ -24,21 +24,22 @@ use crate::{global, job, replicated, slot, trial, update};
 #[derive(Debug, Default)]
 pub struct Orchestrator {
     queue: WorkQueue,
-    /// Slots with a task that made progress. They are only relevant during an update.
-    advanced: BTreeSet<(ServiceId, SlotKey)>,
+    /// Slots with a task that has begun to run or reports another error. This only needs a plan
+    /// during a deployment, or if the slot has several tasks.
+    progressed_slots: BTreeSet<(ServiceId, SlotKey)>,
     /// Nodes whose tasks may have to be rescheduled.
     nodes: BTreeSet<NodeId>,
     /// Global services, which are affected by every change of a node.
     globals: BTreeSet<ServiceId>,
-    /// Services with moves, which follow every step of a task.
+    /// Services whose tasks the rebalancer moves. Every change of such a task needs a plan.
     moving: BTreeSet<ServiceId>,
-    /// Services whose tasks wait for another one, by the lower-case name of the latter.
+    /// The services that depend on a service, by the lower-case name of that dependency.
     dependents: BTreeMap<String, BTreeSet<ServiceId>>,
     /// Services that were not planned since the last resync. Each plan takes some of them, up to
     /// [`TASKS_PER_PLAN`] tasks.
     unchecked: BTreeSet<ServiceId>,
-    /// Services of the last plan.
-    planned: Vec<ServiceId>,
+    /// Services of the last plan, which are planned again if it is rejected.
+    last_planned: Vec<ServiceId>,
     running_since: RunningSince,
 }
 
@@ -72,7 +73,7 @@ impl Planner for Orchestrator {
                         self.mark_dependents(&task.service_name);
                     }
                 }
-                // The task may have to wait for its restart delay.
+                // A new task may need a timer for the end of its restart delay.
                 (_, Some(_)) => self.queue.mark_slot(task.service_id, SlotKey::of(task)),
                 (_, None) => self.observe_removal(task),
             },
@@ -86,6 +87,7 @@ impl Planner for Orchestrator {
             | Object::Stack(_)
             | Object::Certificate(_) => {}
             Object::Cluster(cluster) => {
+                // Tasks must stop on the source node before their volumes can leave it.
                 let moves = cluster.volume_moves.iter();
                 let stopping = moves.filter(|moving| moving.phase == MovePhase::Stopping);
                 self.nodes.extend(stopping.map(|moving| moving.from));
@@ -94,11 +96,11 @@ impl Planner for Orchestrator {
     }
 
     fn resync(&mut self, state: &State) {
-        let known = std::mem::take(&mut self.running_since);
+        let running_since = std::mem::take(&mut self.running_since);
         *self = Self::default();
-        self.running_since = known;
+        self.running_since = running_since;
         self.running_since.retain(|id, _| state.task(*id).is_some());
-        // This includes services that no longer exist.
+        // This includes services that no longer exist, whose tasks must be removed.
         self.unchecked.extend(state.services_of_tasks());
         for service in state.services() {
             self.unchecked.insert(service.id);
@@ -113,7 +115,7 @@ impl Planner for Orchestrator {
     }
 
     fn mark_last_plan(&mut self) -> bool {
-        self.unchecked.extend(&self.planned);
+        self.unchecked.extend(&self.last_planned);
         true
     }
 
@@ -128,7 +130,7 @@ impl Planner for Orchestrator {
             tasks += 1 + state.tasks_count_of(id);
         }
         let due = self.queue.take(context.now);
-        self.planned = due.keys().copied().collect();
+        self.last_planned = due.keys().copied().collect();
         let sizes = due.iter().map(|(id, scope)| match scope {
             Scope::Slots(keys) => keys.len(),
             Scope::Service => plan_size(state, *id),
@@ -169,10 +171,10 @@ impl Orchestrator {
                 // service. A concurrent change by a user must not cancel the changes of tasks.
                 plan.transactions.push(vec![Action::Update(service.into())]);
             }
-            self.queue.set_alarms(id, &scope, &service_plan.wakes);
+            self.queue.set_timers(id, &scope, &service_plan.wakes);
         }
         plan.transactions.extend(batch::pack(groups));
-        plan.wake_at = self.queue.next_alarm();
+        plan.wake_at = self.queue.next_timer();
         plan
     }
 
@@ -183,11 +185,11 @@ impl Orchestrator {
                 self.queue.mark_slot(task.service_id, SlotKey::of(task));
             }
         }
-        for (id, key) in std::mem::take(&mut self.advanced) {
+        for (id, key) in std::mem::take(&mut self.progressed_slots) {
             if state.service(id).is_some_and(|service| service.is_changing()) {
                 self.queue.mark_service(id);
             } else if has_several_tasks(state, id, key) {
-                // A task on a drained node can stop now.
+                // The old task of the slot, for example on a drained node, may now be superfluous.
                 self.queue.mark_slot(id, key);
             }
         }
@@ -264,8 +266,9 @@ impl Orchestrator {
         let after = new.status.state;
         let slot_key = (new.service_id, SlotKey::of(new));
         if before < TaskState::Running && after == TaskState::Running {
-            self.advanced.insert(slot_key);
+            self.progressed_slots.insert(slot_key);
         } else if before == TaskState::Running && old.status.applied_at != new.status.applied_at {
+            // The new status overwrites the time at which the task began to run.
             let since = self.running_since.entry(new.id);
             since.or_insert(old.status.applied_at);
         }
@@ -274,7 +277,7 @@ impl Orchestrator {
         if ended || continues_move || old.desired_state != new.desired_state {
             self.queue.mark_slot(new.service_id, SlotKey::of(new));
         } else if old.status.err != new.status.err {
-            self.advanced.insert(slot_key);
+            self.progressed_slots.insert(slot_key);
         }
     }
 
@@ -288,7 +291,7 @@ impl Orchestrator {
 
     fn observe_node(&mut self, old: &Node, new: &Node) {
         let condition =
-            |node: &Node| (is_valid(node), node.status.state, node.status.is_unreachable);
+            |node: &Node| (can_keep_tasks(node), node.status.state, node.status.is_unreachable);
         if condition(old) != condition(new) {
             self.mark_node(new.id);
         } else if old.spec != new.spec
@@ -323,7 +326,7 @@ fn supervise_slots(
     plan: &mut ServicePlan<'_>,
 ) -> bool {
     let mode = service.spec.mode;
-    // The end of a task lets a job start the next one.
+    // Here one slot can affect others: for example, the end of a task lets a job start the next.
     if mode.is_global() || mode.is_job() || service.is_changing() {
         return false;
     }
@@ -346,7 +349,8 @@ fn supervise_slots(
     true
 }
 
-/// Number of tasks that a plan of the complete service reads or creates.
+/// Estimates the tasks that a plan of the complete service reads or creates. Callers only need to
+/// know whether they exceed [`TASKS_PER_PLAN`].
 fn plan_size(state: &State, id: ServiceId) -> usize {
     let replicas = match state.service(id).map(|service| service.spec.mode) {
         Some(ServiceMode::Replicated { replicas }) => usize::try_from(replicas).unwrap_or(0),
@@ -364,7 +368,7 @@ fn has_several_tasks(state: &State, id: ServiceId, key: SlotKey) -> bool {
     tasks.filter(|task| task.is_runnable()).nth(1).is_some()
 }
 
-/// Removes all tasks of a service that no longer exists. Those of local containers never had one.
+/// Removes all tasks of a removed service. Those of local containers have no service, and stay.
 fn remove_tasks(state: &State, id: ServiceId, plan: &mut ServicePlan<'_>) {
     for task in state.tasks_of_service(id) {
         if task.desired_state < TaskState::Remove && !task.is_local() {

@@ -32,8 +32,9 @@ pub struct Reaper {
     lost_nodes: BTreeSet<NodeId>,
     /// Services whose slots must all be checked.
     services: BTreeSet<ServiceId>,
-    /// The position while all tasks are checked, some in each plan.
-    unchecked: Option<Bound<TaskId>>,
+    /// During a scan of all tasks, which is spread over several plans: where the next part starts.
+    scan_position: Option<Bound<TaskId>>,
+    /// The end of the current [`GATHER_DELAY`].
     due_at: Option<Timestamp>,
 }
 
@@ -50,7 +51,7 @@ impl Planner for Reaper {
             // so their number is checked again when it ends.
             (Some(Object::Cluster(old)), Some(Object::Cluster(new))) => {
                 if old.spec.task_history_limit != new.spec.task_history_limit {
-                    self.unchecked = Some(Bound::Unbounded);
+                    self.scan_position = Some(Bound::Unbounded);
                 }
             }
             (Some(Object::Service(old)), Some(Object::Service(new))) => {
@@ -65,7 +66,7 @@ impl Planner for Reaper {
     fn resync(&mut self, _: &State) {
         // Processed immediately, because the tasks may have been waiting for a new leader.
         *self = Self {
-            unchecked: Some(Bound::Unbounded),
+            scan_position: Some(Bound::Unbounded),
             due_at: Some(Timestamp::default()),
             ..Self::default()
         };
@@ -75,7 +76,7 @@ impl Planner for Reaper {
         let mut plan = Plan::default();
         let gathered = self.slots.len() + self.tasks.len();
         let is_idle = gathered == 0 && self.lost_nodes.is_empty() && self.services.is_empty();
-        if is_idle && self.unchecked.is_none() {
+        if is_idle && self.scan_position.is_none() {
             return plan;
         }
         let due_at = *self.due_at.get_or_insert_with(|| context.now.plus(GATHER_DELAY));
@@ -84,20 +85,19 @@ impl Planner for Reaper {
             return plan;
         }
         self.gather(context.state);
-        self.due_at = self.unchecked.map(|_| context.now);
+        self.due_at = self.scan_position.map(|_| context.now);
         plan.wake_at = self.due_at;
         let gathered = self.slots.len() + self.tasks.len();
-        let dead = without_delaying_raft(gathered, || self.take_dead(context.state));
+        let obsolete = without_delaying_raft(gathered, || self.take_obsolete(context.state));
         let removals =
-            dead.into_iter().map(|id| Action::Remove { id: ObjectId::Task(id), version: None });
+            obsolete.into_iter().map(|id| Action::Remove { id: ObjectId::Task(id), version: None });
         plan.add_independent(removals.collect());
         plan
     }
 }
 
 impl Reaper {
-    /// Marks the tasks and slots of marked nodes and services, and the next part of the unchecked
-    /// ones.
+    /// Marks the tasks of removed nodes, the slots of marked services, and the next part of a scan.
     fn gather(&mut self, state: &State) {
         for node in std::mem::take(&mut self.lost_nodes) {
             self.tasks.extend(state.tasks_on_node(node).map(|task| task.id));
@@ -107,10 +107,10 @@ impl Reaper {
             let slots = tasks.map(|task| (service, SlotKey::of(task)));
             without_delaying_raft(state.tasks_count_of(service), || self.slots.extend(slots));
         }
-        let Some(after) = self.unchecked.take() else {
+        let Some(scan_start) = self.scan_position.take() else {
             return;
         };
-        for (count, task) in (1..=TASKS_PER_PLAN).zip(state.tasks_after(after)) {
+        for (count, task) in (1..=TASKS_PER_PLAN).zip(state.tasks_after(scan_start)) {
             if is_removed(task) {
                 self.tasks.insert(task.id);
             }
@@ -118,19 +118,19 @@ impl Reaper {
             if is_deletable(task) {
                 self.slots.insert((task.service_id, SlotKey::of(task)));
             }
-            self.unchecked = (count == TASKS_PER_PLAN).then_some(Bound::Excluded(task.id));
+            self.scan_position = (count == TASKS_PER_PLAN).then_some(Bound::Excluded(task.id));
         }
     }
 
-    fn take_dead(&mut self, state: &State) -> BTreeSet<TaskId> {
-        let mut dead = std::mem::take(&mut self.tasks);
-        dead.retain(|id| state.task(*id).is_some_and(|task| is_over(state, task)));
+    fn take_obsolete(&mut self, state: &State) -> BTreeSet<TaskId> {
+        let mut obsolete = std::mem::take(&mut self.tasks);
+        obsolete.retain(|id| state.task(*id).is_some_and(|task| is_obsolete(state, task)));
         for (service, key) in std::mem::take(&mut self.slots) {
             if let Some(service) = state.service(service) {
-                dead.extend(beyond_limit(state, service, key));
+                obsolete.extend(beyond_limit(state, service, key));
             }
         }
-        dead
+        obsolete
     }
 
     fn observe_task(&mut self, old: Option<&Task>, new: &Task) {
@@ -140,8 +140,8 @@ impl Reaper {
         }
         let ended = |task: &Task| task.status.state.is_terminal();
         let runs = |task: &Task| task.status.state == TaskState::Running;
-        let has_come_to = |is: fn(&Task) -> bool| is(new) && !old.is_some_and(is);
-        if old.is_none() || has_come_to(ended) || has_come_to(runs) {
+        let has_become = |test: fn(&Task) -> bool| test(new) && !old.is_some_and(test);
+        if old.is_none() || has_become(ended) || has_become(runs) {
             self.slots.insert((new.service_id, SlotKey::of(new)));
         }
     }
@@ -152,14 +152,14 @@ fn is_removed(task: &Task) -> bool {
 }
 
 /// True if a task can be deleted regardless of the history limit, as in Swarm.
-fn is_over(state: &State, task: &Task) -> bool {
+fn is_obsolete(state: &State, task: &Task) -> bool {
     if task.status.state == TaskState::Orphaned && state.service(task.service_id).is_none() {
         return true;
     }
-    let lost = task.node_id.is_some_and(|node| state.node(node).is_none());
-    let state_of_task = task.status.state;
+    let is_node_removed = task.node_id.is_some_and(|node| state.node(node).is_none());
+    let task_state = task.status.state;
     task.desired_state == TaskState::Remove
-        && (state_of_task < TaskState::Assigned || state_of_task.is_terminal() || lost)
+        && (task_state < TaskState::Assigned || task_state.is_terminal() || is_node_removed)
 }
 
 /// The oldest tasks of a slot that exceed the limit.
@@ -181,15 +181,14 @@ fn beyond_limit(state: &State, service: &Service, key: SlotKey) -> Vec<TaskId> {
     for task in tasks {
         runs.entry(service.active_run(task)).or_default().push(task);
     }
-    let surplus = runs.into_values();
-    surplus.flat_map(|tasks| surplus_of(state, service, tasks)).collect()
+    runs.into_values().flat_map(|tasks| surplus_of(state, service, tasks)).collect()
 }
 
 fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<TaskId> {
-    let Some(limit) = limit(state, service, &tasks) else {
+    let Some(history_limit) = history_limit(state, service, &tasks) else {
         return vec![];
     };
-    let surplus = tasks.len().saturating_sub(limit);
+    let surplus = tasks.len().saturating_sub(history_limit);
     // The first replacement of an active task is kept, because its age limits how long the active
     // task waits for a replacement.
     let live = (0..tasks.len()).filter(|index| tasks[*index].is_runnable());
@@ -232,31 +231,32 @@ fn last_start(service: &Service, tasks: &[&Task]) -> Option<TaskId> {
 }
 
 /// Maximum number of tasks to keep per slot; `None` means unlimited.
-fn limit(state: &State, service: &Service, tasks: &[&Task]) -> Option<usize> {
+fn history_limit(state: &State, service: &Service, tasks: &[&Task]) -> Option<usize> {
     let default = ClusterSpec::default().task_history_limit;
     let configured = state.cluster().map_or(default, |cluster| cluster.spec.task_history_limit);
     // A negative limit keeps all tasks.
     let configured = usize::try_from(configured).ok()?;
     let attempts = service.spec.task.restart_policy.max_attempts;
+    // Restart attempts are counted from the stored tasks: the first task and each restart.
     let for_attempts = match usize::try_from(attempts).unwrap_or(usize::MAX) {
         0 => 0,
         attempts => attempts.saturating_add(1),
     };
     // Until the newest task is running, its restart delay and the state of its predecessor depend
     // on the previous task. During an update, that task also shows that the slot was updated.
-    let arrives =
+    let is_starting =
         tasks.iter().any(|task| task.is_runnable() && task.status.state != TaskState::Running);
-    let for_successor = if arrives || is_updating(service) { 2 } else { 0 };
+    let for_successor = if is_starting || is_updating(service) { 2 } else { 0 };
     let needed = for_attempts.max(for_successor);
-    // Both sides of a trial share the slot, which also keeps the first candidate.
+    // In a trial, the slot needs this history for each side, and also keeps its first candidate.
     let needed = service.trial.map_or(needed, |_| needed.saturating_mul(2).saturating_add(1));
     Some(configured.max(needed))
 }
 
 /// True if the task has ended, or was canceled before it was assigned.
 fn is_deletable(task: &Task) -> bool {
-    let state_of_task = task.status.state;
-    !task.is_runnable() && (state_of_task.is_terminal() || state_of_task < TaskState::Assigned)
+    let task_state = task.status.state;
+    !task.is_runnable() && (task_state.is_terminal() || task_state < TaskState::Assigned)
 }
 
 fn is_updating(service: &Service) -> bool {

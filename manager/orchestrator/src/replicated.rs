@@ -14,7 +14,6 @@ use crate::slot::Slot;
 /// Maximum number of slots to create in a plan. The next plan follows at once.
 const NEW_SLOTS_MAX: usize = 10_000;
 
-/// Plans a replicated service.
 pub(crate) fn plan(
     views: Views<'_, '_>,
     replicas: u64,
@@ -39,7 +38,7 @@ pub(crate) fn resize<'s>(
 
     let replicas = usize::try_from(replicas).unwrap_or(usize::MAX);
     if filled.len() > replicas {
-        for key in surplus(view, &filled, filled.len() - replicas) {
+        for key in surplus_slots(view, &filled, filled.len() - replicas) {
             if let Some(slot) = filled.remove(&key) {
                 plan.add(remove(&slot));
             }
@@ -48,10 +47,10 @@ pub(crate) fn resize<'s>(
         let missing = replicas - filled.len();
         for key in lowest_free(&filled, missing.min(NEW_SLOTS_MAX)) {
             let history = vacant.remove(&key).unwrap_or_default();
-            fill(views.of(&history), key, &history, plan);
+            fill(views.for_slot(&history), key, &history, plan);
         }
         if missing > NEW_SLOTS_MAX {
-            // New tasks only trigger plans of their own slots.
+            // New tasks only trigger plans of their own slots, so the remaining slots need a timer.
             plan.wake(view.now);
         }
     }
@@ -62,7 +61,7 @@ pub(crate) fn resize<'s>(
     filled
 }
 
-/// Creates the first task of an empty slot.
+/// Creates a task in a vacant slot, as READY if it must wait for a predecessor or a dependency.
 pub(crate) fn fill(
     view: &ServiceContext<'_>,
     key: SlotKey,
@@ -79,7 +78,6 @@ pub(crate) fn fill(
     plan.add(vec![action]);
 }
 
-/// Removes all tasks of a slot.
 pub(crate) fn remove(slot: &Slot<'_>) -> Vec<store::Action> {
     slot.tasks.iter().map(|task| desire(task, TaskState::Remove)).collect()
 }
@@ -108,7 +106,7 @@ enum Worth {
 fn worth(view: &ServiceContext<'_>, task: &Task) -> Worth {
     if task.status.state != TaskState::Running {
         Worth::NotRunning
-    } else if (view.is_rolling_back() || view.working == Working::Spec) && view.is_dirty(task) {
+    } else if (view.is_rolling_back() || view.working == Working::Spec) && view.is_outdated(task) {
         Worth::Rejected
     } else {
         Worth::Running
@@ -118,7 +116,7 @@ fn worth(view: &ServiceContext<'_>, task: &Task) -> Worth {
 /// Selects the slots to remove when scaling down: those of the least worth. Among equals, slots
 /// without a single node come first, then those on the nodes with the most tasks, then those with
 /// higher numbers.
-fn surplus(
+fn surplus_slots(
     view: &ServiceContext<'_>,
     filled: &BTreeMap<SlotKey, Slot<'_>>,
     count: usize,
@@ -135,18 +133,19 @@ fn surplus(
             (Reverse(worth), *key, node)
         })
         .collect();
-    // The slots that stay are counted first on their node.
+    // Numbers the slots of each node from 1, the most valuable first. Among slots of equal worth,
+    // those with the highest position on their node are removed first.
     slots.sort_unstable();
-    let mut copies: HashMap<NodeId, u64> = HashMap::new();
+    let mut slots_per_node: HashMap<NodeId, u64> = HashMap::new();
     let mut ranked: Vec<_> = slots
         .into_iter()
         .map(|(Reverse(worth), key, node)| {
-            let copy = node.map_or(u64::MAX, |node| {
-                let copy = copies.entry(node).or_default();
-                *copy += 1;
-                *copy
+            let position = node.map_or(u64::MAX, |node| {
+                let position = slots_per_node.entry(node).or_default();
+                *position += 1;
+                *position
             });
-            (worth, Reverse(copy), Reverse(key))
+            (worth, Reverse(position), Reverse(key))
         })
         .collect();
     ranked.sort_unstable();

@@ -17,7 +17,7 @@ const REJECTED_DELAY_MIN: Duration = Duration::from_secs(1);
 /// True if the restart policy allows a replacement for `task`, which has ended on its own.
 pub(crate) fn is_allowed(slot: &Slot<'_>, task: &Task) -> bool {
     let policy = &task.spec.restart_policy;
-    let by_condition = match policy.condition {
+    let condition_allows = match policy.condition {
         RestartCondition::None => false,
         // A job never repeats completed work.
         RestartCondition::Any if task.job_iteration.is_none() => true,
@@ -25,7 +25,7 @@ pub(crate) fn is_allowed(slot: &Slot<'_>, task: &Task) -> bool {
             task.status.state != TaskState::Complete
         }
     };
-    by_condition && (policy.max_attempts == 0 || attempts(slot, task) < policy.max_attempts)
+    condition_allows && (policy.max_attempts == 0 || attempts(slot, task) < policy.max_attempts)
 }
 
 /// True if the last replacement of `old` has ended, and the restart policy allows no other.
@@ -40,19 +40,19 @@ pub(crate) fn has_given_up_replacing(slot: &Slot<'_>, old: &Task) -> bool {
 fn attempts(slot: &Slot<'_>, task: &Task) -> u64 {
     let window = task.spec.restart_policy.window;
     let ended_at = task.status.applied_at;
-    let counts = |pair: &&[&Task]| {
-        let [before, after] = pair else { return false };
-        after.spec_version == task.spec_version
-            && before.spec_version == task.spec_version
-            && is_replacement_of_ended(before, after)
-            && (window.is_zero() || ended_at.since(after.meta.created_at) < window)
+    let is_counted_restart = |pair: &&[&Task]| {
+        let [predecessor, successor] = pair else { return false };
+        successor.spec_version == task.spec_version
+            && predecessor.spec_version == task.spec_version
+            && is_replacement_of_ended(predecessor, successor)
+            && (window.is_zero() || ended_at.since(successor.meta.created_at) < window)
     };
-    slot.tasks.windows(2).filter(counts).count() as u64
+    slot.tasks.windows(2).filter(is_counted_restart).count() as u64
 }
 
-/// True if `after` was created because `before` had ended on its own.
-fn is_replacement_of_ended(before: &Task, after: &Task) -> bool {
-    has_ended_on_its_own(before) && before.status.applied_at <= after.meta.created_at
+/// True if `successor` was created because `predecessor` had ended on its own.
+fn is_replacement_of_ended(predecessor: &Task, successor: &Task) -> bool {
+    has_ended_on_its_own(predecessor) && predecessor.status.applied_at <= successor.meta.created_at
 }
 
 /// Delay before the replacement of `task` starts.
@@ -68,14 +68,14 @@ pub(crate) fn delay(task: &Task) -> Duration {
 /// End of the restart delay of `task`, whose desired state is READY. Only restarts have a delay,
 /// but not updates and rescheduled tasks.
 pub(crate) fn delay_ends(slot: &Slot<'_>, task: &Task) -> Timestamp {
-    let made = task.meta.created_at;
+    let created_at = task.meta.created_at;
     match slot.predecessor(task) {
-        Some(before)
-            if is_replacement_of_ended(before, task) && before.spec.is_same_work(&task.spec) =>
+        Some(ended)
+            if is_replacement_of_ended(ended, task) && ended.spec.is_same_work(&task.spec) =>
         {
-            made.plus(delay(before))
+            created_at.plus(delay(ended))
         }
-        Some(_) | None => made,
+        Some(_) | None => created_at,
     }
 }
 

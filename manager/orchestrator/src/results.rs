@@ -13,8 +13,8 @@ use crate::job::{active_runs, has_failed};
 use crate::revision::is_up_to_date;
 use crate::slot::{has_ended_badly, has_ended_on_its_own};
 
-/// Time by which each task of a service delays its next check, so that thousands of them start
-/// undisturbed.
+/// Each task of a service adds this time to the interval between its checks, so that the start of
+/// thousands of tasks does not cause thousands of checks.
 const DELAY_PER_TASK: Duration = Duration::from_micros(100);
 
 /// Watches the tasks of services whose deployment has no result yet.
@@ -30,12 +30,12 @@ struct Check {
     has_changed: bool,
     /// A change causes no check before this time, see [`DELAY_PER_TASK`].
     earliest: Timestamp,
-    /// The time at which the result can change by itself.
+    /// The time at which the result can change although no task does, as when monitoring ends.
     due: Option<Timestamp>,
 }
 
 impl Results {
-    fn follow(&mut self, service: &Service) {
+    fn track(&mut self, service: &Service) {
         let rollout = service.rollout();
         let has_result = rollout.outcome == Outcome::Succeeded
             && (rollout.working == Working::Spec || service.job_status.is_some());
@@ -51,7 +51,7 @@ impl Planner for Results {
     fn observe(&mut self, change: &Change) {
         match change.object() {
             Object::Service(service) if change.new.is_none() => drop(self.open.remove(&service.id)),
-            Object::Service(service) => self.follow(service),
+            Object::Service(service) => self.track(service),
             Object::Task(task) => {
                 if let Some(check) = self.open.get_mut(&task.service_id) {
                     check.has_changed = true;
@@ -63,7 +63,7 @@ impl Planner for Results {
 
     fn resync(&mut self, state: &State) {
         self.open.clear();
-        state.services().for_each(|service| self.follow(service));
+        state.services().for_each(|service| self.track(service));
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
@@ -73,8 +73,8 @@ impl Planner for Results {
             let Some(service) = context.state.service(*id) else {
                 continue;
             };
-            let next = |check: &Check| check.has_changed.then_some(check.earliest).or(check.due);
-            if next(check).is_some_and(|at| at <= context.now) {
+            let next_at = |check: &Check| check.has_changed.then_some(check.earliest).or(check.due);
+            if next_at(check).is_some_and(|at| at <= context.now) {
                 let (rollout, due) = judge(context.state, service, context.now);
                 let tasks = u32::try_from(context.state.tasks_count_of(*id)).unwrap_or(u32::MAX);
                 *check = Check {
@@ -88,7 +88,7 @@ impl Planner for Results {
                     rollout,
                 }));
             }
-            if let Some(at) = next(check) {
+            if let Some(at) = next_at(check) {
                 plan.wake_at_latest(at);
             }
         }
@@ -100,9 +100,9 @@ impl Planner for Results {
 /// The state of the deployment, and the time at which it may change although no task does.
 fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<Timestamp>) {
     let rollout = service.rollout();
-    let with = |outcome| Rollout { outcome, has_taken_over: false, ..rollout };
+    let with_outcome = |outcome| Rollout { outcome, has_taken_over: false, ..rollout };
     if service.job_status.is_some() {
-        return (with(outcome_of_job(state, service, now)), None);
+        return (with_outcome(outcome_of_job(state, service, now)), None);
     }
     let tasks = || state.tasks_of_service(service.id);
     let runnable = || tasks().filter(|task| task.is_runnable()).count() as u64;
@@ -115,31 +115,33 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
         .collect();
     // A program that keeps failing also runs for a moment, so a task only counts as working after
     // the monitoring period.
-    let works_from = |task: &&Task| match task.status.state {
+    let proven_at = |task: &&Task| match task.status.state {
         TaskState::Running if task.is_runnable() => {
             Some(task.status.applied_at.plus(service.spec.update_config.monitor))
         }
         TaskState::Complete if has_ended_on_its_own(task) && !has_ended_badly(task) => Some(now),
         _ => None,
     };
-    let times: Vec<Timestamp> = current.iter().filter_map(works_from).collect();
+    let proven_times: Vec<Timestamp> = current.iter().filter_map(proven_at).collect();
     let has_failures = current.iter().any(|task| has_ended_badly(task));
-    let (result, at) = match times.iter().max() {
-        Some(at) if times.len() as u64 >= desired => (rollout.succeeded(), Some(*at)),
-        // Without tasks there is nothing to wait for, but no proof either.
+    let (result, at) = match proven_times.iter().max() {
+        Some(at) if proven_times.len() as u64 >= desired => (rollout.succeeded(), Some(*at)),
+        // A service without tasks has succeeded at once, but its spec is not proven to work.
         None if desired == 0 && !has_failures && rollout.working != Working::Previous => {
             // The tasks of a global service may not have been created yet.
             let is_global = service.spec.mode.is_global();
             let wait = if is_global { MONITOR_DEFAULT } else { Duration::ZERO };
-            (with(Outcome::Succeeded), Some(service.meta.updated_at.plus(wait)))
+            (with_outcome(Outcome::Succeeded), Some(service.meta.updated_at.plus(wait)))
         }
         Some(_) | None => (rollout, None),
     };
     match at {
         Some(at) if at <= now => (result, None),
-        _ if has_failures && rollout.outcome == Outcome::Unfinished => (with(Outcome::Failed), at),
-        // The tasks already had this version, so no update has stored that the version has taken
-        // over.
+        _ if has_failures && rollout.outcome == Outcome::Unfinished => {
+            (with_outcome(Outcome::Failed), at)
+        }
+        // All tasks run and are only being monitored. They already had this spec, so no update ran
+        // that would have set `has_taken_over`.
         Some(_) if rollout.working == Working::Previous && !has_failures => {
             (Rollout { has_taken_over: true, ..rollout }, at)
         }

@@ -44,6 +44,7 @@ impl Revision {
         };
         for task in tasks {
             revision.versions.entry(task.spec_version).or_insert_with(|| {
+                // A task that serves a route on another port or protocol must be replaced.
                 if service.other_routes(task).is_empty() {
                     compare(&task.spec, requested)
                 } else {
@@ -60,18 +61,18 @@ impl Revision {
     /// or it needs an attachment to the ingress network and has none. Other changes of ports in
     /// ingress mode do not affect tasks.
     fn has_other_ports(&self, task: &Task) -> bool {
-        self.has_earlier_ports(task) && task.host_ports != self.host_ports
+        self.is_allocated_for_other_version(task) && task.host_ports != self.host_ports
             || self.lacks_ingress(task)
     }
 
     /// True if the allocator has given the task its ports for another version of the spec.
-    fn has_earlier_ports(&self, task: &Task) -> bool {
+    fn is_allocated_for_other_version(&self, task: &Task) -> bool {
         task.status.state > TaskState::New && task.spec_version != self.current
     }
 
     /// True if the task is older than the first route or published port of its service.
     pub(crate) fn lacks_ingress(&self, task: &Task) -> bool {
-        self.is_published && self.has_earlier_ports(task) && !is_on_ingress(task)
+        self.is_published && self.is_allocated_for_other_version(task) && !is_on_ingress(task)
     }
 
     /// True if the task lacks the ingress network, and is otherwise up to date.
@@ -81,14 +82,14 @@ impl Revision {
             && self.lacks_ingress(task)
     }
 
-    /// True if a task does not match the current spec.
-    pub(crate) fn has_others(&self) -> bool {
+    /// True if any of the tasks given to [`Self::new`] has another spec or other ports.
+    pub(crate) fn has_differing_tasks(&self) -> bool {
         self.versions.values().any(|diff| *diff != SpecDiff::Same) || self.has_port_changes
     }
 
     /// True if the task must be replaced because of a different spec. `node` looks up its node,
     /// which is only necessary in some cases.
-    pub(crate) fn is_dirty<'n>(
+    pub(crate) fn is_outdated<'n>(
         &self,
         task: &Task,
         node: impl FnOnce() -> Option<&'n Node>,
@@ -115,23 +116,23 @@ impl Revision {
 pub fn is_up_to_date(state: &store::State, service: &Service, task: &Task) -> bool {
     let node = || Some(&**state.node(task.node_id?)?);
     task.spec_version == service.spec_version
-        || !Revision::new(service, std::iter::once(task)).is_dirty(task, node)
+        || !Revision::new(service, std::iter::once(task)).is_outdated(task, node)
 }
 
 /// True if the task is attached to a network that is not part of its spec, which is the ingress
 /// network.
 pub(crate) fn is_on_ingress(task: &Task) -> bool {
-    let named = |attachment: &NetworkAttachment| {
+    let is_in_spec = |attachment: &NetworkAttachment| {
         let mut networks = task.spec.networks.iter();
         networks.any(|requested| requested.target.id() == Some(attachment.network))
     };
-    !task.attachments.iter().all(named)
+    !task.attachments.iter().all(is_in_spec)
 }
 
-fn compare(made_from: &TaskSpec, requested: &TaskSpec) -> SpecDiff {
-    if made_from == requested {
+fn compare(task_spec: &TaskSpec, requested: &TaskSpec) -> SpecDiff {
+    if task_spec == requested {
         SpecDiff::Same
-    } else if made_from.is_same_work(requested) {
+    } else if task_spec.is_same_work(requested) {
         SpecDiff::OtherPlacement
     } else {
         SpecDiff::Other

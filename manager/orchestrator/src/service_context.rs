@@ -11,12 +11,13 @@ use crate::revision::Revision;
 use crate::service_plan::{TaskTemplate, desire};
 use crate::slot::{Slot, has_ended, has_ended_badly, has_ended_on_its_own};
 
-/// A service with everything that is needed to evaluate its tasks.
+/// A view of a service: everything that is needed to evaluate its tasks. The service can be a copy
+/// with another spec, such as the stable side of a trial.
 pub(crate) struct ServiceContext<'s> {
     pub(crate) state: &'s State,
     pub(crate) service: &'s Service,
     pub(crate) revision: Revision,
-    /// The side of the service that is known to work.
+    /// Which spec of the service is known to work: its current one, its previous one, or neither.
     pub(crate) working: Working,
     pub(crate) now: Timestamp,
     /// The reason why updates and first starts wait for another service.
@@ -36,7 +37,6 @@ pub(crate) enum SlotState {
 }
 
 impl<'s> ServiceContext<'s> {
-    /// Creates a view to evaluate `tasks`.
     pub(crate) fn new(
         state: &'s State,
         service: &'s Service,
@@ -64,10 +64,10 @@ impl<'s> ServiceContext<'s> {
     /// because only the update may use the new spec. But a task of a version that has failed is
     /// replaced with the version that works.
     pub(crate) fn template_like(&self, task: &Task) -> TaskTemplate {
-        let gives_way = self.working == Working::Spec
+        let returns_to_working_spec = self.working == Working::Spec
             && (self.service.is_paused() || has_ended_badly(task))
-            && self.is_foreign(task);
-        if self.is_dirty(task) && !gives_way {
+            && self.is_other_version(task);
+        if self.is_outdated(task) && !returns_to_working_spec {
             TaskTemplate::of_task(task)
         } else {
             self.task_template()
@@ -79,14 +79,14 @@ impl<'s> ServiceContext<'s> {
     }
 
     /// True if the task is outdated: the spec of the service requires its replacement.
-    pub(crate) fn is_dirty(&self, task: &Task) -> bool {
-        self.revision.is_dirty(task, || self.node_of(task))
+    pub(crate) fn is_outdated(&self, task: &Task) -> bool {
+        self.revision.is_outdated(task, || self.node_of(task))
     }
 
-    /// True if the task is of another version, and does not only lack a restart, a new secret or
-    /// the ingress network.
-    pub(crate) fn is_foreign(&self, task: &Task) -> bool {
-        self.is_dirty(task)
+    /// True if the task is outdated because of a real change of the spec. It is false if the task
+    /// only predates a forced restart or a new version of a secret, or lacks the ingress network.
+    pub(crate) fn is_other_version(&self, task: &Task) -> bool {
+        self.is_outdated(task)
             && !task.spec.is_only_behind(&self.service.spec.task)
             && !self.revision.only_lacks_ingress(task)
     }
@@ -99,11 +99,11 @@ impl<'s> ServiceContext<'s> {
     /// True if the task's node is drained, down or removed, or lost its daemon before the task
     /// started.
     pub(crate) fn has_lost_node(&self, task: &Task) -> bool {
-        let keeps = |node: &Node| {
+        let keeps_task = |node: &Node| {
             let is_started = task.status.state >= TaskState::Starting;
-            is_valid(node) && (is_started || node.status.state != NodeState::Disconnected)
+            can_keep_tasks(node) && (is_started || node.status.state != NodeState::Disconnected)
         };
-        task.node_id.is_some() && !self.node_of(task).is_some_and(keeps)
+        task.node_id.is_some() && !self.node_of(task).is_some_and(keeps_task)
     }
 
     /// True if the volumes of the task are leaving its node.
@@ -112,7 +112,6 @@ impl<'s> ServiceContext<'s> {
             && self.state.volume_moves().iter().any(|moving| moving.evicts(task.id))
     }
 
-    /// True if the task can continue to run on its node.
     pub(crate) fn can_continue(&self, task: &Task) -> bool {
         !has_ended(task)
             && !self.has_lost_node(task)
@@ -148,7 +147,6 @@ impl<'s> ServiceContext<'s> {
         tasks.filter(move |task| !task.is_runnable() && self.is_stopping(task))
     }
 
-    /// True if any canceled task in this slot may still be running.
     pub(crate) fn has_stopping(&self, slot: &Slot<'_>) -> bool {
         self.stopping(slot).next().is_some()
     }
@@ -161,15 +159,16 @@ impl<'s> ServiceContext<'s> {
 
     /// The reason why a rolling update waits for another service. No trial delays a rollback.
     pub(crate) fn update_obstacle(&self) -> Option<String> {
-        let tried = self.state.trial_before(self.service).filter(|_| !self.is_rolling_back());
+        let in_trial = self.state.trial_before(self.service).filter(|_| !self.is_rolling_back());
         let trial =
-            tried.map(|dependency| format!("waiting for the trial of {}", dependency.spec.name));
+            in_trial.map(|dependency| format!("waiting for the trial of {}", dependency.spec.name));
         self.unmet_dependency.clone().or(trial)
     }
 
-    /// Whether restarts wait for another service, regardless of a trial of this one.
+    /// Whether forced restarts and new secrets must wait: a dependency is unmet, or a dependency
+    /// with the option `restart` waits for a trial. A trial of this service is no obstacle.
     pub(crate) fn has_restart_obstacle(&self) -> bool {
-        let mut followed = self
+        let mut restart_dependencies = self
             .service
             .spec
             .depends_on
@@ -177,7 +176,7 @@ impl<'s> ServiceContext<'s> {
             .filter(|other| other.restart)
             .filter_map(|other| self.state.service_by_name(&other.service));
         self.unmet_dependency.is_some()
-            || followed.any(|other| self.state.trial_before(other).is_some())
+            || restart_dependencies.any(|other| self.state.trial_before(other).is_some())
     }
 
     /// Stops a task. A task that still waits for another service is removed instead: in the history
@@ -229,8 +228,8 @@ impl<'s> ServiceContext<'s> {
         self.update_config().order == UpdateOrder::StartFirst
     }
 
-    /// Whether this old task runs until its successor does. A restart or a new secret is not proven
-    /// to work, so it follows the order of updates also during a rollback.
+    /// Whether this old task runs until its successor does. A forced restart or a new secret is not
+    /// proven to work, so for them start-first in the update settings applies even in a rollback.
     pub(crate) fn awaits_successor(&self, old: &Task) -> bool {
         let spec = &self.service.spec;
         self.starts_new_first()
@@ -240,11 +239,12 @@ impl<'s> ServiceContext<'s> {
 }
 
 /// True if the node can keep its tasks: it is neither down nor drained.
-pub(crate) fn is_valid(node: &Node) -> bool {
+pub(crate) fn can_keep_tasks(node: &Node) -> bool {
     node.status.state != NodeState::Down && node.spec.availability != Availability::Drain
 }
 
-/// True if a move has selected the node of this task, and the scheduler rejects it.
+/// True if the rebalancer has selected the node of this task, and the scheduler refuses that node.
+/// Tasks of global services, which have slot 0, also have a node from the start but do not count.
 pub(crate) fn is_misplaced(task: &Task) -> bool {
     let is_refused = task.status.state == TaskState::Pending && !task.status.err.is_empty();
     is_refused && task.slot != 0 && task.node_id.is_some()

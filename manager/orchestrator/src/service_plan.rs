@@ -37,28 +37,28 @@ pub(crate) struct TaskTemplate {
     spec_version: Version,
     service_labels: Labels,
     routes: Vec<Route>,
+    /// Time in which the task must listen on the ports of its routes; `None` skips the check.
     listen_timeout: Option<Duration>,
     /// The node of a task in a numbered slot; `None` lets the scheduler select it.
     node: Option<NodeId>,
 }
 
 impl TaskTemplate {
-    /// The current spec of the service.
     pub(crate) fn of_service(service: &Service, feature_level: u32) -> Self {
         let spec = &service.spec;
-        // Managers of earlier versions would lose the labels.
+        // Below this feature level, some managers cannot store service labels in a task.
         let needs_labels = !spec.labels.is_empty()
             && feature_level >= SERVICE_LABELS_LEVEL
             && spec.task.may_use_service_labels();
         let routes = spec.routes();
         // Only the tasks of a version that has not worked yet must prove that they listen.
-        let is_deployed = match service.rollout().working {
+        let is_unproven = match service.rollout().working {
             Working::Neither => service.is_changing(),
             Working::Previous => true,
             Working::Spec => false,
         };
         Self {
-            listen_timeout: (is_deployed && !routes.is_empty()).then(|| spec.listen_timeout()),
+            listen_timeout: (is_unproven && !routes.is_empty()).then(|| spec.listen_timeout()),
             routes,
             spec: spec.task.clone(),
             spec_version: service.spec_version,
@@ -67,7 +67,6 @@ impl TaskTemplate {
         }
     }
 
-    /// The spec of an existing task.
     pub(crate) fn of_task(task: &Task) -> Self {
         Self {
             spec: task.spec.clone(),
@@ -80,7 +79,7 @@ impl TaskTemplate {
     }
 
     /// The same template for a task that must run on this node.
-    pub(crate) fn on(self, node: NodeId) -> Self {
+    pub(crate) fn on_node(self, node: NodeId) -> Self {
         Self { node: Some(node), ..self }
     }
 }
@@ -95,7 +94,7 @@ pub(crate) enum SlotKey {
 impl SlotKey {
     pub(crate) const MAX: Self = Self::Node(NodeId::MAX);
 
-    /// The slot of a task.
+    /// The slot of a task. Tasks of global services have the slot number 0.
     pub(crate) fn of(task: &Task) -> Self {
         match (task.slot, task.node_id) {
             (0, Some(node)) => Self::Node(node),
@@ -121,12 +120,10 @@ impl<'a> ServicePlan<'a> {
         self.wakes.push(Timer { slot: None, at });
     }
 
-    /// Processes a slot again at `at`.
     pub(crate) fn wake_slot(&mut self, key: SlotKey, at: Timestamp) {
         self.wakes.push(Timer { slot: Some(key), at });
     }
 
-    /// Returns the action that creates a task.
     pub(crate) fn create(
         &mut self,
         service: &Service,

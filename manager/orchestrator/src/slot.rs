@@ -13,7 +13,6 @@ pub(crate) struct Slot<'s> {
     pub(crate) tasks: Vec<&'s Task>,
 }
 
-/// Groups the tasks of a service by slot.
 pub(crate) fn group<'s>(tasks: &[&'s Task]) -> BTreeMap<SlotKey, Slot<'s>> {
     let mut slots: BTreeMap<SlotKey, Slot<'s>> = BTreeMap::new();
     for task in tasks.iter().filter(|task| task.desired_state < TaskState::Remove) {
@@ -49,7 +48,6 @@ impl<'s> Slot<'s> {
     }
 }
 
-/// True if the task has ended, for any reason.
 pub(crate) fn has_ended(task: &Task) -> bool {
     task.status.state.is_terminal()
 }
@@ -59,8 +57,7 @@ pub(crate) fn has_ended_on_its_own(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
 }
 
-/// True if the task has ended although it should still run, and not because its machine has
-/// restarted.
+/// True if the task has ended although it should still run, unless it was lost, as in a reboot.
 pub(crate) fn has_ended_badly(task: &Task) -> bool {
     let may_complete = task.spec.restart_policy.condition != RestartCondition::Any;
     has_ended_on_its_own(task)

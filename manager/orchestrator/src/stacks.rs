@@ -19,10 +19,10 @@ impl Planner for StackReaper {
     fn observe(&mut self, change: &Change) {
         let is_live = |task: &Task| !task.status.state.is_terminal();
         self.is_dirty |= match (&change.old, &change.new) {
-            // A service releases its addresses on a network later than its tasks.
+            // A service can release its virtual IPs on a network after its tasks have ended.
             (_, Some(Object::Stack(_) | Object::Service(_))) => true,
             (Some(Object::Task(old)), Some(Object::Task(new))) => is_live(old) && !is_live(new),
-            // The last object of a stack or the last user of a network.
+            // The removed object may be the last one of a stack, or the last user of a network.
             (Some(_), None) => true,
             (_, _) => false,
         };
@@ -59,15 +59,16 @@ impl Planner for StackReaper {
 /// Removes the unused networks that a stack leaves behind. Also removes the stack once no such
 /// network remains, if it was removed or has no objects.
 fn actions(state: &State, stack: &Stack, is_empty: bool) -> Vec<Action> {
-    let is_left = |id: &&NetworkId| state.network(**id).is_some();
+    let still_exists = |id: &&NetworkId| state.network(**id).is_some();
+    // A network is also in use if a service needs it for a rollback.
     let is_used = |id: &NetworkId| {
-        let working = state.services().filter_map(|service| service.fallback());
-        let mut networks = working.flat_map(|spec| &spec.task.networks);
+        let working_specs = state.services().filter_map(|service| service.fallback());
+        let mut networks = working_specs.flat_map(|spec| &spec.task.networks);
         state.check_network_removal(*id).is_err()
             || networks.any(|network| network.target.id() == Some(*id))
     };
     let (leaving, unused): (Vec<NetworkId>, Vec<NetworkId>) =
-        stack.leaving.iter().filter(is_left).partition(|id| is_used(id));
+        stack.leaving.iter().filter(still_exists).partition(|id| is_used(id));
     let remove = |id| Action::Remove { id, version: None };
     let mut actions: Vec<_> = unused.into_iter().map(|id| remove(ObjectId::Network(id))).collect();
     let is_removed = stack.previous.is_none() && stack.deployment.is_none();
@@ -111,7 +112,7 @@ mod tests {
 
     const NETWORK: NetworkId = NetworkId::MAX;
 
-    /// A stack whose network has a running task.
+    /// A stack that is to lose its network, which the service of the fixture still uses.
     fn fixture(previous: Option<StackObjects>) -> Fixture {
         let mut fixture = Fixture::replicated(1, 1);
         let network = Network {
@@ -147,11 +148,11 @@ mod tests {
     fn networks_are_removed_after_their_last_user() {
         for (previous, removes_stack) in [
             (None, true),
-            // The network itself was the last object.
+            // This stack was not removed, so it only goes in a second round, when it is empty.
             (Some(StackObjects::default()), false),
         ] {
             let mut fixture = fixture(previous).task(slot(1));
-            assert_eq!(fixture.plan(StackReaper::default()).0, [""; 0], "in use");
+            assert_eq!(fixture.actions_of(StackReaper::default()), [""; 0], "in use");
             fixture.apply(
                 at(1),
                 vec![Action::Remove { id: ObjectId::Service(SERVICE), version: None }],

@@ -51,41 +51,43 @@ pub(crate) fn supervise(
     }
     let (draining, live): (Vec<_>, Vec<_>) = slot.live().partition(|task| view.is_draining(task));
     let needs_stand_in = |task: &&Task| unreachable::needs_stand_in(view, task);
-    let (absent, live): (Vec<_>, Vec<_>) = live.into_iter().partition(needs_stand_in);
+    let (on_unreachable_node, live): (Vec<_>, Vec<_>) = live.into_iter().partition(needs_stand_in);
     // Two kinds of tasks are useless. The first is an outdated task that does not run yet, beside a
     // current task on an unreachable node. The second is a task of another version, beside a
     // running task of the version that works, even if the latter lacks a new secret.
-    let current = absent.iter().rfind(|task| !view.is_dirty(task));
-    let works = |task: &&Task| view.runs(task) && !view.is_foreign(task);
+    let current_unreachable = on_unreachable_node.iter().rfind(|task| !view.is_outdated(task));
+    let works = |task: &&Task| view.runs(task) && !view.is_other_version(task);
     let is_served = view.working == Working::Spec && live.iter().any(works);
     let (useless, live): (Vec<_>, Vec<_>) = live.into_iter().partition(|task| {
-        current.is_some() && view.is_dirty(task) && task.status.state != TaskState::Running
-            || is_served && view.is_foreign(task)
+        current_unreachable.is_some()
+            && view.is_outdated(task)
+            && task.status.state != TaskState::Running
+            || is_served && view.is_other_version(task)
     });
     plan.add(useless.iter().map(|task| view.cancel(slot, task)).collect());
     let Some(kept) = best(view, &live) else {
         if let Some(old) = draining.last() {
             drain::begin(view, key, slot, old, plan);
-        } else if let Some(old) = current.or(absent.last()) {
+        } else if let Some(old) = current_unreachable.or(on_unreachable_node.last()) {
             unreachable::begin(view, key, slot, old, plan);
         }
         return;
     };
     let mut actions = vec![];
     for other in live.iter().filter(|task| task.id != kept.id) {
-        let is_needed = serves_until(view, other, kept);
+        let is_needed = serves_until_successor_runs(view, other, kept);
         if is_needed && has_ended_on_its_own(other) {
             actions.extend(replace(view, key, slot, other, replacement, plan));
         } else if is_superfluous(view, other, kept) {
-            actions.push(desire(other, end_of(view, other, kept)));
+            actions.push(desire(other, final_state(view, other, kept)));
         } else if is_needed && other.desired_state == TaskState::Ready {
-            actions.extend(release(view, key, slot, other, plan));
+            actions.extend(start_when_due(view, key, slot, other, plan));
         }
     }
     // An update does not wait for the old task on an unreachable node.
-    let outdated = absent
+    let outdated = on_unreachable_node
         .iter()
-        .filter(|task| view.is_dirty(task))
+        .filter(|task| view.is_outdated(task))
         .filter(|task| is_superfluous(view, task, kept));
     actions.extend(outdated.map(|task| desire(task, TaskState::Shutdown)));
     for old in draining {
@@ -94,7 +96,7 @@ pub(crate) fn supervise(
     if !view.can_continue(kept) {
         actions.extend(replace(view, key, slot, kept, replacement, plan));
     } else if kept.desired_state == TaskState::Ready {
-        actions.extend(release(view, key, slot, kept, plan));
+        actions.extend(start_when_due(view, key, slot, kept, plan));
     }
     plan.add(actions);
 }
@@ -105,28 +107,28 @@ fn best<'s>(view: &ServiceContext<'_>, live: &[&'s Task]) -> Option<&'s Task> {
     // `max_by_key` returns the last of equal tasks, which is the newest.
     let best = live.iter().enumerate().max_by_key(|(index, task)| {
         let running = (task.status.state == TaskState::Running).then_some(Reverse(*index));
-        (!view.is_dirty(task), view.can_continue(task), running)
+        (!view.is_outdated(task), view.can_continue(task), running)
     });
     best.map(|(_, task)| *task)
 }
 
 /// Whether `old` has the version that works, and must serve the slot because its successor does not
 /// run yet.
-fn serves_until(view: &ServiceContext<'_>, old: &Task, successor: &Task) -> bool {
+fn serves_until_successor_runs(view: &ServiceContext<'_>, old: &Task, successor: &Task) -> bool {
     let working = view.service.fallback();
     view.starts_new_first()
-        && view.is_dirty(old)
-        && !view.is_dirty(successor)
+        && view.is_outdated(old)
+        && !view.is_outdated(successor)
         && view.can_continue(successor)
         && !view.runs(successor)
         && working.is_some_and(|spec| old.spec.is_same_work(&spec.task))
 }
 
-/// The desired state of a superfluous task. One that stood in for the kept task is removed, because
-/// restarts are counted from consecutive tasks.
-fn end_of(view: &ServiceContext<'_>, other: &Task, kept: &Task) -> TaskState {
+/// The desired state of a superfluous task. A temporary replacement of the kept task is removed
+/// from the history, because restarts are counted from consecutive tasks.
+fn final_state(view: &ServiceContext<'_>, other: &Task, kept: &Task) -> TaskState {
     let is_later = (other.meta.created_at, other.id) > (kept.meta.created_at, kept.id);
-    if is_later && view.is_dirty(other) == view.is_dirty(kept) {
+    if is_later && view.is_outdated(other) == view.is_outdated(kept) {
         TaskState::Remove
     } else {
         TaskState::Shutdown
@@ -135,13 +137,14 @@ fn end_of(view: &ServiceContext<'_>, other: &Task, kept: &Task) -> TaskState {
 
 /// True if another active task of the slot is no longer needed.
 fn is_superfluous(view: &ServiceContext<'_>, other: &Task, kept: &Task) -> bool {
-    if !view.can_continue(other) || !view.is_dirty(other) {
+    if !view.can_continue(other) || !view.is_outdated(other) {
         // The task has ended, or it is a second task with the current spec, which two leaders may
         // have created.
         return true;
     }
-    if view.is_dirty(kept) {
-        // Both tasks are outdated and wait for the update, unless one stood in for the other.
+    if view.is_outdated(kept) {
+        // Both tasks are outdated and wait for the update. Only a later running task of the same
+        // version is superfluous: it replaced `kept` while the node of `kept` was unreachable.
         return other.spec_version == kept.spec_version
             && other.meta.created_at > kept.meta.created_at
             && other.status.state == TaskState::Running;
@@ -191,7 +194,7 @@ fn replace(
 /// Starts a prepared task after its restart delay, when its predecessor has stopped and, for a
 /// first start, the services on which it depends are up. A change of these services triggers the
 /// next plan.
-fn release(
+fn start_when_due(
     view: &ServiceContext<'_>,
     key: SlotKey,
     slot: &Slot<'_>,
@@ -203,10 +206,10 @@ fn release(
         plan.wake_slot(key, due);
         return None;
     }
-    if let Some(time) = view.stopping(slot).map(time_to_stop).max() {
-        let latest = due.plus(time);
-        if view.now < latest {
-            plan.wake_slot(key, latest);
+    if let Some(stop_time) = view.stopping(slot).map(time_to_stop).max() {
+        let deadline = due.plus(stop_time);
+        if view.now < deadline {
+            plan.wake_slot(key, deadline);
             return None;
         }
     }

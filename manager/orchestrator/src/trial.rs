@@ -53,11 +53,11 @@ pub(crate) fn plan(
     }
     let candidates = slot::group(&candidates);
     if !trial.is_open() {
-        return end(view, trial, &slot::group(&stable), &candidates, plan);
+        return close(view, trial, &slot::group(&stable), &candidates, plan);
     }
     if trial.first_stable_version != Version::default() {
-        // The candidates of an earlier trial have taken over. Once the former stable tasks are
-        // stopping, their spec versions no longer need to be set apart.
+        // The candidates of an earlier trial have become the stable tasks. Once the former stable
+        // tasks are stopping, the version that separates the two groups is cleared.
         plan.service = plan.groups.is_empty().then(|| Service {
             trial: Some(Trial { first_stable_version: Version::default(), ..trial }),
             ..view.service.clone()
@@ -67,8 +67,8 @@ pub(crate) fn plan(
     let replicas = view.service.spec.mode.replicas().unwrap_or_default();
     let keys = plan_stable(view, trial, &stable, running_since, plan);
     let Settings { update_steps: steps, max_error_rate, .. } = view.service.spec.settings();
-    let wanted = steps::candidates(trial, &steps, replicas);
-    let candidates = fill_candidates(view, trial, keys, wanted, candidates, plan);
+    let needed = steps::candidates(trial, &steps, replicas);
+    let candidates = fill_candidates(view, trial, keys, needed, candidates, plan);
     keep_candidates(view, &candidates, running_since, plan);
     if trial.state == TrialState::Paused {
         return;
@@ -83,12 +83,12 @@ pub(crate) fn plan(
     // The error rate only counts while the candidates have the share of the step.
     let limit = max_error_rate.filter(|_| trial.has_reached_step());
     let verdict = limit.map(|limit| trial.requests.verdict(limit));
-    if react_to_failures(view, trial, wanted, &candidates, verdict, &status(String::new()), plan) {
+    if react_to_failures(view, trial, needed, &candidates, verdict, &status(String::new()), plan) {
         return;
     }
-    let candidates = summarize(view, wanted, max_error_rate, &candidates);
+    let candidates = summarize(view, needed, max_error_rate, &candidates);
     let next = steps::next(trial, &steps, &candidates, view.now);
-    if let Some(at) = steps::end(next, &steps).filter(|at| *at > view.now) {
+    if let Some(at) = steps::end_time(next, &steps).filter(|at| *at > view.now) {
         plan.wake(at);
     }
     let name = &view.service.spec.name;
@@ -99,11 +99,11 @@ pub(crate) fn plan(
     }
 }
 
-/// Pauses the trial or rolls it back. Returns false if it can continue.
+/// Pauses the trial or rolls it back if candidates have failed. Returns false if it can continue.
 fn react_to_failures(
     view: &ServiceContext<'_>,
     trial: Trial,
-    wanted: usize,
+    needed: usize,
     candidates: &Slots<'_>,
     verdict: Option<Verdict>,
     status: &UpdateStatus,
@@ -111,7 +111,7 @@ fn react_to_failures(
 ) -> bool {
     let failed: Vec<&Task> = candidates.values().filter_map(|slot| failure(trial, slot)).collect();
     if let Some(first) = failed.first()
-        && update::exceeds_ratio(view.update_config(), failed.len(), wanted)
+        && update::exceeds_ratio(view.update_config(), failed.len(), needed)
     {
         update::fail(view, status, first, plan);
     } else if verdict == Some(Verdict::Bad) {
@@ -148,12 +148,12 @@ fn plan_stable(
     let view = ServiceContext::new(view.state, &service, tasks, view.now);
     let views = Views::single(&view, running_since);
     let filled = replicated::resize(views, replicas, slot::group(tasks), plan);
-    views.keep(&filled, plan);
+    views.maintain(&filled, plan);
     filled.into_keys().collect()
 }
 
-/// Keeps the candidates running. A candidate that lacks a restart or a new secret serves its share
-/// until its successor runs.
+/// Keeps the candidates running. One that predates a forced restart or a new secret is replaced
+/// start-first, so that it serves its share until its successor runs.
 fn keep_candidates(
     view: &ServiceContext<'_>,
     slots: &Slots<'_>,
@@ -164,28 +164,28 @@ fn keep_candidates(
     live.retain(|_, slot| view.slot_state(slot) == SlotState::Live);
     let tasks: Vec<&Task> = live.values().flat_map(|slot| slot.tasks.clone()).collect();
     let mut service = view.service.clone();
-    if tasks.iter().any(|task| task.is_runnable() && view.is_dirty(task)) {
+    if tasks.iter().any(|task| task.is_runnable() && view.is_outdated(task)) {
         service.spec.update_config.order = UpdateOrder::StartFirst;
     }
     let view = ServiceContext::new(view.state, &service, &tasks, view.now);
-    Views::single(&view, running_since).keep(&live, plan);
+    Views::single(&view, running_since).maintain(&live, plan);
 }
 
-/// Gives `wanted` of the slots in `keys` a candidate, the lowest slots first, and removes all other
+/// Gives `needed` of the slots in `keys` a candidate, the lowest slots first, and removes all other
 /// candidates. Returns the selected slots.
 fn fill_candidates<'s>(
     view: &ServiceContext<'_>,
     trial: Trial,
     mut keys: Vec<SlotKey>,
-    wanted: usize,
-    mut present: Slots<'s>,
+    needed: usize,
+    mut existing: Slots<'s>,
     plan: &mut ServicePlan<'_>,
 ) -> Slots<'s> {
-    // A lower slot that scaling has added is no reason to replace a candidate.
-    keys.sort_by_key(|key| !present.contains_key(key));
+    // Slots that have a candidate come first, so that scaling does not move candidates.
+    keys.sort_by_key(|key| !existing.contains_key(key));
     let mut kept = Slots::new();
-    for key in keys.into_iter().take(wanted) {
-        let slot = present.remove(&key).unwrap_or_default();
+    for key in keys.into_iter().take(needed) {
+        let slot = existing.remove(&key).unwrap_or_default();
         match view.slot_state(&slot) {
             SlotState::Live => {}
             SlotState::Dead if given_up(view, trial, &slot).is_some() => {}
@@ -193,7 +193,7 @@ fn fill_candidates<'s>(
         }
         kept.insert(key, slot);
     }
-    for slot in present.values() {
+    for slot in existing.values() {
         plan.add(replicated::remove(slot));
     }
     kept
@@ -224,7 +224,7 @@ fn runs(view: &ServiceContext<'_>, slot: &Slot<'_>) -> bool {
 /// Describes the candidates in these slots for the decision about the step.
 fn summarize(
     view: &ServiceContext<'_>,
-    wanted: usize,
+    needed: usize,
     max_error_rate: Option<f64>,
     slots: &Slots<'_>,
 ) -> Candidates {
@@ -238,23 +238,24 @@ fn summarize(
         None => view.unmet_dependency.clone(),
     };
     Candidates {
-        wanted,
+        needed,
         are_judged: max_error_rate.is_some(),
-        are_running: slots.len() == wanted && missing.is_empty(),
+        are_running: slots.len() == needed && missing.is_empty(),
         obstacle,
     }
 }
 
 /// Ends a closed trial in two plans: the first stops the superfluous task of each slot, and the
 /// second clears the trial. In the other order, both sides would receive connections in between.
-fn end(
+fn close(
     view: &ServiceContext<'_>,
     trial: Trial,
     stable: &Slots<'_>,
     candidates: &Slots<'_>,
     plan: &mut ServicePlan<'_>,
 ) {
-    // No visitor returns to the stable tasks, even if a candidate is missing.
+    // If the candidates already have all connections, every stable task stops, even in a slot whose
+    // candidate is missing, so that no visitor returns to the old version.
     let has_switched = trial.share == 100 && candidates.values().any(|slot| runs(view, slot));
     for (key, replaced) in stable {
         let stops: Vec<_> = replaced.live().map(|task| desire(task, TaskState::Shutdown)).collect();

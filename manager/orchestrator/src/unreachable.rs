@@ -8,7 +8,8 @@ use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey};
 use crate::slot::Slot;
 
-/// Whether a replacement may run at the same time as this task.
+/// Whether the task is on an unreachable node, and may get a replacement while it possibly still
+/// runs. That excludes tasks that are bound to their node or to its data, and those of jobs.
 pub(crate) fn needs_stand_in(view: &ServiceContext<'_>, task: &Task) -> bool {
     let mode = view.service.spec.mode;
     let mut constraints = task.spec.placement.constraints.iter();
@@ -48,7 +49,8 @@ mod tests {
 
     use crate::fixture::{Fixture, at, slot};
 
-    fn separated(fixture: Fixture) -> Fixture {
+    /// Makes node 1 unreachable.
+    fn partitioned(fixture: Fixture) -> Fixture {
         fixture.node(1, |node| {
             node.status.state = NodeState::Unknown;
             node.status.is_unreachable = true;
@@ -61,31 +63,32 @@ mod tests {
 
     #[test]
     fn old_task_is_kept_until_its_node_is_down() {
-        let never = Fixture::replicated(1, 3).policy(RestartCondition::None, 5, 0, 0);
+        let never = Fixture::replicated(1, 3).restart_condition(RestartCondition::None);
         let failed = slot(1).on(2).is(Failed);
+        // "2 shutdown" stops the second added task; "create 1 ready" prepares a task in slot 1.
         let table: [(&str, Fixture, &[&str]); 7] = [
-            ("begin", separated(running()), &["create 1 running"]),
-            ("both run", separated(running().task(slot(1).on(2))), &[]),
+            ("begin", partitioned(running()), &["create 1 running"]),
+            ("both run", partitioned(running().task(slot(1).on(2))), &[]),
             (
                 "the replacement failed",
-                separated(running().task(slot(1).on(2).is(Failed))),
+                partitioned(running().task(slot(1).on(2).is(Failed))),
                 &["2 shutdown", "create 1 ready"],
             ),
             (
                 "it may not be repeated",
-                separated(never.task(slot(1)).task(failed.wanted(Shutdown))),
+                partitioned(never.task(slot(1)).task(failed.desired(Shutdown))),
                 &[],
             ),
             ("down", running().task(slot(1).on(2).is(Starting)).down(1), &["1 shutdown"]),
             ("back", running().task(slot(1).on(2)), &["2 remove"]),
             (
                 "back after a reboot",
-                { Fixture::replicated(1, 3).task(slot(1).is(Failed)) }.task(slot(1).on(2)),
+                Fixture::replicated(1, 3).task(slot(1).is(Failed)).task(slot(1).on(2)),
                 &["1 shutdown"],
             ),
         ];
         for (what, fixture, expected) in table {
-            assert_eq!(fixture.lines(), expected, "{what}");
+            assert_eq!(fixture.actions(), expected, "{what}");
         }
     }
 
@@ -97,7 +100,7 @@ mod tests {
             (Failed, Running, &["1 shutdown", "create 1 running"]),
             (Running, Running, &[]),
         ] {
-            let outdated = slot(1).on(2).outdated().is(state).wanted(desired);
+            let outdated = slot(1).on(2).outdated().is(state).desired(desired);
             let fixture = Fixture::replicated(1, 3).service(|service| {
                 service.spec.rollback_config.order = UpdateOrder::StartFirst;
                 service.update_status = Some(UpdateStatus {
@@ -108,7 +111,7 @@ mod tests {
                 });
             });
             let fixture = fixture.task(outdated).task(slot(1).is(Assigned));
-            assert_eq!(separated(fixture).lines(), expected, "{state:?}");
+            assert_eq!(partitioned(fixture).actions(), expected, "{state:?}");
         }
     }
 
@@ -117,7 +120,7 @@ mod tests {
         let is_replaced = |edit: &dyn Fn(&mut TaskSpec)| {
             let fixture = Fixture::replicated(1, 3)
                 .service(|service| edit(Arc::make_mut(&mut service.spec.task)));
-            !separated(fixture.task(slot(1))).lines().is_empty()
+            !partitioned(fixture.task(slot(1))).actions().is_empty()
         };
         for (kind, source, read_only, expected) in [
             (MountKind::Volume, "data", false, false),

@@ -27,7 +27,7 @@ use types::{Service, Task, TaskState, Timestamp};
 
 pub(crate) use self::failure::{fail, fail_because, usable_previous};
 pub(crate) use self::message::error_rate_cause;
-pub(crate) use self::progress::{RunningSince, exceeds_ratio, has_failed, monitored_at};
+pub(crate) use self::progress::{RunningSince, exceeds_ratio, has_failed, monitoring_ends_at};
 use self::progress::{Turn, UpdateProgress};
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey, desire};
@@ -41,12 +41,12 @@ pub(crate) fn plan(
     running_since: &RunningSince,
     plan: &mut ServicePlan<'_>,
 ) {
-    let Some(begins) = next_slots(view, filled, running_since, plan) else {
+    let Some(slots_to_update) = next_slots(view, filled, running_since, plan) else {
         return;
     };
     let postponed = postponed_stops(view, filled);
     for (key, slot) in filled {
-        if begins.contains(key) {
+        if slots_to_update.contains(key) {
             replace(view, *key, slot, plan);
         } else if !postponed.contains(key) {
             supervise(view, *key, slot, Replacement::Allowed, plan);
@@ -61,24 +61,26 @@ pub(crate) fn postponed_stops(
     view: &ServiceContext<'_>,
     filled: &BTreeMap<SlotKey, Slot<'_>>,
 ) -> BTreeSet<SlotKey> {
-    if view.starts_new_first() || !view.revision.has_others() {
+    if view.starts_new_first() || !view.revision.has_differing_tasks() {
         return BTreeSet::new();
     }
     let is_starting =
-        |task: &Task| !view.is_dirty(task) && view.can_continue(task) && !view.runs(task);
+        |task: &Task| !view.is_outdated(task) && view.can_continue(task) && !view.runs(task);
     let mut overlapping = vec![];
     let mut down = 0;
     for (key, slot) in filled {
         if !slot.live().any(|task| view.runs(task)) {
-            down += usize::from(slot.tasks.iter().any(|task| view.is_dirty(task)));
+            down += usize::from(slot.tasks.iter().any(|task| view.is_outdated(task)));
         } else if slot.live().any(is_starting)
-            && slot.live().all(|task| is_starting(task) || view.runs(task) && view.is_dirty(task))
+            && slot
+                .live()
+                .all(|task| is_starting(task) || view.runs(task) && view.is_outdated(task))
         {
             overlapping.push(*key);
         }
     }
-    let room = view.parallelism().saturating_sub(down);
-    overlapping.into_iter().skip(room).collect()
+    let free_parallelism = view.parallelism().saturating_sub(down);
+    overlapping.into_iter().skip(free_parallelism).collect()
 }
 
 /// The slots to update now. `None` if the update has just failed: no slot is planned then, because
@@ -97,23 +99,23 @@ fn next_slots(
         return Some(BTreeSet::new());
     };
     let progress = UpdateProgress::new(view, filled, running_since);
-    if let Some(failed) = progress.failed_beyond(view.update_config()) {
+    if let Some(failed) = progress.failure_beyond_ratio(view.update_config()) {
         fail(view, status, failed, plan);
         return None;
     }
     if let Some(at) = progress.finished_at(view) {
         if at <= view.now {
-            complete(view, status, &progress, plan);
+            store_completion(view, status, &progress, plan);
         } else {
             if has_taken_over(view.service, &progress) {
-                note_takeover(view.service, plan);
+                store_takeover(view.service, plan);
             }
             plan.wake(at);
         }
         return Some(BTreeSet::new());
     }
     if progress.failures == 0 && only_restarts_remain(view, filled) {
-        note_takeover(view.service, plan);
+        store_takeover(view.service, plan);
     } else if !view.is_rolling_back() && first_version_runs(view, filled) {
         plan.add(vec![Action::Rollout {
             service: view.service.id,
@@ -121,9 +123,9 @@ fn next_slots(
             rollout: Rollout { working: Working::Previous, ..view.service.rollout() },
         }]);
     }
-    let room = view.parallelism().saturating_sub(progress.busy);
-    if (room < progress.stale.len() || progress.is_retrying)
-        && let Some(at) = progress.pause_ends
+    let free_parallelism = view.parallelism().saturating_sub(progress.busy);
+    if (free_parallelism < progress.stale.len() || progress.is_retrying)
+        && let Some(at) = progress.wait_ends_at
     {
         plan.wake(at);
     }
@@ -135,7 +137,7 @@ fn next_slots(
     let next = progress
         .stale
         .iter()
-        .take(room)
+        .take(free_parallelism)
         .filter(|(turn, _)| *turn != Turn::Running || !progress.is_retrying);
     Some(next.map(|(_, key)| *key).collect())
 }
@@ -146,8 +148,8 @@ fn needs_update(
     filled: &BTreeMap<SlotKey, Slot<'_>>,
     running_since: &RunningSince,
 ) -> bool {
-    let is_new = view.service.update_status.is_none();
-    if is_new && view.service.fallback().is_some() {
+    let has_no_status = view.service.update_status.is_none();
+    if has_no_status && view.service.fallback().is_some() {
         // A deployment that is tried again, or that gets its first tasks, must be monitored even if
         // no task is outdated.
         let runs = |slot: &Slot<'_>| slot.live().any(|task| view.runs(task));
@@ -156,11 +158,11 @@ fn needs_update(
             return true;
         }
     }
-    view.revision.has_others() && {
+    view.revision.has_differing_tasks() && {
         let progress = UpdateProgress::new(view, filled, running_since);
-        // Slots of an update that was replaced by another one without changes must still be
-        // completed.
-        !progress.stale.is_empty() || is_new && progress.overlaps
+        // If a deployment without changes has superseded an update, slots that still have both an
+        // old and a new task need an update to finish them.
+        !progress.stale.is_empty() || has_no_status && progress.overlaps
     }
 }
 
@@ -225,9 +227,9 @@ fn first_version_runs(view: &ServiceContext<'_>, slots: &BTreeMap<SlotKey, Slot<
         && service.previous_spec.as_ref().is_some_and(runs)
 }
 
-/// Stores that the new version has all visitors, so that the next deployment does not return to the
-/// one before.
-fn note_takeover(service: &Service, plan: &mut ServicePlan<'_>) {
+/// Stores that the new version serves all traffic, so that a rollback of the next deployment
+/// returns to this version and not to its predecessor.
+fn store_takeover(service: &Service, plan: &mut ServicePlan<'_>) {
     let rollout = service.rollout();
     if !rollout.has_taken_over {
         plan.add(vec![Action::Rollout {
@@ -238,18 +240,19 @@ fn note_takeover(service: &Service, plan: &mut ServicePlan<'_>) {
     }
 }
 
-/// Whether a new version has replaced all tasks of the old one, and some of its own await a restart
-/// or a new secret.
+/// Whether a new version has replaced all tasks of the old one, and the update only continues
+/// because some new tasks predate a forced restart or a new secret.
 fn only_restarts_remain(view: &ServiceContext<'_>, filled: &BTreeMap<SlotKey, Slot<'_>>) -> bool {
     let new = &view.service.spec.task;
-    let is_other_version =
+    let is_real_change =
         |old: &types::ServiceSpec| !old.task.is_same_work(new) && !old.task.is_only_behind(new);
     let tasks = || filled.values().flat_map(Slot::live);
-    view.service.fallback().is_some_and(is_other_version)
-        && !tasks().any(|task| view.is_foreign(task))
-        && tasks().any(|task| view.runs(task) && view.is_dirty(task))
+    view.service.fallback().is_some_and(is_real_change)
+        && !tasks().any(|task| view.is_other_version(task))
+        && tasks().any(|task| view.runs(task) && view.is_outdated(task))
 }
 
+/// Whether an unproven version has replaced all tasks without a failure, and has run.
 fn has_taken_over(service: &Service, progress: &UpdateProgress<'_>) -> bool {
     let rollout = service.rollout();
     rollout.working == Working::Previous
@@ -257,7 +260,7 @@ fn has_taken_over(service: &Service, progress: &UpdateProgress<'_>) -> bool {
         && (progress.is_up || rollout.has_taken_over)
 }
 
-fn complete(
+fn store_completion(
     view: &ServiceContext<'_>,
     status: &UpdateStatus,
     progress: &UpdateProgress<'_>,

@@ -48,7 +48,7 @@ fn actions(state: &State) -> Vec<Action> {
     if !has_old {
         return vec![];
     }
-    let needed = store::without_delaying_raft(state.tasks_count(), || needed(state));
+    let needed = store::without_delaying_raft(state.tasks_count(), || needed_versions(state));
     let secrets =
         state.secrets().filter_map(|secret| Some(Object::from(without_unneeded(secret, &needed)?)));
     let configs =
@@ -59,24 +59,24 @@ fn actions(state: &State) -> Vec<Action> {
 /// Secrets and configs, each with the number of a version that must be kept.
 type Needed = BTreeSet<(ContentId, u64)>;
 
-fn needed(state: &State) -> Needed {
+fn needed_versions(state: &State) -> Needed {
     let mut needed = Needed::new();
-    let mut note = |spec: &ContainerSpec| {
+    let mut add_versions_of = |spec: &ContainerSpec| {
         needed.extend(spec.contents().map(|used| (used.id, used.version)));
     };
     for service in state.services() {
-        note(&service.spec.task.container);
+        add_versions_of(&service.spec.task.container);
         if let Some(previous) = &service.previous_spec {
-            note(&previous.task.container);
+            add_versions_of(&previous.task.container);
         }
     }
     for previous in state.stacks().filter_map(|stack| stack.previous.as_ref()) {
         for spec in &previous.services {
-            note(&spec.task.container);
+            add_versions_of(&spec.task.container);
         }
     }
     for task in state.tasks().filter(|task| is_live(task)) {
-        note(&task.spec.container);
+        add_versions_of(&task.spec.container);
     }
     needed.extend(state.earlier_contents());
     needed
@@ -109,6 +109,7 @@ mod tests {
 
     use super::*;
 
+    /// A secret with the versions 1 to 4, and a service whose spec and previous spec use these.
     fn state(used: Option<u64>, previous: Option<u64>) -> State {
         let version = |number| ContentVersion {
             number,

@@ -40,7 +40,8 @@ impl WorkQueue {
         }
     }
 
-    /// Removes all due work, including expired timers. Timers remain until they are replaced.
+    /// Takes the marked work, and the work of expired timers. These timers remain, and expire
+    /// again, until [`Self::set_timers`] replaces them.
     pub(crate) fn take(&mut self, now: Timestamp) -> BTreeMap<ServiceId, Scope> {
         let expired: Vec<_> = self
             .by_time
@@ -57,40 +58,40 @@ impl WorkQueue {
         std::mem::take(&mut self.due)
     }
 
-    /// Replaces the timers of the processed part with those that its plan requested.
-    pub(crate) fn set_alarms(&mut self, service: ServiceId, scope: &Scope, wakes: &[Timer]) {
-        let keys_of_timers: Vec<_> = match scope {
+    /// Replaces the timers of the processed part with those that its plan requested. Of several
+    /// timers for the same slot or service, the earliest counts.
+    pub(crate) fn set_timers(&mut self, service: ServiceId, scope: &Scope, timers: &[Timer]) {
+        let timer_keys: Vec<_> = match scope {
             Scope::Service => {
                 let all = (service, None)..=(service, Some(SlotKey::MAX));
-                self.by_key.range(all).map(|(key_of_timer, _)| *key_of_timer).collect()
+                self.by_key.range(all).map(|(timer_key, _)| *timer_key).collect()
             }
             Scope::Slots(keys) => keys.iter().map(|key| (service, Some(*key))).collect(),
         };
-        for (service, slot) in keys_of_timers {
+        for (service, slot) in timer_keys {
             if let Some(at) = self.by_key.remove(&(service, slot)) {
                 self.by_time.remove(&(at, service, slot));
             }
         }
-        for wake in wakes {
-            let key_of_timer = (service, wake.slot);
-            let earlier = self.by_key.get(&key_of_timer).filter(|known| **known <= wake.at);
+        for timer in timers {
+            let timer_key = (service, timer.slot);
+            let earlier = self.by_key.get(&timer_key).filter(|known| **known <= timer.at);
             if earlier.is_none() {
-                if let Some(later) = self.by_key.insert(key_of_timer, wake.at) {
-                    self.by_time.remove(&(later, service, wake.slot));
+                if let Some(later) = self.by_key.insert(timer_key, timer.at) {
+                    self.by_time.remove(&(later, service, timer.slot));
                 }
-                self.by_time.insert((wake.at, service, wake.slot));
+                self.by_time.insert((timer.at, service, timer.slot));
             }
         }
     }
 
-    /// Time of the next timer.
-    pub(crate) fn next_alarm(&self) -> Option<Timestamp> {
+    pub(crate) fn next_timer(&self) -> Option<Timestamp> {
         self.by_time.first().map(|(at, _, _)| *at)
     }
 
     /// True if nothing is due except timers.
     #[cfg(test)]
-    pub(crate) fn is_clear(&self) -> bool {
+    pub(crate) fn has_no_marks(&self) -> bool {
         self.due.is_empty()
     }
 }
@@ -110,7 +111,7 @@ mod tests {
         Scope::Slots(numbers.iter().map(|number| SlotKey::Number(*number)).collect())
     }
 
-    fn wake(slot: Option<u64>, at: u64) -> Timer {
+    fn timer(slot: Option<u64>, at: u64) -> Timer {
         Timer { slot: slot.map(SlotKey::Number), at: secs(at) }
     }
 
@@ -124,26 +125,26 @@ mod tests {
         queue.mark_slot(B, SlotKey::Number(2));
         let due = queue.take(secs(0));
         assert_eq!(due, BTreeMap::from([(A, slots(&[1, 3])), (B, Scope::Service)]));
-        assert!(queue.is_clear());
+        assert!(queue.has_no_marks());
     }
 
     #[test]
     fn timers_remain_until_replaced() {
         let mut queue = WorkQueue::default();
-        let wakes = [wake(None, 20), wake(Some(1), 5), wake(Some(2), 10), wake(Some(2), 15)];
-        queue.set_alarms(A, &Scope::Service, &wakes);
-        assert_eq!(queue.next_alarm(), Some(secs(5)));
+        let timers = [timer(None, 20), timer(Some(1), 5), timer(Some(2), 10), timer(Some(2), 15)];
+        queue.set_timers(A, &Scope::Service, &timers);
+        assert_eq!(queue.next_timer(), Some(secs(5)));
         assert_eq!(queue.take(secs(4)), BTreeMap::new());
         assert_eq!(queue.take(secs(12)), BTreeMap::from([(A, slots(&[1, 2]))]));
 
-        queue.set_alarms(A, &slots(&[1]), &[]);
+        queue.set_timers(A, &slots(&[1]), &[]);
         assert_eq!(queue.take(secs(12)), BTreeMap::from([(A, slots(&[2]))]));
-        queue.set_alarms(A, &slots(&[2]), &[wake(Some(2), 30)]);
-        assert_eq!(queue.next_alarm(), Some(secs(20)));
+        queue.set_timers(A, &slots(&[2]), &[timer(Some(2), 30)]);
+        assert_eq!(queue.next_timer(), Some(secs(20)));
         assert_eq!(queue.take(secs(20)), BTreeMap::from([(A, Scope::Service)]));
 
-        queue.set_alarms(B, &Scope::Service, &[wake(Some(1), 40)]);
-        queue.set_alarms(A, &Scope::Service, &[]);
-        assert_eq!(queue.next_alarm(), Some(secs(40)), "timers of other services remain");
+        queue.set_timers(B, &Scope::Service, &[timer(Some(1), 40)]);
+        queue.set_timers(A, &Scope::Service, &[]);
+        assert_eq!(queue.next_timer(), Some(secs(40)), "timers of other services remain");
     }
 }

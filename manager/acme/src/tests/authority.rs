@@ -26,12 +26,14 @@ pub(super) struct TestAuthority {
     pub(super) records: Mutex<Records>,
 }
 
+/// The behavior that a test sets, and the requests and orders that the authority has received.
 #[derive(Default)]
 pub(super) struct Records {
     pub(super) addresses: BTreeSet<IpAddr>,
-    /// The `Retry-After` of an outage.
+    /// If set, all requests get status 503 with this `Retry-After`.
     pub(super) outage: Option<&'static str>,
     pub(super) fails_validation: bool,
+    /// The suggested renewal window. Without one, the authority offers no renewal information.
     pub(super) window: Option<Range<Timestamp>>,
     pub(super) requests: Vec<Timestamp>,
     pub(super) orders: Vec<Order>,
@@ -57,9 +59,9 @@ impl TestAuthority {
         if let Some(time) = records.outage {
             return response.status(503).header("Retry-After", time).body("<html>".into()).unwrap();
         }
-        let signed: Value = serde_json::from_slice(request.body()).unwrap_or_default();
-        let payload: Value =
-            serde_json::from_slice(&decode(&signed["payload"])).unwrap_or_default();
+        let jws: Value = serde_json::from_slice(request.body()).unwrap_or_default();
+        let payload: Value = serde_json::from_slice(&decode(&jws["payload"])).unwrap_or_default();
+        // Paths are `/RESOURCE/ORDER_INDEX`. Without an index, that of the next order is used.
         let mut path = request.uri().path().split('/').skip(1);
         let resource = path.next().unwrap();
         let index =

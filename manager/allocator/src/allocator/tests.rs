@@ -1,4 +1,7 @@
-//! Allocation, uniqueness of allocated resources, and exhaustion.
+//! Allocation, uniqueness of allocated resources, and exhaustion. Objects have numeric IDs:
+//! `service(1, &[2], &[])` is service 1 on network 2 without ports, and `create_task(3, 1)` creates
+//! task 3 of service 1. Subnets read "SUBNET GATEWAY VNI", and the addresses of a waiting task read
+//! "NEW REASON". `port` takes the published port (0: any) and the target port.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,16 +31,16 @@ fn tasks_without_networks_become_pending() {
     let mut world = World::new();
     world.create(service(1, &[], &[]));
     for id in 1..=450 {
-        world.task(id, 1);
+        world.create_task(id, 1);
     }
     let plan = world.plan();
     let sizes: Vec<_> = plan.transactions.iter().map(Vec::len).collect();
-    assert_eq!(sizes, [200, 200, 50]);
+    assert_eq!(sizes, [200, 200, 50], "a transaction has at most 200 actions");
     assert_eq!(world.plan(), plan, "the plan is repeated until it is committed");
     world.settle();
     let pending = |task: &&Arc<types::Task>| task.status.state == TaskState::Pending;
     assert_eq!(world.state.tasks().filter(pending).count(), 450);
-    assert_eq!(world.endpoint(1), (vec![], vec![]));
+    assert_eq!((world.virtual_ips(1), world.published_ports(1)), (vec![], vec![]));
 }
 
 #[test]
@@ -45,11 +48,12 @@ fn network_service_and_tasks_get_addresses() {
     let mut world = World::new();
     world.create(network(1, "web", &[]));
     world.create(service(1, &[1], &[]));
-    world.task(1, 1);
-    world.task(2, 1);
+    world.create_task(1, 1);
+    world.create_task(2, 1);
     world.settle();
     assert_eq!(world.subnets(1), ["10.0.0.0/24 10.0.0.1 4096"]);
-    assert_eq!(world.endpoint(1), (vec!["10.0.0.2/24".into()], vec![]));
+    assert_eq!(world.virtual_ips(1), ["10.0.0.2/24"]);
+    assert!(world.published_ports(1).is_empty());
     assert_eq!(world.addresses(1), "10.0.0.3");
     assert_eq!(world.addresses(2), "10.0.0.4");
     let task = world.state.task(TaskId::from_number(1)).unwrap();
@@ -87,19 +91,19 @@ fn address_families_share_a_segment() {
     automatic.spec.ipv6 = true;
     world.create(automatic);
     world.create(service(1, &[1, 2], &[]));
-    world.task(1, 1);
+    world.create_task(1, 1);
     world.settle();
     let subnets = world.subnets(1);
     assert_eq!(subnets[0], "10.1.0.0/24 10.1.0.1 4096");
     assert_eq!(subnets[1], "10.2.0.0/24 10.2.0.9 4097");
     assert_eq!(subnets[2], "fd00:1::/64 fd00:1::1 4096");
     assert!(subnets[3].starts_with("fd") && subnets[3].ends_with(" 4097"));
-    let own = &world.subnets(2)[1];
-    assert!(own.starts_with("fd") && own.ends_with(" 4098"), "{own}");
+    let ipv6_subnet = &world.subnets(2)[1];
+    assert!(ipv6_subnet.starts_with("fd") && ipv6_subnet.ends_with(" 4098"), "{ipv6_subnet}");
     assert!(world.addresses(1).starts_with("10.1.0.3 fd00:1::3 10.0.0.3 fd"));
     world.change_leader();
     world.settle();
-    assert_eq!(&world.subnets(2)[1], own, "the prefix depends on the cluster only");
+    assert_eq!(&world.subnets(2)[1], ipv6_subnet, "the prefix depends on the cluster only");
 }
 
 #[test]
@@ -107,12 +111,12 @@ fn allocation_order_survives_leader_change() {
     let mut world = World::new();
     world.create(network(1, "web", &["10.0.0.0/28"]));
     world.create(service(1, &[1], &[]));
-    let mut given = vec![];
+    let mut allocated = vec![];
     for id in 1..=20 {
-        world.task(id, 1);
+        world.create_task(id, 1);
         world.settle();
-        given.push(world.addresses(id));
-        world.end(id);
+        allocated.push(world.addresses(id));
+        world.fail_task(id);
         if id % 3 == 0 {
             world.change_leader();
         }
@@ -120,7 +124,7 @@ fn allocation_order_survives_leader_change() {
         world.apply(vec![Action::Remove { id: remove, version: None }]);
     }
     let expected: Vec<_> = (3..=14).chain(3..=10).map(|n| format!("10.0.0.{n}")).collect();
-    assert_eq!(given, expected, "released addresses are reused last");
+    assert_eq!(allocated, expected, "released addresses are reused last");
 }
 
 #[test]
@@ -134,15 +138,15 @@ fn allocations_are_unique() {
     }
     for round in 0..5_u128 {
         for id in 0..120 {
-            world.task(round * 1000 + id + 1, id % 10 + 1);
+            world.create_task(round * 1000 + id + 1, id % 10 + 1);
         }
         world.settle();
         world.change_leader();
         let mut seen = BTreeSet::new();
         let live = world.state.tasks().filter(|task| !task.status.state.is_terminal());
-        let tasks = live
-            .flat_map(|task| &task.attachments)
-            .flat_map(|on| on.addresses.iter().map(|net| (on.network, net.addr())));
+        let tasks = live.flat_map(|task| &task.attachments).flat_map(|attachment| {
+            attachment.addresses.iter().map(|net| (attachment.network, net.addr()))
+        });
         let vips = world
             .state
             .services()
@@ -151,11 +155,11 @@ fn allocations_are_unique() {
         for (network, address) in tasks.chain(vips) {
             assert!(seen.insert((network, address)), "{address} twice");
         }
-        assert_eq!(seen.len(), 10 * 2 + 120 * 2);
-        let ports: BTreeSet<_> = (1..=10).flat_map(|id| world.endpoint(id).1).collect();
+        assert_eq!(seen.len(), 10 * 2 + 120 * 2, "each service and task is on two networks");
+        let ports: BTreeSet<_> = (1..=10).flat_map(|id| world.published_ports(id)).collect();
         assert_eq!(ports, (30_000..30_010).collect());
         for id in 0..120 {
-            world.end(round * 1000 + id + 1);
+            world.fail_task(round * 1000 + id + 1);
         }
     }
 }
@@ -167,7 +171,7 @@ fn exhaustion_is_reported_and_resolved() {
     world.create(network(2, "large", &["10.0.1.0/24"]));
     world.create(service(1, &[2, 1], &[]));
     for id in 1..=6 {
-        world.task(id, 1);
+        world.create_task(id, 1);
     }
     world.settle();
     let addresses: Vec<_> = (1..=6).map(|id| world.addresses(id)).collect();
@@ -181,12 +185,13 @@ fn exhaustion_is_reported_and_resolved() {
     assert_eq!(task.status.message, "waiting for addresses");
     let large = world.state.network(NetworkId::from_number(2)).unwrap();
     let free = world.state.allocations().free(large, &large.subnets[0]);
+    // The /24 has 253 addresses besides the gateway. The service and four tasks have one each.
     assert_eq!(free, 253 - 5, "waiting tasks have no addresses on other networks");
 
     world.change_leader();
     world.settle();
     assert!(world.addresses(5).starts_with("NEW"), "it is still waiting");
-    world.end(1);
+    world.fail_task(1);
     world.settle();
     assert!(!world.addresses(5).starts_with("NEW"));
     assert!(world.addresses(6).starts_with("NEW"));
@@ -206,7 +211,7 @@ fn tasks_wait_for_address_of_service() {
     world.create(network(1, "first", &[]));
     world.create(network(2, "second", &[]));
     world.create(service(1, &[2], &[]));
-    world.task(1, 1);
+    world.create_task(1, 1);
     world.settle();
     assert!(
         world.addresses(1).starts_with("NEW network second has no subnet: every IPv4 subnet"),
@@ -226,31 +231,31 @@ fn tasks_wait_for_address_of_service() {
 fn allocated_ports_are_stable() {
     let mut world = World::new();
     world.create(ingress(9));
-    let chosen = port(30_000, 80, PublishMode::Ingress);
+    let fixed = port(30_000, 80, PublishMode::Ingress);
     let auto = port(0, 81, PublishMode::Ingress);
     let host = port(0, 82, PublishMode::Host);
-    world.create(service(1, &[], &[chosen.clone(), auto.clone(), host.clone()]));
+    world.create(service(1, &[], &[fixed.clone(), auto.clone(), host.clone()]));
     world.create(service(2, &[], std::slice::from_ref(&auto)));
     world.settle();
-    assert_eq!(world.endpoint(1).1, [30_000, 30_001, 0]);
-    assert_eq!(world.endpoint(2).1, [30_002]);
-    assert_eq!(world.endpoint(1).0.len(), 1, "an address on ingress");
+    assert_eq!(world.published_ports(1), [30_000, 30_001, 0]);
+    assert_eq!(world.published_ports(2), [30_002]);
+    assert_eq!(world.virtual_ips(1).len(), 1, "an address on ingress");
 
     update(&mut world, 1, |service| {
         service.spec.endpoint.ports = vec![port(8080, 83, PublishMode::Ingress), auto.clone()];
     });
     world.change_leader();
     world.settle();
-    assert_eq!(world.endpoint(1).1, [8080, 30_001]);
+    assert_eq!(world.published_ports(1), [8080, 30_001]);
     world.create(service(3, &[], &[auto]));
     world.settle();
-    assert_eq!(world.endpoint(3).1, [30_000], "the released port is reused");
+    assert_eq!(world.published_ports(3), [30_000], "the released port is reused");
 
     update(&mut world, 1, |service| service.spec.endpoint.ports.clear());
     world.settle();
-    assert_eq!(world.endpoint(1), (vec![], vec![]));
-    world.task(1, 1);
-    world.task(2, 3);
+    assert_eq!((world.virtual_ips(1), world.published_ports(1)), (vec![], vec![]));
+    world.create_task(1, 1);
+    world.create_task(2, 3);
     world.settle();
     assert_eq!(world.addresses(1), "", "without ports there is no ingress attachment");
     assert!(world.addresses(2).starts_with("10.255.0."));
@@ -261,11 +266,11 @@ fn host_ports_are_assigned_to_task() {
     let mut world = World::new();
     let host = port(8080, 80, PublishMode::Host);
     world.create(service(1, &[], std::slice::from_ref(&host)));
-    world.task(1, 1);
+    world.create_task(1, 1);
     world.settle();
     let task = world.state.task(TaskId::from_number(1)).unwrap();
     assert_eq!((&task.host_ports, task.attachments.len()), (&vec![host], 0));
-    assert_eq!(world.endpoint(1).0.len(), 0, "host mode needs no virtual IP");
+    assert_eq!(world.virtual_ips(1).len(), 0, "host mode needs no virtual IP");
 }
 
 #[test]
@@ -277,30 +282,31 @@ fn endpoint_follows_changes_of_spec() {
     local.spec.driver = NetworkDriver::Bridge;
     world.create(local);
     world.create(service(1, &[1, 3], &[]));
-    world.task(1, 1);
+    world.create_task(1, 1);
     world.settle();
-    assert_eq!(world.endpoint(1).0, ["10.0.0.2/24"]);
+    assert_eq!(world.virtual_ips(1), ["10.0.0.2/24"]);
     let task = world.state.task(TaskId::from_number(1)).unwrap();
-    let on: Vec<_> = task.attachments.iter().map(|on| on.addresses.len()).collect();
-    assert_eq!(on, [1, 0], "the node allocates addresses of a bridge");
+    let address_counts: Vec<_> =
+        task.attachments.iter().map(|attachment| attachment.addresses.len()).collect();
+    assert_eq!(address_counts, [1, 0], "the node allocates addresses of a bridge");
     assert_eq!(world.subnets(3), Vec::<String>::new());
 
     update(&mut world, 1, |service| {
         service.spec.task = crate::fixture::service(1, &[1, 2], &[]).spec.task;
     });
     world.settle();
-    assert_eq!(world.endpoint(1).0, ["10.0.0.2/24", "10.0.1.2/24"]);
+    assert_eq!(world.virtual_ips(1), ["10.0.0.2/24", "10.0.1.2/24"]);
     update(&mut world, 1, |service| {
         service.spec.endpoint.mode = EndpointMode::Dnsrr;
     });
     world.settle();
-    assert_eq!(world.endpoint(1).0, Vec::<String>::new());
+    assert_eq!(world.virtual_ips(1), Vec::<String>::new());
     update(&mut world, 1, |service| {
         service.spec.endpoint.mode = EndpointMode::Vip;
     });
     world.settle();
-    assert_eq!(world.endpoint(1).0, ["10.0.0.4/24", "10.0.1.3/24"]);
-    world.end(1);
+    assert_eq!(world.virtual_ips(1), ["10.0.0.4/24", "10.0.1.3/24"]);
+    world.fail_task(1);
     remove_service(&mut world, 1);
     let held = [1, 2].map(|id| {
         let held = world.state.allocations().addresses(NetworkId::from_number(id));
@@ -315,7 +321,7 @@ fn tasks_without_service_become_pending() {
     world.create(network(1, "a", &[]));
     world.create(service(1, &[1], &[]));
     world.settle();
-    world.task(1, 1);
+    world.create_task(1, 1);
     remove_service(&mut world, 1);
     world.settle();
     let task = world.state.task(TaskId::from_number(1)).unwrap();

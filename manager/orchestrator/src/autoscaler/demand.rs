@@ -6,7 +6,7 @@ use std::time::Duration;
 use types::autoscale::Autoscale;
 use types::{Timestamp, cpus};
 
-/// Time over which the load is averaged, and after which a report is missing.
+/// Time over which the load is averaged. Older reports are treated as missing.
 pub(super) const WINDOW: Duration = Duration::from_secs(6);
 
 /// The sum over the tasks of a service, in billionths of a unit. Missing reports make it a range.
@@ -26,7 +26,7 @@ impl Load {
 /// The measurements of a service for one target.
 #[derive(Debug, Default)]
 pub(super) struct Demand {
-    /// The start of the measurements with this cooldown.
+    /// The time since which `peaks` is complete, and the cooldown for which it was collected.
     start: Option<(Timestamp, Duration)>,
     recent: VecDeque<(Timestamp, Load)>,
     /// The means of the cooldown period that are higher than all later ones. The first entry is
@@ -34,7 +34,7 @@ pub(super) struct Demand {
     peaks: VecDeque<(Timestamp, u64)>,
 }
 
-/// The load that a task should have.
+/// The load that each task should have, in billionths of `unit`.
 #[derive(Clone, Copy)]
 pub(super) struct Target {
     pub(super) nanos: u64,
@@ -49,12 +49,12 @@ pub(super) struct Decision {
 }
 
 impl Decision {
-    /// The decision for two targets: the larger number.
+    /// Combines the decisions for two targets: the higher number of replicas wins.
     pub(super) fn larger(self, other: Self, replicas: u64) -> Self {
-        let wanted =
+        let resulting_replicas =
             |change: &Option<(u64, String)>| change.as_ref().map_or(replicas, |(count, _)| *count);
         Self {
-            change: std::cmp::max_by_key(self.change, other.change, wanted),
+            change: std::cmp::max_by_key(self.change, other.change, resulting_replicas),
             is_limited: self.is_limited || other.is_limited,
         }
     }
@@ -62,9 +62,9 @@ impl Decision {
 
 impl Demand {
     pub(super) fn add(&mut self, load: Load, cooldown: Duration, now: Timestamp) {
-        // The peaks do not reach back far enough for a longer cooldown.
-        let kept = self.start.filter(|(_, known)| cooldown <= *known);
-        self.start = Some((kept.map_or(now, |(at, _)| at), cooldown));
+        // If the cooldown has become longer, the peaks do not cover it, so the period starts again.
+        let kept_start = self.start.filter(|(_, old_cooldown)| cooldown <= *old_cooldown);
+        self.start = Some((kept_start.map_or(now, |(at, _)| at), cooldown));
         self.recent.retain(|(at, _)| now.since(*at) < WINDOW);
         self.recent.push_back((now, load));
         let most = self.mean().most;
@@ -90,20 +90,20 @@ impl Demand {
         now: Timestamp,
     ) -> Option<Decision> {
         let (started_at, _) = self.start?;
-        let measured = Some(now.since(started_at)).filter(|time| *time >= WINDOW)?;
+        let measured_for = Some(now.since(started_at)).filter(|time| *time >= WINDOW)?;
         let mean = self.mean().least;
         let (_, peak) = *self.peaks.front()?;
-        let wanted = |load: u64| settings.limit(load.div_ceil(nanos));
+        let replicas_for = |load: u64| settings.limit(load.div_ceil(nanos));
         // A tolerance of 10% keeps small fluctuations from adding replicas.
         let exceeds = |load: u64, replicas: u64| {
             let capacity = replicas.saturating_mul(nanos);
             load > capacity.saturating_add(capacity / 10)
         };
-        let change = if exceeds(mean, replicas) && wanted(mean) > replicas {
-            Some((wanted(mean), format!("{} {unit}", cpus::decimal(mean))))
-        } else if may_shrink && measured >= settings.cooldown && wanted(peak) < replicas {
+        let change = if exceeds(mean, replicas) && replicas_for(mean) > replicas {
+            Some((replicas_for(mean), format!("{} {unit}", cpus::decimal(mean))))
+        } else if may_shrink && measured_for >= settings.cooldown && replicas_for(peak) < replicas {
             Some((
-                wanted(peak),
+                replicas_for(peak),
                 format!("at most {} {unit} during the cooldown", cpus::decimal(peak)),
             ))
         } else {
@@ -117,8 +117,9 @@ impl Demand {
 mod tests {
     use super::*;
 
-    /// The changes in an hour with a random load around `nano_cpus`.
-    fn changes(nano_cpus: u64, percent: u64, mut seed: u64) -> usize {
+    /// Counts the changes of the replicas in an hour, while the load varies by up to `percent`
+    /// around `nano_cpus`. A linear congruential generator supplies the noise.
+    fn count_changes(nano_cpus: u64, percent: u64, mut seed: u64) -> usize {
         let settings = Autoscale::parse("max=100,cpu=0.5").unwrap();
         let mut demand = Demand::default();
         let mut changes = 0;
@@ -140,9 +141,10 @@ mod tests {
 
     #[test]
     fn noise_changes_the_replicas_at_most_once_in_an_hour() {
+        // Loads of 0.1 to 10 CPUs vary by 8%. As a control, 50% does cause further changes.
         for tenths in 1..=100 {
-            assert!(changes(tenths * 100_000_000, 8, tenths) <= 1, "{tenths}");
+            assert!(count_changes(tenths * 100_000_000, 8, tenths) <= 1, "{tenths}");
         }
-        assert!(changes(10_000_000_000, 50, 1) > 1);
+        assert!(count_changes(10_000_000_000, 50, 1) > 1);
     }
 }

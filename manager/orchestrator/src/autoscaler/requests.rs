@@ -10,23 +10,24 @@ use super::demand::{Load, WINDOW};
 #[derive(Debug, Default)]
 pub(super) struct RequestRates(BTreeMap<NodeId, Reports>);
 
-/// The reports of a proxy since the last sum, or those before it if none has followed.
+/// The added reports of one proxy.
 #[derive(Debug, Default)]
 struct Reports {
     requests: u64,
     elapsed: Duration,
     received_at: Timestamp,
-    are_used: bool,
+    /// Whether a sum has included them. They then count again until the next report replaces them.
+    are_summed: bool,
 }
 
 impl RequestRates {
     pub(super) fn add(&mut self, node: NodeId, requests: u64, elapsed: Duration, now: Timestamp) {
-        let earlier = self.0.remove(&node).filter(|report| !report.are_used).unwrap_or_default();
+        let unsummed = self.0.remove(&node).filter(|report| !report.are_summed).unwrap_or_default();
         let reports = Reports {
-            requests: earlier.requests.saturating_add(requests),
-            elapsed: earlier.elapsed.saturating_add(elapsed),
+            requests: unsummed.requests.saturating_add(requests),
+            elapsed: unsummed.elapsed.saturating_add(elapsed),
             received_at: now,
-            are_used: false,
+            are_summed: false,
         };
         self.0.insert(node, reports);
     }
@@ -42,11 +43,11 @@ impl RequestRates {
         self.0.retain(|_, report| now.since(report.received_at) <= WINDOW);
         let mut rate = 0_u64;
         for reports in self.0.values_mut() {
-            reports.are_used = true;
+            reports.are_summed = true;
             // One factor of 10^9 converts nanoseconds to seconds, the other gives billionths.
-            let own = (u128::from(reports.requests) * 10_u128.pow(18))
+            let proxy_rate = (u128::from(reports.requests) * 10_u128.pow(18))
                 .checked_div(reports.elapsed.as_nanos());
-            rate = rate.saturating_add(u64::try_from(own.unwrap_or(0)).unwrap_or(u64::MAX));
+            rate = rate.saturating_add(u64::try_from(proxy_rate.unwrap_or(0)).unwrap_or(u64::MAX));
         }
         let silent = proxies.iter().find(|node| !self.0.contains_key(&node.id));
         let mut load = Load::default();

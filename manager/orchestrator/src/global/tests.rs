@@ -1,16 +1,17 @@
-//! Nodes that get, keep or lose a task.
+//! Nodes that get, keep or lose a task. Tasks are numbered from 1 as they are added. "2 shutdown"
+//! sets the desired state of task 2; "create n1 ready" creates a READY task on node 1.
 
 use std::sync::Arc;
 
 use types::NodeId;
 use types::TaskState::{Complete, Failed, Pending, Ready, Rejected, Running, Shutdown};
 use types::node::{Availability, NodeState};
-use types::task::RestartCondition::{Any, OnFailure};
+use types::task::RestartCondition::OnFailure;
 
-use crate::fixture::{Fixture, TaskOf, slot};
+use crate::fixture::{Fixture, TaskBuilder, slot};
 
 /// A task of a global service on a node.
-fn on(node: u128) -> TaskOf {
+fn on(node: u128) -> TaskBuilder {
     slot(0).on(node)
 }
 
@@ -20,7 +21,7 @@ fn paused(fixture: Fixture, node: u128) -> Fixture {
 
 #[test]
 fn every_eligible_node_has_one_task() {
-    let fixture = || Fixture::global(2).policy(Any, 5, 0, 0);
+    let fixture = || Fixture::global(2).restart_delay_secs(5);
     let table: [(&str, Fixture, &[&str]); 13] = [
         ("new", fixture(), &["create n1 running", "create n2 running"]),
         ("complete", fixture().task(on(1)).task(on(2)), &[]),
@@ -52,24 +53,24 @@ fn every_eligible_node_has_one_task() {
         ),
         (
             "active again, old task is still stopping",
-            fixture().task(on(1)).task(on(2).wanted(Shutdown)),
+            fixture().task(on(1)).task(on(2).desired(Shutdown)),
             &["create n2 ready"],
         ),
     ];
     for (what, fixture, expected) in table {
-        assert_eq!(fixture.lines(), expected, "{what}");
+        assert_eq!(fixture.actions(), expected, "{what}");
     }
 }
 
 #[test]
 fn completed_tasks_are_not_replaced() {
     let done = |state| {
-        Fixture::global(1).policy(OnFailure, 5, 0, 0).task(on(1).is(state).wanted(Shutdown))
+        Fixture::global(1).restart_condition(OnFailure).task(on(1).is(state).desired(Shutdown))
     };
-    assert_eq!(done(Complete).lines(), [""; 0]);
-    assert_eq!(done(Rejected).lines(), ["create n1 running"]);
+    assert_eq!(done(Complete).actions(), [""; 0]);
+    assert_eq!(done(Rejected).actions(), ["create n1 running"]);
     assert_eq!(
-        done(Shutdown).lines(),
+        done(Shutdown).actions(),
         ["create n1 running"],
         "the task did not complete by itself"
     );
@@ -86,19 +87,19 @@ fn constraints_determine_eligible_nodes() {
     let label = |fixture: Fixture, node| {
         fixture.node(node, |node| drop(node.spec.labels.insert("tier".into(), "a".into())))
     };
-    assert_eq!(constrained().lines(), [""; 0]);
-    assert_eq!(label(constrained(), 2).lines(), ["create n2 running"]);
-    assert_eq!(label(constrained(), 2).task(on(2)).lines(), [""; 0]);
-    assert_eq!(constrained().task(on(2)).lines(), ["1 shutdown"]);
+    assert_eq!(constrained().actions(), [""; 0]);
+    assert_eq!(label(constrained(), 2).actions(), ["create n2 running"]);
+    assert_eq!(label(constrained(), 2).task(on(2)).actions(), [""; 0]);
+    assert_eq!(constrained().task(on(2)).actions(), ["1 shutdown"]);
 }
 
 #[test]
 fn delayed_task_starts_on_its_node() {
     let fixture = Fixture::global(1)
-        .policy(Any, 5, 0, 0)
-        .task(on(1).is(Failed).wanted(Shutdown).reached(10))
-        .task(on(1).is(Ready).wanted(Ready).made(10));
-    assert_eq!(fixture.now(15).lines(), ["2 running"]);
+        .restart_delay_secs(5)
+        .task(on(1).is(Failed).desired(Shutdown).reached(10))
+        .task(on(1).is(Ready).desired(Ready).created(10));
+    assert_eq!(fixture.now(15).actions(), ["2 running"]);
 }
 
 #[test]

@@ -1,22 +1,23 @@
-//! Which tasks of a job start, and when.
+//! When the tasks of a job start. Tasks are numbered from 1 as they are added. "2 shutdown" sets
+//! the desired state of task 2; "create 1 ready" creates a READY task in slot 1 (`n1`: on node 1).
 
 use types::TaskState::{Complete, Failed, Running, Shutdown};
 use types::service::ServiceMode;
-use types::task::RestartCondition::{Any, None as Never};
+use types::task::RestartCondition::None as Never;
 
-use crate::fixture::{Fixture, TaskOf, slot};
+use crate::fixture::{Fixture, TaskBuilder, slot};
 
 fn job(max_concurrent: u64, total_completions: u64) -> Fixture {
     let mode = ServiceMode::ReplicatedJob { max_concurrent, total_completions };
-    Fixture::of(mode, 2).policy(Any, 0, 2, 0)
+    Fixture::of(mode, 2).restart_delay_secs(0).max_restarts(2)
 }
 
-fn completed(number: u64) -> TaskOf {
-    slot(number).is(Complete).wanted(Shutdown)
+fn completed(number: u64) -> TaskBuilder {
+    slot(number).is(Complete).desired(Shutdown)
 }
 
 /// Starts the next run, as an update does.
-fn again(fixture: Fixture) -> Fixture {
+fn next_run(fixture: Fixture) -> Fixture {
     fixture.service(|service| {
         let now = service.meta.updated_at;
         service.job_status = service.job_status.map(|status| status.next(now));
@@ -25,7 +26,7 @@ fn again(fixture: Fixture) -> Fixture {
 
 #[test]
 fn tasks_run_until_all_have_completed() {
-    let failed = |number| slot(number).is(Failed).wanted(Shutdown);
+    let failed = |number| slot(number).is(Failed).desired(Shutdown);
     let table: [(&str, Fixture, &[&str]); 10] = [
         ("new", job(2, 5), &["create 1 running", "create 2 running"]),
         ("full", job(2, 5).task(slot(1)).task(slot(2)), &[]),
@@ -43,7 +44,7 @@ fn tasks_run_until_all_have_completed() {
         ),
         (
             "a failure without restarts does not stop the others",
-            job(1, 2).policy(Never, 0, 0, 0).task(failed(1)),
+            job(1, 2).restart_condition(Never).max_restarts(0).task(failed(1)),
             &["create 2 running"],
         ),
         (
@@ -55,7 +56,7 @@ fn tasks_run_until_all_have_completed() {
         ("fewer at a time", job(1, 5).task(slot(1)).task(slot(2)), &[]),
     ];
     for (what, fixture, expected) in table {
-        assert_eq!(fixture.lines(), expected, "{what}");
+        assert_eq!(fixture.actions(), expected, "{what}");
     }
 }
 
@@ -63,13 +64,13 @@ fn tasks_run_until_all_have_completed() {
 fn next_run_starts_from_the_beginning() {
     let fixture = || job(1, 2).task(completed(1)).task(slot(2));
     assert_eq!(
-        again(fixture()).lines(),
+        next_run(fixture()).actions(),
         ["2 shutdown", "create 1 running"],
         "completed tasks remain as history"
     );
     let stopping = |state| {
-        let first = job(2, 1).task(slot(1).is(state).wanted(Shutdown));
-        again(first).lines()
+        let first = job(2, 1).task(slot(1).is(state).desired(Shutdown));
+        next_run(first).actions()
     };
     assert_eq!(stopping(Running), ["create 1 ready"], "the earlier task still runs");
     assert_eq!(stopping(Shutdown), ["create 1 running"]);
@@ -77,9 +78,9 @@ fn next_run_starts_from_the_beginning() {
 
 #[test]
 fn global_job_runs_once_on_each_node() {
-    let fixture = || Fixture::of(ServiceMode::GlobalJob {}, 2).policy(Any, 0, 0, 0);
+    let fixture = || Fixture::of(ServiceMode::GlobalJob {}, 2).restart_delay_secs(0);
     let on = |node| slot(0).on(node);
-    let done = |node| on(node).is(Complete).wanted(Shutdown);
+    let done = |node| on(node).is(Complete).desired(Shutdown);
     let table: [(&str, Fixture, &[&str]); 6] = [
         ("new", fixture(), &["create n1 running", "create n2 running"]),
         ("a node joined", fixture().task(done(1)), &["create n2 running"]),
@@ -87,16 +88,16 @@ fn global_job_runs_once_on_each_node() {
         ("drained", fixture().task(done(1)).task(on(2)).drained(2), &["2 shutdown"]),
         (
             "active again",
-            fixture().task(done(1)).task(on(2).is(Shutdown).wanted(Shutdown)),
+            fixture().task(done(1)).task(on(2).is(Shutdown).desired(Shutdown)),
             &["create n2 running"],
         ),
         (
             "next run",
-            again(fixture().task(done(1)).task(on(2).is(Running))),
+            next_run(fixture().task(done(1)).task(on(2).is(Running))),
             &["create n1 running", "2 shutdown"],
         ),
     ];
     for (what, fixture, expected) in table {
-        assert_eq!(fixture.lines(), expected, "{what}");
+        assert_eq!(fixture.actions(), expected, "{what}");
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use types::TaskState::{Assigned, Failed, Pending, Preparing, Remove, Running, Shutdown};
+use types::feature_level::SERVICE_LABELS_LEVEL;
 
 use super::*;
 use crate::fixture::{Fixture, SERVICE, slot};
@@ -16,7 +17,7 @@ fn settled(fixture: &Fixture) -> Orchestrator {
     planner
 }
 
-fn report(task: &Task, state: TaskState) -> Change {
+fn state_change(task: &Task, state: TaskState) -> Change {
     let mut new = task.clone();
     new.status.state = state;
     Change { old: Some(task.clone().into()), new: Some(new.into()) }
@@ -29,18 +30,18 @@ fn only_relevant_task_changes_trigger_planning() {
     let mut planner = settled(&fixture);
     task.status.state = Pending;
     for state in [Assigned, Preparing, Running] {
-        planner.observe(&report(&task, state));
-        assert!(planner.queue.is_clear(), "{state}");
+        planner.observe(&state_change(&task, state));
+        assert!(planner.queue.has_no_marks(), "{state}");
         task.status.state = state;
     }
-    planner.observe(&report(&task, Failed));
-    assert!(!planner.queue.is_clear());
+    planner.observe(&state_change(&task, Failed));
+    assert!(!planner.queue.has_no_marks());
 }
 
 #[test]
 fn tasks_of_removed_service_are_removed() {
     let mut fixture =
-        Fixture::replicated(2, 1).task(slot(1)).task(slot(2)).task(slot(3).wanted(Remove));
+        Fixture::replicated(2, 1).task(slot(1)).task(slot(2)).task(slot(3).desired(Remove));
     let mut planner = Orchestrator::default();
     planner.resync(&fixture.state);
     let removal = Action::Remove { id: store::ObjectId::Service(SERVICE), version: None };
@@ -48,10 +49,10 @@ fn tasks_of_removed_service_are_removed() {
     for change in fixture.apply(now, vec![removal]) {
         planner.observe(&change);
     }
-    let wanted: Vec<_> = fixture.plan_with(&mut planner).transactions.concat();
-    assert_eq!(wanted.len(), 2);
-    // A new leader removes them, too.
-    assert_eq!(fixture.lines(), ["1 remove", "2 remove"]);
+    let actions: Vec<_> = fixture.plan_with(&mut planner).transactions.concat();
+    assert_eq!(actions.len(), 2);
+    // A new leader also removes tasks 1 and 2. Task 3 is already being removed.
+    assert_eq!(fixture.actions(), ["1 remove", "2 remove"]);
 }
 
 #[test]
@@ -64,9 +65,10 @@ fn node_changes_affect_services_with_tasks_on_it() {
         new.status.state = types::node::NodeState::Down;
         Change { old: Some(old.into()), new: Some(new.into()) }
     };
+    // Node 2 has no task, and node 1 has one.
     planner.observe(&goes_down(2));
     fixture.plan_with(&mut planner);
-    assert!(planner.queue.is_clear() && planner.nodes.is_empty());
+    assert!(planner.queue.has_no_marks() && planner.nodes.is_empty());
     let fixture = fixture.down(1);
     let old = Fixture::replicated(1, 2);
     let change = Change {
@@ -84,7 +86,7 @@ fn node_changes_affect_services_with_tasks_on_it() {
 #[test]
 fn update_status_has_its_own_transaction() {
     // A user who changes the service at this moment must not cancel the changes of tasks.
-    let fixture = Fixture::replicated(2, 1).task(slot(1).outdated().wanted(Running));
+    let fixture = Fixture::replicated(2, 1).task(slot(1).outdated().desired(Running));
     let mut planner = Orchestrator::default();
     planner.resync(&fixture.state);
     let plan = fixture.plan_with(&mut planner);
@@ -95,7 +97,7 @@ fn update_status_has_its_own_transaction() {
 
 #[test]
 fn planning_is_idempotent() {
-    let fixture = Fixture::replicated(1, 1).task(slot(1)).task(slot(2).wanted(Shutdown));
+    let fixture = Fixture::replicated(1, 1).task(slot(1)).task(slot(2).desired(Shutdown));
     let mut planner = Orchestrator::default();
     planner.resync(&fixture.state);
     assert_eq!(fixture.plan_with(&mut planner).transactions.concat().len(), 1);
@@ -104,10 +106,10 @@ fn planning_is_idempotent() {
 
 #[test]
 fn tasks_store_the_service_labels_that_placeholders_need() {
-    for (level, variable, expected) in [
-        (3, "A={{.Service.Labels.tier}}", 1),
-        (2, "A={{.Service.Labels.tier}}", 0),
-        (3, "A={{.Service.Name}}", 0),
+    for (level, variable, label_count) in [
+        (SERVICE_LABELS_LEVEL, "A={{.Service.Labels.tier}}", 1),
+        (SERVICE_LABELS_LEVEL - 1, "A={{.Service.Labels.tier}}", 0),
+        (SERVICE_LABELS_LEVEL, "A={{.Service.Name}}", 0),
     ] {
         let mut fixture = Fixture::replicated(1, 1).service(|service| {
             service.spec.labels.insert("tier".into(), "db".into());
@@ -123,7 +125,7 @@ fn tasks_store_the_service_labels_that_placeholders_need() {
             Action::Create(Object::Task(task)) => Some(task.service_labels.len()),
             _ => None,
         });
-        assert_eq!(labels.collect::<Vec<_>>(), [expected], "{level} {variable}");
+        assert_eq!(labels.collect::<Vec<_>>(), [label_count], "{level} {variable}");
     }
 }
 
@@ -136,7 +138,7 @@ fn only_the_services_of_a_rejected_plan_are_planned_again() {
     assert!(!rejected.transactions.is_empty());
     assert!(planner.mark_last_plan());
     assert_eq!(fixture.plan_with(&mut planner), rejected);
-    // The service has no part in this plan.
+    // Nothing is marked now, so the last plan is empty, and its rejection marks no service.
     assert!(fixture.plan_with(&mut planner).transactions.is_empty());
     assert!(planner.mark_last_plan());
     assert!(fixture.plan_with(&mut planner).transactions.is_empty());

@@ -1,24 +1,22 @@
-//! Deleted and kept tasks, and the time of deletion.
+//! Deleted and kept tasks, and the time of deletion. "delete 2" deletes the second added task.
 
 use std::sync::Arc;
 
 use types::TaskState::{
     Assigned, Complete, Failed, New, Orphaned, Pending, Preparing, Ready, Remove, Running, Shutdown,
 };
-use types::task::RestartCondition;
 use types::update::UpdateStatus;
 
 use super::*;
-use crate::fixture::{Fixture, SERVICE, TaskOf, at, slot};
+use crate::fixture::{Fixture, SERVICE, TaskBuilder, at, slot};
 
 /// An active task after this number of failed ones.
 fn history(fixture: Fixture, failed: u64) -> Fixture {
-    let old = |made| slot(1).is(Failed).wanted(Shutdown).made(made).reached(made);
-    (0..failed).map(old).fold(fixture, Fixture::task).task(slot(1).made(failed))
+    let old = |secs| slot(1).is(Failed).desired(Shutdown).created(secs).reached(secs);
+    (0..failed).map(old).fold(fixture, Fixture::task).task(slot(1).created(failed))
 }
 
-fn limited(fixture: Fixture, limit: i64) -> Fixture {
-    let mut fixture = fixture;
+fn with_limit(mut fixture: Fixture, limit: i64) -> Fixture {
     let mut cluster = types::testing::cluster();
     cluster.spec.task_history_limit = limit;
     fixture.apply(at(0), vec![Action::Create(cluster.into())]);
@@ -26,15 +24,16 @@ fn limited(fixture: Fixture, limit: i64) -> Fixture {
 }
 
 fn deleted(fixture: &Fixture) -> Vec<String> {
-    fixture.plan(Reaper::default()).0
+    fixture.actions_of(Reaper::default())
 }
 
 #[test]
 fn history_limit_includes_active_task() {
+    // History limit (negative: none), failed tasks, deleted tasks.
     let table: [(i64, u64, usize); 8] =
         [(5, 4, 0), (5, 5, 1), (5, 9, 5), (2, 9, 8), (1, 9, 9), (0, 9, 9), (-1, 9, 0), (0, 0, 0)];
     for (limit, failed, expected) in table {
-        let fixture = limited(history(Fixture::replicated(1, 1), failed), limit);
+        let fixture = with_limit(history(Fixture::replicated(1, 1), failed), limit);
         let deleted = deleted(&fixture);
         assert_eq!(deleted.len(), expected, "limit {limit}, {failed} failed");
         let oldest: Vec<_> = (1..=expected).map(|n| format!("delete {n}")).collect();
@@ -45,23 +44,23 @@ fn history_limit_includes_active_task() {
 
 #[test]
 fn history_includes_restart_attempts() {
-    let fixture = Fixture::replicated(1, 1).policy(RestartCondition::Any, 5, 7, 0);
+    let fixture = Fixture::replicated(1, 1).max_restarts(7);
     assert_eq!(deleted(&history(fixture, 9)).len(), 2, "8 of 10 tasks are kept");
-    let forever = Fixture::replicated(1, 1).policy(RestartCondition::Any, 5, u64::MAX, 0);
+    let forever = Fixture::replicated(1, 1).max_restarts(u64::MAX);
     assert_eq!(deleted(&history(forever, 9)).len(), 0);
 }
 
 #[test]
 fn predecessor_is_kept_until_task_is_running() {
-    let fixture = |next: TaskOf| {
+    let fixture = |next: TaskBuilder| {
         let tasks = [
-            slot(1).is(Failed).wanted(Shutdown),
-            slot(1).is(Failed).wanted(Shutdown).made(1),
-            next.made(2),
+            slot(1).is(Failed).desired(Shutdown),
+            slot(1).is(Failed).desired(Shutdown).created(1),
+            next.created(2),
         ];
-        limited(tasks.into_iter().fold(Fixture::replicated(1, 1), Fixture::task), 0)
+        with_limit(tasks.into_iter().fold(Fixture::replicated(1, 1), Fixture::task), 0)
     };
-    assert_eq!(deleted(&fixture(slot(1).is(Ready).wanted(Ready))), ["delete 1"]);
+    assert_eq!(deleted(&fixture(slot(1).is(Ready).desired(Ready))), ["delete 1"]);
     assert_eq!(deleted(&fixture(slot(1).is(Preparing))), ["delete 1"]);
     assert_eq!(deleted(&fixture(slot(1))), ["delete 1", "delete 2"]);
     let updating =
@@ -71,19 +70,19 @@ fn predecessor_is_kept_until_task_is_running() {
 
 #[test]
 fn last_task_of_completed_slot_is_kept() {
-    let done = slot(1).is(Complete).wanted(Shutdown);
-    let fixture = Fixture::replicated(1, 1).task(done.clone()).task(done.made(1));
-    assert_eq!(deleted(&limited(fixture, 0)), ["delete 1"]);
+    let done = slot(1).is(Complete).desired(Shutdown);
+    let fixture = Fixture::replicated(1, 1).task(done.clone()).task(done.created(1));
+    assert_eq!(deleted(&with_limit(fixture, 0)), ["delete 1"]);
 }
 
 #[test]
 fn running_tasks_are_not_deleted() {
-    let stopping = |made| slot(1).is(Running).wanted(Shutdown).made(made);
+    let stopping = |secs| slot(1).is(Running).desired(Shutdown).created(secs);
     let fixture = Fixture::replicated(1, 1)
         .task(stopping(0))
-        .task(slot(1).unassigned().wanted(Shutdown).made(1))
-        .task(slot(1).made(2));
-    assert_eq!(deleted(&limited(fixture, 1)), ["delete 2"], "it was never assigned");
+        .task(slot(1).unassigned().desired(Shutdown).created(1))
+        .task(slot(1).created(2));
+    assert_eq!(deleted(&with_limit(fixture, 1)), ["delete 2"], "it was never assigned");
 }
 
 #[test]
@@ -98,14 +97,14 @@ fn removed_tasks_are_deleted_after_they_end() {
         (slot(1).on(9).is(Running), true),
     ];
     for (task, expected) in table {
-        let fixture = Fixture::replicated(0, 1).task(task.wanted(Remove));
+        let fixture = Fixture::replicated(0, 1).task(task.desired(Remove));
         assert_eq!(!deleted(&fixture).is_empty(), expected, "{:?}", fixture.state.tasks().next());
     }
 }
 
 #[test]
 fn orphaned_tasks_of_removed_services_are_deleted() {
-    let mut fixture = Fixture::replicated(1, 1).task(slot(1).is(Orphaned).wanted(Shutdown));
+    let mut fixture = Fixture::replicated(1, 1).task(slot(1).is(Orphaned).desired(Shutdown));
     assert_eq!(deleted(&fixture), [""; 0]);
     let removal = Action::Remove { id: ObjectId::Service(SERVICE), version: None };
     fixture.apply(at(0), vec![removal]);
@@ -123,8 +122,9 @@ fn deletions_are_batched() {
     let plan = fixture.plan_with(&mut reaper);
     assert_eq!((plan.transactions.len(), plan.wake_at), (0, Some(fixture.now.plus(GATHER_DELAY))));
     let later = fixture.later(GATHER_DELAY);
-    assert_eq!(later.plan_with(&mut reaper).transactions.concat().len(), 5);
+    assert_eq!(later.plan_with(&mut reaper).transactions.concat().len(), 5, "5 of 10 are kept");
 
+    // With enough marked tasks, the reaper does not wait.
     for number in 0..GATHERED_MAX {
         reaper.tasks.insert(TaskId::from_number(number as u128 + 1));
     }
@@ -138,7 +138,7 @@ fn deletions_are_batched() {
 
 #[test]
 fn lower_limit_applies_to_existing_tasks() {
-    let mut fixture = limited(history(Fixture::replicated(1, 1), 4), 5);
+    let mut fixture = with_limit(history(Fixture::replicated(1, 1), 4), 5);
     let mut reaper = Reaper::default();
     let mut cluster = types::Cluster::clone(fixture.state.cluster().unwrap());
     cluster.spec.task_history_limit = 2;
@@ -153,17 +153,17 @@ fn lower_limit_applies_to_existing_tasks() {
 
 #[test]
 fn last_task_with_a_container_is_kept_in_addition_to_the_limit() {
-    let rejected = |made| slot(1).is(TaskState::Rejected).wanted(Shutdown).made(made);
+    let rejected = |secs| slot(1).is(TaskState::Rejected).desired(Shutdown).created(secs);
     for (depends_on, expected) in [
         (vec![], &["delete 1", "delete 2"][..]),
         (vec![types::dependency::Dependency::default()], &["delete 2"]),
     ] {
-        let mut fixture = limited(Fixture::replicated(1, 1), 1)
+        let mut fixture = with_limit(Fixture::replicated(1, 1), 1)
             .service(|service| service.spec.depends_on = depends_on)
-            .task(slot(1).wanted(Shutdown))
+            .task(slot(1).desired(Shutdown))
             .task(rejected(1))
             .task(rejected(2))
-            .task(slot(1).is(Ready).wanted(Ready).made(3));
+            .task(slot(1).is(Ready).desired(Ready).created(3));
         let status = types::TaskStatus {
             state: Shutdown,
             container_status: Some(types::task::ContainerStatus::default()),

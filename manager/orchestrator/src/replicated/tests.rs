@@ -1,18 +1,20 @@
-//! Number of slots, slot numbers, and the order of removal.
+//! Slots and the order of their removal. Tasks are numbered from 1 as they are added. "2 shutdown"
+//! sets the desired state of task 2; "create 1 ready" creates a READY task in slot 1.
 
 use types::TaskState::{Complete, Failed, Preparing, Remove, Running, Shutdown};
 use types::Timestamp;
 use types::task::RestartCondition::{None as Never, OnFailure};
 use types::update::{UpdateState, UpdateStatus};
 
-use crate::fixture::{Fixture, TaskOf, at, slot};
+use crate::fixture::{Fixture, TaskBuilder, at, slot};
 
-fn with(replicas: u64, tasks: impl IntoIterator<Item = TaskOf>) -> Fixture {
+fn scaled(replicas: u64, tasks: impl IntoIterator<Item = TaskBuilder>) -> Fixture {
     tasks.into_iter().fold(Fixture::replicated(replicas, 3), Fixture::task)
 }
 
 #[test]
 fn lowest_free_slot_numbers_are_used() {
+    // Replicas, filled slots, expected actions.
     let table: [(u64, &[u64], &[&str]); 6] = [
         (0, &[], &[]),
         (3, &[], &["create 1 running", "create 2 running", "create 3 running"]),
@@ -22,14 +24,14 @@ fn lowest_free_slot_numbers_are_used() {
         (2, &[7, 9], &[]),
     ];
     for (replicas, numbers, expected) in table {
-        let fixture = with(replicas, numbers.iter().map(|number| slot(*number)));
-        assert_eq!(fixture.lines(), expected, "{replicas} with {numbers:?}");
+        let fixture = scaled(replicas, numbers.iter().map(|number| slot(*number)));
+        assert_eq!(fixture.actions(), expected, "{replicas} with {numbers:?}");
     }
 }
 
 /// Removed tasks when `tasks`, numbered from 1, are scaled down to `replicas`.
-fn removed(replicas: u64, tasks: impl IntoIterator<Item = TaskOf>) -> Vec<String> {
-    with(replicas, tasks).lines()
+fn removed(replicas: u64, tasks: impl IntoIterator<Item = TaskBuilder>) -> Vec<String> {
+    scaled(replicas, tasks).actions()
 }
 
 #[test]
@@ -77,10 +79,10 @@ fn rollback_to_fewer_replicas_keeps_the_tasks_to_which_it_returns() {
     for state in [Preparing, Running, Failed] {
         let tasks = [
             slot(1).on(1),
-            slot(1).on(2).outdated().made(1).is(Preparing),
-            slot(2).on(3).outdated().made(1).is(state),
+            slot(1).on(2).outdated().created(1).is(Preparing),
+            slot(2).on(3).outdated().created(1).is(state),
         ];
-        let fixture = with(1, tasks).now(2).service(|service| {
+        let fixture = scaled(1, tasks).now(2).service(|service| {
             service.update_status = Some(UpdateStatus {
                 state: UpdateState::RollbackStarted,
                 started_at: at(2),
@@ -88,48 +90,48 @@ fn rollback_to_fewer_replicas_keeps_the_tasks_to_which_it_returns() {
                 message: String::new(),
             });
         });
-        assert_eq!(fixture.lines(), ["3 remove", "2 shutdown"], "{state}");
+        assert_eq!(fixture.actions(), ["3 remove", "2 shutdown"], "{state}");
     }
 }
 
 #[test]
 fn slot_is_removed_with_its_history() {
-    let tasks = [slot(1), slot(2).is(Failed).wanted(Shutdown), slot(2).made(1)];
+    let tasks = [slot(1), slot(2).is(Failed).desired(Shutdown), slot(2).created(1)];
     assert_eq!(removed(1, tasks), ["2 remove", "3 remove"]);
 }
 
 #[test]
 fn completed_slot_counts_as_filled() {
-    let complete = || slot(1).is(Complete).wanted(Shutdown);
-    let filled = Fixture::replicated(2, 1).policy(OnFailure, 5, 0, 0);
+    let complete = || slot(1).is(Complete).desired(Shutdown);
+    let filled = Fixture::replicated(2, 1).restart_condition(OnFailure);
     assert_eq!(
-        filled.task(complete()).task(slot(2)).lines(),
+        filled.task(complete()).task(slot(2)).actions(),
         [""; 0],
         "the completed slot is not filled again"
     );
-    let failed = Fixture::replicated(1, 1).policy(Never, 5, 0, 0);
-    assert_eq!(failed.task(complete().is(Failed)).lines(), [""; 0]);
+    let failed = Fixture::replicated(1, 1).restart_condition(Never);
+    assert_eq!(failed.task(complete().is(Failed)).actions(), [""; 0]);
     // A task that was stopped does not complete its slot, so the slot is empty.
-    let stopped = Fixture::replicated(1, 1).policy(Never, 5, 0, 0);
-    assert_eq!(stopped.task(complete().is(Shutdown)).lines(), ["create 1 running"]);
+    let stopped = Fixture::replicated(1, 1).restart_condition(Never);
+    assert_eq!(stopped.task(complete().is(Shutdown)).actions(), ["create 1 running"]);
 }
 
 #[test]
 fn empty_slots_are_filled_or_removed() {
-    let history = |number| slot(number).is(Shutdown).wanted(Shutdown);
-    assert_eq!(with(1, [slot(1), history(4)]).lines(), ["2 remove"]);
+    let history = |number| slot(number).is(Shutdown).desired(Shutdown);
+    assert_eq!(scaled(1, [slot(1), history(4)]).actions(), ["2 remove"]);
     // The slot keeps its history when it gets a new task.
-    assert_eq!(with(2, [slot(1), history(2)]).lines(), ["create 2 running"]);
+    assert_eq!(scaled(2, [slot(1), history(2)]).actions(), ["create 2 running"]);
     // A new task waits for a stopping one, but not for one that is being removed.
-    let stopping = || slot(2).wanted(Shutdown);
-    assert_eq!(with(2, [slot(1), stopping()]).lines(), ["create 2 ready"]);
-    assert_eq!(with(2, [slot(1), stopping().wanted(Remove)]).lines(), ["create 2 running"]);
+    let stopping = || slot(2).desired(Shutdown);
+    assert_eq!(scaled(2, [slot(1), stopping()]).actions(), ["create 2 ready"]);
+    assert_eq!(scaled(2, [slot(1), stopping().desired(Remove)]).actions(), ["create 2 running"]);
 }
 
 #[test]
 fn slots_per_plan_are_limited() {
-    let most = super::NEW_SLOTS_MAX as u64;
-    for (replicas, next_plan) in [(most, None), (most + 1, Some(0)), (1_000_000_000, Some(0))] {
+    let max = super::NEW_SLOTS_MAX as u64;
+    for (replicas, next_plan) in [(max, None), (max + 1, Some(0)), (1_000_000_000, Some(0))] {
         let (lines, wake_at) =
             Fixture::replicated(replicas, 1).plan(crate::Orchestrator::default());
         assert_eq!(lines.len(), super::NEW_SLOTS_MAX);

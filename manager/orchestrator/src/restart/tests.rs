@@ -1,4 +1,4 @@
-//! Restart restart_conditions_are_respected, attempts and delays.
+//! Restart conditions, attempts and delays. Times are seconds after the start of the test.
 
 use types::task::RestartCondition::{self, Any, None as Never, OnFailure};
 
@@ -30,68 +30,70 @@ fn restart_conditions_are_respected() {
         (Any, Rejected, true),
     ];
     for (condition, state, expected) in table {
-        let fixture = Fixture::replicated(1, 1).policy(condition, 5, 0, 0).task(slot(1).is(state));
+        let fixture =
+            Fixture::replicated(1, 1).restart_condition(condition).task(slot(1).is(state));
         assert_eq!(allowed(&fixture), expected, "{condition:?} {state}");
     }
 }
 
-/// Failed tasks, each created when its predecessor ended.
-fn chain(fixture: Fixture, times: &[(u64, u64)]) -> Fixture {
-    times.iter().fold(fixture, |fixture, (made, ended)| {
-        fixture.task(slot(1).is(Failed).wanted(Shutdown).made(*made).reached(*ended))
+/// Adds a failed task for each pair of creation time and end time.
+fn failures(fixture: Fixture, times: &[(u64, u64)]) -> Fixture {
+    times.iter().fold(fixture, |fixture, (created, ended)| {
+        fixture.task(slot(1).is(Failed).desired(Shutdown).created(*created).reached(*ended))
     })
 }
 
 #[test]
 fn attempts_are_derived_from_stored_tasks() {
-    let two = || Fixture::replicated(1, 1).policy(Any, 0, 2, 0);
-    assert!(allowed(&chain(two(), &[(0, 10)])), "the first task is not a restart");
-    assert!(allowed(&chain(two(), &[(0, 10), (10, 20)])));
-    assert!(!allowed(&chain(two(), &[(0, 10), (10, 20), (20, 30)])));
+    let max_two = || Fixture::replicated(1, 1).restart_delay_secs(0).max_restarts(2);
+    assert!(allowed(&failures(max_two(), &[(0, 10)])), "the first task is not a restart");
+    assert!(allowed(&failures(max_two(), &[(0, 10), (10, 20)])));
+    assert!(!allowed(&failures(max_two(), &[(0, 10), (10, 20), (20, 30)])));
 }
 
 #[test]
 fn attempts_outside_the_window_do_not_count() {
-    let two = || Fixture::replicated(1, 1).policy(Any, 0, 2, 15);
+    let max_two =
+        || Fixture::replicated(1, 1).restart_delay_secs(0).max_restarts(2).restart_window_secs(15);
     assert!(
-        !allowed(&chain(two(), &[(0, 10), (10, 17), (17, 24)])),
+        !allowed(&failures(max_two(), &[(0, 10), (10, 17), (17, 24)])),
         "created at 10 and 17, ended at 24"
     );
     assert!(
-        allowed(&chain(two(), &[(0, 10), (10, 20), (20, 30)])),
+        allowed(&failures(max_two(), &[(0, 10), (10, 20), (20, 30)])),
         "the restart at 10 is outside of the window"
     );
 }
 
 #[test]
 fn rescheduling_and_updates_are_not_attempts() {
-    let one = || Fixture::replicated(1, 1).policy(Any, 0, 1, 0);
-    let moved = one()
-        .task(slot(1).is(Shutdown).wanted(Shutdown).made(0).reached(12))
-        .task(slot(1).is(Failed).made(10).reached(20));
+    let max_one = || Fixture::replicated(1, 1).restart_delay_secs(0).max_restarts(1);
+    let moved = max_one()
+        .task(slot(1).is(Shutdown).desired(Shutdown).created(0).reached(12))
+        .task(slot(1).is(Failed).created(10).reached(20));
     assert!(allowed(&moved), "its predecessor was stopped");
-    let lost = one()
-        .task(slot(1).is(Failed).wanted(Shutdown).made(0).reached(15))
-        .task(slot(1).is(Failed).made(10).reached(20));
+    let lost = max_one()
+        .task(slot(1).is(Failed).desired(Shutdown).created(0).reached(15))
+        .task(slot(1).is(Failed).created(10).reached(20));
     assert!(allowed(&lost), "its predecessor was only later found to have failed");
-    let updated = one()
-        .task(slot(1).is(Failed).wanted(Shutdown).made(0).reached(10).version(7))
-        .task(slot(1).is(Failed).made(10).reached(20));
+    let updated = max_one()
+        .task(slot(1).is(Failed).desired(Shutdown).created(0).reached(10).version(7))
+        .task(slot(1).is(Failed).created(10).reached(20));
     assert!(allowed(&updated), "restarts of another version do not count");
-    assert!(!allowed(&chain(one(), &[(0, 10), (10, 20)])));
+    assert!(!allowed(&failures(max_one(), &[(0, 10), (10, 20)])));
 }
 
 #[test]
 fn only_restarts_are_delayed() {
-    let five = || Fixture::replicated(1, 1).policy(Any, 5, 0, 0);
-    let next = || slot(1).is(Ready).wanted(Ready).made(10);
+    let delayed = || Fixture::replicated(1, 1).restart_delay_secs(5);
+    let next = || slot(1).is(Ready).desired(Ready).created(10);
     let table = [
-        ("restart", five().task(slot(1).is(Failed).reached(10)).task(next()), 15),
-        ("completed", five().task(slot(1).is(Complete).reached(10)).task(next()), 15),
-        ("moved", five().task(slot(1).is(Shutdown).reached(11)).task(next()), 10),
-        ("still runs", five().task(slot(1).is(Running)).task(next()), 10),
-        ("updated", five().task(slot(1).outdated().is(Failed).reached(10)).task(next()), 10),
-        ("first", five().task(next()), 10),
+        ("restart", delayed().task(slot(1).is(Failed).reached(10)).task(next()), 15),
+        ("completed", delayed().task(slot(1).is(Complete).reached(10)).task(next()), 15),
+        ("moved", delayed().task(slot(1).is(Shutdown).reached(11)).task(next()), 10),
+        ("still runs", delayed().task(slot(1).is(Running)).task(next()), 10),
+        ("updated", delayed().task(slot(1).outdated().is(Failed).reached(10)).task(next()), 10),
+        ("first", delayed().task(next()), 10),
     ];
     for (what, fixture, expected) in table {
         let tasks: Vec<_> = fixture.state.tasks_of_service(SERVICE).map(|task| &**task).collect();
@@ -107,7 +109,7 @@ fn rejected_tasks_wait_at_least_a_second() {
         [(0, Failed, 0), (0, Rejected, 1000), (5, Failed, 5000), (5, Rejected, 5000)]
     {
         let fixture =
-            Fixture::replicated(1, 1).policy(Any, delay_secs, 0, 0).task(slot(1).is(state));
+            Fixture::replicated(1, 1).restart_delay_secs(delay_secs).task(slot(1).is(state));
         let task = fixture.state.task(Fixture::task_id(1)).unwrap();
         assert_eq!(delay(task), Duration::from_millis(expected_ms), "{delay_secs} {state}");
     }

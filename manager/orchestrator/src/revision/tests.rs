@@ -15,37 +15,37 @@ type Edit = fn(&mut Service, &mut TaskSpec);
 fn only_relevant_changes_make_tasks_outdated() {
     let table: [(&str, Edit, bool); 13] = [
         ("nothing", |_, _| {}, false),
-        ("labels of the service", |s, _| drop(s.spec.labels.insert("a".into(), "b".into())), false),
-        ("update settings", |s, _| s.spec.update_config.parallelism = 9, false),
-        ("image", |_, t| t.container.image = "new".into(), true),
-        ("environment", |_, t| t.container.env.push("A=B".into()), true),
-        ("reservations", |_, t| t.resources.reservations.nano_cpus = 1, true),
-        ("restart policy", |_, t| t.restart_policy.delay = Duration::ZERO, true),
-        ("condition", |_, t| t.restart_policy.condition = RestartCondition::None, true),
+        ("labels", |service, _| drop(service.spec.labels.insert("a".into(), "b".into())), false),
+        ("update settings", |service, _| service.spec.update_config.parallelism = 9, false),
+        ("image", |_, task| task.container.image = "new".into(), true),
+        ("environment", |_, task| task.container.env.push("A=B".into()), true),
+        ("reservations", |_, task| task.resources.reservations.nano_cpus = 1, true),
+        ("restart policy", |_, task| task.restart_policy.delay = Duration::ZERO, true),
+        ("condition", |_, task| task.restart_policy.condition = RestartCondition::None, true),
         (
             "networks",
-            |_, t| {
-                t.networks.push(NetworkAttachmentSpec {
+            |_, task| {
+                task.networks.push(NetworkAttachmentSpec {
                     target: "bridge".into(),
                     ..NetworkAttachmentSpec::default()
                 });
             },
             true,
         ),
-        ("force", |_, t| t.force_update += 1, true),
+        ("force", |_, task| task.force_update += 1, true),
         (
             "matching constraint",
-            |_, t| t.placement.constraints.push("node.hostname==n1".into()),
+            |_, task| task.placement.constraints.push("node.hostname==n1".into()),
             false,
         ),
         (
             "constraint that does not match",
-            |_, t| t.placement.constraints.push("node.hostname==n2".into()),
+            |_, task| task.placement.constraints.push("node.hostname==n2".into()),
             true,
         ),
         (
             "invalid constraint",
-            |_, t| t.placement.constraints.push("node.hostname~=n1".into()),
+            |_, task| task.placement.constraints.push("node.hostname~=n1".into()),
             true,
         ),
     ];
@@ -57,7 +57,7 @@ fn only_relevant_changes_make_tasks_outdated() {
         });
         let (service, task, node) = parts(&fixture);
         let revision = Revision::new(service, std::iter::once(task));
-        assert_eq!(revision.is_dirty(task, || Some(node)), expected, "{what}");
+        assert_eq!(revision.is_outdated(task, || Some(node)), expected, "{what}");
     }
 }
 
@@ -70,7 +70,7 @@ fn unassigned_task_is_outdated_after_placement_change() {
     });
     let (service, task, _) = parts(&fixture);
     let revision = Revision::new(service, std::iter::once(task));
-    assert!(revision.is_dirty(task, || None));
+    assert!(revision.is_outdated(task, || None));
 }
 
 fn parts(fixture: &Fixture) -> (&Service, &Task, &Node) {
@@ -105,28 +105,29 @@ fn port_changes_replace_tasks_only_if_necessary() {
     let attached = std::slice::from_ref(&attachment);
     let none: &[PublishedPort] = &[];
     let host = std::slice::from_ref(&host);
-    let one = std::slice::from_ref(&mesh);
-    let two = &[mesh.clone(), other];
+    let one_ingress_port = std::slice::from_ref(&mesh);
+    let two_ingress_ports = &[mesh.clone(), other];
     let table: [Row<'_>; 7] = [
         ("nothing", none, none, detached, false),
         ("new host port", host, none, detached, true),
         ("unchanged host port", host, host, detached, false),
         ("removed host port", none, host, detached, true),
-        ("first ingress port", one, none, detached, true),
-        ("second ingress port", two, none, attached, false),
+        ("first ingress port", one_ingress_port, none, detached, true),
+        ("second ingress port", two_ingress_ports, none, attached, false),
         ("no ingress ports", none, none, attached, false),
     ];
-    for (what, requested, has, on, dirty) in table {
+    for (what, requested, actual, attachments, is_replaced) in table {
         let fixture = Fixture::replicated(1, 1).task(slot(1));
         let mut service = Service::clone(fixture.state.service(SERVICE).unwrap());
         let mut task = Task::clone(fixture.state.tasks().next().unwrap());
         task.status.state = types::TaskState::Running;
         service.spec.endpoint.ports = requested.to_vec();
+        // Any version other than that of the task: ports are only compared across versions.
         service.spec_version = Version { index: 1_000_000 };
-        task.host_ports = has.to_vec();
-        task.attachments = on.to_vec();
+        task.host_ports = actual.to_vec();
+        task.attachments = attachments.to_vec();
         let revision = Revision::new(&service, [&task].into_iter());
-        assert_eq!(revision.is_dirty(&task, || None), dirty, "{what}");
-        assert_eq!(revision.has_others(), dirty, "{what}");
+        assert_eq!(revision.is_outdated(&task, || None), is_replaced, "{what}");
+        assert_eq!(revision.has_differing_tasks(), is_replaced, "{what}");
     }
 }

@@ -1,59 +1,61 @@
-//! Plans for a single slot, depending on its tasks.
+//! Plans for a single slot. Tasks are numbered from 1 as they are added. "2 shutdown" sets the
+//! desired state of task 2; "create 1 ready" creates a READY task in slot 1. Times are in seconds,
+//! `plan` also returns the time of the next plan, and node 9 does not exist.
 
 use types::TaskSpec;
-use types::task::RestartCondition::{Any, None as Never};
+use types::task::RestartCondition::None as Never;
 use types::update::{UpdateOrder, UpdateState, UpdateStatus};
 
 use super::*;
-use crate::fixture::{Fixture, TaskOf, slot};
+use crate::fixture::{Fixture, TaskBuilder, slot};
 
 use TaskState::{Failed, Orphaned, Preparing, Ready, Rejected, Shutdown, Starting};
 
-fn one(tasks: impl IntoIterator<Item = TaskOf>) -> Fixture {
-    tasks.into_iter().fold(Fixture::replicated(1, 3).policy(Any, 5, 0, 0), Fixture::task)
+fn one_slot(tasks: impl IntoIterator<Item = TaskBuilder>) -> Fixture {
+    tasks.into_iter().fold(Fixture::replicated(1, 3).restart_delay_secs(5), Fixture::task)
 }
 
 #[test]
 fn failed_and_lost_tasks_are_replaced() {
     let table: [(&str, Fixture, &[&str]); 10] = [
-        ("runs", one([slot(1)]), &[]),
-        ("is being prepared", one([slot(1).is(Preparing)]), &[]),
-        ("failed", one([slot(1).is(Failed)]), &["1 shutdown", "create 1 ready"]),
+        ("runs", one_slot([slot(1)]), &[]),
+        ("is being prepared", one_slot([slot(1).is(Preparing)]), &[]),
+        ("failed", one_slot([slot(1).is(Failed)]), &["1 shutdown", "create 1 ready"]),
         (
             "failed, no delay",
-            Fixture::replicated(1, 1).policy(Any, 0, 0, 0).task(slot(1).is(Failed)),
+            Fixture::replicated(1, 1).restart_delay_secs(0).task(slot(1).is(Failed)),
             &["1 shutdown", "create 1 running"],
         ),
         (
             "failed, policy none",
-            Fixture::replicated(1, 1).policy(Never, 5, 0, 0).task(slot(1).is(Failed)),
+            Fixture::replicated(1, 1).restart_condition(Never).task(slot(1).is(Failed)),
             &["1 shutdown"],
         ),
         (
             "drained, policy none",
-            Fixture::replicated(1, 1).policy(Never, 5, 0, 0).task(slot(1)).drained(1),
+            Fixture::replicated(1, 1).restart_condition(Never).task(slot(1)).drained(1),
             &["1 shutdown", "create 1 ready"],
         ),
-        ("node is down", one([slot(1)]).down(1), &["1 shutdown", "create 1 running"]),
-        ("node was removed", one([slot(1).on(9)]), &["1 shutdown", "create 1 running"]),
-        ("orphaned", one([slot(1).on(9).is(Orphaned)]), &["1 shutdown", "create 1 running"]),
+        ("node is down", one_slot([slot(1)]).down(1), &["1 shutdown", "create 1 running"]),
+        ("node was removed", one_slot([slot(1).on(9)]), &["1 shutdown", "create 1 running"]),
+        ("orphaned", one_slot([slot(1).on(9).is(Orphaned)]), &["1 shutdown", "create 1 running"]),
         (
             "failed before its node went down",
-            one([slot(1).is(Failed)]).down(1),
+            one_slot([slot(1).is(Failed)]).down(1),
             &["1 shutdown", "create 1 ready"],
         ),
     ];
     for (what, fixture, expected) in table {
-        assert_eq!(fixture.lines(), expected, "{what}");
+        assert_eq!(fixture.actions(), expected, "{what}");
     }
 }
 
 #[test]
 fn delayed_task_starts_after_delay() {
     let restarted = || {
-        one([
-            slot(1).is(Failed).wanted(Shutdown).reached(10),
-            slot(1).is(Ready).wanted(Ready).made(10),
+        one_slot([
+            slot(1).is(Failed).desired(Shutdown).reached(10),
+            slot(1).is(Ready).desired(Ready).created(10),
         ])
     };
     let plan = |fixture: Fixture| fixture.plan(crate::Orchestrator::default());
@@ -64,8 +66,9 @@ fn delayed_task_starts_after_delay() {
 
 #[test]
 fn rescheduled_task_waits_for_predecessor() {
-    let moved =
-        |old: TaskOf| one([old.wanted(Shutdown), slot(1).on(2).is(Ready).wanted(Ready).made(10)]);
+    let moved = |old: TaskBuilder| {
+        one_slot([old.desired(Shutdown), slot(1).on(2).is(Ready).desired(Ready).created(10)])
+    };
     let plan = |fixture: Fixture| fixture.plan(crate::Orchestrator::default());
     let started = (vec!["2 running".to_owned()], None);
     assert_eq!(plan(moved(slot(1)).now(10)), (vec![], Some(70)), "it waits for at most a minute");
@@ -80,15 +83,15 @@ fn rescheduled_task_waits_for_predecessor() {
 #[test]
 fn predecessor_timeout_starts_after_delay() {
     let table = [(0, 10 + 60), (5, 15 + 60), (120, 130 + 60)];
-    for (delay, latest) in table {
+    for (delay, deadline) in table {
         let fixture = Fixture::replicated(1, 2)
-            .policy(Any, delay, 0, 0)
-            .task(slot(1).wanted(Shutdown))
-            .task(slot(1).is(Failed).wanted(Shutdown).made(5).reached(10))
-            .task(slot(1).on(2).is(Ready).wanted(Ready).made(10));
-        let early = fixture.now(latest - 1);
-        assert_eq!(early.lines(), [""; 0], "delay {delay}");
-        assert_eq!(early.now(latest).lines(), ["3 running"], "delay {delay}");
+            .restart_delay_secs(delay)
+            .task(slot(1).desired(Shutdown))
+            .task(slot(1).is(Failed).desired(Shutdown).created(5).reached(10))
+            .task(slot(1).on(2).is(Ready).desired(Ready).created(10));
+        let early = fixture.now(deadline - 1);
+        assert_eq!(early.actions(), [""; 0], "delay {delay}");
+        assert_eq!(early.now(deadline).actions(), ["3 running"], "delay {delay}");
     }
 }
 
@@ -97,46 +100,49 @@ fn replacement_waits_for_the_grace_period_of_its_predecessor() {
     let mut spec = TaskSpec::default();
     spec.container.stop_grace_period = Some(Duration::from_secs(300));
     spec.container.stop_delay = Some(Duration::from_secs(20));
-    let fixture =
-        one([slot(1).spec(spec).wanted(Shutdown), slot(1).on(2).is(Ready).wanted(Ready).made(10)]);
+    let fixture = one_slot([
+        slot(1).spec(spec).desired(Shutdown),
+        slot(1).on(2).is(Ready).desired(Ready).created(10),
+    ]);
+    // The wait ends after the stop delay, the grace period and `KILL_MAX`: 20 + 300 + 15 s.
     let early = fixture.now(10 + 320);
-    assert_eq!(early.lines(), [""; 0]);
-    assert_eq!(early.now(10 + 335).lines(), ["2 running"]);
+    assert_eq!(early.actions(), [""; 0]);
+    assert_eq!(early.now(10 + 335).actions(), ["2 running"]);
 }
 
 #[test]
 fn failure_during_delay_does_not_shorten_next_delay() {
-    let fixture = one([
-        slot(1).is(Rejected).wanted(Shutdown).reached(10),
-        slot(1).is(Rejected).wanted(Ready).made(10).reached(11),
+    let fixture = one_slot([
+        slot(1).is(Rejected).desired(Shutdown).reached(10),
+        slot(1).is(Rejected).desired(Ready).created(10).reached(11),
     ]);
     let early = fixture.now(11);
     assert_eq!(early.plan(crate::Orchestrator::default()), (vec![], Some(15)));
-    assert_eq!(early.now(15).lines(), ["2 shutdown", "create 1 ready"]);
+    assert_eq!(early.now(15).actions(), ["2 shutdown", "create 1 ready"]);
 }
 
 #[test]
 fn duplicate_tasks_are_reduced_to_the_best_one() {
     let table: [(&str, Fixture, &[&str]); 4] = [
-        ("the running task", one([slot(1).is(Preparing), slot(1).on(2)]), &["1 shutdown"]),
+        ("the running task", one_slot([slot(1).is(Preparing), slot(1).on(2)]), &["1 shutdown"]),
         (
             "the older task, which the other may have stood in for",
-            one([slot(1), slot(1).on(2).made(1)]),
+            one_slot([slot(1), slot(1).on(2).created(1)]),
             &["2 remove"],
         ),
         (
             "the task on an active node",
-            one([slot(1), slot(1).on(2).is(Preparing)]).drained(1),
+            one_slot([slot(1), slot(1).on(2).is(Preparing)]).drained(1),
             &["1 shutdown"],
         ),
         (
             "both failed: one replacement",
-            one([slot(1).is(Failed), slot(1).is(Failed).made(1)]),
+            one_slot([slot(1).is(Failed), slot(1).is(Failed).created(1)]),
             &["1 shutdown", "2 shutdown", "create 1 ready"],
         ),
     ];
     for (what, fixture, expected) in table {
-        assert_eq!(fixture.lines(), expected, "{what}");
+        assert_eq!(fixture.actions(), expected, "{what}");
     }
 }
 
@@ -153,29 +159,29 @@ fn paused(fixture: Fixture, order: UpdateOrder) -> Fixture {
 fn update_order_determines_whether_tasks_overlap() {
     use UpdateOrder::{StartFirst, StopFirst};
     let old = || slot(1).outdated();
-    let new = || slot(1).on(2).made(10);
-    let table: [(&str, UpdateOrder, [TaskOf; 2], &[&str]); 6] = [
+    let new = || slot(1).on(2).created(10);
+    let table: [(&str, UpdateOrder, [TaskBuilder; 2], &[&str]); 6] = [
         ("new runs", StartFirst, [old(), new()], &["1 shutdown"]),
         ("new starts", StartFirst, [old(), new().is(Starting)], &[]),
         ("stop first", StopFirst, [old(), new().is(Starting)], &["1 shutdown"]),
         ("new failed", StartFirst, [old(), new().is(Failed)], &["2 shutdown", "create 1 ready"]),
         ("old failed", StartFirst, [old().is(Failed), new().is(Starting)], &["1 shutdown"]),
-        ("both outdated", StartFirst, [old(), old().on(2).is(Starting).made(10)], &[]),
+        ("both outdated", StartFirst, [old(), old().on(2).is(Starting).created(10)], &[]),
     ];
     for (what, order, tasks, expected) in table {
-        let fixture = Fixture::replicated(1, 2).policy(Any, 5, 0, 0);
+        let fixture = Fixture::replicated(1, 2).restart_delay_secs(5);
         // The update order is part of the spec, so it is set before tasks are created.
         let fixture = tasks.into_iter().fold(paused(fixture, order), Fixture::task);
-        assert_eq!(fixture.lines(), expected, "{what}");
+        assert_eq!(fixture.actions(), expected, "{what}");
     }
 }
 
 #[test]
 fn outdated_task_is_restarted_with_its_own_spec() {
-    let fixture = paused(Fixture::replicated(1, 1).policy(Any, 5, 0, 0), UpdateOrder::StopFirst)
+    let fixture = paused(Fixture::replicated(1, 1).restart_delay_secs(5), UpdateOrder::StopFirst)
         .service(|service| {
             std::sync::Arc::make_mut(&mut service.spec.task).container.image = "new".into()
         })
         .task(slot(1).outdated().is(Failed));
-    assert_eq!(fixture.lines(), ["1 shutdown", "create 1 old ready"]);
+    assert_eq!(fixture.actions(), ["1 shutdown", "create 1 old ready"]);
 }

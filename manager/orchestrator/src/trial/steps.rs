@@ -6,29 +6,29 @@ use types::trial::{REQUESTS_MIN, Step, Trial, TrialState};
 
 /// The candidates that the present step needs.
 pub(super) struct Candidates {
-    pub(super) wanted: usize,
+    pub(super) needed: usize,
     pub(super) are_running: bool,
-    /// Whether their error rate is limited.
+    /// Whether the service sets a maximum error rate for them.
     pub(super) are_judged: bool,
     /// The reason why some do not run, if it is known.
     pub(super) obstacle: Option<String>,
 }
 
-fn present(trial: Trial, steps: &[Step]) -> Option<&Step> {
+fn current_step(trial: Trial, steps: &[Step]) -> Option<&Step> {
     steps.get(usize::from(trial.passed_steps))
 }
 
-/// The number of candidates for the present step. If that step has a lower share than the one
-/// before, the number only falls once the lower share is in effect.
+/// The number of candidates for the share, or shadow share, of the present step. If that is lower
+/// than in the step before, the number only falls once the lower share is in effect.
 pub(super) fn candidates(trial: Trial, steps: &[Step], replicas: u64) -> usize {
-    let step = present(trial, steps).or(steps.last());
+    let step = current_step(trial, steps).or(steps.last());
     let share = step.map_or(0, |step| step.share.max(step.shadow)).max(trial.share);
     usize::try_from(types::trial::candidates(replicas, share)).unwrap_or(usize::MAX)
 }
 
-/// The time at which the present step ends, if its duration is passing.
-pub(super) fn end(trial: Trial, steps: &[Step]) -> Option<Timestamp> {
-    let duration = present(trial, steps)?.duration?;
+/// The time at which the present step ends. `None` unless it runs and has a duration.
+pub(super) fn end_time(trial: Trial, steps: &[Step]) -> Option<Timestamp> {
+    let duration = current_step(trial, steps)?.duration?;
     (trial.state == TrialState::Running).then(|| trial.reached_at.plus(duration))
 }
 
@@ -36,7 +36,7 @@ pub(super) fn end(trial: Trial, steps: &[Step]) -> Option<Timestamp> {
 fn lacks_requests(trial: Trial, steps: &[Step], candidates: &Candidates) -> bool {
     candidates.are_judged
         && trial.requests.candidate < REQUESTS_MIN
-        && present(trial, steps).is_some_and(|step| step.share.max(step.shadow) > 0)
+        && current_step(trial, steps).is_some_and(|step| step.share.max(step.shadow) > 0)
 }
 
 /// The next state of a trial that is not paused.
@@ -45,12 +45,12 @@ pub(super) fn next(trial: Trial, steps: &[Step], candidates: &Candidates, now: T
     if is_starting && !candidates.are_running {
         return trial;
     }
-    let Some(step) = present(trial, steps) else {
+    let Some(step) = current_step(trial, steps) else {
         return Trial { state: TrialState::Passed, ..trial };
     };
     if candidates.are_running
         && !lacks_requests(trial, steps, candidates)
-        && end(trial, steps).is_some_and(|at| at <= now)
+        && end_time(trial, steps).is_some_and(|at| at <= now)
     {
         return trial.advanced();
     }
@@ -71,21 +71,22 @@ pub(super) fn describe(
     service: &str,
 ) -> String {
     let position = format!("step {}/{}", usize::from(trial.passed_steps) + 1, steps.len());
-    let tasks = match candidates.wanted {
+    let tasks = match candidates.needed {
         1 => "1 new task".to_owned(),
         count => format!("{count} new tasks"),
     };
-    let shadow = present(trial, steps).map(|step| step.shadow).filter(|percent| *percent > 0);
+    let shadow = current_step(trial, steps).map(|step| step.shadow).filter(|percent| *percent > 0);
     let traffic =
         |share: u8| shadow.map_or(format!("{share}%"), |percent| format!("copies of {percent}%"));
     let share = traffic(trial.share);
     let is_starting = trial.state == TrialState::Starting;
-    let text = match (present(trial, steps), end(trial, steps)) {
+    let text = match (current_step(trial, steps), end_time(trial, steps)) {
         (None, _) => "all steps have passed".to_owned(),
         (Some(step), _) if is_starting => {
             format!("{position}: starting new tasks for {}", traffic(step.share))
         }
         (Some(_), Some(at)) => {
+            // Users see whole seconds.
             let at = Timestamp::from_secs(at.since(Timestamp::default()).as_secs());
             let text = format!("{position}: {share} to {tasks}, until {at}");
             if lacks_requests(trial, steps, candidates) {

@@ -47,6 +47,7 @@ pub(crate) fn fail_because(
     let status = UpdateStatus { state, message, ..status.clone() };
     let mut service = view.service.clone().with_status(Some(status));
     if let Some(rollout) = &mut service.rollout {
+        // The failed version may have migrated data, which the previous one then cannot read.
         let mut tasks = view.state.tasks_of_service(service.id);
         rollout.has_touched_data |= view.working == Working::Previous
             && tasks.any(|task| has_started_on_data(task) && task.spec == service.spec.task);
@@ -83,8 +84,8 @@ fn rolled_back(view: &ServiceContext<'_>, previous: ServiceSpec, cause: &str) ->
 pub(crate) fn usable_previous(state: &State, service: &Service) -> Result<ServiceSpec, String> {
     let mut previous =
         service.previous_spec.clone().ok_or("there is no previous spec to roll back to")?;
-    if let Some(lost) = missing_content(state, &previous) {
-        return Err(format!("the previous spec needs {lost}, which no longer exists"));
+    if let Some(missing) = missing_content(state, &previous) {
+        return Err(format!("the previous spec needs {missing}, which no longer exists"));
     }
     let check = |spec: &ServiceSpec| state.check_service(service.id, spec);
     if check(&previous).is_err() {
@@ -104,27 +105,28 @@ pub(crate) fn usable_previous(state: &State, service: &Service) -> Result<Servic
     problem.map_or(Ok(previous), |why| Err(format!("it cannot be rolled back: {why}")))
 }
 
-/// The routes of the previous spec that the service can still have.
+/// The routes of the previous spec that the service can still have. If the store rejects one, the
+/// current route with the same name takes its place, with the previous target.
 fn free_routes(state: &State, service: &Service, previous: &ServiceSpec) -> Vec<Route> {
     let present = service.spec.routes();
-    let free = |route: Route| {
-        let mut only = ServiceSpec::default();
-        only.set_routes(std::slice::from_ref(&route));
-        if state.check_service(service.id, &only).is_ok() {
+    let still_available = |route: Route| {
+        let mut probe_spec = ServiceSpec::default();
+        probe_spec.set_routes(std::slice::from_ref(&route));
+        if state.check_service(service.id, &probe_spec).is_ok() {
             return Some(route);
         }
-        let same = present.iter().find(|other| other.has_name_of(&route))?;
-        Some(same.clone().with_target_of(&route))
+        let current_route = present.iter().find(|other| other.has_name_of(&route))?;
+        Some(current_route.clone().with_target_of(&route))
     };
-    previous.routes().into_iter().filter_map(free).collect()
+    previous.routes().into_iter().filter_map(still_available).collect()
 }
 
 /// A secret or config in the spec that was removed in the meantime.
 fn missing_content(state: &State, spec: &ServiceSpec) -> Option<String> {
     let mut uses = spec.task.container.contents();
-    let lost = uses.find(|used| match used.id {
+    let missing = uses.find(|used| match used.id {
         ContentId::Secret(id) => state.secret(id).is_none(),
         ContentId::Config(id) => state.config(id).is_none(),
     });
-    lost.map(|used| format!("{} {}", used.id.kind(), used.name))
+    missing.map(|used| format!("{} {}", used.id.kind(), used.name))
 }

@@ -19,10 +19,10 @@ pub(crate) fn error_rate_cause(requests: RequestCounts) -> String {
     format!("{ERROR_RATE_CAUSE} {new:.1}% of {count} requests to new tasks (stable: {stable:.1}%)")
 }
 
-/// The message of a completed rollback. It repeats an [`error_rate_cause`] in the `last` message:
-/// failed tasks stay visible, but nothing else shows an error rate.
-pub(super) fn rollback_completed(last: &str) -> String {
-    match last.split_once(ERROR_RATE_CAUSE) {
+/// The message of a completed rollback. It repeats an [`error_rate_cause`] of the `previous`
+/// message: failed tasks stay visible, but nothing else shows an error rate.
+pub(super) fn rollback_completed(previous: &str) -> String {
+    match previous.split_once(ERROR_RATE_CAUSE) {
         Some((_, rates)) => format!("rollback completed {ERROR_RATE_CAUSE}{rates}"),
         None => "rollback completed".to_owned(),
     }

@@ -11,7 +11,7 @@ use crate::service_context::ServiceContext;
 use crate::service_plan::SlotKey;
 use crate::slot::{Slot, has_ended_badly, has_ended_on_its_own, has_no_node};
 
-/// Time at which tasks began to run, if a later status has replaced it.
+/// The time at which tasks began to run, for those whose later status has overwritten it.
 pub(crate) type RunningSince = HashMap<TaskId, Timestamp>;
 
 /// The order in which an update replaces slots.
@@ -34,15 +34,15 @@ pub(super) struct UpdateProgress<'s> {
     /// Number of slots that count towards parallelism: those being updated, and those in their
     /// delay.
     pub(super) busy: usize,
-    /// End of the first delay.
-    pub(super) pause_ends: Option<Timestamp>,
+    /// The earliest time at which the delay or the monitoring period of a busy slot ends.
+    pub(super) wait_ends_at: Option<Timestamp>,
     /// True while a slot in which the spec has failed before has not passed its monitoring period.
     /// No other running slot is replaced until then.
     pub(super) is_retrying: bool,
     /// True if a slot contains both an old and a new task.
     pub(super) overlaps: bool,
     /// True if a new task is not running yet.
-    under_way: bool,
+    is_starting: bool,
     /// True if a new task waits for a node, or for the writer of its volume to stop.
     is_pending: bool,
     /// True if a new task runs or has done its work.
@@ -71,11 +71,12 @@ struct NewTasks<'s> {
 
 impl<'s> NewTasks<'s> {
     fn of(view: &ServiceContext<'s>, slot: &Slot<'s>, running_since: &RunningSince) -> Self {
-        let tasks = || slot.tasks.iter().copied().filter(|task| !view.is_dirty(task));
-        let created = || tasks().filter(|task| is_created(view, task));
+        let tasks = || slot.tasks.iter().copied().filter(|task| !view.is_outdated(task));
+        let created = || tasks().filter(|task| is_from_update(view, task));
         let failures = || tasks().filter(|task| has_failed(view, task, running_since));
         let failed = failures().find(|task| {
-            is_created(view, task) || began(view).is_some_and(|at| task.status.applied_at > at)
+            is_from_update(view, task)
+                || update_started_at(view).is_some_and(|at| task.status.applied_at > at)
         });
         let live = tasks().rfind(|task| task.is_runnable());
         let mut arrived = created()
@@ -101,27 +102,29 @@ impl<'s> UpdateProgress<'s> {
         let mut progress = Self::default();
         for (key, slot) in filled {
             let new = NewTasks::of(view, slot, running_since);
-            progress.count(view, *key, slot, &new);
-            progress.occupy(view, slot, &new, running_since);
+            progress.count_slot(view, *key, slot, &new);
+            progress.count_busy(view, slot, &new, running_since);
         }
         progress.stale.sort_unstable();
         progress
     }
 
     /// Adds a slot to the outdated, tried and failed ones.
-    fn count(
+    fn count_slot(
         &mut self,
         view: &ServiceContext<'s>,
         key: SlotKey,
         slot: &Slot<'s>,
         new: &NewTasks<'s>,
     ) {
-        let has_old = slot.live().any(|task| view.is_dirty(task));
-        let is_outdated = new.live.is_none()
+        let has_old = slot.live().any(|task| view.is_outdated(task));
+        // Without an active new task, the slot needs the update if it has or last had an old task,
+        // or if the unproven spec has failed there before and is now tried again.
+        let needs_update = new.live.is_none()
             && (has_old
-                || slot.newest().is_some_and(|task| view.is_dirty(task))
+                || slot.newest().is_some_and(|task| view.is_outdated(task))
                 || new.is_retried && view.working == Working::Previous);
-        if is_outdated && !new.is_created {
+        if needs_update && !new.is_created {
             let turn = if !slot.live().any(|task| view.runs(task)) {
                 Turn::NotRunning
             } else if new.is_retried {
@@ -140,7 +143,7 @@ impl<'s> UpdateProgress<'s> {
         }
         let is_done = |task: &Task| has_ended_on_its_own(task) && !has_ended_badly(task);
         self.is_up |= new.live.is_some_and(|task| view.runs(task))
-            || slot.newest().is_some_and(|task| is_done(task) && !view.is_dirty(task));
+            || slot.newest().is_some_and(|task| is_done(task) && !view.is_outdated(task));
         // Tasks of the version that works need no monitoring, unless they are new.
         if new.is_created || view.working != Working::Spec {
             self.last_arrival = self.last_arrival.max(new.arrival);
@@ -149,7 +152,7 @@ impl<'s> UpdateProgress<'s> {
 
     /// Counts the slot as busy while its new task starts, and during the delay or monitoring after
     /// that.
-    fn occupy(
+    fn count_busy(
         &mut self,
         view: &ServiceContext<'s>,
         slot: &Slot<'s>,
@@ -158,17 +161,19 @@ impl<'s> UpdateProgress<'s> {
     ) {
         let is_retry = new.is_retried && view.working == Working::Previous;
         // A slot that replaces no task is new, so the service loses nothing while its task starts.
-        let replaces = new.is_retried || slot.tasks.iter().any(|task| view.is_dirty(task));
+        let replaces_task = new.is_retried || slot.tasks.iter().any(|task| view.is_outdated(task));
         if let Some(task) = new.live.filter(|task| !view.runs(task) && new.failed.is_none()) {
-            let is_awaited =
-                new.arrival.is_none() && (is_created(view, task) || view.working != Working::Spec);
+            // The update waits for a task that has never run, unless the task is older than the
+            // update and has the spec that works.
+            let is_awaited = new.arrival.is_none()
+                && (is_from_update(view, task) || view.working != Working::Spec);
             // A task that finds no node only holds up the update if it replaces an earlier task.
-            if has_no_node(task) && !(is_awaited && replaces) {
+            if has_no_node(task) && !(is_awaited && replaces_task) {
                 self.is_pending |= is_awaited;
                 return;
             }
-            self.busy += usize::from(replaces || new.arrival.is_some());
-            self.under_way |= is_awaited;
+            self.busy += usize::from(replaces_task || new.arrival.is_some());
+            self.is_starting |= is_awaited;
             self.is_retrying |= is_retry;
             if is_awaited && !task.status.err.is_empty() {
                 self.waiting.get_or_insert(task);
@@ -176,15 +181,15 @@ impl<'s> UpdateProgress<'s> {
             return;
         }
         let ends = if new.is_retried {
-            monitored_at(view, slot, running_since)
+            monitoring_ends_at(view, slot, running_since)
         } else {
-            let arrival = new.arrival.filter(|_| replaces && new.is_created);
+            let arrival = new.arrival.filter(|_| replaces_task && new.is_created);
             arrival.map(|at| at.plus(view.update_config().delay))
         };
         if let Some(ends) = ends.filter(|ends| *ends > view.now) {
             self.busy += 1;
             self.is_retrying |= is_retry;
-            self.pause_ends = Some(self.pause_ends.map_or(ends, |known| known.min(ends)));
+            self.wait_ends_at = Some(self.wait_ends_at.map_or(ends, |known| known.min(ends)));
         }
     }
 
@@ -194,7 +199,7 @@ impl<'s> UpdateProgress<'s> {
     }
 
     /// Returns a failed task if the failure rate exceeds the limit.
-    pub(super) fn failed_beyond(&self, config: &UpdateConfig) -> Option<&'s Task> {
+    pub(super) fn failure_beyond_ratio(&self, config: &UpdateConfig) -> Option<&'s Task> {
         let slots = self.tried + self.stale.len();
         self.first_failed.filter(|_| exceeds_ratio(config, self.failures, slots))
     }
@@ -203,15 +208,15 @@ impl<'s> UpdateProgress<'s> {
     pub(super) fn finished_at(&self, view: &ServiceContext<'_>) -> Option<Timestamp> {
         // At least one task of a new version is monitored, however long it waits.
         let is_untried = self.is_pending && !self.is_up && view.working == Working::Previous;
-        if self.overlaps || self.under_way || is_untried || !self.stale.is_empty() {
+        if self.overlaps || self.is_starting || is_untried || !self.stale.is_empty() {
             return None;
         }
         let config = view.update_config();
-        let watch = match config.failure_action {
+        let monitoring = match config.failure_action {
             FailureAction::Continue => Duration::ZERO,
-            FailureAction::Pause | FailureAction::Rollback => monitor(config),
+            FailureAction::Pause | FailureAction::Rollback => monitor_time(config),
         };
-        Some(self.last_arrival.map_or(view.now, |at| at.plus(config.delay).plus(watch)))
+        Some(self.last_arrival.map_or(view.now, |at| at.plus(config.delay).plus(monitoring)))
     }
 }
 
@@ -223,7 +228,7 @@ pub(crate) fn exceeds_ratio(config: &UpdateConfig, failures: usize, slots: usize
 }
 
 /// Monitoring period of a new task. It is always longer than the delay between slots, as in Swarm.
-fn monitor(config: &UpdateConfig) -> Duration {
+fn monitor_time(config: &UpdateConfig) -> Duration {
     if config.monitor <= config.delay {
         config.delay + Duration::from_secs(1)
     } else {
@@ -231,24 +236,24 @@ fn monitor(config: &UpdateConfig) -> Duration {
     }
 }
 
-fn began(view: &ServiceContext<'_>) -> Option<Timestamp> {
+fn update_started_at(view: &ServiceContext<'_>) -> Option<Timestamp> {
     let status = view.service.update_status.as_ref();
     status.map(|status| status.started_at)
 }
 
 /// Whether the task was created since the start of the update.
-fn is_created(view: &ServiceContext<'_>, task: &Task) -> bool {
-    began(view).is_some_and(|at| task.meta.created_at >= at)
+fn is_from_update(view: &ServiceContext<'_>, task: &Task) -> bool {
+    update_started_at(view).is_some_and(|at| task.meta.created_at >= at)
 }
 
 /// The end of the monitoring period of the slot's current task, if that runs.
-pub(crate) fn monitored_at(
+pub(crate) fn monitoring_ends_at(
     view: &ServiceContext<'_>,
     slot: &Slot<'_>,
     running_since: &RunningSince,
 ) -> Option<Timestamp> {
-    let task = slot.live().find(|task| view.runs(task) && !view.is_dirty(task))?;
-    Some(arrived_at(task, running_since)?.plus(monitor(view.update_config())))
+    let task = slot.live().find(|task| view.runs(task) && !view.is_outdated(task))?;
+    Some(arrived_at(task, running_since)?.plus(monitor_time(view.update_config())))
 }
 
 /// Time at which a new task was first running, or ended without running.
@@ -268,7 +273,8 @@ pub(crate) fn has_failed(
     task: &Task,
     running_since: &RunningSince,
 ) -> bool {
-    let is_early =
-        |since: &Timestamp| task.status.applied_at.since(*since) <= monitor(view.update_config());
+    let is_early = |since: &Timestamp| {
+        task.status.applied_at.since(*since) <= monitor_time(view.update_config())
+    };
     has_ended_badly(task) && running_since.get(&task.id).is_none_or(is_early)
 }

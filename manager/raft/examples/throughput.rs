@@ -36,10 +36,10 @@ impl StateMachine for Counter {
     }
 }
 
-struct Plain;
+struct PlaintextDialer;
 
 #[boxed::future]
-impl Dialer for Plain {
+impl Dialer for PlaintextDialer {
     async fn dial(&self, addr: &str) -> Result<Channel, BoxError> {
         let endpoint = Endpoint::from_shared(format!("http://{addr}"))?.tcp_nodelay(true);
         Ok(endpoint.connect().await?)
@@ -55,7 +55,8 @@ struct Member {
 async fn start(options: Options) -> Result<Member> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let addr = listener.local_addr()?.to_string();
-    let raft = Raft::start(options, Arc::new(Counter::default()), Arc::new(Plain)).await?;
+    let raft =
+        Raft::start(options, Arc::new(Counter::default()), Arc::new(PlaintextDialer)).await?;
     let service = raft.grpc_service(None);
     let mut server = JoinSet::new();
     server.spawn(async move {
@@ -67,14 +68,15 @@ async fn start(options: Options) -> Result<Member> {
     Ok(Member { raft, addr, _server: server })
 }
 
-async fn rate(raft: &Raft, clients: usize, time: Duration) -> Result<(f64, Duration)> {
-    let until = Instant::now() + time;
+/// Returns the proposals per second of `clients` concurrent clients, and the p99 latency.
+async fn measure_rate(raft: &Raft, clients: usize, time: Duration) -> Result<(f64, Duration)> {
+    let deadline = Instant::now() + time;
     let mut tasks = JoinSet::new();
     for _ in 0..clients {
         let raft = raft.clone();
         tasks.spawn(async move {
             let mut latencies = Vec::new();
-            while Instant::now() < until {
+            while Instant::now() < deadline {
                 let started_at = Instant::now();
                 raft.propose(vec![7; VALUE_BYTES]).await?;
                 latencies.push(started_at.elapsed());
@@ -82,19 +84,19 @@ async fn rate(raft: &Raft, clients: usize, time: Duration) -> Result<(f64, Durat
             Ok::<_, swarm_raft::Error>(latencies)
         });
     }
-    let mut all = Vec::new();
+    let mut all_latencies = Vec::new();
     while let Some(latencies) = tasks.join_next().await {
-        all.extend(latencies??);
+        all_latencies.extend(latencies??);
     }
-    all.sort_unstable();
+    all_latencies.sort_unstable();
     #[expect(clippy::cast_precision_loss, reason = "a rate for people to read")]
-    let per_second = all.len() as f64 / time.as_secs_f64();
-    Ok((per_second, all.get(all.len() * 99 / 100).copied().unwrap_or_default()))
+    let per_second = all_latencies.len() as f64 / time.as_secs_f64();
+    Ok((per_second, all_latencies.get(all_latencies.len() * 99 / 100).copied().unwrap_or_default()))
 }
 
-async fn rates(name: &str, raft: &Raft) -> Result<()> {
+async fn print_rates(name: &str, raft: &Raft) -> Result<()> {
     for clients in [1, 8, 64] {
-        let (per_second, p99) = rate(raft, clients, Duration::from_secs(3)).await?;
+        let (per_second, p99) = measure_rate(raft, clients, Duration::from_secs(3)).await?;
         println!("{name}_clients_{clients}: {per_second:.0} proposals/s");
         println!("{name}_clients_{clients}_p99: {:.2} ms", p99.as_secs_f64() * 1e3);
     }
@@ -112,37 +114,37 @@ async fn main() -> Result<()> {
     let temporary = tempfile::tempdir()?;
     let dir = std::env::args().nth(1).map_or_else(|| temporary.path().to_owned(), PathBuf::from);
     let options = |id: u64| Options::new(dir.join(id.to_string()), id, DataKey::new([1; 32]));
-    let before = resident_kib()?;
-    let first = start(options(1)).await?;
-    first.raft.bootstrap(&first.addr).await?;
-    println!("idle_memory: {} KiB", resident_kib()?.saturating_sub(before));
-    rates("alone", &first.raft).await?;
+    let initial_kib = resident_kib()?;
+    let founder = start(options(1)).await?;
+    founder.raft.bootstrap(&founder.addr).await?;
+    println!("idle_memory: {} KiB", resident_kib()?.saturating_sub(initial_kib));
+    print_rates("alone", &founder.raft).await?;
     println!("memory_after_load: {} KiB", resident_kib()?);
 
-    first.raft.clone().shutdown().await;
+    founder.raft.clone().shutdown().await;
     let started_at = Instant::now();
-    let first = start(options(1)).await?;
-    first.raft.propose(vec![1]).await?;
+    let founder = start(options(1)).await?;
+    founder.raft.propose(vec![1]).await?;
     println!("restart_to_first_commit: {:.1} ms", started_at.elapsed().as_secs_f64() * 1e3);
-    first.raft.add_member(1, &first.addr).await?;
+    founder.raft.add_member(1, &founder.addr).await?;
 
-    let mut others = Vec::new();
+    let mut followers = Vec::new();
     for id in [2, 3] {
         let member = start(options(id)).await?;
-        member.raft.join(&first.addr, &member.addr).await?;
-        others.push(member);
+        member.raft.join(&founder.addr, &member.addr).await?;
+        followers.push(member);
     }
-    rates("three", &first.raft).await?;
-    let follower = &others[0];
-    rates("three_by_follower", &follower.raft).await?;
+    print_rates("three", &founder.raft).await?;
+    let follower = &followers[0];
+    print_rates("three_by_follower", &follower.raft).await?;
 
     let started_at = Instant::now();
-    first.raft.clone().shutdown().await;
-    drop(first);
-    // The first tries may be in doubt: their connection broke.
+    founder.raft.clone().shutdown().await;
+    drop(founder);
+    // A proposal that is forwarded to the stopped leader fails, so it is repeated.
     while follower.raft.propose(vec![1]).await.is_err() {}
     println!("failover_to_first_commit: {} ms", started_at.elapsed().as_millis());
-    for member in others {
+    for member in followers {
         member.raft.shutdown().await;
     }
     Ok(())

@@ -42,8 +42,8 @@ use crate::snapshot::SnapshotFile;
 use crate::transport::Peers;
 use crate::{Error, Options, StateMachine};
 
-/// Log filter for openraft. It logs every failed call, including heartbeats. [`outage`] logs
-/// unreachable members instead.
+/// Log filter that hides the warnings of openraft about every failed call, including heartbeats.
+/// [`outage`] logs unreachable members instead.
 pub const LOG_DIRECTIVE: &str = "openraft=error";
 
 /// A committed entry and its result.
@@ -91,7 +91,7 @@ pub(crate) enum MembershipChange {
     RemoveLearner {
         id: u64,
     },
-    /// Completes a change that a previous leader began.
+    /// Leaves the joint consensus in which a previous leader has left the group.
     Complete,
 }
 
@@ -147,7 +147,7 @@ impl Core {
 
     /// Whether the member has a log or was contacted by a group.
     pub(crate) async fn is_initialized(&self) -> Result<bool, Error> {
-        self.raft.is_initialized().await.map_err(|e| failed(&e))
+        self.raft.is_initialized().await.map_err(|e| fatal_error(&e))
     }
 
     /// Whether this member is the only voter.
@@ -156,7 +156,7 @@ impl Core {
         let alone = move |state: &openraft::RaftState<TypeConfig>| {
             state.membership_state.effective().voter_ids().eq([me])
         };
-        self.raft.with_raft_state(alone).await.map_err(|e| failed(&e))
+        self.raft.with_raft_state(alone).await.map_err(|e| fatal_error(&e))
     }
 
     /// Creates a group with this member.
@@ -167,13 +167,14 @@ impl Core {
             RaftError::APIError(InitializeError::NotInMembers(e)) => {
                 Error::Failed { reason: e.to_string() }
             }
-            RaftError::Fatal(fatal) => failed(&fatal),
+            RaftError::Fatal(fatal) => fatal_error(&fatal),
         })
     }
 
     /// Starts an election. Only valid for a single voter.
     pub(crate) async fn elect(&self) -> Result<(), Error> {
-        self.raft.trigger().elect(false).await.map_err(|e| failed(&e))
+        let pre_vote = false;
+        self.raft.trigger().elect(pre_vote).await.map_err(|e| fatal_error(&e))
     }
 
     /// Enables or disables openraft's timer, which starts elections.
@@ -203,15 +204,17 @@ impl Core {
                     response: written.data.into_bytes(),
                 })
             }
-            Err(e) => Err(declined_write(e)),
+            Err(e) => Err(write_error(e)),
         }
     }
 
-    /// Returns an index that includes all earlier commits. Only on the leader.
+    /// Returns an index that includes all earlier commits, after applying it. Only on the leader.
     pub(crate) async fn read_index(&self) -> Result<u64, CoreError> {
         match self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
             Ok(read) => Ok(read.index()),
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(f))) => Err(forward(f)),
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(f))) => {
+                Err(forward_error(f))
+            }
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
                 Err(CoreError::NoQuorum)
             }
@@ -221,31 +224,32 @@ impl Core {
 
     /// Changes the membership as leader. Returns after the commit.
     pub(crate) async fn change(&self, change: MembershipChange) -> Result<(), CoreError> {
-        let one = |id| BTreeSet::from([id]);
-        let node = |id, addr: &str| BTreeMap::from([(id, BasicNode::new(addr))]);
+        let id_set = |id| BTreeSet::from([id]);
+        let nodes = |id, addr: &str| BTreeMap::from([(id, BasicNode::new(addr))]);
         let members = match change {
-            MembershipChange::AddLearner { id, addr } => ChangeMembers::AddNodes(node(id, &addr)),
-            MembershipChange::Promote { id } => ChangeMembers::AddVoterIds(one(id)),
-            MembershipChange::Readdress { id, addr } => ChangeMembers::SetNodes(node(id, &addr)),
-            MembershipChange::RemoveVoter { id } => ChangeMembers::RemoveVoters(one(id)),
-            MembershipChange::RemoveLearner { id } => ChangeMembers::RemoveNodes(one(id)),
+            MembershipChange::AddLearner { id, addr } => ChangeMembers::AddNodes(nodes(id, &addr)),
+            MembershipChange::Promote { id } => ChangeMembers::AddVoterIds(id_set(id)),
+            MembershipChange::Readdress { id, addr } => ChangeMembers::SetNodes(nodes(id, &addr)),
+            MembershipChange::RemoveVoter { id } => ChangeMembers::RemoveVoters(id_set(id)),
+            MembershipChange::RemoveLearner { id } => ChangeMembers::RemoveNodes(id_set(id)),
+            // Any change ends a joint consensus, even an empty one.
             MembershipChange::Complete => ChangeMembers::AddVoterIds(BTreeSet::new()),
         };
-        // With `false`, a removed voter does not remain as a learner.
-        match self.raft.change_membership(members, false).await {
+        let keep_removed_voters_as_learners = false;
+        match self.raft.change_membership(members, keep_removed_voters_as_learners).await {
             Ok(_) => Ok(()),
-            Err(e) => Err(declined_write(e)),
+            Err(e) => Err(write_error(e)),
         }
     }
 
     /// Requests that member `to` becomes the leader.
     pub(crate) async fn transfer_leader(&self, to: u64) -> Result<(), Error> {
-        self.raft.trigger().transfer_leader(to).await.map_err(|e| failed(&e))
+        self.raft.trigger().transfer_leader(to).await.map_err(|e| fatal_error(&e))
     }
 
     /// Starts a snapshot unless one is in progress.
     pub(crate) async fn snapshot(&self) -> Result<(), Error> {
-        self.raft.trigger().snapshot().await.map_err(|e| failed(&e))
+        self.raft.trigger().snapshot().await.map_err(|e| fatal_error(&e))
     }
 
     /// Stops all tasks of openraft.
@@ -267,7 +271,7 @@ fn config(options: &Options) -> Result<Arc<Config>, Error> {
         // A restarted leader must be elected again: only an entry of its new term proves which
         // entries on its disk are committed.
         enable_leader_restore: Some(false),
-        // The interval can change while the member runs: `SharedState` requests snapshots instead.
+        // openraft's interval is fixed at its start, so `SharedState` requests the snapshots.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: options.snapshot_keep_entries,
         replication_lag_threshold: options.snapshot_interval * 2,
@@ -281,14 +285,15 @@ fn config(options: &Options) -> Result<Arc<Config>, Error> {
     Ok(Arc::new(config))
 }
 
-fn failed(fatal: &Fatal<TypeConfig>) -> Error {
+fn fatal_error(fatal: &Fatal<TypeConfig>) -> Error {
     match fatal {
         Fatal::Stopped => Error::Stopped,
         Fatal::Panicked | Fatal::StorageError(_) => Error::Failed { reason: fatal.to_string() },
     }
 }
 
-fn forward(forward: ForwardToLeader<TypeConfig>) -> CoreError {
+/// Converts openraft's advice to forward a request to the leader.
+fn forward_error(forward: ForwardToLeader<TypeConfig>) -> CoreError {
     match forward.reason {
         ForwardReason::LeaseExpired => CoreError::NoQuorum,
         // During a leadership transfer the new leader is not known yet.
@@ -300,13 +305,13 @@ fn forward(forward: ForwardToLeader<TypeConfig>) -> CoreError {
     }
 }
 
-fn declined_write(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> CoreError {
+fn write_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> CoreError {
     let error = match error {
         RaftError::APIError(error) => error,
         RaftError::Fatal(fatal) => return CoreError::Failed(fatal.to_string()),
     };
     match error {
-        ClientWriteError::ForwardToLeader(f) => forward(f),
+        ClientWriteError::ForwardToLeader(f) => forward_error(f),
         ClientWriteError::LogEntryDiscarded(_) => CoreError::Indeterminate,
         ClientWriteError::ChangeMembershipError(
             ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),

@@ -98,7 +98,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Converts the error for another manager. Local details are omitted.
+    /// Converts the error for another manager, which receives only its kind and its text.
     pub(crate) fn to_refusal(&self) -> pb::Refusal {
         use pb::refusal::Reason;
         let reason = match self {
@@ -126,7 +126,8 @@ impl Error {
         pb::Refusal { reason: reason.into(), detail: self.to_string(), leader: None }
     }
 
-    /// Converts the error of another manager. `subject` is the member ID it refers to, or 0.
+    /// Converts the error of another manager. `subject` is the member ID of the request, or 0 if it
+    /// has none. A refusal carries no durations, counts or addresses, so those are zero or empty.
     pub(crate) fn from_refusal(refusal: pb::Refusal, subject: u64) -> Self {
         use pb::refusal::Reason;
         match refusal.reason() {

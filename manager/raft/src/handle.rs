@@ -42,8 +42,9 @@ pub(crate) struct Inner {
     pub(crate) peers: Peers,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) tasks: TaskTracker,
-    /// Proposals that wait for their result.
+    /// Counts the proposals that wait for their result, so that a shutdown can wait for them.
     pub(crate) proposals: TaskTracker,
+    /// Canceled by [`Raft::shutdown`].
     pub(crate) token: CancellationToken,
     wal: Wal,
     snapshots: SnapshotFile,
@@ -75,7 +76,7 @@ impl Raft {
             let keyring = keyring.clone();
             tokio::task::spawn_blocking(move || open(&options, &keyring)).await
         };
-        let opened = opened.map_err(|error| unopened(&options, &error))??;
+        let opened = opened.map_err(|error| interrupted_open_error(&options, &error))??;
         let Opened { recovered, wal, snapshots } = opened;
 
         let shared = Arc::new(SharedState::new(recovered.member_id, &options));
@@ -93,15 +94,17 @@ impl Raft {
         let core = match started {
             Ok(core) => core,
             Err(error) => {
-                // Allows the caller to try again with other options.
+                // Releases the directory, so that the caller can try again with other options.
                 wal.run(Command::Close).await.ok();
                 return Err(error);
             }
         };
+        // A single voter need not wait for an election timeout.
         if core.votes_alone().await? {
             core.elect().await?;
-            core.wait_for(ALONE_TIMEOUT, |o| {
-                o.failure.is_some() || (o.leads && o.last_applied >= o.last_log)
+            core.wait_for(ALONE_TIMEOUT, |observed| {
+                let is_ready = observed.leads && observed.last_applied >= observed.last_log;
+                observed.failure.is_some() || is_ready
             })
             .await;
             if let Some(error) = shared.take_fault() {
@@ -134,7 +137,7 @@ impl Raft {
         Ok(this)
     }
 
-    /// ID of this member, which the directory determines if it exists.
+    /// ID of this member. The ID in an existing directory overrides [`Options::member_id`].
     pub fn member_id(&self) -> u64 {
         self.inner.shared.member_id()
     }
@@ -143,8 +146,9 @@ impl Raft {
     #[boxed::future]
     pub async fn bootstrap(&self, addr: &str) -> Result<(), Error> {
         self.inner.core.initialize(addr).await?;
-        let leads = self.inner.core.wait_for(ALONE_TIMEOUT, |o| {
-            o.failure.is_some() || (o.leads && o.last_applied >= o.last_log && o.last_log > 0)
+        let leads = self.inner.core.wait_for(ALONE_TIMEOUT, |observed| {
+            let is_ready = observed.leads && observed.last_applied >= observed.last_log;
+            observed.failure.is_some() || (is_ready && observed.last_log > 0)
         });
         if !leads.await {
             let waited_ms = u64::try_from(ALONE_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
@@ -160,7 +164,7 @@ impl Raft {
         self.inner.core.is_initialized().await
     }
 
-    /// Status of the member and its group, with changes.
+    /// Watches the status of the member and its group.
     pub fn status(&self) -> watch::Receiver<Status> {
         self.inner.status.clone()
     }
@@ -210,13 +214,13 @@ impl Raft {
         progress: Arc<dyn Fn(&'static str) + Send + Sync>,
     ) -> Result<(), Error> {
         let inner = &self.inner;
-        let older = {
+        let older_keys = {
             let mut keys = inner.keys.lock();
-            let older = keys.clone();
+            let older_keys = keys.clone();
             keys.push(key.clone());
-            older
+            older_keys
         };
-        inner.keyring.replace(Sealer::new(&key, &older));
+        inner.keyring.replace(Sealer::new(&key, &older_keys));
         let resealed = inner.wal.run(|done| Command::Reseal(Arc::clone(&progress), done)).await;
         resealed.map_err(failed_to("re-encrypt the log in", &inner.options.dir))?;
         let snapshots = inner.snapshots.clone();
@@ -240,15 +244,15 @@ impl Raft {
     /// return [`Error::Stopped`].
     ///
     /// A leader should [transfer leadership](Self::transfer_leadership) first, because the others
-    /// then continue within milliseconds instead of an election timeout. Proposals that it has
-    /// accepted before receive their result, because their senders could not repeat them safely.
+    /// then continue within milliseconds instead of an election timeout. This waits briefly for the
+    /// results of accepted proposals, because their senders could not repeat them safely.
     #[boxed::future]
     pub async fn shutdown(self) {
         let inner = &self.inner;
         inner.token.cancel();
         inner.proposals.close();
-        let patience = inner.shared.timeouts.contact();
-        let answered = tokio::time::timeout(patience, inner.proposals.wait()).await;
+        let time_limit = inner.shared.timeouts.contact_timeout();
+        let answered = tokio::time::timeout(time_limit, inner.proposals.wait()).await;
         if answered.is_err() {
             tracing::info!("stopping without the results of some proposals");
         }
@@ -267,9 +271,9 @@ pub(crate) fn interrupted(doing: &str, error: &tokio::task::JoinError) -> String
 }
 
 /// Error for a log whose opening was interrupted.
-fn unopened(options: &Options, error: &tokio::task::JoinError) -> Error {
+fn interrupted_open_error(options: &Options, error: &tokio::task::JoinError) -> Error {
     if error.is_panic() {
-        // The storage library does not expect all kinds of damage.
+        // sled panics on some kinds of damage instead of returning an error.
         return Error::Corrupt {
             dir: options.dir.clone(),
             record: "log".to_owned(),
@@ -308,7 +312,7 @@ fn open(options: &Options, keyring: &ActiveSealer) -> Result<Opened, Error> {
 }
 
 impl Inner {
-    /// Requests a snapshot when the log has grown by many bytes.
+    /// Starts a task that takes a snapshot whenever the log has grown by too many entries or bytes.
     fn spawn_compaction(&self) {
         let core = self.core.clone();
         let shared = Arc::clone(&self.shared);
@@ -326,14 +330,14 @@ impl Inner {
         });
     }
 
-    /// Waits until the status satisfies `wanted`. Returns whether it did in time.
+    /// Waits until the status satisfies `condition`. Returns whether it did in time.
     pub(crate) async fn wait_status(
         &self,
         timeout: Duration,
-        wanted: impl FnMut(&Status) -> bool,
+        condition: impl FnMut(&Status) -> bool,
     ) -> bool {
         let mut status = self.status.clone();
-        let wait = status.wait_for(wanted);
+        let wait = status.wait_for(condition);
         matches!(tokio::time::timeout(timeout, wait).await, Ok(Ok(_)))
     }
 

@@ -13,11 +13,10 @@
 //! | consensus (openraft's tasks) | `core` | bounded queues |
 //! | `raft-log`, the only thread that writes the log | `log::wal` | [`mpsc`](tokio::sync::mpsc), 1,024 commands |
 //! | heartbeats, and publishing [`Status`] | `handle::observer` | `watch` |
-//! | compaction by size | `handle` | `Notify` |
+//! | compaction of the log | `handle` | `Notify` |
 //!
-//! Files in a directory with mode 0700: `lock`, `log/` (sled), `snapshot`. Every record is
-//! encrypted; see [`DataKey`]. A [`MemoryDisk`] replaces the directory and the thread in
-//! simulations.
+//! Files in a directory with mode 0700: `lock`, `log/` (sled), `tail`, `snapshot`. Log and snapshot
+//! are encrypted; see [`DataKey`]. A [`MemoryDisk`] replaces directory and thread in simulations.
 //!
 //! # Disk errors
 //!

@@ -20,11 +20,11 @@ use files::{FileError, failed_to};
 
 use crate::Error;
 
-/// Receives names and values. An error stops the scan.
-pub(crate) type Each<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<()> + 'a;
+/// Receives the name and the value of each record. An error stops the scan.
+pub(crate) type ScanVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<()> + 'a;
 
-/// Returns a new value for a record.
-pub(crate) type Seal<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<Vec<u8>> + 'a;
+/// Receives the name and the value of a record, and returns the re-encrypted value.
+pub(crate) type Reseal<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<Vec<u8>> + 'a;
 
 /// Test hook that is called after each change on disk during a key rotation.
 pub(crate) type ProgressHook = std::sync::Arc<dyn Fn(&'static str) + Send + Sync>;
@@ -56,11 +56,11 @@ pub(crate) trait Backend: Send {
     }
 
     /// Calls `each` for every key with this prefix, in order.
-    fn scan(&self, prefix: &[u8], each: &mut Each<'_>) -> io::Result<()>;
+    fn scan(&self, prefix: &[u8], each: &mut ScanVisitor<'_>) -> io::Result<()>;
 
-    /// Replaces every value with the result of `seal`, atomically. No old value remains in the
-    /// files.
-    fn rewrite(&mut self, seal: &mut Seal<'_>, _progress: &ProgressHook) -> io::Result<()> {
+    /// Replaces every value with the result of `seal`. A backend with files must override this, so
+    /// that the change is atomic and no old value remains in them.
+    fn rewrite(&mut self, seal: &mut Reseal<'_>, _progress: &ProgressHook) -> io::Result<()> {
         let mut copies = rewrite::Batches::default();
         self.scan(b"", &mut |name, value| copies.push(name, seal(name, value)?))?;
         for ops in copies.batches {

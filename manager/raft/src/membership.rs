@@ -1,4 +1,4 @@
-//! Decides on membership changes. Pure.
+//! Decides which steps add or remove a member, without I/O.
 
 use crate::{Error, Member};
 
@@ -57,7 +57,7 @@ pub(crate) fn plan_addition(members: &[Member], id: u64, addr: &str) -> Addition
     }
 }
 
-/// Plans removing member `id`; `removed` tells whether it was removed earlier.
+/// Plans removing member `id`; `removed` is true if it was removed earlier.
 pub(crate) fn plan_removal(members: &[Member], id: u64, removed: bool) -> Result<Removal, Error> {
     let member = match members.iter().find(|m| m.id == id) {
         Some(member) => member,
@@ -99,12 +99,14 @@ mod tests {
 
     #[test]
     fn removal_preserves_quorum() {
-        let refused = |shape, id| match plan_removal(&members(shape), id, false) {
+        let outcome = |shape, id| match plan_removal(&members(shape), id, false) {
             Ok(removal) => format!("{removal:?}"),
             Err(Error::LastMember { .. }) => "last".to_owned(),
             Err(Error::QuorumLoss { reachable, quorum, .. }) => format!("{reachable}<{quorum}"),
             Err(other) => panic!("{other}"),
         };
+        // Members, the one to remove, and its `Removal` or the error: "last" is `LastMember`, and
+        // "1<2" is `QuorumLoss` with 1 reachable voter and a quorum of 2.
         for (shape, id, expected) in [
             ("V", 1, "last"),
             ("VL", 1, "last"),
@@ -121,7 +123,7 @@ mod tests {
             ("VVLv", 4, "Voter"),
             ("VVLLv", 1, "1<2"),
         ] {
-            assert_eq!(refused(shape, id), expected, "{id} of {shape}");
+            assert_eq!(outcome(shape, id), expected, "{id} of {shape}");
         }
     }
 

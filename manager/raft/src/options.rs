@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use crate::{DataKey, Error, MemoryDisk};
 
+/// Settings of a member. SwarmKit, whose defaults are quoted, implements swarm mode in Docker.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Directory for log and snapshot, created with mode 0700.
@@ -11,8 +12,8 @@ pub struct Options {
     /// Random 64-bit ID for a new directory. An existing directory keeps its ID, see
     /// [`Raft::member_id`](crate::Raft::member_id). Never reused after removal.
     pub member_id: u64,
-    /// Heartbeat interval of the leader, up to doubled while it is idle. Like the next two, it is
-    /// multiplied on slow networks.
+    /// Heartbeat interval of the leader, up to doubled while it is idle. On slow networks, it is
+    /// multiplied by the same factor as the election timeouts.
     pub heartbeat_ms: u64,
     pub election_min_ms: u64,
     /// Maximum election timeout, and how long a leader counts as alive. An election starts at most
@@ -26,7 +27,7 @@ pub struct Options {
     pub snapshot_keep_entries: u64,
     /// Largest proposal (1.5 MiB in SwarmKit).
     pub proposal_bytes_max: usize,
-    /// Time limit for a response.
+    /// Time limit for a proposal, a read barrier or the removal of a member, including retries.
     pub proposal_timeout_ms: u64,
     /// How long a call waits for a leader before it returns [`Error::NoLeader`].
     pub leader_wait_ms: u64,

@@ -29,8 +29,8 @@ use crate::{Error, Member, MemberState, Raft};
 
 /// Minimum delay between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// Maximum time to wait for another leader between attempts. A new leader becomes ready without a
-/// notification, and a change of the leader should interrupt writes for less than 100 ms.
+/// Maximum delay between two attempts while a leader is known. Nothing signals when a new leader is
+/// ready, so it is polled, often enough that a transfer interrupts writes for less than 100 ms.
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Time in which a superseded leader may still respond.
 const SUPERSEDED_GRACE: Duration = Duration::from_millis(500);
@@ -48,7 +48,7 @@ pub struct Committed {
 }
 
 /// The result of one attempt.
-enum Try<T> {
+enum Attempt<T> {
     Done(T),
     /// Nothing was written, so another leader can be tried. Contains the member that rejected the
     /// call.
@@ -76,8 +76,8 @@ impl Raft {
         let inner = &self.inner;
         let _in_progress = inner.proposals.token();
         inner
-            .try_until_led(Error::Indeterminate { waited_ms: 0 }, |left| {
-                inner.try_propose(data.clone(), left)
+            .retry_until_accepted(Error::Indeterminate { waited_ms: 0 }, |time_left| {
+                inner.try_propose(data.clone(), time_left)
             })
             .await
     }
@@ -119,76 +119,75 @@ impl Raft {
     pub async fn read_barrier(&self) -> Result<(), Error> {
         let inner = &self.inner;
         let timeout = Error::Timeout { what: "the read barrier", waited_ms: 0 };
-        inner.try_until_led(timeout, |left| inner.try_read(left)).await
+        inner.retry_until_accepted(timeout, |time_left| inner.try_read(time_left)).await
     }
 }
 
 impl Inner {
-    /// Repeats `attempt` with the remaining time until a leader accepts it.
-    async fn try_until_led<T, F>(
+    /// Repeats `attempt` with the remaining time until a leader accepts it. Fails with `on_timeout`
+    /// if no time remains. Here, [`with_waited`] replaces the placeholder `waited_ms: 0` in errors.
+    async fn retry_until_accepted<T, F>(
         &self,
         on_timeout: Error,
         mut attempt: impl FnMut(Duration) -> F,
     ) -> Result<T, Error>
     where
-        F: Future<Output = Try<T>>,
+        F: Future<Output = Attempt<T>>,
     {
         let started = Instant::now();
         let total = Duration::from_millis(self.options.proposal_timeout_ms);
         let timeouts = &self.shared.timeouts;
         let leader_wait = timeouts.scaled(Duration::from_millis(self.options.leader_wait_ms));
-        // A leader without quorum gives up sooner: another member is the leader or will be elected
-        // soon, but a disconnected member may not reach it.
-        let quorum_wait = timeouts.contact();
-        // Time since which there is no leader, and since which this member is a leader without
-        // quorum.
+        // A leader without quorum gives up sooner than a follower: the majority elects another
+        // leader, which this member probably cannot reach.
+        let quorum_wait = timeouts.contact_timeout();
         let mut leaderless_since = None;
-        let mut cut_off_since = None;
+        let mut no_quorum_since = None;
         loop {
             self.check_running()?;
-            let left = total.saturating_sub(started.elapsed());
-            if left.is_zero() {
+            let time_left = total.saturating_sub(started.elapsed());
+            if time_left.is_zero() {
                 return Err(with_waited(on_timeout, total));
             }
             let term = self.status.borrow().term;
-            let outcome = attempt(left).await;
+            let outcome = attempt(time_left).await;
             let since = *leaderless_since.get_or_insert_with(Instant::now);
-            let (rejected_by, patience) = match outcome {
-                Try::Done(done) => return Ok(done),
-                Try::Failed(error) => {
+            let (rejected_by, wait_limit) = match outcome {
+                Attempt::Done(done) => return Ok(done),
+                Attempt::Failed(error) => {
                     // A stopped member returns its own error, whatever openraft reports.
                     self.check_running()?;
                     return Err(with_waited(error, started.elapsed()));
                 }
-                Try::Again(rejected_by) => {
-                    cut_off_since = None;
+                Attempt::Again(rejected_by) => {
+                    no_quorum_since = None;
                     (rejected_by, leader_wait.saturating_sub(since.elapsed()))
                 }
                 // A leader that was just elected has no responses from a quorum yet, so it waits
                 // briefly.
-                Try::NoQuorum => {
-                    let since = *cut_off_since.get_or_insert_with(Instant::now);
-                    let patience = quorum_wait.saturating_sub(since.elapsed());
-                    (Some(self.shared.member_id()), patience)
+                Attempt::NoQuorum => {
+                    let since = *no_quorum_since.get_or_insert_with(Instant::now);
+                    let wait_limit = quorum_wait.saturating_sub(since.elapsed());
+                    (Some(self.shared.member_id()), wait_limit)
                 }
             };
-            let patience = patience.min(left);
-            if patience.is_zero() {
+            let wait_limit = wait_limit.min(time_left);
+            if wait_limit.is_zero() {
                 return Err(Error::NoLeader);
             }
             let is_separated = async {
-                tokio::time::sleep_until(started + timeouts.contact()).await;
-                self.separated().await;
+                tokio::time::sleep_until(started + timeouts.contact_timeout()).await;
+                self.wait_until_separated().await;
             };
             tokio::select! {
-                () = self.wait_for_leader(rejected_by, term, patience) => {}
+                () = self.wait_for_leader(rejected_by, term, wait_limit) => {}
                 () = is_separated => return Err(Error::NoLeader),
             }
         }
     }
 
     /// Returns when this member has no leader, and no contact with a quorum that could elect one.
-    async fn separated(&self) {
+    async fn wait_until_separated(&self) {
         let mut status = self.status.clone();
         let mut was_separated = false;
         while status.wait_for(|status| status.leader.is_none()).await.is_ok() {
@@ -197,7 +196,7 @@ impl Inner {
                 return;
             }
             was_separated = is_separated;
-            // After a pause of this process, messages may be waiting to be read.
+            // Checks twice: after a pause of this process, messages may be waiting to be read.
             tokio::time::sleep(self.shared.timeouts.heartbeat()).await;
         }
         std::future::pending().await
@@ -217,49 +216,50 @@ impl Inner {
         tokio::select! {
             biased;
             written = within(timeout, self.core.write(data)) => written,
-            () = self.separated() => Err(CoreError::Indeterminate),
+            () = self.wait_until_separated() => Err(CoreError::Indeterminate),
         }
     }
 
     /// Waits for a leader other than `rejected_by`, or for a later term.
-    async fn wait_for_leader(&self, rejected_by: Option<u64>, term: u64, patience: Duration) {
-        tokio::time::sleep(RETRY_PAUSE.min(patience)).await;
+    async fn wait_for_leader(&self, rejected_by: Option<u64>, term: u64, wait_limit: Duration) {
+        tokio::time::sleep(RETRY_PAUSE.min(wait_limit)).await;
         if self.status.borrow().leader.is_none() {
             // Any leader is acceptable, including the previous one if it was not ready.
-            self.wait_status(patience, |status| {
+            self.wait_status(wait_limit, |status| {
                 status.leader.is_some() || status.condition != MemberState::Running
             })
             .await;
             return;
         }
         // The known leader only needs time to become ready, or will be replaced.
-        self.wait_status(patience.min(RETRY_PAUSE_MAX), |status| {
-            let other = status.leader.is_some_and(|leader| Some(leader) != rejected_by);
-            let later = status.leader.is_some() && status.term > term;
-            other || later || status.condition != MemberState::Running
+        self.wait_status(wait_limit.min(RETRY_PAUSE_MAX), |status| {
+            let is_other_leader = status.leader.is_some_and(|leader| Some(leader) != rejected_by);
+            let is_later_term = status.leader.is_some() && status.term > term;
+            is_other_leader || is_later_term || status.condition != MemberState::Running
         })
         .await;
     }
 
     /// Returns `grace` after another member than `leader` has become the leader.
-    async fn superseded(&self, leader: u64, grace: Duration) {
+    async fn wait_until_superseded(&self, leader: u64, grace: Duration) {
         let mut status = self.status.clone();
-        let other = status.wait_for(|s| s.leader.is_some_and(|id| id != leader)).await.is_ok();
-        if !other {
+        let is_replaced =
+            status.wait_for(|s| s.leader.is_some_and(|id| id != leader)).await.is_ok();
+        if !is_replaced {
             std::future::pending::<()>().await;
         }
         tokio::time::sleep(grace).await;
     }
 
-    async fn try_propose(&self, data: Bytes, left: Duration) -> Try<Committed> {
-        match self.write(data.clone(), left).await {
+    async fn try_propose(&self, data: Bytes, time_left: Duration) -> Attempt<Committed> {
+        match self.write(data.clone(), time_left).await {
             Ok(written) => {
-                Try::Done(Committed { index: written.index, response: written.response })
+                Attempt::Done(Committed { index: written.index, response: written.response })
             }
             Err(CoreError::NotLeader(Some(leader))) if leader.id != self.shared.member_id() => {
-                self.forward_proposal(&leader, data, left).await
+                self.forward_proposal(&leader, data, time_left).await
             }
-            Err(declined) => declined_try(declined),
+            Err(declined) => declined_attempt(declined),
         }
     }
 
@@ -267,74 +267,79 @@ impl Inner {
         &self,
         leader: &Member,
         data: Bytes,
-        left: Duration,
-    ) -> Try<Committed> {
-        let deadline = Instant::now() + left;
-        let request = pb::ProposeRequest { data: data.into(), timeout_ms: forward_ms(left) };
+        time_left: Duration,
+    ) -> Attempt<Committed> {
+        let deadline = Instant::now() + time_left;
+        let request =
+            pb::ProposeRequest { data: data.into(), timeout_ms: forwarded_timeout_ms(time_left) };
         // Connect first: errors before a request was sent can be retried safely.
         let connected = tokio::select! {
             connected = self.peers.client(&leader.addr, Lane::Entries) => connected,
-            () = self.separated() => return Try::Failed(Error::NoLeader),
+            () = self.wait_until_separated() => return Attempt::Failed(Error::NoLeader),
         };
         if let Err(error) = connected {
             return self.call_failed(error, leader.id);
         }
-        let call = self.peers.call(&leader.addr, Lane::Entries, left, |client| async move {
+        let call = self.peers.call(&leader.addr, Lane::Entries, time_left, |client| async move {
             client.propose(request).await
         });
-        let answered = tokio::select! {
-            answered = call => answered,
-            () = self.superseded(leader.id, SUPERSEDED_GRACE) => {
-                return Try::Failed(Error::Indeterminate { waited_ms: 0 });
+        let reply = tokio::select! {
+            reply = call => reply,
+            () = self.wait_until_superseded(leader.id, SUPERSEDED_GRACE) => {
+                return Attempt::Failed(Error::Indeterminate { waited_ms: 0 });
             }
-            () = self.separated() => return Try::Failed(Error::Indeterminate { waited_ms: 0 }),
+            () = self.wait_until_separated() => {
+                return Attempt::Failed(Error::Indeterminate { waited_ms: 0 });
+            }
         };
-        let committed = match answered.map(|reply| reply.outcome) {
+        let committed = match reply.map(|reply| reply.outcome) {
             Ok(Some(pb::propose_response::Outcome::Committed(committed))) => committed,
             Ok(Some(pb::propose_response::Outcome::Refusal(refusal))) => {
-                return refused_try(refusal, leader.id);
+                return refused_attempt(refusal, leader.id);
             }
-            Ok(None) => return Try::Failed(Error::Indeterminate { waited_ms: 0 }),
+            Ok(None) => return Attempt::Failed(Error::Indeterminate { waited_ms: 0 }),
             Err(error) => return self.call_failed(error, leader.id),
         };
         if !self.wait_applied(committed.index, deadline).await {
-            return Try::Failed(Error::Indeterminate { waited_ms: 0 });
+            return Attempt::Failed(Error::Indeterminate { waited_ms: 0 });
         }
-        Try::Done(Committed { index: committed.index, response: committed.response })
+        Attempt::Done(Committed { index: committed.index, response: committed.response })
     }
 
-    async fn try_read(&self, left: Duration) -> Try<()> {
-        let deadline = Instant::now() + left;
-        let leader = match within(left, self.core.read_index()).await {
-            Ok(_) => return Try::Done(()),
+    async fn try_read(&self, time_left: Duration) -> Attempt<()> {
+        let deadline = Instant::now() + time_left;
+        let leader = match within(time_left, self.core.read_index()).await {
+            Ok(_) => return Attempt::Done(()),
             Err(CoreError::NotLeader(Some(leader))) if leader.id != self.shared.member_id() => {
                 leader
             }
             // Reads have no effect, so an unknown result can be retried.
-            Err(CoreError::Indeterminate) => return Try::Again(None),
-            Err(declined) => return declined_try(declined),
+            Err(CoreError::Indeterminate) => return Attempt::Again(None),
+            Err(declined) => return declined_attempt(declined),
         };
-        let request = pb::ReadIndexRequest { timeout_ms: forward_ms(left) };
-        let call = self.peers.call(&leader.addr, Lane::Control, left, |client| async move {
+        let request = pb::ReadIndexRequest { timeout_ms: forwarded_timeout_ms(time_left) };
+        let call = self.peers.call(&leader.addr, Lane::Control, time_left, |client| async move {
             client.read_index(request).await
         });
-        let answered = tokio::select! {
-            answered = call => answered,
-            () = self.superseded(leader.id, Duration::ZERO) => return Try::Again(Some(leader.id)),
-            () = self.separated() => return Try::Again(Some(leader.id)),
+        let reply = tokio::select! {
+            reply = call => reply,
+            () = self.wait_until_superseded(leader.id, Duration::ZERO) => {
+                return Attempt::Again(Some(leader.id));
+            }
+            () = self.wait_until_separated() => return Attempt::Again(Some(leader.id)),
         };
-        match answered.map(|reply| reply.outcome) {
+        match reply.map(|reply| reply.outcome) {
             Ok(Some(pb::read_index_response::Outcome::Index(index))) => {
                 if self.wait_applied(index, deadline).await {
-                    return Try::Done(());
+                    return Attempt::Done(());
                 }
-                Try::Failed(Error::Timeout { what: "applying committed entries", waited_ms: 0 })
+                Attempt::Failed(Error::Timeout { what: "applying committed entries", waited_ms: 0 })
             }
             Ok(Some(pb::read_index_response::Outcome::Refusal(refusal))) => {
-                refused_try(refusal, leader.id)
+                refused_attempt(refusal, leader.id)
             }
             Ok(None) | Err(CallError::Broken { .. } | CallError::Timeout { .. }) => {
-                Try::Again(Some(leader.id))
+                Attempt::Again(Some(leader.id))
             }
             Err(error) => self.call_failed(error, leader.id),
         }
@@ -348,30 +353,30 @@ impl Inner {
         tokio::select! {
             biased;
             is_applied = tokio::time::timeout_at(deadline, wait) => is_applied.unwrap_or(false),
-            () = self.separated() => false,
+            () = self.wait_until_separated() => false,
         }
     }
 
-    fn call_failed<T>(&self, error: CallError, leader: u64) -> Try<T> {
+    fn call_failed<T>(&self, error: CallError, leader: u64) -> Attempt<T> {
         match error {
-            CallError::Connect { .. } => Try::Again(Some(leader)),
+            CallError::Connect { .. } => Attempt::Again(Some(leader)),
             CallError::Removed { .. } => {
                 self.shared.evict();
-                Try::Failed(Error::MemberRemoved { id: self.shared.member_id() })
+                Attempt::Failed(Error::MemberRemoved { id: self.shared.member_id() })
             }
-            // The state of the other manager can be old, so this member continues.
+            // Unlike above, this member does not stop: the state of the other manager can be old.
             CallError::Denied { .. } => {
-                Try::Failed(Error::MemberRemoved { id: self.shared.member_id() })
+                Attempt::Failed(Error::MemberRemoved { id: self.shared.member_id() })
             }
             CallError::Timeout { .. } | CallError::Broken { .. } => {
                 tracing::debug!(%error, "no response to forwarded proposal");
-                Try::Failed(Error::Indeterminate { waited_ms: 0 })
+                Attempt::Failed(Error::Indeterminate { waited_ms: 0 })
             }
         }
     }
 
     /// Appends `data` on behalf of another member.
-    pub(crate) async fn propose_here(
+    pub(crate) async fn serve_proposal(
         &self,
         data: Bytes,
         timeout: Duration,
@@ -393,46 +398,50 @@ impl Inner {
             // The sender can repeat the proposal, because nothing was written.
             return Err(Error::Stopped.to_refusal());
         }
-        match self.write(data, self.bounded(timeout)).await {
+        match self.write(data, self.cap_timeout(timeout)).await {
             Ok(written) => Ok(Committed { index: written.index, response: written.response }),
             Err(declined) => Err(declined_refusal(declined)),
         }
     }
 
     /// Returns a read index to another member.
-    pub(crate) async fn read_here(&self, timeout: Duration) -> Result<u64, pb::Refusal> {
-        let read = within(self.bounded(timeout), self.core.read_index()).await;
+    pub(crate) async fn serve_read_index(&self, timeout: Duration) -> Result<u64, pb::Refusal> {
+        let read = within(self.cap_timeout(timeout), self.core.read_index()).await;
         read.map_err(declined_refusal)
     }
 
     /// Limits a timeout of another member to the local one.
-    fn bounded(&self, timeout: Duration) -> Duration {
+    fn cap_timeout(&self, timeout: Duration) -> Duration {
         timeout.min(Duration::from_millis(self.options.proposal_timeout_ms))
     }
 }
 
-fn forward_ms(left: Duration) -> u32 {
-    let left = left.saturating_sub(FORWARD_MARGIN).max(FORWARD_MARGIN / 2);
-    u32::try_from(left.as_millis()).unwrap_or(u32::MAX)
+/// The time limit that the leader gets for a forwarded call; see [`FORWARD_MARGIN`].
+fn forwarded_timeout_ms(time_left: Duration) -> u32 {
+    let time_left = time_left.saturating_sub(FORWARD_MARGIN).max(FORWARD_MARGIN / 2);
+    u32::try_from(time_left.as_millis()).unwrap_or(u32::MAX)
 }
 
-fn declined_try<T>(declined: CoreError) -> Try<T> {
+/// Converts an error of the local consensus to the result of an attempt.
+fn declined_attempt<T>(declined: CoreError) -> Attempt<T> {
     match declined {
-        CoreError::NotLeader(leader) => Try::Again(leader.map(|l| l.id)),
-        CoreError::NoQuorum => Try::NoQuorum,
-        CoreError::Indeterminate => Try::Failed(Error::Indeterminate { waited_ms: 0 }),
-        CoreError::InProgress => Try::Again(None),
-        CoreError::Invalid(reason) => Try::Failed(Error::Refused { reason }),
-        CoreError::Failed(reason) => Try::Failed(Error::Failed { reason }),
+        CoreError::NotLeader(leader) => Attempt::Again(leader.map(|l| l.id)),
+        CoreError::NoQuorum => Attempt::NoQuorum,
+        CoreError::Indeterminate => Attempt::Failed(Error::Indeterminate { waited_ms: 0 }),
+        CoreError::InProgress => Attempt::Again(None),
+        CoreError::Invalid(reason) => Attempt::Failed(Error::Refused { reason }),
+        CoreError::Failed(reason) => Attempt::Failed(Error::Failed { reason }),
     }
 }
 
-fn refused_try<T>(refusal: pb::Refusal, leader: u64) -> Try<T> {
+/// Converts the refusal of a forwarded call to the result of an attempt.
+fn refused_attempt<T>(refusal: pb::Refusal, leader: u64) -> Attempt<T> {
     use pb::refusal::Reason;
     match refusal.reason() {
-        Reason::NotLeader | Reason::NoLeader => Try::Again(Some(leader)),
-        Reason::Stopped => Try::Again(Some(leader)),
-        _ => Try::Failed(Error::from_refusal(refusal, 0)),
+        Reason::NotLeader | Reason::NoLeader => Attempt::Again(Some(leader)),
+        // A stopping leader refuses before it writes, so its successor can be tried.
+        Reason::Stopped => Attempt::Again(Some(leader)),
+        _ => Attempt::Failed(Error::from_refusal(refusal, 0)),
     }
 }
 
@@ -454,6 +463,7 @@ fn declined_refusal(declined: CoreError) -> pb::Refusal {
     }
 }
 
+/// Sets the duration in an error that reports one.
 fn with_waited(error: Error, waited: Duration) -> Error {
     let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
     match error {

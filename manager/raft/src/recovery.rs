@@ -1,10 +1,10 @@
 //! Creates a group with a single member: from the log of a stopped member whose peers were lost, or
 //! from a snapshot.
 //!
-//! Both append a membership that only contains this member. At the next start it elects itself and
-//! commits its complete log, as if it had won an election. So everything that it has acknowledged
-//! to a leader remains, also entries of which it does not know that they are committed. All changes
-//! are written at once: a crash leaves either the old or the new group.
+//! Both append a membership that only contains this member. At its next start, the member elects
+//! itself and commits its complete log. So every entry that it has acknowledged to a leader
+//! remains, even if it never learned of the commit. The log is changed in one atomic write: a crash
+//! leaves either the old or the new group.
 
 use std::sync::Arc;
 
@@ -45,16 +45,16 @@ pub struct Seed {
 pub async fn force_new_group(
     options: Options,
     addr: String,
-    first: FirstProposal,
+    first_proposal: FirstProposal,
 ) -> Result<(), Error> {
     blocking(move || {
         let mut files = Files::open(options)?;
-        let (in_log, in_snapshot) = files.last();
+        let (in_log, in_snapshot) = files.last_log_ids();
         let mut ops = vec![];
         let last = match (in_log, in_snapshot) {
             (in_log, Some(snapshot)) if in_log.is_none_or(|last| last.index < snapshot.index) => {
                 // The snapshot was installed, but the entries that it replaces are still there.
-                ops = files.replace_entries(&snapshot)?;
+                ops = files.purge_operations(&snapshot)?;
                 snapshot
             }
             (Some(last), _) => last,
@@ -63,7 +63,7 @@ pub async fn force_new_group(
                 return Err(Error::Empty { dir });
             }
         };
-        files.append_group(ops, last, &addr, first)
+        files.append_group(ops, last, &addr, first_proposal)
     })
     .await
 }
@@ -74,11 +74,11 @@ pub async fn create_group(
     options: Options,
     addr: String,
     seed: Seed,
-    first: FirstProposal,
+    first_proposal: FirstProposal,
 ) -> Result<(), Error> {
     blocking(move || {
         let mut files = Files::open(options)?;
-        if files.last() != (None, None) {
+        if files.last_log_ids() != (None, None) {
             return Err(Error::AlreadyInitialized);
         }
         let id = files.recovered.member_id;
@@ -87,14 +87,14 @@ pub async fn create_group(
             last_log_id: Some(last),
             membership: Some(pb::StoredMembership {
                 log_id: Some(last),
-                membership: Some(alone(id, &addr)),
+                membership: Some(single_voter(id, &addr)),
             }),
             removed: seed.removed,
             size_bytes: 0,
         };
         files.snapshots.write(header, seed.state)?;
-        let ops = files.replace_entries(&last)?;
-        files.append_group(ops, last, &addr, first)
+        let ops = files.purge_operations(&last)?;
+        files.append_group(ops, last, &addr, first_proposal)
     })
     .await
 }
@@ -151,15 +151,15 @@ impl Files {
     }
 
     /// The last entries of the log and the snapshot.
-    fn last(&self) -> (Option<pb::LogId>, Option<pb::LogId>) {
+    fn last_log_ids(&self) -> (Option<pb::LogId>, Option<pb::LogId>) {
         let entry = self.recovered.entries.last();
         let in_log = entry.and_then(|entry| entry.log_id).or(self.recovered.purged);
         let in_snapshot = self.snapshots.current();
         (in_log, in_snapshot.and_then(|snapshot| snapshot.header.last_log_id))
     }
 
-    /// Removes all entries, and lets the log start after `last`.
-    fn replace_entries(&self, last: &pb::LogId) -> Result<Vec<Op>, Error> {
+    /// Returns the operations that remove all entries and let the log start after `last`.
+    fn purge_operations(&self, last: &pb::LogId) -> Result<Vec<Op>, Error> {
         let purged = self
             .sealer
             .seal(record::PURGED, &last.encode_to_vec())
@@ -173,19 +173,21 @@ impl Files {
         Ok(ops)
     }
 
-    /// Appends the membership of the new group and its first proposal after `last`.
+    /// Commits `ops`, and appends the new membership and the first proposal after `last`.
     fn append_group(
         &mut self,
         ops: Vec<Op>,
         last: pb::LogId,
         addr: &str,
-        first: FirstProposal,
+        first_proposal: FirstProposal,
     ) -> Result<(), Error> {
         use pb::entry::Payload;
         let id = self.recovered.member_id;
-        let voted = self.recovered.vote.map_or(0, |vote| vote.term);
-        let term = voted.max(last.term) + 1;
-        let payloads = [Payload::Membership(alone(id, addr)), Payload::Data(first(id))];
+        let voted_term = self.recovered.vote.map_or(0, |vote| vote.term);
+        let term = voted_term.max(last.term) + 1;
+        let payloads =
+            [Payload::Membership(single_voter(id, addr)), Payload::Data(first_proposal(id))];
+        // The vote is newer than all entries and not granted, so the member must win an election.
         let vote = pb::Vote { term: term + 1, candidate: id, committed: false };
         let value_bytes_max = self.backend.value_bytes_max();
         let write = || {
@@ -207,7 +209,7 @@ impl Files {
 }
 
 /// A membership with a single voter.
-fn alone(id: u64, addr: &str) -> pb::Membership {
+fn single_voter(id: u64, addr: &str) -> pb::Membership {
     pb::Membership {
         voters: vec![pb::VoterSet { ids: vec![id] }],
         members: vec![transport::member(id, addr)],

@@ -1,8 +1,8 @@
 //! The snapshot file, which is encrypted and replaced atomically.
 //!
 //! Layout: 8 bytes of magic; the length of the encrypted header (4 bytes, big-endian); the
-//! encrypted header; the encrypted state. The name under which the state is encrypted contains its
-//! last entry, so the header and the state of two snapshots cannot be mixed.
+//! encrypted header; the encrypted state. The associated data of the encrypted state contains the
+//! ID of its last entry, so the header and the state of two snapshots cannot be mixed.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
@@ -24,7 +24,7 @@ use crate::log::reserve::is_disk_full;
 use crate::log::sync_dir;
 
 const FILE: &str = "snapshot";
-const TMP: &str = "snapshot.tmp";
+const TEMPORARY_FILE: &str = "snapshot.tmp";
 /// Start of the file. The last digit is the version of the format.
 const MAGIC: &[u8; 8] = b"swarmsn1";
 const HEADER_NAME: &[u8] = b"snapshot/header";
@@ -33,7 +33,7 @@ const HEADER_BYTES_MAX: u32 = 16 << 20;
 /// Space reserved for a typical header.
 const HEADER_BYTES_SPARE: u64 = 64 << 10;
 /// Interval for checking whether a full disk has space again.
-const ROOM_PAUSE: Duration = Duration::from_secs(1);
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
 /// A state, in memory or in the snapshot file.
 #[derive(Clone, Debug)]
@@ -76,7 +76,7 @@ pub(crate) struct SnapshotFile {
 impl SnapshotFile {
     /// Opens the snapshot in `dir`, if there is one, and removes an unfinished one.
     pub(crate) fn open(dir: &Path, keyring: ActiveSealer) -> Result<Self, Error> {
-        let tmp = dir.join(TMP);
+        let tmp = dir.join(TEMPORARY_FILE);
         match std::fs::remove_file(&tmp) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
                 return Err(failed_to("remove", &tmp)(e).into());
@@ -105,18 +105,18 @@ impl SnapshotFile {
         self.current.lock().clone()
     }
 
-    /// Whether the snapshot file already contains `image`.
-    pub(crate) fn holds(&self, image: &Snapshot) -> bool {
+    /// Whether the snapshot file already contains `snapshot`.
+    pub(crate) fn holds(&self, snapshot: &Snapshot) -> bool {
         let current = self.current.lock();
-        match (&image.state, current.as_ref().map(|c| &c.state)) {
+        match (&snapshot.state, current.as_ref().map(|c| &c.state)) {
             (StateBytes::File(a), Some(StateBytes::File(b))) => Arc::ptr_eq(a, b),
             (StateBytes::Memory(_) | StateBytes::File(_), _) => false,
         }
     }
 
-    /// The state of an image.
-    pub(crate) fn state(&self, image: &Snapshot) -> Result<Arc<Vec<u8>>, Error> {
-        let file = match &image.state {
+    /// Returns the state of `snapshot`, which is read and decrypted if it is in a file.
+    pub(crate) fn state(&self, snapshot: &Snapshot) -> Result<Arc<Vec<u8>>, Error> {
+        let file = match &snapshot.state {
             StateBytes::Memory(bytes) => return Ok(Arc::clone(bytes)),
             StateBytes::File(file) => file,
         };
@@ -140,7 +140,7 @@ impl SnapshotFile {
         let state = self
             .keyring
             .sealer()
-            .open(&state_name(&image.header), &sealed[start..])
+            .open(&state_name(&snapshot.header), &sealed[start..])
             .map_err(|e| self.corrupt(e.to_string()))?;
         Ok(Arc::new(state))
     }
@@ -161,29 +161,29 @@ impl SnapshotFile {
                 tracing::warn!(bytes, "disk is full, waiting to write Raft snapshot");
                 is_reported = true;
             }
-            tokio::time::sleep(ROOM_PAUSE).await;
+            tokio::time::sleep(FULL_DISK_PAUSE).await;
         }
     }
 
     fn allocate(&self, bytes: usize) -> io::Result<()> {
-        let file = self.unfinished()?;
+        let file = self.open_temporary_file()?;
         let bytes = bytes as u64 + HEADER_BYTES_SPARE;
         Ok(fallocate(file, FallocateFlags::KEEP_SIZE, 0, bytes)?)
     }
 
     /// Replaces the snapshot with `state`. It is durable when this returns.
     ///
-    /// A snapshot with more entries than `state` is kept, because it was received in the meantime.
+    /// If a newer snapshot has arrived from the leader meanwhile, it is kept and returned instead.
     pub(crate) fn write(
         &self,
         header: pb::SnapshotHeader,
         state: Vec<u8>,
     ) -> Result<Snapshot, Error> {
         let mut current = self.current.lock();
-        if let Some(image) = &*current
-            && last_index(&image.header) > last_index(&header)
+        if let Some(snapshot) = &*current
+            && last_index(&snapshot.header) > last_index(&header)
         {
-            return Ok(image.clone());
+            return Ok(snapshot.clone());
         }
         self.replace(&mut current, header, state, &|_| ())
     }
@@ -194,11 +194,11 @@ impl SnapshotFile {
         progress: &(dyn Fn(&'static str) + Send + Sync),
     ) -> Result<(), Error> {
         let mut current = self.current.lock();
-        let Some(image) = current.clone() else {
+        let Some(snapshot) = current.clone() else {
             return Ok(());
         };
-        let state = self.state(&image)?;
-        self.replace(&mut current, image.header, Arc::unwrap_or_clone(state), progress)?;
+        let state = self.state(&snapshot)?;
+        self.replace(&mut current, snapshot.header, Arc::unwrap_or_clone(state), progress)?;
         progress("the directory of the snapshot was synced");
         Ok(())
     }
@@ -214,13 +214,13 @@ impl SnapshotFile {
     ) -> Result<Snapshot, Error> {
         let sealer = self.keyring.sealer();
         header.size_bytes = state.len() as u64;
-        let path = self.dir.join(TMP);
+        let path = self.dir.join(TEMPORARY_FILE);
         let mut write = || -> io::Result<File> {
             let nonce = sealer.seal_in_place(&state_name(&header), &mut state)?;
             let sealed_header = sealer.seal(HEADER_NAME, &header.encode_to_vec())?;
             let header_bytes = u32::try_from(sealed_header.len())
                 .map_err(|_| io::Error::other("the header is too large"))?;
-            let mut file = self.unfinished()?;
+            let mut file = self.open_temporary_file()?;
             file.write_all(MAGIC)?;
             file.write_all(&header_bytes.to_be_bytes())?;
             file.write_all(&sealed_header)?;
@@ -243,9 +243,9 @@ impl SnapshotFile {
         if self.disk.is_none() {
             sync_dir(&self.dir)?;
         }
-        let image = Snapshot { header, state: StateBytes::File(Arc::new(Mutex::new(file))) };
-        *current = Some(image.clone());
-        Ok(image)
+        let snapshot = Snapshot { header, state: StateBytes::File(Arc::new(Mutex::new(file))) };
+        *current = Some(snapshot.clone());
+        Ok(snapshot)
     }
 
     fn read_header(&self) -> Result<Option<Snapshot>, Error> {
@@ -282,8 +282,8 @@ impl SnapshotFile {
         Ok(Some(Snapshot { header, state: StateBytes::File(Arc::new(Mutex::new(file))) }))
     }
 
-    /// Opens the file of the next snapshot, which keeps its allocated space.
-    fn unfinished(&self) -> io::Result<File> {
+    /// Opens the file of the next snapshot without truncating it, so that allocated space remains.
+    fn open_temporary_file(&self) -> io::Result<File> {
         if self.disk.is_some() {
             return memory::new_file();
         }
@@ -293,7 +293,7 @@ impl SnapshotFile {
             .read(true)
             .write(true)
             .mode(0o600)
-            .open(self.dir.join(TMP))
+            .open(self.dir.join(TEMPORARY_FILE))
     }
 
     /// The error for a file that starts with `magic`.
@@ -347,11 +347,11 @@ mod tests {
         file.write(header(20), b"second".to_vec()).unwrap();
         assert_eq!(*file.state(&first).unwrap(), b"first", "still open for its sender");
 
-        let again = SnapshotFile::open(dir.path(), keyring(1)).unwrap();
-        let current = again.current().unwrap();
+        let reopened = SnapshotFile::open(dir.path(), keyring(1)).unwrap();
+        let current = reopened.current().unwrap();
         assert_eq!(current.header, pb::SnapshotHeader { size_bytes: 6, ..header(20) });
-        assert_eq!(*again.state(&current).unwrap(), b"second");
-        assert!(again.holds(&current) && !again.holds(&first));
+        assert_eq!(*reopened.state(&current).unwrap(), b"second");
+        assert!(reopened.holds(&current) && !reopened.holds(&first));
     }
 
     #[test]
@@ -370,7 +370,8 @@ mod tests {
         file.write(header(1), b"state".to_vec()).unwrap();
         let path = dir.path().join(FILE);
         let mut bytes = std::fs::read(&path).unwrap();
-        bytes[7] += 1;
+        let version_digit = MAGIC.len() - 1;
+        bytes[version_digit] += 1;
         std::fs::write(&path, bytes).unwrap();
         let opened = SnapshotFile::open(dir.path(), keyring(1)).err();
         assert!(matches!(opened, Some(Error::Newer { .. })), "{opened:?}");
@@ -402,16 +403,16 @@ mod tests {
     #[test]
     fn rotation_reencrypts_snapshot_and_removes_unfinished_one() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join(TMP), b"half").unwrap();
+        std::fs::write(dir.path().join(TEMPORARY_FILE), b"half").unwrap();
         let keys = keyring(1);
         let file = SnapshotFile::open(dir.path(), keys.clone()).unwrap();
-        assert!(!dir.path().join(TMP).exists());
+        assert!(!dir.path().join(TEMPORARY_FILE).exists());
         file.write(header(3), b"state".to_vec()).unwrap();
 
         keys.replace(Sealer::new(&DataKey::new([2; 32]), &[DataKey::new([1; 32])]));
         file.reseal(&|_| ()).unwrap();
         assert!(SnapshotFile::open(dir.path(), keyring(1)).is_err(), "the old key still opens it");
-        let again = SnapshotFile::open(dir.path(), keyring(2)).unwrap();
-        assert_eq!(*again.state(&again.current().unwrap()).unwrap(), b"state");
+        let reopened = SnapshotFile::open(dir.path(), keyring(2)).unwrap();
+        assert_eq!(*reopened.state(&reopened.current().unwrap()).unwrap(), b"state");
     }
 }

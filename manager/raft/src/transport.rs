@@ -24,7 +24,7 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// Time limit for connecting to an unresponsive host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Metadata key of the error for removed members.
+/// Key and value of the gRPC metadata that marks an error as "the caller was removed".
 const REFUSAL: &str = "swarm-raft-refusal";
 const REMOVED: &str = "member-removed";
 
@@ -45,9 +45,8 @@ pub trait Dialer: Send + Sync + 'static {
 /// Decides on requests of new members to join the group.
 #[boxed::future]
 pub trait Admission: Send + Sync + 'static {
-    /// Handles the request of member `id`, reachable at `addr`. `caller` are the extensions of the
-    /// request, which identify its sender. The member does not belong to the group yet when this
-    /// returns.
+    /// Handles the request of member `id`, reachable at `addr`. `caller` holds the extensions of
+    /// the request, which identify its sender. Success means that the member will be added later.
     async fn admit(&self, caller: &tonic::Extensions, id: u64, addr: &str) -> Result<(), Error>;
 }
 
@@ -103,7 +102,8 @@ struct Connection {
 }
 
 impl Connection {
-    /// Whether no call has waited for the attempt for so long that its socket may be dead.
+    /// Whether the attempt is unfinished after its timeout. It only advances while a call waits for
+    /// it, so no call has for some time, and its socket may be dead.
     fn is_abandoned(&self) -> bool {
         self.channel.peek().is_none() && self.began_at.elapsed() > CONNECT_TIMEOUT
     }
@@ -190,11 +190,11 @@ impl Peers {
     where
         F: Future<Output = Result<T, tonic::Status>>,
     {
-        let whole = async {
+        let connect_and_call = async {
             let client = self.client(addr, lane).await?;
             call(client).await.map_err(|status| self.failed(addr, lane, &status))
         };
-        match tokio::time::timeout(timeout, whole).await {
+        match tokio::time::timeout(timeout, connect_and_call).await {
             Ok(outcome) => outcome,
             Err(_) => {
                 self.forget(addr, lane);
@@ -259,25 +259,27 @@ mod tests {
 
     use super::*;
 
-    /// A heartbeat every 100 ms waits for 75 ms.
+    /// The time for which a heartbeat waits. With a pause of 25 ms, one is sent every 100 ms.
     const TIMEOUT: Duration = Duration::from_millis(75);
 
-    /// Connects after a while, and counts.
-    struct Slow(Duration, AtomicUsize);
+    struct SlowDialer {
+        delay: Duration,
+        attempts: AtomicUsize,
+    }
 
     #[boxed::future]
-    impl Dialer for Slow {
+    impl Dialer for SlowDialer {
         async fn dial(&self, _: &str) -> Result<Channel, BoxError> {
-            self.1.fetch_add(1, Ordering::Relaxed);
-            sleep(self.0).await;
+            self.attempts.fetch_add(1, Ordering::Relaxed);
+            sleep(self.delay).await;
             Ok(Endpoint::from_static("http://member").connect_lazy())
         }
     }
 
     /// Connects as heartbeats do, `calls` times. Returns how many got a connection, and the number
     /// of attempts to make one.
-    async fn connect(after: Duration, calls: usize) -> (usize, usize) {
-        let dialer = Arc::new(Slow(after, AtomicUsize::new(0)));
+    async fn connect(delay: Duration, calls: usize) -> (usize, usize) {
+        let dialer = Arc::new(SlowDialer { delay, attempts: AtomicUsize::new(0) });
         let peers = Peers::new(Arc::clone(&dialer) as Arc<dyn Dialer>);
         let mut connected = 0;
         for _ in 0..calls {
@@ -288,11 +290,12 @@ mod tests {
             }
             sleep(Duration::from_millis(25)).await;
         }
-        (connected, dialer.1.load(Ordering::Relaxed))
+        (connected, dialer.attempts.load(Ordering::Relaxed))
     }
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_calls_share_one_connection_attempt() {
+        // The first two calls time out, and the other eight use the connection that they began.
         assert_eq!(connect(Duration::from_millis(200), 10).await, (8, 1));
         let (connected, attempts) = connect(Duration::from_secs(3600), 100).await;
         assert_eq!(connected, 0);

@@ -10,13 +10,17 @@ use parking_lot::Mutex;
 use swarm_raft::{BoxError, DataKey, Dialer, Error, MemberState, Options, Raft, StateMachine};
 use tonic::transport::Channel;
 
-/// Records the applied numbers. The second field is the snapshot interval, if positive.
+/// Records the applied numbers.
 #[derive(Default)]
-struct Numbers(Mutex<Vec<u64>>, AtomicU64);
+struct Numbers {
+    applied: Mutex<Vec<u64>>,
+    /// Zero leaves the interval of the options in effect.
+    snapshot_interval: AtomicU64,
+}
 
 impl Numbers {
     fn all(&self) -> Vec<u64> {
-        self.0.lock().clone()
+        self.applied.lock().clone()
     }
 }
 
@@ -32,7 +36,7 @@ impl StateMachine for Numbers {
         if number(data) == UNKNOWN {
             return Err(format!("entry {index} is from a newer version").into());
         }
-        self.0.lock().push(number(data));
+        self.applied.lock().push(number(data));
         Ok(Vec::new())
     }
 
@@ -42,11 +46,11 @@ impl StateMachine for Numbers {
     }
 
     fn snapshot_interval(&self) -> Option<u64> {
-        Some(self.1.load(Ordering::Relaxed)).filter(|interval| *interval > 0)
+        Some(self.snapshot_interval.load(Ordering::Relaxed)).filter(|interval| *interval > 0)
     }
 
     fn restore(&self, _: u64, data: &[u8]) -> Result<(), BoxError> {
-        *self.0.lock() = data.chunks(8).map(number).collect();
+        *self.applied.lock() = data.chunks(8).map(number).collect();
         Ok(())
     }
 }
@@ -72,13 +76,13 @@ async fn start(options: Options) -> Result<(Raft, Arc<Numbers>), Error> {
 }
 
 /// Starts the first member of a group.
-async fn create(options: Options) -> (Raft, Arc<Numbers>) {
+async fn bootstrap_member(options: Options) -> (Raft, Arc<Numbers>) {
     let (raft, numbers) = start(options).await.unwrap();
     raft.bootstrap("127.0.0.1:1").await.unwrap();
     (raft, numbers)
 }
 
-async fn wait_for(file: &Path) {
+async fn wait_for_file(file: &Path) {
     while !file.exists() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -116,10 +120,10 @@ fn restarted_member_leads_immediately_with_all_data() {
         propose(&raft, 0..200).await;
         raft.shutdown().await;
 
-        let mut moved = options(&dir);
-        moved.member_id = 8;
+        let mut with_other_id = options(&dir);
+        with_other_id.member_id = 8;
         let started_at = Instant::now();
-        let (raft, numbers) = start(moved).await.unwrap();
+        let (raft, numbers) = start(with_other_id).await.unwrap();
         let took = started_at.elapsed();
         println!("restart: {} ms", took.as_millis());
         assert!(took < Duration::from_millis(400), "{took:?}");
@@ -137,7 +141,7 @@ fn member_stops_before_an_entry_that_it_cannot_apply() {
     in_directory(|dir| async move {
         let mut options = options(&dir);
         options.snapshot_interval = 5;
-        let (raft, numbers) = create(options.clone()).await;
+        let (raft, numbers) = bootstrap_member(options.clone()).await;
         propose(&raft, 0..3).await;
         let unknown = raft.propose(UNKNOWN.to_be_bytes().to_vec()).await;
         assert!(matches!(unknown, Err(Error::Failed { .. })), "{unknown:?}");
@@ -159,7 +163,7 @@ fn log_with_snapshots_is_restored() {
         let mut options = options(&dir);
         options.snapshot_interval = 50;
         options.snapshot_keep_entries = 5;
-        let (raft, _) = create(options.clone()).await;
+        let (raft, _) = bootstrap_member(options.clone()).await;
         propose(&raft, 0..333).await;
         raft.shutdown().await;
         assert!(options.dir.join("snapshot").exists());
@@ -175,12 +179,12 @@ fn log_with_snapshots_is_restored() {
 fn changed_snapshot_interval_takes_effect_immediately() {
     in_directory(|dir| async move {
         let options = options(&dir);
-        let (raft, numbers) = create(options.clone()).await;
+        let (raft, numbers) = bootstrap_member(options.clone()).await;
         propose(&raft, 0..50).await;
         assert!(!options.dir.join("snapshot").exists());
-        numbers.1.store(20, Ordering::Relaxed);
+        numbers.snapshot_interval.store(20, Ordering::Relaxed);
         propose(&raft, 50..51).await;
-        wait_for(&options.dir.join("snapshot")).await;
+        wait_for_file(&options.dir.join("snapshot")).await;
         raft.shutdown().await;
     });
 }
@@ -189,10 +193,10 @@ fn changed_snapshot_interval_takes_effect_immediately() {
 fn only_the_rotated_key_opens_the_log() {
     in_directory(|dir| async move {
         let old = options(&dir);
-        let (raft, _) = create(old.clone()).await;
+        let (raft, _) = bootstrap_member(old.clone()).await;
         propose(&raft, 0..20).await;
         raft.snapshot_now().await.unwrap();
-        wait_for(&old.dir.join("snapshot")).await;
+        wait_for_file(&old.dir.join("snapshot")).await;
         propose(&raft, 20..40).await;
         let new_key = DataKey::new([2; 32]);
         raft.rotate_key(new_key.clone()).await.unwrap();
@@ -207,18 +211,18 @@ fn only_the_rotated_key_opens_the_log() {
         assert_eq!(numbers.all(), (0..60).collect::<Vec<_>>());
         raft.shutdown().await;
 
-        // A crash during the next rotation: both keys are given.
-        let mut between = old;
-        between.key = new_key;
-        between.pending_key = Some(DataKey::new([3; 32]));
-        let (raft, numbers) = start(between.clone()).await.unwrap();
+        // After a crash during the next rotation, the member starts with both keys and repeats it.
+        let mut rotating = old;
+        rotating.key = new_key;
+        rotating.pending_key = Some(DataKey::new([3; 32]));
+        let (raft, numbers) = start(rotating.clone()).await.unwrap();
         assert_eq!(numbers.all().len(), 60);
         propose(&raft, 60..61).await;
         raft.rotate_key(DataKey::new([3; 32])).await.unwrap();
         raft.shutdown().await;
-        between.key = DataKey::new([3; 32]);
-        between.pending_key = None;
-        let (raft, numbers) = start(between).await.unwrap();
+        rotating.key = DataKey::new([3; 32]);
+        rotating.pending_key = None;
+        let (raft, numbers) = start(rotating).await.unwrap();
         assert_eq!(numbers.all().len(), 61);
         raft.shutdown().await;
     });
@@ -242,10 +246,10 @@ fn copy(from: &Path, to: &Path) {
 fn member_starts_after_crash_during_key_rotation() {
     in_directory(|dir| async move {
         let old = options(&dir);
-        let (raft, _) = create(old.clone()).await;
+        let (raft, _) = bootstrap_member(old.clone()).await;
         propose(&raft, 0..20).await;
         raft.snapshot_now().await.unwrap();
-        wait_for(&old.dir.join("snapshot")).await;
+        wait_for_file(&old.dir.join("snapshot")).await;
         propose(&raft, 20..40).await;
         let crashes: Arc<Mutex<Vec<&str>>> = Arc::default();
         let progress = {
@@ -265,18 +269,18 @@ fn member_starts_after_crash_during_key_rotation() {
         let crashes = crashes.lock().clone();
         assert!(crashes.len() >= 10, "{crashes:?}");
         for (number, step) in crashes.iter().enumerate() {
-            let mut between = options(&dir.join(format!("crash{number}")));
-            between.pending_key = Some(new_key.clone());
-            let (raft, numbers) = start(between.clone())
+            let mut rotating = options(&dir.join(format!("crash{number}")));
+            rotating.pending_key = Some(new_key.clone());
+            let (raft, numbers) = start(rotating.clone())
                 .await
                 .unwrap_or_else(|error| panic!("after {step:?}: {error}"));
             assert_eq!(numbers.all(), (0..40).collect::<Vec<_>>(), "after {step:?}");
             raft.rotate_key(new_key.clone()).await.unwrap();
             propose(&raft, 40..41).await;
             raft.shutdown().await;
-            between.key = new_key.clone();
-            between.pending_key = None;
-            let (raft, numbers) = start(between).await.unwrap();
+            rotating.key = new_key.clone();
+            rotating.pending_key = None;
+            let (raft, numbers) = start(rotating).await.unwrap();
             assert_eq!(numbers.all().len(), 41, "after {step:?}");
             raft.shutdown().await;
         }
@@ -286,7 +290,7 @@ fn member_starts_after_crash_during_key_rotation() {
 #[test]
 fn directory_is_locked_by_one_process() {
     in_directory(|dir| async move {
-        let (raft, _) = create(options(&dir)).await;
+        let (raft, _) = bootstrap_member(options(&dir)).await;
         let second = start(options(&dir)).await.err();
         assert!(matches!(second, Some(Error::InUse { .. })), "{second:?}");
         propose(&raft, 0..1).await;
@@ -301,7 +305,7 @@ fn directory_is_locked_by_one_process() {
 fn log_that_has_lost_its_end_is_reported() {
     in_directory(|dir| async move {
         let options = options(&dir);
-        let (raft, _) = create(options.clone()).await;
+        let (raft, _) = bootstrap_member(options.clone()).await;
         propose(&raft, 0..20).await;
         raft.shutdown().await;
         let older = dir.join("older");
@@ -310,7 +314,8 @@ fn log_that_has_lost_its_end_is_reported() {
         propose(&raft, 20..40).await;
         raft.shutdown().await;
 
-        // Storage libraries drop damaged records at the end like those of an interrupted write.
+        // Combines the log of 20 entries with the `tail` file of 40, as if sled had silently
+        // dropped damaged records at the end.
         std::fs::copy(options.dir.join("tail"), older.join("tail")).unwrap();
         std::fs::remove_dir_all(&options.dir).unwrap();
         copy(&older, &options.dir);
@@ -319,6 +324,7 @@ fn log_that_has_lost_its_end_is_reported() {
             matches!(&damaged, Some(Error::Corrupt { reason, .. }) if reason.contains("instead of")),
             "{damaged:?}"
         );
+        // Without the `tail` file, the shortened log is accepted.
         std::fs::remove_file(options.dir.join("tail")).unwrap();
         let (raft, numbers) = start(options).await.unwrap();
         assert_eq!(numbers.all(), (0..20).collect::<Vec<_>>());
@@ -330,11 +336,11 @@ fn log_that_has_lost_its_end_is_reported() {
 fn damaged_snapshot_is_reported() {
     in_directory(|dir| async move {
         let options = options(&dir);
-        let (raft, _) = create(options.clone()).await;
+        let (raft, _) = bootstrap_member(options.clone()).await;
         propose(&raft, 0..20).await;
         raft.snapshot_now().await.unwrap();
         let path = options.dir.join("snapshot");
-        wait_for(&path).await;
+        wait_for_file(&path).await;
         raft.shutdown().await;
         let mut bytes = std::fs::read(&path).unwrap();
         *bytes.last_mut().unwrap() ^= 1;
@@ -348,7 +354,7 @@ fn damaged_snapshot_is_reported() {
     });
 }
 
-/// A small file system, unmounted on drop.
+/// A small tmpfs, unmounted on drop.
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
@@ -377,10 +383,10 @@ fn full_disk_stops_member_without_data_loss() {
             Err(error) => panic!("{error}"),
         };
         let options = options(disk.0.path());
-        let (raft, numbers) = create(options.clone()).await;
+        let (raft, numbers) = bootstrap_member(options.clone()).await;
         let mut acked = 0;
         let error = loop {
-            let mut data = acked_bytes(acked);
+            let mut data = encode_number(acked);
             data.resize(20_000, 0);
             match raft.propose(data).await {
                 Ok(_) => acked += 1,
@@ -415,7 +421,7 @@ fn full_disk_stops_member_without_data_loss() {
     });
 }
 
-fn acked_bytes(n: u64) -> Vec<u8> {
+fn encode_number(n: u64) -> Vec<u8> {
     n.to_be_bytes().to_vec()
 }
 
@@ -441,7 +447,7 @@ fn child_process_that_writes_until_killed() {
         assert_eq!(found, (0..found.len() as u64).collect::<Vec<_>>(), "a hole");
         report("found", found.len() as u64);
         for n in found.len() as u64.. {
-            let mut data = acked_bytes(n);
+            let mut data = encode_number(n);
             // Some entries are too large for one sled value.
             data.resize(if n % 10 == 0 { 20_000 } else { 500 }, 0);
             raft.propose(data).await.unwrap();
@@ -460,7 +466,7 @@ fn report(what: &str, n: u64) {
 fn acknowledged_writes_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let mut acked: Option<u64> = None;
-    // Different positions in the snapshot and purge cycle.
+    // Each round kills the child after this many writes, at varying points between two snapshots.
     for (round, writes) in [37, 150, 1, 263, 90, 411, 120, 8].into_iter().enumerate() {
         let mut child = std::process::Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "alone::child_process_that_writes_until_killed", "--nocapture"])
@@ -469,7 +475,7 @@ fn acknowledged_writes_survive_a_kill() {
             .spawn()
             .unwrap();
         let lines = std::io::BufReader::new(child.stdout.take().unwrap()).lines();
-        let mut seen = 0;
+        let mut acked_in_round = 0;
         for line in lines {
             let line = line.unwrap();
             let number = |prefix: &str| -> Option<u64> {
@@ -481,13 +487,13 @@ fn acknowledged_writes_survive_a_kill() {
             }
             if let Some(n) = number("acked ") {
                 acked = Some(n);
-                seen += 1;
+                acked_in_round += 1;
             }
-            if seen == writes {
+            if acked_in_round == writes {
                 child.kill().unwrap();
             }
         }
-        assert!(seen >= writes, "round {round}: the child ended by itself");
+        assert!(acked_in_round >= writes, "round {round}: the child ended by itself");
         child.wait().unwrap();
     }
 }

@@ -16,13 +16,15 @@ use tokio::task::JoinSet;
 /// Duration of an election with the default options: twice 400 ms after the last heartbeat, and
 /// reserve for a slow machine.
 const FAILOVER_MAX: Duration = Duration::from_millis(1_500);
+/// The default of `Options::proposal_bytes_max`, 1.5 MiB.
+const PROPOSAL_BYTES_MAX: usize = 3 << 19;
 
-fn multi() -> tokio::runtime::Runtime {
+fn multi_thread_runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
 fn run(test: impl Future<Output = ()>) {
-    multi().block_on(async {
+    multi_thread_runtime().block_on(async {
         tokio::time::timeout(Duration::from_secs(120), test).await.expect("the test hangs");
     });
 }
@@ -32,11 +34,11 @@ fn proposals_to_any_member_are_replicated() {
     run(async {
         let group = Group::new(3).await;
         let leader = group.leader().await;
-        for at in 0..3 {
-            let response = group.nodes[at].propose(&format!("from {at}")).await;
-            assert_eq!(response, format!("{}. from {at}", at + 1));
-            // A follower returns its own writes.
-            assert_eq!(group.nodes[at].journal.len(), at + 1);
+        for position in 0..3 {
+            let response = group.nodes[position].propose(&format!("from {position}")).await;
+            assert_eq!(response, format!("{}. from {position}", position + 1));
+            // When `propose` returns, even a follower has applied the entry.
+            assert_eq!(group.nodes[position].journal.len(), position + 1);
         }
         assert_eq!(group.converged(3).await, ["from 0", "from 1", "from 2"]);
         let status = group.nodes[leader].status();
@@ -50,6 +52,7 @@ fn leader_rejects_proposals_that_it_does_not_know() {
     run(async {
         let group = Group::new(3).await;
         let follower = &group.nodes[(group.leader().await + 1) % 3];
+        // The harness's state machine rejects commands that start with `unknown`.
         let rejected = follower.raft.propose(b"unknown".to_vec()).await;
         match rejected {
             Err(Error::Refused { reason }) => assert!(reason.contains("newer version"), "{reason}"),
@@ -81,23 +84,23 @@ fn remaining_members_elect_a_leader_after_a_crash() {
     run(async {
         let mut group = Group::new(3).await;
         group.nodes[0].propose("before").await;
-        let leader = group.split().await;
-        let old = leader.id();
-        let died = Instant::now();
+        let leader = group.take_leader().await;
+        let old_leader_id = leader.id();
+        let killed_at = Instant::now();
         let dead = leader.kill().await;
         group.nodes[0].propose("after").await;
-        let gap = died.elapsed();
+        let gap = killed_at.elapsed();
         println!("failover_gap: {} ms", gap.as_millis());
         assert!(gap < FAILOVER_MAX, "{gap:?}");
         assert_eq!(group.converged(2).await, ["before", "after"]);
-        let at = group.leader().await;
-        let status = group.nodes[at].status();
-        assert_ne!(status.leader, Some(old));
+        let position = group.leader().await;
+        let status = group.nodes[position].status();
+        assert_ne!(status.leader, Some(old_leader_id));
 
         // The killed member returns as a follower with the complete log.
         group.nodes.push(Node::restart(dead).await);
         assert_eq!(group.converged(2).await, ["before", "after"]);
-        assert_eq!(group.nodes[2].id(), old);
+        assert_eq!(group.nodes[2].id(), old_leader_id);
         group.leader().await;
     });
 }
@@ -107,10 +110,10 @@ fn partitioned_leader_rejects_proposals_and_rejoins() {
     run(async {
         let mut group = Group::new(3).await;
         group.nodes[0].propose("before").await;
-        let leader = group.split().await;
-        leader.cut();
-        let at = group.leader().await;
-        group.nodes[at].propose("by the majority").await;
+        let leader = group.take_leader().await;
+        leader.partition();
+        let position = group.leader().await;
+        group.nodes[position].propose("by the majority").await;
 
         leader.wait("steps down", |s| !s.is_leader).await;
         assert_eq!(leader.status().leader, None);
@@ -137,7 +140,7 @@ fn returning_follower_causes_no_election() {
         let leader = group.leader().await;
         let follower = (leader + 1) % 3;
         let term = group.nodes[leader].status().term;
-        group.nodes[follower].cut();
+        group.nodes[follower].partition();
         group.nodes[follower].wait("loses the leader", |s| s.leader.is_none()).await;
         let member = group.nodes[follower].id();
         group.nodes[leader]
@@ -239,14 +242,14 @@ fn large_states_and_proposals_are_replicated() {
         })
         .await;
         for i in 0..8_u8 {
-            group.nodes[0].raft.propose(vec![b'a' + i; 3 << 19]).await.unwrap();
+            group.nodes[0].raft.propose(vec![b'a' + i; PROPOSAL_BYTES_MAX]).await.unwrap();
         }
-        let too_large = group.nodes[0].raft.propose(vec![0; (3 << 19) + 1]).await;
+        let too_large = group.nodes[0].raft.propose(vec![0; PROPOSAL_BYTES_MAX + 1]).await;
         assert!(matches!(too_large, Err(Error::TooLarge { .. })));
         group.grow().await;
-        group.nodes[1].raft.propose(vec![b'z'; 3 << 19]).await.unwrap();
+        group.nodes[1].raft.propose(vec![b'z'; PROPOSAL_BYTES_MAX]).await.unwrap();
         let all = group.converged(9).await;
-        assert!(all.iter().all(|c| c.len() == 3 << 19));
+        assert!(all.iter().all(|c| c.len() == PROPOSAL_BYTES_MAX));
         assert!(group.nodes[1].journal.restores() > 0, "size did not cause a snapshot");
         let node = Node::restart(group.nodes.remove(0).kill().await).await;
         node.wait_len(8).await;
@@ -260,14 +263,14 @@ fn leadership_transfer_is_immediate() {
         let group = Group::new(3).await;
         for round in 0..3 {
             let leader = group.leader().await;
-            let to = group.nodes[(leader + 1) % 3].id();
+            let successor = group.nodes[(leader + 1) % 3].id();
             let started_at = Instant::now();
-            group.nodes[leader].raft.transfer_leadership(Some(to)).await.unwrap();
+            group.nodes[leader].raft.transfer_leadership(Some(successor)).await.unwrap();
             group.nodes[leader].propose(&format!("{round}")).await;
             println!("transfer_to_first_commit: {} ms", started_at.elapsed().as_millis());
             assert!(started_at.elapsed() < FAILOVER_MAX, "{:?}", started_at.elapsed());
-            let now = group.leader().await;
-            assert_eq!(group.nodes[now].id(), to);
+            let new_leader = group.leader().await;
+            assert_eq!(group.nodes[new_leader].id(), successor);
         }
         let leader = group.leader().await;
         let follower = &group.nodes[(leader + 1) % 3].raft;
@@ -278,19 +281,19 @@ fn leadership_transfer_is_immediate() {
     });
 }
 
-/// Votes that are sent before there are connections get lost, and the next election takes long.
+/// With slow connects, requests for votes would time out, and a second election would be needed.
 #[test]
 fn successor_connects_before_it_requests_votes() {
     run(async {
         let group = Group::new(3).await;
         let leader = group.leader().await;
         let term = group.nodes[leader].status().term;
-        let to = group.nodes[(leader + 1) % 3].id();
+        let successor = group.nodes[(leader + 1) % 3].id();
         group.net.delay(Duration::from_millis(300));
-        let transfer = group.nodes[leader].raft.transfer_leadership(Some(to));
+        let transfer = group.nodes[leader].raft.transfer_leadership(Some(successor));
         transfer.await.unwrap();
         let new = group.nodes[group.leader().await].status();
-        assert_eq!((new.member_id, new.term), (to, term + 1));
+        assert_eq!((new.member_id, new.term), (successor, term + 1));
     });
 }
 
@@ -302,15 +305,15 @@ fn stopping_leader_loses_no_proposal() {
         let mut group = Group::new(3).await;
         let mut written = Vec::new();
         for round in 0..4 {
-            let leader = group.split().await;
-            let is_over = Arc::new(AtomicBool::new(false));
+            let leader = group.take_leader().await;
+            let should_stop = Arc::new(AtomicBool::new(false));
             let mut writers = JoinSet::new();
             for writer in 0..WRITERS {
                 let raft = group.nodes[writer % 2].raft.clone();
-                let is_over = Arc::clone(&is_over);
+                let should_stop = Arc::clone(&should_stop);
                 writers.spawn(async move {
                     let mut written = Vec::new();
-                    while !is_over.load(Ordering::Relaxed) {
+                    while !should_stop.load(Ordering::Relaxed) {
                         let data = format!("{round}-{writer}-{}", written.len());
                         let proposed = raft.propose(data.clone().into_bytes()).await;
                         proposed.unwrap_or_else(|error| panic!("{data}: {error}"));
@@ -320,14 +323,14 @@ fn stopping_leader_loses_no_proposal() {
                 });
             }
             leader.wait_len(written.len() + 10 * WRITERS).await;
-            // A transfer can fail, and then the others elect a leader later.
+            // Odd rounds skip the transfer, as if it had failed: the others then hold an election.
             if round % 2 == 0 {
                 leader.raft.transfer_leadership(None).await.unwrap();
             }
             leader.raft.clone().shutdown().await;
             group.nodes[0].propose(&format!("after {round}")).await;
             written.push(format!("after {round}"));
-            is_over.store(true, Ordering::Relaxed);
+            should_stop.store(true, Ordering::Relaxed);
             written.extend(writers.join_all().await.into_iter().flatten());
             group.nodes.push(Node::restart(leader.kill().await).await);
         }
@@ -377,7 +380,7 @@ fn proposals_without_quorum_fail() {
             options.leader_wait_ms = 1_000;
         })
         .await;
-        let leader = group.split().await;
+        let leader = group.take_leader().await;
         let other = group.nodes.remove(0);
         let dead = [leader.kill().await, other.kill().await];
         let alone = group.nodes.remove(0);

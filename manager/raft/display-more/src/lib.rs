@@ -70,7 +70,7 @@ impl<T: Display> DisplayBTreeSetExt for BTreeSet<T> {
     }
 }
 
-/// Writes the first elements and the last one if there are more than `max`.
+/// Writes all elements or, if there are more than `max`, the first `max - 1`, `..` and the last.
 fn write_list<T: Display>(
     f: &mut Formatter<'_>,
     list: impl ExactSizeIterator<Item = T>,
@@ -80,7 +80,8 @@ fn write_list<T: Display>(
     f.write_str("[")?;
     for (index, element) in list.enumerate() {
         let separator = if index == 0 { "" } else { "," };
-        if count <= max || index + 1 < max || (index + 1 == count && max > 0) {
+        let is_shown_as_last = index + 1 == count && max > 0;
+        if count <= max || index + 1 < max || is_shown_as_last {
             write!(f, "{separator}{element}")?;
         } else if index + 1 == max.max(1) {
             write!(f, "{separator}..")?;

@@ -1,5 +1,5 @@
-//! Replaces the crate of the same name, whose tables use 26 MiB of memory in every manager and
-//! delay its start.
+//! Replaces `base2histogram`, a dependency of openraft whose tables use 26 MiB of memory in every
+//! manager and delay its start.
 //!
 //! Contains only what openraft uses: it counts batch sizes and can print percentiles, which are not
 //! used here. Buckets are powers of two, so percentiles are accurate to a factor of two.
@@ -85,11 +85,11 @@ impl<T> Histogram<T> {
 
     /// The lower limit of the bucket that contains this permille.
     fn permille(&self, permille: u64) -> u64 {
-        let wanted = (u128::from(self.total()) * u128::from(permille)).div_ceil(1000);
-        let mut passed = 0_u128;
+        let rank = (u128::from(self.total()) * u128::from(permille)).div_ceil(1000);
+        let mut cumulative_count = 0_u128;
         for (bits, count) in self.counts.iter().enumerate() {
-            passed += u128::from(*count);
-            if passed >= wanted && *count > 0 {
+            cumulative_count += u128::from(*count);
+            if cumulative_count >= rank && *count > 0 {
                 return if bits == 0 { 0 } else { 1 << (bits - 1) };
             }
         }

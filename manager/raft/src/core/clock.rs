@@ -13,9 +13,10 @@ use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Keeps each clock ahead of the real time. A request that openraft stamps outside of its tasks
-/// then looks old, and can never confirm a later read.
-const LEAD: Duration = Duration::from_hours(100 * 365 * 24);
+/// Offset that keeps each clock ahead of the real time. Outside of its tasks, openraft stamps a
+/// request with the real time. That stamp then looks old, so the response can never confirm the
+/// leadership for a later read.
+const HEAD_START: Duration = Duration::from_hours(100 * 365 * 24);
 
 tokio::task_local! {
     static CLOCK: Clock;
@@ -44,7 +45,7 @@ impl Setting {
 impl Default for Clock {
     fn default() -> Self {
         let at = Instant::now();
-        let shown = Time(at + LEAD);
+        let shown = Time(at + HEAD_START);
         let factor = 1;
         Self(Arc::new(Mutex::new(Setting { at, shown, factor })))
     }
@@ -75,7 +76,7 @@ impl Clock {
         CLOCK.scope(self.clone(), work)
     }
 
-    /// Lets another task read a stream of openraft.
+    /// Polls a stream of openraft with this clock, even if the reading task has none.
     pub(crate) fn scope_stream<S: Stream + Unpin>(
         &self,
         mut stream: S,
@@ -90,7 +91,7 @@ impl Clock {
         self.0.lock().shown_at(Instant::now())
     }
 
-    fn real(&self, time: Time) -> Instant {
+    fn to_real_instant(&self, time: Time) -> Instant {
         let setting = *self.0.lock();
         setting.at + (time - setting.shown) * setting.factor
     }
@@ -101,8 +102,8 @@ impl Clock {
 pub(crate) struct Time(Instant);
 
 impl Time {
-    fn real(self) -> Instant {
-        CLOCK.try_with(|clock| clock.real(self)).unwrap_or(self.0)
+    fn to_real_instant(self) -> Instant {
+        CLOCK.try_with(|clock| clock.to_real_instant(self)).unwrap_or(self.0)
     }
 }
 
@@ -150,7 +151,7 @@ impl Sub for Time {
 }
 
 /// Converts a duration on the task's clock to real time.
-fn real(time: Duration) -> Duration {
+fn to_real_duration(time: Duration) -> Duration {
     time.saturating_mul(CLOCK.try_with(Clock::factor).unwrap_or(1))
 }
 
@@ -183,25 +184,25 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep(time: Duration) -> Self::Sleep {
-        tokio::time::sleep(real(time))
+        tokio::time::sleep(to_real_duration(time))
     }
 
     fn sleep_until(deadline: Time) -> Self::Sleep {
-        tokio::time::sleep_until(deadline.real())
+        tokio::time::sleep_until(deadline.to_real_instant())
     }
 
     fn timeout<R, F>(time: Duration, future: F) -> Self::Timeout<R, F>
     where
         F: Future<Output = R> + OptionalSend,
     {
-        tokio::time::timeout(real(time), future)
+        tokio::time::timeout(to_real_duration(time), future)
     }
 
     fn timeout_at<R, F>(deadline: Time, future: F) -> Self::Timeout<R, F>
     where
         F: Future<Output = R> + OptionalSend,
     {
-        tokio::time::timeout_at(deadline.real(), future)
+        tokio::time::timeout_at(deadline.to_real_instant(), future)
     }
 
     fn is_panic(error: &Self::JoinError) -> bool {
@@ -231,7 +232,8 @@ mod tests {
     async fn tasks_inherit_the_clock_and_its_changes() {
         let clock = Clock::default();
         let second = Duration::from_secs(1);
-        let sleep = async || {
+        // Returns the seconds that have passed in real time and on the clock of the task.
+        let sleep_two_seconds = async || {
             let real = Instant::now();
             let shown = Time::now();
             let sleeping = async move {
@@ -244,9 +246,9 @@ mod tests {
         let start = clock.now();
         for factor in [1, 5, 2] {
             clock.set_factor(factor);
-            assert_eq!(clock.scope(sleep()).await, (2 * u64::from(factor), 2));
+            assert_eq!(clock.scope(sleep_two_seconds()).await, (2 * u64::from(factor), 2));
         }
         assert_eq!((clock.now() - start).as_secs(), 6, "the clock never jumps");
-        assert_eq!(sleep().await, (2, 2), "without a clock");
+        assert_eq!(sleep_two_seconds().await, (2, 2), "without a clock");
     }
 }

@@ -28,15 +28,15 @@ fn required<T>(field: Option<T>, name: &str) -> Result<T, Malformed> {
     field.ok_or_else(|| Malformed(format!("{name} is missing")))
 }
 
-pub(crate) fn log_id_to(id: &LogId) -> pb::LogId {
+pub(crate) fn log_id_to_pb(id: &LogId) -> pb::LogId {
     pb::LogId { term: id.leader_id.term, leader: id.leader_id.node_id, index: id.index }
 }
 
-pub(crate) fn log_id_from(id: pb::LogId) -> LogId {
+pub(crate) fn log_id_from_pb(id: pb::LogId) -> LogId {
     LogId { leader_id: LeaderId::new(id.term, id.leader), index: id.index }
 }
 
-pub(crate) fn vote_to(vote: &Vote) -> pb::Vote {
+pub(crate) fn vote_to_pb(vote: &Vote) -> pb::Vote {
     pb::Vote {
         term: vote.leader_id.term,
         candidate: vote.leader_id.node_id,
@@ -44,15 +44,15 @@ pub(crate) fn vote_to(vote: &Vote) -> pb::Vote {
     }
 }
 
-pub(crate) fn vote_from(vote: pb::Vote) -> Vote {
+pub(crate) fn vote_from_pb(vote: pb::Vote) -> Vote {
     Vote { leader_id: LeaderId::new(vote.term, vote.candidate), committed: vote.committed }
 }
 
 pub(crate) fn required_vote(vote: Option<pb::Vote>) -> Result<Vote, Malformed> {
-    required(vote, "vote").map(vote_from)
+    required(vote, "vote").map(vote_from_pb)
 }
 
-pub(crate) fn membership_to(membership: &Membership) -> pb::Membership {
+pub(crate) fn membership_to_pb(membership: &Membership) -> pb::Membership {
     pb::Membership {
         voters: membership
             .get_joint_config()
@@ -66,8 +66,8 @@ pub(crate) fn membership_to(membership: &Membership) -> pb::Membership {
     }
 }
 
-pub(crate) fn membership_from(membership: pb::Membership) -> Result<Membership, Malformed> {
-    // openraft's empty membership of a new log.
+pub(crate) fn membership_from_pb(membership: pb::Membership) -> Result<Membership, Malformed> {
+    // A new log has an empty membership, which is valid although it has no voters.
     if membership.voters.is_empty() && membership.members.is_empty() {
         return Ok(Membership::default());
     }
@@ -78,70 +78,74 @@ pub(crate) fn membership_from(membership: pb::Membership) -> Result<Membership, 
     Membership::new(voters, members).map_err(|e| Malformed(e.to_string()))
 }
 
-pub(crate) fn stored_membership_to(stored: &StoredMembership) -> pb::StoredMembership {
+pub(crate) fn stored_membership_to_pb(stored: &StoredMembership) -> pb::StoredMembership {
     pb::StoredMembership {
-        log_id: stored.log_id().as_ref().map(log_id_to),
-        membership: Some(membership_to(stored.membership())),
+        log_id: stored.log_id().as_ref().map(log_id_to_pb),
+        membership: Some(membership_to_pb(stored.membership())),
     }
 }
 
-pub(crate) fn stored_membership_from(
+pub(crate) fn stored_membership_from_pb(
     stored: Option<pb::StoredMembership>,
 ) -> Result<StoredMembership, Malformed> {
     let stored = required(stored, "membership")?;
-    let membership = membership_from(required(stored.membership, "membership")?)?;
-    Ok(StoredMembership::new(stored.log_id.map(log_id_from), membership))
+    let membership = membership_from_pb(required(stored.membership, "membership")?)?;
+    Ok(StoredMembership::new(stored.log_id.map(log_id_from_pb), membership))
 }
 
-pub(crate) fn entry_to(entry: &Entry) -> pb::Entry {
+pub(crate) fn entry_to_pb(entry: &Entry) -> pb::Entry {
     let payload = match &entry.payload {
         EntryPayload::Blank => None,
         EntryPayload::Normal(command) => Some(pb::entry::Payload::Data(command.0.to_vec())),
-        EntryPayload::Membership(m) => Some(pb::entry::Payload::Membership(membership_to(m))),
+        EntryPayload::Membership(m) => Some(pb::entry::Payload::Membership(membership_to_pb(m))),
     };
-    pb::Entry { log_id: Some(log_id_to(&entry.log_id)), payload }
+    pb::Entry { log_id: Some(log_id_to_pb(&entry.log_id)), payload }
 }
 
-pub(crate) fn entry_from(entry: pb::Entry) -> Result<Entry, Malformed> {
-    let log_id = log_id_from(required(entry.log_id, "log id")?);
+pub(crate) fn entry_from_pb(entry: pb::Entry) -> Result<Entry, Malformed> {
+    let log_id = log_id_from_pb(required(entry.log_id, "log id")?);
     let payload = match entry.payload {
         None => EntryPayload::Blank,
         Some(pb::entry::Payload::Data(data)) => EntryPayload::Normal(Command(data.into())),
-        Some(pb::entry::Payload::Membership(m)) => EntryPayload::Membership(membership_from(m)?),
+        Some(pb::entry::Payload::Membership(m)) => EntryPayload::Membership(membership_from_pb(m)?),
     };
     Ok(Entry { log_id, payload })
 }
 
-pub(crate) fn meta_from(header: &pb::SnapshotHeader) -> Result<SnapshotMeta, Malformed> {
+pub(crate) fn meta_from_pb(header: &pb::SnapshotHeader) -> Result<SnapshotMeta, Malformed> {
     Ok(SnapshotMeta {
-        last_log_id: header.last_log_id.map(log_id_from),
-        last_membership: stored_membership_from(header.membership.clone())?,
+        last_log_id: header.last_log_id.map(log_id_from_pb),
+        last_membership: stored_membership_from_pb(header.membership.clone())?,
     })
 }
 
-pub(crate) fn append_to(
+pub(crate) fn append_to_pb(
     target: u64,
     rpc: &AppendEntriesRequest<TypeConfig>,
 ) -> pb::AppendEntriesRequest {
     pb::AppendEntriesRequest {
         to: target,
-        vote: Some(vote_to(&rpc.vote)),
-        prev: rpc.prev_log_id.as_ref().map(log_id_to),
-        leader_commit: rpc.leader_commit.as_ref().map(log_id_to),
-        entries: rpc.entries.iter().map(|e: &Entry| entry_to(e)).collect(),
+        vote: Some(vote_to_pb(&rpc.vote)),
+        prev: rpc.prev_log_id.as_ref().map(log_id_to_pb),
+        leader_commit: rpc.leader_commit.as_ref().map(log_id_to_pb),
+        entries: rpc.entries.iter().map(|e: &Entry| entry_to_pb(e)).collect(),
+        // The caller sets these two fields if the request is a heartbeat.
         unreachable: vec![],
         timeout_factor: 0,
     }
 }
 
+/// Converts a follower's response. The inner error means that it has rejected the entries.
 pub(crate) fn append_result(
     response: pb::AppendEntriesResponse,
 ) -> Result<StreamAppendResult<TypeConfig>, Malformed> {
     use pb::append_entries_response::Outcome;
     match response.outcome {
-        Some(Outcome::Matched(matched)) => Ok(Ok(matched.last.map(log_id_from))),
-        Some(Outcome::Conflict(id)) => Ok(Err(StreamAppendError::Conflict(log_id_from(id)))),
-        Some(Outcome::HigherVote(vote)) => Ok(Err(StreamAppendError::HigherVote(vote_from(vote)))),
+        Some(Outcome::Matched(matched)) => Ok(Ok(matched.last.map(log_id_from_pb))),
+        Some(Outcome::Conflict(id)) => Ok(Err(StreamAppendError::Conflict(log_id_from_pb(id)))),
+        Some(Outcome::HigherVote(vote)) => {
+            Ok(Err(StreamAppendError::HigherVote(vote_from_pb(vote))))
+        }
         None => Err(Malformed("outcome is missing".to_owned())),
     }
 }
@@ -164,7 +168,7 @@ mod tests {
         ];
         for (index, payload) in (7..).zip(payloads) {
             let entry = Entry { log_id: LogId { leader_id: LeaderId::new(3, 2), index }, payload };
-            assert_eq!(entry_from(entry_to(&entry)).unwrap(), entry);
+            assert_eq!(entry_from_pb(entry_to_pb(&entry)).unwrap(), entry);
         }
     }
 
@@ -172,8 +176,8 @@ mod tests {
     fn voter_without_address_is_rejected() {
         let membership =
             pb::Membership { voters: vec![pb::VoterSet { ids: vec![1] }], members: vec![] };
-        assert!(membership_from(membership).is_err());
-        assert!(entry_from(pb::Entry::default()).is_err());
+        assert!(membership_from_pb(membership).is_err());
+        assert!(entry_from_pb(pb::Entry::default()).is_err());
         assert!(required_vote(None).is_err());
     }
 }

@@ -18,8 +18,8 @@ use crate::transport::{CallError, Lane, Peers};
 
 /// Time without a response after which the connection is replaced, on a LAN.
 const STALL_MAX: Duration = Duration::from_millis(1_500);
-/// Upper limit of [`STALL_MAX`] when it is scaled for a slow network. TCP waits longer and longer
-/// before it repeats a packet.
+/// Upper limit of [`STALL_MAX`] when it is scaled for a slow network. TCP backs off its
+/// retransmissions exponentially, so a new connection recovers sooner than a stalled one.
 const SLOW_STALL_MAX: Duration = Duration::from_secs(6);
 
 type Response = Result<pb::AppendEntriesResponse, CallError>;
@@ -29,6 +29,7 @@ type Heartbeat = (pb::AppendEntriesRequest, oneshot::Sender<Response>);
 pub(super) struct Heartbeats {
     addr: String,
     peers: Peers,
+    /// Generation of the credentials when the stream was opened; see [`Peers::generation`].
     generation: u64,
     queue: mpsc::Sender<Heartbeat>,
     unanswered: Unanswered,
@@ -37,9 +38,9 @@ pub(super) struct Heartbeats {
 
 /// Sent heartbeats, oldest first.
 #[derive(Clone, Default)]
-struct Unanswered(Arc<Mutex<VecDeque<Sent>>>);
+struct Unanswered(Arc<Mutex<VecDeque<SentHeartbeat>>>);
 
-struct Sent {
+struct SentHeartbeat {
     at: Instant,
     /// Whether its round trip is recorded. Only one unanswered heartbeat is measured, because a
     /// single stall delays all of them.
@@ -49,9 +50,9 @@ struct Sent {
 
 impl Unanswered {
     fn push(&self, reply: oneshot::Sender<Response>) {
-        let mut all = self.0.lock();
-        let is_measured = all.iter().all(|sent| !sent.is_measured);
-        all.push_back(Sent { at: Instant::now(), is_measured, reply });
+        let mut heartbeats = self.0.lock();
+        let is_measured = heartbeats.iter().all(|sent| !sent.is_measured);
+        heartbeats.push_back(SentHeartbeat { at: Instant::now(), is_measured, reply });
     }
 }
 
@@ -94,9 +95,9 @@ impl Heartbeats {
     /// Sends a heartbeat and waits for its response.
     pub(super) async fn send(&self, request: pb::AppendEntriesRequest) -> Response {
         let (reply, response) = oneshot::channel();
-        // Without a reader, the reply is dropped.
+        // If the reader has ended, `reply` is dropped, and the next line returns the error.
         drop(self.queue.send((request, reply)).await);
-        response.await.unwrap_or_else(|_| Err(ended(&self.addr)))
+        response.await.unwrap_or_else(|_| Err(stream_ended_error(&self.addr)))
     }
 }
 
@@ -134,7 +135,7 @@ impl Reader {
             Ok::<_, tonic::Status>(())
         };
         let error = match read.await {
-            Ok(()) => ended(&self.addr),
+            Ok(()) => stream_ended_error(&self.addr),
             Err(status) => self.peers.failed(&self.addr, Lane::Control, &status),
         };
         let mut unanswered = std::mem::take(&mut *self.unanswered.0.lock());
@@ -154,7 +155,7 @@ impl Reader {
     }
 }
 
-fn ended(addr: &str) -> CallError {
+fn stream_ended_error(addr: &str) -> CallError {
     CallError::Broken {
         addr: addr.to_owned(),
         reason: "the stream of heartbeats has ended".to_owned(),

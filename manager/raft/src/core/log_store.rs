@@ -16,7 +16,7 @@ use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::log::recover::Recovered;
 use crate::log::wal::{self, Done, Wal};
 
-/// Maximum size of the entries in a message, beyond the first one.
+/// Maximum size of the entries in a message. A larger entry is sent alone.
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Size that is counted for each entry in addition to its payload.
@@ -47,12 +47,12 @@ impl LogStore {
     pub(crate) fn new(recovered: Recovered, wal: Wal) -> Result<Self, Malformed> {
         let mut cache = Cache {
             entries: BTreeMap::new(),
-            purged: recovered.purged.map(codec::log_id_from),
-            committed: recovered.committed.map(codec::log_id_from),
-            vote: recovered.vote.map(codec::vote_from),
+            purged: recovered.purged.map(codec::log_id_from_pb),
+            committed: recovered.committed.map(codec::log_id_from_pb),
+            vote: recovered.vote.map(codec::vote_from_pb),
         };
         for entry in recovered.entries {
-            let entry = codec::entry_from(entry)?;
+            let entry = codec::entry_from_pb(entry)?;
             cache.entries.insert(entry.log_id.index, entry);
         }
         Ok(Self { cache: Arc::new(Mutex::new(cache)), wal })
@@ -70,9 +70,9 @@ impl RaftLogReader<TypeConfig> for LogReader {
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let mut bytes = 0;
         let fits = |entry: &&Entry| {
-            let first = bytes == 0;
+            let is_first = bytes == 0;
             bytes += ENTRY_OVERHEAD_BYTES + payload_bytes(entry);
-            first || bytes <= READ_BYTES_MAX
+            is_first || bytes <= READ_BYTES_MAX
         };
         let cache = self.cache.lock();
         Ok(cache.entries.range(start..end).map(|(_, e)| e).take_while(fits).cloned().collect())
@@ -95,8 +95,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let cache = self.cache.lock();
-        let last = cache.entries.last_key_value().map(|(_, entry)| entry.log_id);
-        Ok(LogState { last_purged_log_id: cache.purged, last_log_id: last.or(cache.purged) })
+        let last_entry = cache.entries.last_key_value().map(|(_, entry)| entry.log_id);
+        Ok(LogState { last_purged_log_id: cache.purged, last_log_id: last_entry.or(cache.purged) })
     }
 
     async fn get_log_reader(&mut self) -> LogReader {
@@ -104,7 +104,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let encoded = codec::vote_to(vote).encode_to_vec();
+        let encoded = codec::vote_to_pb(vote).encode_to_vec();
         self.wal.run(|done| wal::Command::Vote(encoded, done)).await?;
         self.cache.lock().vote = Some(*vote);
         Ok(())
@@ -115,7 +115,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let Some(committed) = committed else {
             return Ok(());
         };
-        let encoded = codec::log_id_to(&committed).encode_to_vec();
+        let encoded = codec::log_id_to_pb(&committed).encode_to_vec();
         self.wal.set_committed(encoded);
         Ok(())
     }
@@ -134,7 +134,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let mut cache = self.cache.lock();
             for entry in entries {
                 let index = entry.log_id.index;
-                records.push((index, codec::entry_to(&entry).encode_to_vec()));
+                records.push((index, codec::entry_to_pb(&entry).encode_to_vec()));
                 cache.entries.insert(index, entry);
             }
         }
@@ -143,9 +143,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        let from = last.map_or(0, |id| id.index + 1);
-        drop(self.cache.lock().entries.split_off(&from));
-        self.wal.run(|done| wal::Command::Truncate(from, done)).await
+        let first_removed = last.map_or(0, |id| id.index + 1);
+        drop(self.cache.lock().entries.split_off(&first_removed));
+        self.wal.run(|done| wal::Command::Truncate(first_removed, done)).await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
@@ -154,7 +154,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             cache.entries = cache.entries.split_off(&(upto.index + 1));
             cache.purged = cache.purged.max(Some(upto));
         }
-        let encoded = codec::log_id_to(&upto).encode_to_vec();
+        let encoded = codec::log_id_to_pb(&upto).encode_to_vec();
         self.wal.send(wal::Command::Purge(upto.index, encoded)).await
     }
 }

@@ -15,6 +15,7 @@ use crate::{Member, MemberState, Status};
 pub(crate) struct Observation {
     pub(crate) member_id: u64,
     pub(crate) term: u64,
+    /// Whether this member has won the last election, with or without a quorum now.
     pub(crate) leads: bool,
     pub(crate) current_leader: Option<u64>,
     pub(crate) last_applied: u64,
@@ -26,12 +27,12 @@ pub(crate) struct Observation {
     /// On the leader, time since the last response of a quorum.
     pub(crate) quorum_age: Option<Duration>,
     /// On the leader, time since the last response of each member.
-    pub(crate) ages: BTreeMap<u64, Duration>,
+    pub(crate) response_ages: BTreeMap<u64, Duration>,
     /// Members that do not respond to the leader.
-    pub(crate) lost_by_leader: BTreeSet<u64>,
+    pub(crate) unreachable_from_leader: BTreeSet<u64>,
     /// Members that do not respond to this member. A follower only contacts others while it has no
     /// leader.
-    pub(crate) lost: BTreeSet<u64>,
+    pub(crate) unreachable_from_here: BTreeSet<u64>,
     /// On the leader, the last replicated entry of each member.
     pub(crate) matched: BTreeMap<u64, u64>,
     pub(crate) failure: Option<String>,
@@ -53,14 +54,14 @@ impl Core {
             is_changing: membership.get_joint_config().len() > 1,
             addrs: membership.nodes().map(|(id, node)| (*id, node.addr.clone())).collect(),
             quorum_age: metrics.last_quorum_acked.map(|at| clock.since(*at)),
-            ages: metrics
+            response_ages: metrics
                 .heartbeat
                 .unwrap_or_default()
                 .into_iter()
                 .filter_map(|(id, at)| Some((id, clock.since(*at?))))
                 .collect(),
-            lost_by_leader: self.shared.lost_by_leader(),
-            lost: self.shared.outages.unreachable(Instant::now()),
+            unreachable_from_leader: self.shared.unreachable_from_leader(),
+            unreachable_from_here: self.shared.outages.unreachable(Instant::now()),
             matched: metrics
                 .replication
                 .unwrap_or_default()
@@ -78,12 +79,12 @@ impl Core {
 
     pub(crate) fn status(&self) -> Status {
         let observed = self.observation();
-        let contact = self.shared.timeouts.contact();
+        let contact_timeout = self.shared.timeouts.contact_timeout();
         let has_contact = |leader| {
             let at = self.shared.leader_contact(leader);
-            at.is_some_and(|at| at.elapsed() <= contact)
+            at.is_some_and(|at| at.elapsed() <= contact_timeout)
         };
-        let mut status = status(&observed, contact, has_contact);
+        let mut status = status(&observed, contact_timeout, has_contact);
         status.timeout_factor = self.shared.timeouts.factor();
         status.last_applied = status.last_applied.max(*self.shared.applied().borrow());
         if self.shared.has_ended() && status.condition == MemberState::Running {
@@ -100,8 +101,8 @@ impl Core {
     /// Waits until leadership, membership or health may have changed.
     pub(crate) async fn changed(&self, seen: &mut MetricsWatch) {
         if seen.0.changed().await.is_err() {
-            // Consensus has ended, possibly by a panic, which the metrics do not contain. The
-            // caller's timer continues.
+            // Consensus has ended, possibly by a panic, which the metrics do not show. Returning
+            // would make the caller spin, so only its timer wakes it from now on.
             self.shared.set_ended();
             std::future::pending::<()>().await;
         }
@@ -111,17 +112,17 @@ impl Core {
         MetricsWatch(self.raft.server_metrics())
     }
 
-    /// Waits until the metrics satisfy `wanted`.
+    /// Waits until the metrics satisfy `condition`. Returns whether they did within `timeout`.
     pub(crate) async fn wait_for(
         &self,
         timeout: Duration,
-        wanted: impl Fn(&Observation) -> bool,
+        condition: impl Fn(&Observation) -> bool,
     ) -> bool {
         let mut metrics = self.raft.metrics();
         let wait = async {
-            while !wanted(&self.observation()) {
+            while !condition(&self.observation()) {
                 if metrics.changed().await.is_err() {
-                    return wanted(&self.observation());
+                    return condition(&self.observation());
                 }
             }
             true
@@ -138,15 +139,15 @@ pub(crate) struct MetricsWatch(
     >,
 );
 
-/// Derives the status. A leader only counts as such while a quorum has responded within `contact`.
-/// A follower only names a leader whose heartbeats arrive.
-fn status(observed: &Observation, contact: Duration, has_contact: impl Fn(u64) -> bool) -> Status {
+/// Derives the status. A leader only counts as such while a quorum has responded within
+/// `age_max`. A follower only names a leader whose heartbeats arrive (`has_contact`).
+fn status(observed: &Observation, age_max: Duration, has_contact: impl Fn(u64) -> bool) -> Status {
     let me = observed.member_id;
-    let recent = |age: Duration| age <= contact;
-    let alone = observed.voters.len() == 1 && observed.voters.contains(&me);
+    let is_recent = |age: Duration| age <= age_max;
+    let is_only_voter = observed.voters.len() == 1 && observed.voters.contains(&me);
     let is_leader = observed.leads
         && observed.failure.is_none()
-        && (alone || observed.quorum_age.is_some_and(recent));
+        && (is_only_voter || observed.quorum_age.is_some_and(is_recent));
     let leader = if observed.leads {
         is_leader.then_some(me)
     } else {
@@ -157,11 +158,11 @@ fn status(observed: &Observation, contact: Duration, has_contact: impl Fn(u64) -
             return true;
         }
         if observed.leads {
-            return observed.ages.get(&id).is_some_and(|age| recent(*age));
+            return observed.response_ages.get(&id).is_some_and(|age| is_recent(*age));
         }
         match leader {
-            Some(leader) => leader == id || !observed.lost_by_leader.contains(&id),
-            None => !observed.lost.contains(&id),
+            Some(leader) => leader == id || !observed.unreachable_from_leader.contains(&id),
+            None => !observed.unreachable_from_here.contains(&id),
         }
     };
     let member = |(id, addr): (&u64, &String)| Member {
@@ -192,9 +193,10 @@ fn status(observed: &Observation, contact: Duration, has_contact: impl Fn(u64) -
 mod tests {
     use super::*;
 
-    const CONTACT: Duration = Duration::from_millis(800);
+    const CONTACT_TIMEOUT: Duration = Duration::from_millis(800);
 
-    fn three(leads: bool) -> Observation {
+    /// Members 1 and 2 are voters. Member 3 is a learner whose last response is too old.
+    fn member_one_of_three(leads: bool) -> Observation {
         Observation {
             member_id: 1,
             term: 4,
@@ -206,9 +208,9 @@ mod tests {
             is_changing: false,
             addrs: [1, 2, 3].map(|id| (id, format!("m{id}"))).into(),
             quorum_age: leads.then_some(Duration::ZERO),
-            ages: BTreeMap::from([(2, CONTACT), (3, CONTACT * 2)]),
-            lost_by_leader: BTreeSet::new(),
-            lost: BTreeSet::new(),
+            response_ages: BTreeMap::from([(2, CONTACT_TIMEOUT), (3, CONTACT_TIMEOUT * 2)]),
+            unreachable_from_leader: BTreeSet::new(),
+            unreachable_from_here: BTreeSet::new(),
             matched: BTreeMap::new(),
             failure: None,
         }
@@ -216,15 +218,15 @@ mod tests {
 
     #[test]
     fn leader_without_quorum_is_not_reported() {
-        let mut observed = three(true);
-        let fresh = status(&observed, CONTACT, |_| false);
+        let mut observed = member_one_of_three(true);
+        let fresh = status(&observed, CONTACT_TIMEOUT, |_| false);
         assert!(fresh.is_leader);
         assert_eq!(fresh.leader, Some(1));
         assert_eq!(fresh.leader_addr(), Some("m1"));
 
-        for age in [None, Some(CONTACT * 2)] {
+        for age in [None, Some(CONTACT_TIMEOUT * 2)] {
             observed.quorum_age = age;
-            let later = status(&observed, CONTACT, |_| false);
+            let later = status(&observed, CONTACT_TIMEOUT, |_| false);
             assert!(!later.is_leader);
             assert_eq!(later.leader, None);
         }
@@ -232,36 +234,37 @@ mod tests {
 
     #[test]
     fn single_voter_has_quorum() {
-        let mut observed = three(true);
+        let mut observed = member_one_of_three(true);
         observed.voters = BTreeSet::from([1]);
         observed.quorum_age = None;
-        assert!(status(&observed, CONTACT, |_| false).is_leader);
+        assert!(status(&observed, CONTACT_TIMEOUT, |_| false).is_leader);
     }
 
     #[test]
     fn unreachable_leader_is_not_reported() {
-        let observed = three(false);
-        assert_eq!(status(&observed, CONTACT, |id| id == 2).leader, Some(2));
-        assert_eq!(status(&observed, CONTACT, |_| false).leader, None);
+        let observed = member_one_of_three(false);
+        assert_eq!(status(&observed, CONTACT_TIMEOUT, |id| id == 2).leader, Some(2));
+        assert_eq!(status(&observed, CONTACT_TIMEOUT, |_| false).leader, None);
     }
 
     #[test]
     fn leader_reports_reachable_members() {
-        let seen = |status: Status| -> Vec<(u64, bool, bool)> {
+        // The ID of each member, whether it is a voter, and whether it is reachable.
+        let member_flags = |status: Status| -> Vec<(u64, bool, bool)> {
             status.members.iter().map(|m| (m.id, m.voter, m.reachable)).collect()
         };
-        let leader = status(&three(true), CONTACT, |_| false);
-        assert_eq!(seen(leader), [(1, true, true), (2, true, true), (3, false, false)]);
-        let mut follower = three(false);
-        follower.lost_by_leader = BTreeSet::from([3]);
-        follower.lost = BTreeSet::from([2]);
+        let leader = status(&member_one_of_three(true), CONTACT_TIMEOUT, |_| false);
+        assert_eq!(member_flags(leader), [(1, true, true), (2, true, true), (3, false, false)]);
+        let mut follower = member_one_of_three(false);
+        follower.unreachable_from_leader = BTreeSet::from([3]);
+        follower.unreachable_from_here = BTreeSet::from([2]);
         assert_eq!(
-            seen(status(&follower, CONTACT, |_| true)),
+            member_flags(status(&follower, CONTACT_TIMEOUT, |_| true)),
             [(1, true, true), (2, true, true), (3, false, false)],
             "according to the leader"
         );
         assert_eq!(
-            seen(status(&follower, CONTACT, |_| false)),
+            member_flags(status(&follower, CONTACT_TIMEOUT, |_| false)),
             [(1, true, true), (2, true, false), (3, false, true)],
             "according to this member, because there is no leader"
         );
@@ -269,9 +272,9 @@ mod tests {
 
     #[test]
     fn failure_is_reported() {
-        let mut observed = three(true);
+        let mut observed = member_one_of_three(true);
         observed.failure = Some("disk full".to_owned());
-        let status = status(&observed, CONTACT, |_| false);
+        let status = status(&observed, CONTACT_TIMEOUT, |_| false);
         assert!(!status.is_leader);
         assert_eq!(status.condition, MemberState::Failed { reason: "disk full".to_owned() });
     }

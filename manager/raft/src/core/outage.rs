@@ -39,8 +39,8 @@ impl OutageLog {
     pub(crate) fn unreachable(&self, now: Instant) -> BTreeSet<u64> {
         let outages = self.0.lock();
         let lost = outages.iter().filter(|((_, lane), outage)| {
-            let lasts = |since| now.duration_since(since) >= OUTAGE_MIN;
-            *lane == Lane::Control && outage.since.is_some_and(lasts)
+            let is_long_enough = |since| now.duration_since(since) >= OUTAGE_MIN;
+            *lane == Lane::Control && outage.since.is_some_and(is_long_enough)
         });
         lost.map(|((member, _), _)| *member).collect()
     }
@@ -59,6 +59,7 @@ struct Outage {
     /// Failed calls that have not been logged yet.
     failed_calls: u64,
     warned_at: Option<Instant>,
+    /// Whether a warning about this outage was logged, so that its end is logged too.
     is_logged: bool,
 }
 
@@ -87,34 +88,37 @@ impl Outage {
 mod tests {
     use super::*;
 
-    /// Simulates a call every 100 ms for `seconds`, of which every `answered`th succeeds. Returns
-    /// the warnings with their counts, and how often the end of an outage was logged.
-    fn calls(seconds: u32, answered: u32) -> (Vec<u64>, usize) {
+    /// A period so long that no call succeeds.
+    const NEVER: u32 = u32::MAX;
+
+    /// Simulates a call every 100 ms for `seconds`; one in `success_period` succeeds. Returns the
+    /// number of failed calls in each warning, and how often the end of an outage was logged.
+    fn simulate_calls(seconds: u32, success_period: u32) -> (Vec<u64>, usize) {
         let start = Instant::now();
         let mut outage = Outage::default();
         let mut warnings = vec![];
-        let mut ends = 0;
+        let mut logged_ends = 0;
         for step in 1..=seconds * 10 {
-            if step % answered == 0 {
-                ends += usize::from(outage.end());
+            if step % success_period == 0 {
+                logged_ends += usize::from(outage.end());
             } else {
                 warnings.extend(outage.fail(start + Duration::from_millis(100) * step));
             }
         }
-        (warnings, ends)
+        (warnings, logged_ends)
     }
 
     #[test]
     fn outage_is_logged_immediately_and_then_every_minute() {
-        assert_eq!(calls(1, u32::MAX), (vec![], 0), "too short");
-        assert_eq!(calls(59, u32::MAX), (vec![11], 0));
-        assert_eq!(calls(122, u32::MAX), (vec![11, 600, 600], 0));
+        assert_eq!(simulate_calls(1, NEVER), (vec![], 0), "too short");
+        assert_eq!(simulate_calls(59, NEVER), (vec![11], 0));
+        assert_eq!(simulate_calls(122, NEVER), (vec![11, 600, 600], 0));
     }
 
     #[test]
     fn unstable_connection_does_not_flood_the_log() {
-        assert_eq!(calls(600, 5), (vec![], 0), "never away for a second");
-        let (warnings, ends) = calls(600, 20);
-        assert_eq!((warnings.len(), ends), (10, 10));
+        assert_eq!(simulate_calls(600, 5), (vec![], 0), "never away for a second");
+        let (warnings, logged_ends) = simulate_calls(600, 20);
+        assert_eq!((warnings.len(), logged_ends), (10, 10));
     }
 }

@@ -100,8 +100,8 @@ impl PeerClient {
         self.shared.addr(self.target).unwrap_or_default()
     }
 
-    /// Logs the outcome of a call, and turns an error into the library's.
-    fn outcome<T>(
+    /// Records the outcome of a call in the outage log, and converts an error to openraft's.
+    fn record_outcome<T>(
         &self,
         action: RPCTypes,
         lane: Lane,
@@ -151,8 +151,8 @@ impl PeerClient {
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let request = pb::VoteRequest {
             to: self.target,
-            vote: Some(codec::vote_to(&rpc.vote)),
-            last_log_id: rpc.last_log_id.as_ref().map(codec::log_id_to),
+            vote: Some(codec::vote_to_pb(&rpc.vote)),
+            last_log_id: rpc.last_log_id.as_ref().map(codec::log_id_to_pb),
             leadership_transfer: rpc.leadership_transfer,
         };
         let peers = self.peers.clone();
@@ -176,14 +176,16 @@ impl PeerClient {
             };
             drop(reply.send(peers.call(&addr, Lane::Control, VOTE_TIMEOUT, send).await));
         });
-        let waited = self.shared.timeouts.scaled(option.soft_ttl());
-        let response = match tokio::time::timeout(waited, response).await {
+        let time_limit = self.shared.timeouts.scaled(option.soft_ttl());
+        let response = match tokio::time::timeout(time_limit, response).await {
             Ok(Ok(response)) => response,
-            Ok(Err(_)) | Err(_) => Err(CallError::Timeout { addr: self.addr(), waited }),
+            Ok(Err(_)) | Err(_) => {
+                Err(CallError::Timeout { addr: self.addr(), waited: time_limit })
+            }
         };
-        let response = self.outcome(RPCTypes::Vote, Lane::Control, response)?;
+        let response = self.record_outcome(RPCTypes::Vote, Lane::Control, response)?;
         let vote = codec::required_vote(response.vote).map_err(|e| Self::malformed(&e))?;
-        let last_log_id = response.last_log_id.map(codec::log_id_from);
+        let last_log_id = response.last_log_id.map(codec::log_id_from_pb);
         Ok(VoteResponse::new(vote, last_log_id, response.granted))
     }
 
@@ -192,27 +194,27 @@ impl PeerClient {
         rpc: &AppendEntriesRequest<TypeConfig>,
         timeout: Duration,
     ) -> RpcResult<StreamAppendResult<TypeConfig>> {
-        let mut request = codec::append_to(self.target, rpc);
+        let mut request = codec::append_to_pb(self.target, rpc);
         request.unreachable = self.shared.outages.unreachable(Instant::now()).into_iter().collect();
         request.timeout_factor = self.shared.timeouts.factor();
         let addr = self.addr();
-        let waited = self.shared.timeouts.scaled(timeout);
+        let time_limit = self.shared.timeouts.scaled(timeout);
         let stream = self.stream.take_if(|stream| stream.is_usable(&addr, &self.shared));
         let open = || Heartbeats::open(&self.peers, &self.shared, self.target, &addr);
         let stream = stream.unwrap_or_else(open);
         let response = self.stream.insert(stream).send(request);
-        let response = tokio::time::timeout(waited, response)
+        let response = tokio::time::timeout(time_limit, response)
             .await
-            .unwrap_or(Err(CallError::Timeout { addr, waited }))
+            .unwrap_or(Err(CallError::Timeout { addr, waited: time_limit }))
             .inspect_err(|_| self.shared.timeouts.record_miss());
-        let response = self.outcome(RPCTypes::AppendEntries, Lane::Control, response)?;
+        let response = self.record_outcome(RPCTypes::AppendEntries, Lane::Control, response)?;
         codec::append_result(response).map_err(|e| Self::malformed(&e))
     }
 
     async fn send_snapshot(
         &self,
         vote: &Vote,
-        image: Snapshot,
+        snapshot: Snapshot,
     ) -> RpcResult<pb::InstallSnapshotResponse> {
         let addr = self.addr();
         let lane = Lane::Snapshot;
@@ -220,17 +222,17 @@ impl PeerClient {
         // there is a connection.
         let connected = self.peers.client(&addr, lane).await;
         if let Err(error) = connected {
-            return self.outcome(RPCTypes::InstallSnapshot, lane, Err(error));
+            return self.record_outcome(RPCTypes::InstallSnapshot, lane, Err(error));
         }
         let snapshots = self.snapshots.clone();
-        let header = image.header.clone();
-        let state = tokio::task::spawn_blocking(move || snapshots.state(&image))
+        let header = snapshot.header.clone();
+        let state = tokio::task::spawn_blocking(move || snapshots.state(&snapshot))
             .await
             .map_err(|e| NetworkError::new(&e))?
             .map_err(|e| NetworkError::new(&e))?;
         let request = pb::SnapshotRequest {
             to: self.target,
-            vote: Some(codec::vote_to(vote)),
+            vote: Some(codec::vote_to_pb(vote)),
             header: Some(header),
         };
         let bytes = state.len();
@@ -243,15 +245,15 @@ impl PeerClient {
                     client.install_snapshot(chunks).await
                 })
                 .await;
-        let response = self.outcome(RPCTypes::InstallSnapshot, lane, sent)?;
+        let response = self.record_outcome(RPCTypes::InstallSnapshot, lane, sent)?;
         tracing::info!(member = self.target, addr, bytes, "snapshot sent");
         Ok(response)
     }
 
-    /// Opens a stream on which many requests are on their way at once.
+    /// Opens a stream that pipelines requests with entries.
     ///
-    /// Connects only when there is a request: the library waits between two attempts before it
-    /// yields the first request, not before it asks for a stream.
+    /// Connects only when there is a request. openraft applies its backoff before it yields the
+    /// first request, so connecting earlier would bypass the backoff.
     async fn open_stream<'s, S>(&'s mut self, mut input: S) -> RpcResult<AppendResults<'s>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
@@ -267,7 +269,7 @@ impl PeerClient {
         let sent = Arc::clone(&unanswered);
         let requests = input.map(move |rpc| {
             sent.fetch_add(1, Ordering::Relaxed);
-            codec::append_to(target, &rpc)
+            codec::append_to_pb(target, &rpc)
         });
         let responses = self
             .peers
@@ -278,11 +280,11 @@ impl PeerClient {
                 |client| async move { client.append_entries(requests).await },
             )
             .await;
-        // Only an answer to a request shows that the member works.
+        // Success is not recorded here: only a response to a request shows that the member works.
         let responses = match responses {
             Ok(responses) => responses,
             Err(error) => {
-                return self.outcome(RPCTypes::AppendEntries, Lane::Entries, Err(error));
+                return self.record_outcome(RPCTypes::AppendEntries, Lane::Entries, Err(error));
             }
         };
         let this: &Self = self;
@@ -293,7 +295,7 @@ impl PeerClient {
                 let mut responses = responses?;
                 let result =
                     this.next_response(&addr, &mut responses, &unanswered).await.transpose()?;
-                // After a mismatch openraft restarts from another entry.
+                // An error or a rejection ends the stream: openraft opens a new one.
                 let continues = matches!(result, Ok(Ok(_)));
                 Some((result, continues.then_some(responses)))
             }
@@ -311,7 +313,7 @@ impl PeerClient {
         let Some(response) = response else {
             return Ok(None);
         };
-        let response = self.outcome(RPCTypes::AppendEntries, Lane::Entries, response)?;
+        let response = self.record_outcome(RPCTypes::AppendEntries, Lane::Entries, response)?;
         unanswered.fetch_sub(1, Ordering::Relaxed);
         let result = codec::append_result(response).map_err(|e| Self::malformed(&e))?;
         Ok(Some(result))
@@ -342,6 +344,7 @@ impl PeerClient {
 }
 
 impl NetBackoff<TypeConfig> for PeerClient {
+    // `None` selects the delays in `Config::backoff`.
     fn backoff(&self) -> Option<Backoff> {
         None
     }
@@ -415,9 +418,9 @@ impl NetTransferLeader<TypeConfig> for PeerClient {
     ) -> RpcResult<Result<(), TransferLeaderError<TypeConfig>>> {
         let request = pb::TransferLeaderRequest {
             to: self.target,
-            from_leader: Some(codec::vote_to(req.from_leader())),
+            from_leader: Some(codec::vote_to_pb(req.from_leader())),
             successor: *req.to_node_id(),
-            last_log_id: req.last_log_id().map(codec::log_id_to),
+            last_log_id: req.last_log_id().map(codec::log_id_to_pb),
         };
         let response = self
             .peers
@@ -444,9 +447,9 @@ fn chunks(
 ) -> impl Stream<Item = pb::SnapshotChunk> + Send + 'static {
     use pb::snapshot_chunk::Part;
     let header = pb::SnapshotChunk { part: Some(Part::Request(request)) };
-    let pieces = state.len().div_ceil(CHUNK_BYTES);
-    let data = futures::stream::iter(0..pieces).map(move |piece| {
-        let start = piece * CHUNK_BYTES;
+    let chunk_count = state.len().div_ceil(CHUNK_BYTES);
+    let data = futures::stream::iter(0..chunk_count).map(move |index| {
+        let start = index * CHUNK_BYTES;
         let end = (start + CHUNK_BYTES).min(state.len());
         pb::SnapshotChunk { part: Some(Part::Data(state[start..end].to_vec())) }
     });

@@ -21,7 +21,7 @@ use crate::transport::removed_status;
 const STATE_BYTES_MAX: u64 = 16 << 30;
 
 impl Core {
-    /// Rejects requests for another member, and informs removed senders.
+    /// Rejects a request for another member, or from a removed one, which thereby learns of it.
     fn admit(&self, to: u64, from: Option<pb::Vote>) -> Result<(), Status> {
         let me = self.shared.member_id();
         if to != me {
@@ -52,7 +52,7 @@ impl Core {
                 let is_admitted =
                     |r: &pb::AppendEntriesRequest| r.to == me && !r.vote.is_some_and(is_removed);
                 let request = request.ok().filter(is_admitted)?;
-                append_from(request, &shared).ok()
+                append_from_pb(request, &shared).ok()
             })
             // An invalid request ends the stream; the leader opens another one.
             .take_while(|request| std::future::ready(request.is_some()))
@@ -64,13 +64,15 @@ impl Core {
         Ok(Box::pin(responses))
     }
 
+    /// Handles a heartbeat of an earlier version, which sends each one as a separate call.
     pub(crate) async fn serve_heartbeat(
         &self,
         mut request: pb::AppendEntriesRequest,
     ) -> Result<pb::AppendEntriesResponse, Status> {
         self.admit(request.to, request.vote)?;
+        // Those versions send no factor, and always use the configured timeouts.
         request.timeout_factor = 1;
-        let request = append_from(request, &self.shared)?;
+        let request = append_from_pb(request, &self.shared)?;
         let input = futures::stream::once(async { request });
         let mut responses = std::pin::pin!(self.raft.stream_append(input));
         match responses.next().await {
@@ -91,7 +93,7 @@ impl Core {
         }
         let mut rpc = VoteRequest::<TypeConfig>::new(
             codec::required_vote(request.vote)?,
-            request.last_log_id.map(codec::log_id_from),
+            request.last_log_id.map(codec::log_id_from_pb),
         );
         rpc.leadership_transfer = request.leadership_transfer;
         let response = match ballot {
@@ -100,9 +102,9 @@ impl Core {
         };
         let response = response.map_err(|e| Status::unavailable(e.to_string()))?;
         Ok(pb::VoteResponse {
-            vote: Some(codec::vote_to(&response.vote)),
+            vote: Some(codec::vote_to_pb(&response.vote)),
             granted: response.vote_granted,
-            last_log_id: response.last_log_id.as_ref().map(codec::log_id_to),
+            last_log_id: response.last_log_id.as_ref().map(codec::log_id_to_pb),
         })
     }
 
@@ -122,7 +124,7 @@ impl Core {
         let vote = codec::required_vote(request.vote)?;
         let header =
             request.header.ok_or_else(|| Status::invalid_argument("the header is missing"))?;
-        let meta = codec::meta_from(&header)?;
+        let meta = codec::meta_from_pb(&header)?;
         if header.size_bytes > STATE_BYTES_MAX {
             return Err(Status::resource_exhausted("the state is too large"));
         }
@@ -137,6 +139,7 @@ impl Core {
                 return Err(Status::invalid_argument("more data than announced"));
             }
             state.extend_from_slice(&data);
+            // Each chunk shows that the leader is alive, as a heartbeat does.
             self.shared.record_leader_contact(vote.leader_id.node_id, Instant::now());
         }
         if state.len() != size {
@@ -148,7 +151,7 @@ impl Core {
             .install_full_snapshot(vote, snapshot)
             .await
             .map_err(|e| Status::unavailable(e.to_string()))?;
-        Ok(pb::InstallSnapshotResponse { vote: Some(codec::vote_to(&response.vote)) })
+        Ok(pb::InstallSnapshotResponse { vote: Some(codec::vote_to_pb(&response.vote)) })
     }
 
     pub(crate) async fn serve_transfer(
@@ -159,9 +162,9 @@ impl Core {
         let rpc = TransferLeaderRequest::<TypeConfig>::new(
             codec::required_vote(request.from_leader)?,
             request.successor,
-            request.last_log_id.map(codec::log_id_from),
+            request.last_log_id.map(codec::log_id_from_pb),
         );
-        // Openraft waits for missing entries in this task, which must therefore have its clock.
+        // openraft waits for missing entries in this task, so the task needs the member's clock.
         let handling = Box::pin(self.raft.handle_transfer_leader(rpc));
         let response = self
             .shared
@@ -176,34 +179,35 @@ impl Core {
     }
 }
 
-/// Converts a request for openraft. If it is from a leader, also records the contact, and the
-/// timeout factor and unreachable members that a heartbeat contains.
-fn append_from(
+/// Converts a request for openraft. A committed vote shows that it is from a leader: then this also
+/// records the contact, and the timeout factor and unreachable members of a heartbeat.
+fn append_from_pb(
     request: pb::AppendEntriesRequest,
     shared: &SharedState,
 ) -> Result<AppendEntriesRequest<TypeConfig>, codec::Malformed> {
     let vote = codec::required_vote(request.vote)?;
     if vote.committed {
         shared.record_leader_contact(vote.leader_id.node_id, Instant::now());
-        if request.timeout_factor > 0 {
+        let is_heartbeat = request.timeout_factor > 0;
+        if is_heartbeat {
             shared.timeouts.follow(request.timeout_factor);
-            shared.set_lost_by_leader(request.unreachable);
+            shared.set_unreachable_from_leader(request.unreachable);
         }
     }
     Ok(AppendEntriesRequest {
         vote,
-        prev_log_id: request.prev.map(codec::log_id_from),
-        leader_commit: request.leader_commit.map(codec::log_id_from),
-        entries: request.entries.into_iter().map(codec::entry_from).collect::<Result<_, _>>()?,
+        prev_log_id: request.prev.map(codec::log_id_from_pb),
+        leader_commit: request.leader_commit.map(codec::log_id_from_pb),
+        entries: request.entries.into_iter().map(codec::entry_from_pb).collect::<Result<_, _>>()?,
     })
 }
 
 fn append_response(result: StreamAppendResult<TypeConfig>) -> pb::AppendEntriesResponse {
     use pb::append_entries_response::Outcome;
     let outcome = match result {
-        Ok(last) => Outcome::Matched(pb::Matched { last: last.as_ref().map(codec::log_id_to) }),
-        Err(StreamAppendError::Conflict(id)) => Outcome::Conflict(codec::log_id_to(&id)),
-        Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(codec::vote_to(&vote)),
+        Ok(last) => Outcome::Matched(pb::Matched { last: last.as_ref().map(codec::log_id_to_pb) }),
+        Err(StreamAppendError::Conflict(id)) => Outcome::Conflict(codec::log_id_to_pb(&id)),
+        Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(codec::vote_to_pb(&vote)),
     };
     pb::AppendEntriesResponse { outcome: Some(outcome) }
 }

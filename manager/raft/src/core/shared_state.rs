@@ -1,5 +1,5 @@
-//! State shared by the parts of a Raft member: the applied index, the removed members and the time
-//! of the last leader contact.
+//! State shared by the parts of a Raft member: the applied index, the removed members, addresses,
+//! contact with the leader, timeouts and the growth of the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,17 +20,19 @@ pub(crate) struct SharedState {
     evicted: watch::Sender<bool>,
     removed: RwLock<BTreeSet<u64>>,
     addrs: RwLock<BTreeMap<u64, String>>,
+    /// The sender and the time of the last message from a leader.
     leader_contact: Mutex<Option<(u64, Instant)>>,
     /// Time since which this member has had no leader.
     leader_lost_at: Mutex<Option<Instant>>,
-    lost_by_leader: Mutex<BTreeSet<u64>>,
+    unreachable_from_leader: Mutex<BTreeSet<u64>>,
     /// Failed calls of this member.
     pub(crate) outages: OutageLog,
     pub(crate) timeouts: Timeouts,
     fault: Mutex<Option<Error>>,
     growth: Mutex<Growth>,
+    /// Growth of the log in bytes at which a snapshot is due.
     log_bytes_max: u64,
-    compact: Notify,
+    snapshot_due: Notify,
     has_ended: AtomicBool,
     writes: Mutex<Writes>,
 }
@@ -60,13 +62,13 @@ impl SharedState {
             addrs: RwLock::default(),
             leader_contact: Mutex::default(),
             leader_lost_at: Mutex::default(),
-            lost_by_leader: Mutex::default(),
+            unreachable_from_leader: Mutex::default(),
             outages: OutageLog::default(),
             timeouts: Timeouts::new(options),
             fault: Mutex::default(),
             growth: Mutex::default(),
             log_bytes_max: options.snapshot_interval_bytes,
-            compact: Notify::new(),
+            snapshot_due: Notify::new(),
             has_ended: AtomicBool::new(false),
             writes: Mutex::default(),
         }
@@ -102,13 +104,13 @@ impl SharedState {
 
     /// Records the removal of this member.
     pub(crate) fn evict(&self) {
-        let newly = self.evicted.send_if_modified(|evicted| !std::mem::replace(evicted, true));
-        if newly {
+        let is_new = self.evicted.send_if_modified(|evicted| !std::mem::replace(evicted, true));
+        if is_new {
             tracing::warn!(member = self.member_id, "this member was removed from the Raft group");
         }
     }
 
-    /// Whether `id` was removed. Its messages are rejected with this reason.
+    /// Whether `id` was removed from the group, so that its messages must be rejected.
     pub(crate) fn is_removed(&self, id: u64) -> bool {
         self.removed.read().contains(&id)
     }
@@ -125,7 +127,8 @@ impl SharedState {
         self.addrs.read().get(&id).cloned()
     }
 
-    /// Records the address of member `id`. openraft keeps using the first address of a member.
+    /// Records the address of member `id`. Clients look it up here for every call, because openraft
+    /// does not pass a changed address to an existing client.
     pub(crate) fn set_addr(&self, id: u64, addr: &str) {
         let mut addrs = self.addrs.write();
         if addrs.get(&id).is_none_or(|known| known != addr) {
@@ -157,18 +160,16 @@ impl SharedState {
     }
 
     /// Records the members that do not respond to the leader.
-    pub(crate) fn set_lost_by_leader(&self, members: Vec<u64>) {
-        let mut lost = self.lost_by_leader.lock();
-        *lost = members.into_iter().collect();
+    pub(crate) fn set_unreachable_from_leader(&self, members: Vec<u64>) {
+        *self.unreachable_from_leader.lock() = members.into_iter().collect();
     }
 
     /// Members that did not respond to the leader at its last heartbeat.
-    pub(crate) fn lost_by_leader(&self) -> BTreeSet<u64> {
-        let lost = self.lost_by_leader.lock();
-        lost.clone()
+    pub(crate) fn unreachable_from_leader(&self) -> BTreeSet<u64> {
+        self.unreachable_from_leader.lock().clone()
     }
 
-    /// Keeps an error whose type openraft would lose.
+    /// Keeps an error for [`Self::take_fault`], because openraft only passes on its text.
     pub(crate) fn set_fault(&self, error: Error) {
         *self.fault.lock() = Some(error);
     }
@@ -185,15 +186,15 @@ impl SharedState {
         growth.bytes += bytes as u64;
         if growth.entries >= entries_max || growth.bytes >= self.log_bytes_max {
             *growth = Growth::default();
-            self.compact.notify_one();
+            self.snapshot_due.notify_one();
         }
     }
 
     /// Counts an entry that this member has committed as leader.
-    pub(crate) fn record_write(&self, took: Duration) {
+    pub(crate) fn record_write(&self, duration: Duration) {
         let mut writes = self.writes.lock();
         writes.count += 1;
-        writes.time += took;
+        writes.time += duration;
     }
 
     pub(crate) fn writes(&self) -> Writes {
@@ -207,6 +208,6 @@ impl SharedState {
 
     /// Waits until a snapshot is due because of the length or size of the log.
     pub(crate) async fn compaction_due(&self) {
-        self.compact.notified().await;
+        self.snapshot_due.notified().await;
     }
 }

@@ -18,14 +18,14 @@ use crate::snapshot::{Snapshot, SnapshotFile};
 use crate::{Error, StateMachine};
 
 type Encode = Box<dyn FnOnce() -> Vec<u8> + Send>;
-type SmSnapshot = openraft::alias::SnapshotOf<TypeConfig, Snapshot>;
+type OpenraftSnapshot = openraft::alias::SnapshotOf<TypeConfig, Snapshot>;
 
-/// The user's state and the log's metadata.
+/// Wraps the [`StateMachine`] of the application, and adds the metadata that snapshots need.
 pub(crate) struct StateMachineAdapter {
     app: Arc<dyn StateMachine>,
     snapshots: SnapshotFile,
     shared: Arc<SharedState>,
-    /// Used unless the state has its own setting.
+    /// Entries between snapshots, unless [`StateMachine::snapshot_interval`] overrides it.
     snapshot_interval: u64,
     last_applied: Option<LogId>,
     membership: StoredMembership,
@@ -52,12 +52,12 @@ impl StateMachineAdapter {
 
     /// Applies a new membership. Members that it no longer contains are recorded as removed,
     /// permanently.
-    fn follow_membership(&mut self, log_id: LogId, membership: Membership) {
+    fn apply_membership(&mut self, log_id: LogId, membership: Membership) {
         let stays = |id: &u64| membership.get_node(id).is_some();
-        let gone = self.membership.nodes().map(|(id, _)| *id).filter(|id| !stays(id));
-        let before = self.removed.len();
-        self.removed.extend(gone);
-        if self.removed.len() > before {
+        let newly_removed = self.membership.nodes().map(|(id, _)| *id).filter(|id| !stays(id));
+        let removed_before = self.removed.len();
+        self.removed.extend(newly_removed);
+        if self.removed.len() > removed_before {
             self.shared.set_removed(&self.removed);
         }
         self.membership = StoredMembership::new(Some(log_id), membership);
@@ -70,23 +70,23 @@ impl StateMachineAdapter {
         }
     }
 
-    async fn restore(&mut self, meta: &SnapshotMeta, image: Snapshot) -> Result<(), Error> {
+    async fn restore(&mut self, meta: &SnapshotMeta, snapshot: Snapshot) -> Result<(), Error> {
         let snapshots = self.snapshots.clone();
         let app = Arc::clone(&self.app);
         let index = meta.last_log_id.map_or(0, |id| id.index);
-        let header = image.header.clone();
-        if let Some(bytes) = image.bytes_in_memory() {
+        let header = snapshot.header.clone();
+        if let Some(bytes) = snapshot.bytes_in_memory() {
             snapshots.wait_for_room(bytes).await;
         }
         let restore = move || -> Result<(), Error> {
-            let state = snapshots.state(&image)?;
+            let state = snapshots.state(&snapshot)?;
             app.restore(index, &state).map_err(|e| Error::Failed {
                 reason: format!("the state machine rejected the snapshot at {index}: {e}"),
             })?;
-            if !snapshots.holds(&image) {
-                let header = image.header.clone();
-                // The snapshot holds the state too: dropping it avoids a copy.
-                drop(image);
+            if !snapshots.holds(&snapshot) {
+                let header = snapshot.header.clone();
+                // `snapshot` shares the state: after the drop, `unwrap_or_clone` need not copy it.
+                drop(snapshot);
                 snapshots.write(header, Arc::unwrap_or_clone(state))?;
             }
             Ok(())
@@ -136,7 +136,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
                     Response::new(response)
                 }
                 EntryPayload::Membership(membership) => {
-                    self.follow_membership(log_id, membership);
+                    self.apply_membership(log_id, membership);
                     Response::default()
                 }
             };
@@ -162,8 +162,8 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, image: Snapshot) -> io::Result<()> {
-        let restored = self.restore(meta, image).await;
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Snapshot) -> io::Result<()> {
+        let restored = self.restore(meta, data).await;
         restored.map_err(|error| {
             let text = io::Error::other(error.to_string());
             self.shared.set_fault(error);
@@ -171,18 +171,18 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         })
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<SmSnapshot>> {
-        let Some(image) = self.snapshots.current() else {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<OpenraftSnapshot>> {
+        let Some(snapshot) = self.snapshots.current() else {
             return Ok(None);
         };
-        let meta = codec::meta_from(&image.header).map_err(io::Error::other)?;
-        Ok(Some(openraft::Snapshot { meta, snapshot: image }))
+        let meta = codec::meta_from_pb(&snapshot.header).map_err(io::Error::other)?;
+        Ok(Some(openraft::Snapshot { meta, snapshot }))
     }
 }
 
 /// Writes a captured state to the snapshot file.
 pub(crate) struct Builder {
-    /// openraft requires that the builder can be shared between threads.
+    /// Taken by the first build. The lock only makes the builder `Sync`, as openraft requires.
     encode: Mutex<Option<Encode>>,
     snapshots: SnapshotFile,
     meta: SnapshotMeta,
@@ -192,26 +192,27 @@ pub(crate) struct Builder {
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = Snapshot;
 
-    async fn build_snapshot(&mut self) -> io::Result<SmSnapshot> {
+    async fn build_snapshot(&mut self) -> io::Result<OpenraftSnapshot> {
         let encode = self
             .encode
             .lock()
             .take()
             .ok_or_else(|| io::Error::other("the snapshot has already been built"))?;
         let header = pb::SnapshotHeader {
-            last_log_id: self.meta.last_log_id.as_ref().map(codec::log_id_to),
-            membership: Some(codec::stored_membership_to(&self.meta.last_membership)),
+            last_log_id: self.meta.last_log_id.as_ref().map(codec::log_id_to_pb),
+            membership: Some(codec::stored_membership_to_pb(&self.meta.last_membership)),
             removed: self.removed.iter().copied().collect(),
+            // `SnapshotFile::write` sets the size.
             size_bytes: 0,
         };
         let state = tokio::task::spawn_blocking(encode).await.map_err(io::Error::other)?;
         let snapshots = self.snapshots.clone();
         snapshots.wait_for_room(state.len()).await;
-        let image = tokio::task::spawn_blocking(move || snapshots.write(header, state))
+        let snapshot = tokio::task::spawn_blocking(move || snapshots.write(header, state))
             .await
             .map_err(io::Error::other)?
             .map_err(io::Error::other)?;
-        let meta = codec::meta_from(&image.header).map_err(io::Error::other)?;
-        Ok(openraft::Snapshot { meta, snapshot: image })
+        let meta = codec::meta_from_pb(&snapshot.header).map_err(io::Error::other)?;
+        Ok(openraft::Snapshot { meta, snapshot })
     }
 }

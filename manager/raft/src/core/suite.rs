@@ -17,9 +17,9 @@ use crate::snapshot::SnapshotFile;
 use crate::{BoxError, DataKey, Options, StateMachine};
 
 /// An empty state: the suite only checks log and membership.
-struct Nothing;
+struct NoState;
 
-impl StateMachine for Nothing {
+impl StateMachine for NoState {
     fn apply(&self, _: u64, _: &[u8]) -> Result<Vec<u8>, BoxError> {
         Ok(Vec::new())
     }
@@ -49,7 +49,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachineAdapter, tempfile::TempDir> 
         let snapshots = SnapshotFile::open(dir.path(), keyring).unwrap();
         let options = Options::new(dir.path().to_owned(), 1, DataKey::new([1; 32]));
         let shared = Arc::new(SharedState::new(1, &options));
-        Ok((dir, store, StateMachineAdapter::new(Arc::new(Nothing), snapshots, shared, u64::MAX)))
+        Ok((dir, store, StateMachineAdapter::new(Arc::new(NoState), snapshots, shared, u64::MAX)))
     }
 }
 

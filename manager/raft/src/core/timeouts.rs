@@ -5,10 +5,10 @@
 //! votes. Different factors on two members can cause an election, but no wrong result: neither
 //! reads nor writes rely on a lease.
 //!
-//! The heartbeat interval is 1.5 times the round trip to the slowest member, without the three
-//! slowest of the last 64. Lost packets count as slow ones. Heartbeats carry the factor because the
-//! log cannot advance while the timeouts are too short. After 5 s, the leader also stores it, for
-//! managers that restart.
+//! The heartbeat interval must be 1.5 times the round trip to the slowest member, ignoring the
+//! three slowest of its last 64 round trips. A lost packet shows as a slow round trip. Heartbeats
+//! carry the factor because the log cannot advance while the timeouts are too short. After 5 s, the
+//! leader also writes the factor to the state machine, so that restarted managers begin with it.
 //!
 //! ```text
 //! slowest round trip   needed interval   factor, with heartbeats of 100 ms
@@ -52,11 +52,11 @@ pub(crate) struct Timeouts {
 
 #[derive(Default)]
 struct State {
-    /// Whether all members follow the factor of their leader.
+    /// Whether the factor may change. False while the state machine has no stored factor.
     is_adaptive: bool,
     is_leading: bool,
-    /// Whether a leader or a measurement has set the factor, so that the stored one is older.
-    is_known: bool,
+    /// Whether a leader or a measurement has set the factor, so that the stored one is outdated.
+    has_current_factor: bool,
     members: BTreeMap<u64, Contact>,
     /// End of the last time in which this process did not run.
     paused_at: Option<Instant>,
@@ -104,10 +104,9 @@ impl Timeouts {
         self.scaled(self.heartbeat)
     }
 
-    /// Time until the next heartbeat while nothing is written. It is longer if all members have
-    /// answered quickly for some time. A lost heartbeat is repeated within the lease, see
-    /// [`Self::missed`]. Elections count from the last heartbeat, so the longer interval delays no
-    /// election.
+    /// Time until the next heartbeat while nothing is written: up to twice the usual interval if
+    /// all members have answered quickly for some time. That is at most half the lease, so a lost
+    /// heartbeat can be repeated (see [`Self::missed`]) before a follower supports an election.
     pub(crate) fn idle_heartbeat(&self) -> Duration {
         let is_quick = |contact: &Contact| {
             let round_trip = contact.round_trip(OUTLIERS);
@@ -129,9 +128,9 @@ impl Timeouts {
         self.scaled(self.election_max)
     }
 
-    /// Time for which a contact counts. An election starts at most this long after the last
-    /// heartbeat.
-    pub(crate) fn contact(&self) -> Duration {
+    /// Time for which a member counts as reachable after its last message. An election starts at
+    /// most this long after the last heartbeat.
+    pub(crate) fn contact_timeout(&self) -> Duration {
         self.lease() * 2
     }
 
@@ -141,7 +140,7 @@ impl Timeouts {
         let mut state = self.state.lock();
         state.is_leading = is_leading;
         state.is_adaptive = stored.is_some();
-        if !state.is_known || (is_leading && !state.is_adaptive) {
+        if !state.has_current_factor || (is_leading && !state.is_adaptive) {
             self.set_factor(stored.unwrap_or(1));
         }
     }
@@ -149,7 +148,7 @@ impl Timeouts {
     /// Adopts the factor in a heartbeat of the leader.
     pub(crate) fn follow(&self, factor: u32) {
         let mut state = self.state.lock();
-        state.is_known = true;
+        state.has_current_factor = true;
         state.members.clear();
         self.set_factor(factor);
     }
@@ -170,9 +169,9 @@ impl Timeouts {
         contact.round_trips.push_front((now, round_trip));
         contact.round_trips.truncate(ROUND_TRIPS_KEPT);
         contact.round_trips.retain(|(at, _)| now - *at < AGE_MAX);
-        let is_observed = now - contact.first_at >= OBSERVATION_MIN;
+        let has_measured_enough = now - contact.first_at >= OBSERVATION_MIN;
         if state.is_adaptive {
-            self.adapt(&mut state, is_observed);
+            self.adapt(&mut state, has_measured_enough);
         }
     }
 
@@ -193,17 +192,19 @@ impl Timeouts {
         self.missed.notified().await;
     }
 
-    /// Whether a message of this member has arrived within [`Self::contact`], or had no chance to.
+    /// Whether a message of `member` has arrived within [`Self::contact_timeout`]. Also true if
+    /// this process was paused within that time, because it could not receive messages then.
     pub(crate) fn has_contact(&self, member: u64) -> bool {
         let state = self.state.lock();
         let at = state.members.get(&member).map(|contact| contact.last_at);
-        at.max(state.paused_at).is_some_and(|at| at.elapsed() <= self.contact())
+        at.max(state.paused_at).is_some_and(|at| at.elapsed() <= self.contact_timeout())
     }
 
-    /// Adapts the factor to the round trips: a response must arrive before the next heartbeat. The
-    /// factor falls in steps, because followers adopt a lower factor while the leader still waits
-    /// for the longer interval. It only falls if the lower factor leaves a wider margin.
-    fn adapt(&self, state: &mut State, is_observed: bool) {
+    /// Adapts the factor to the round trips: a response must arrive before the next heartbeat. Only
+    /// a leader that has measured for [`OBSERVATION_MIN`] lowers the factor, and by one at a time,
+    /// because followers shorten their timeouts while it still waits out the previous interval.
+    fn adapt(&self, state: &mut State, has_measured_enough: bool) {
+        // The factor at which the heartbeat interval is `percent` of the slowest round trip.
         let factor_for = |outliers: usize, percent: u32| {
             let members = state.members.values();
             let slowest = members.filter_map(|member| member.round_trip(outliers)).max()?;
@@ -211,11 +212,12 @@ impl Timeouts {
             u32::try_from(interval.div_ceil(self.heartbeat.as_micros())).ok()
         };
         let factor = self.factor();
-        let higher = factor_for(OUTLIERS, 150).filter(|needed| *needed > factor);
-        let may_fall = state.is_leading && is_observed && factor > 1;
+        let raised_factor = factor_for(OUTLIERS, 150).filter(|needed| *needed > factor);
+        let may_fall = state.is_leading && has_measured_enough && factor > 1;
+        // Lowering needs a wider margin and ignores fewer outliers, so the factor does not flap.
         let falls = may_fall && factor_for(1, 250).is_some_and(|ample| ample < factor);
-        if let Some(factor) = higher.or(falls.then(|| factor - 1)) {
-            state.is_known = true;
+        if let Some(factor) = raised_factor.or(falls.then(|| factor - 1)) {
+            state.has_current_factor = true;
             self.set_factor(factor);
         }
     }
@@ -236,7 +238,7 @@ mod tests {
         timeouts
     }
 
-    /// Records four round trips per second.
+    /// Records `count` round trips of `millis` to `member`, four per second.
     async fn measure(timeouts: &Timeouts, member: u64, count: usize, millis: u64) {
         for _ in 0..count {
             tokio::time::advance(Duration::from_millis(250)).await;
@@ -246,6 +248,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn factor_follows_the_round_trips() {
+        // Name, whether leading, stored factor, series of (count, milliseconds), expected factor.
         type Case = (&'static str, bool, Option<u32>, &'static [(usize, u64)], u32);
         let cases: [Case; 11] = [
             ("LAN", true, Some(1), &[(50, 60)], 1),
@@ -272,6 +275,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_steady_members_get_fewer_heartbeats() {
+        // Name, series of round trips as (count, milliseconds), disturbance, expected interval.
         type Case = (&'static str, &'static [(usize, u64)], Option<fn(&Timeouts)>, u64);
         let cases: [Case; 7] = [
             ("LAN", &[(20, 1)], None, 200),
@@ -282,7 +286,7 @@ mod tests {
             ("overloaded leader", &[(20, 1)], Some(Timeouts::record_pause), 100),
             ("lost heartbeat", &[(20, 1)], Some(Timeouts::record_miss), 100),
         ];
-        for (name, measured, trouble, millis) in cases {
+        for (name, measured, trouble, expected_ms) in cases {
             let timeouts = timeouts(true, Some(1));
             for (count, millis) in measured {
                 measure(&timeouts, 2, *count, *millis).await;
@@ -290,7 +294,7 @@ mod tests {
             if let Some(record) = trouble {
                 record(&timeouts);
             }
-            assert_eq!(timeouts.idle_heartbeat(), Duration::from_millis(millis), "{name}");
+            assert_eq!(timeouts.idle_heartbeat(), Duration::from_millis(expected_ms), "{name}");
         }
     }
 
@@ -300,6 +304,7 @@ mod tests {
         measure(&timeouts, 2, 4, 200).await;
         measure(&timeouts, 3, 99, 1).await;
         assert_eq!(timeouts.factor(), 3);
+        // Member 2 has now been silent for 25 s, and no longer counts after `AGE_MAX`.
         measure(&timeouts, 3, 30, 1).await;
         assert_eq!(timeouts.factor(), 1);
         assert_eq!([2, 3].map(|id| timeouts.has_contact(id)), [false, true]);

@@ -77,8 +77,8 @@ impl Raft {
         let id = self.member_id();
         let joined = self.inner.forward_add(remote, id, own_addr, Delivery::Direct).await;
         if matches!(joined, Err(Error::MemberRemoved { id: removed }) if removed == id) {
-            // Removals are permanent, so this is true even if the remote's state is old. A learner
-            // requests no votes and would not learn of its removal otherwise.
+            // Removals are permanent, so the refusal holds even if the state of `remote` is old. A
+            // learner requests no votes, so it has no other way to learn of its removal.
             self.inner.shared.evict();
         }
         joined
@@ -106,7 +106,7 @@ impl Inner {
         let deadline = Instant::now() + Duration::from_millis(budget);
         loop {
             let result = match self.leader_or_wait().await? {
-                Leader::Me => self.add_here(id, addr, deadline).await,
+                Leader::Me => self.add_as_leader(id, addr, deadline).await,
                 Leader::Other { .. } if delivery == Delivery::Forwarded => {
                     return Err(Error::NoLeader);
                 }
@@ -125,7 +125,7 @@ impl Inner {
         let deadline = Instant::now() + Duration::from_millis(self.options.proposal_timeout_ms);
         loop {
             let result = match self.leader_or_wait().await? {
-                Leader::Me => self.remove_here(id, deadline).await,
+                Leader::Me => self.remove_as_leader(id, deadline).await,
                 Leader::Other { .. } if delivery == Delivery::Forwarded => {
                     return Err(Error::NoLeader);
                 }
@@ -138,8 +138,7 @@ impl Inner {
         }
     }
 
-    /// Adds a member, as the leader.
-    async fn add_here(&self, id: u64, addr: &str, deadline: Instant) -> Result<(), Error> {
+    async fn add_as_leader(&self, id: u64, addr: &str, deadline: Instant) -> Result<(), Error> {
         if self.shared.is_removed(id) {
             return Err(Error::MemberRemoved { id });
         }
@@ -172,8 +171,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Removes a member, as the leader.
-    async fn remove_here(&self, id: u64, deadline: Instant) -> Result<(), Error> {
+    async fn remove_as_leader(&self, id: u64, deadline: Instant) -> Result<(), Error> {
         let members = self.fresh_status().members;
         let removal = membership::plan_removal(&members, id, self.shared.is_removed(id))?;
         if removal == Removal::Voter {
@@ -183,7 +181,7 @@ impl Inner {
             Removal::Nothing => return Ok(()),
             Removal::Voter if id == self.shared.member_id() => {
                 self.transfer_leadership(None, Some(id)).await?;
-                // The new leader removes this member.
+                // This error makes the request be repeated with the new leader.
                 return Err(Error::NoLeader);
             }
             Removal::Learner => MembershipChange::RemoveLearner { id },
@@ -197,13 +195,13 @@ impl Inner {
         Ok(())
     }
 
-    /// Confirms that the other voters can continue. The status still shows a member as reachable
-    /// for some time after it has failed.
+    /// Confirms with health checks that a quorum of the other voters responds. The status is not
+    /// enough, because it shows a failed member as reachable for some time.
     async fn confirm_quorum_without(&self, id: u64, members: &[Member]) -> Result<(), Error> {
-        let others = || members.iter().filter(|member| member.voter && member.id != id);
-        let quorum = others().count() / 2 + 1;
+        let other_voters = || members.iter().filter(|member| member.voter && member.id != id);
+        let quorum = other_voters().count() / 2 + 1;
         let me = self.shared.member_id();
-        let mut checks: FuturesUnordered<_> = others()
+        let mut checks: FuturesUnordered<_> = other_voters()
             .map(|member| async move {
                 member.id == me || self.health_check(member.id, &member.addr).await.is_ok()
             })
@@ -225,13 +223,13 @@ impl Inner {
         self.core.status()
     }
 
-    /// Commits a change after those in progress.
+    /// Commits a change. While another one is in progress, tries again until `deadline`.
     async fn change(&self, change: MembershipChange, deadline: Instant) -> Result<(), Error> {
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            match within(left, self.core.change(change.clone())).await {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            match within(time_left, self.core.change(change.clone())).await {
                 Ok(()) => return Ok(()),
-                Err(CoreError::InProgress) => tokio::time::sleep(RETRY_PAUSE.min(left)).await,
+                Err(CoreError::InProgress) => tokio::time::sleep(RETRY_PAUSE.min(time_left)).await,
                 Err(CoreError::NotLeader(_) | CoreError::NoQuorum) => return Err(Error::NoLeader),
                 Err(CoreError::Indeterminate) => {
                     return Err(Error::Timeout { what: "the membership change", waited_ms: 0 });
@@ -251,13 +249,13 @@ impl Inner {
     /// Checks that the right member responds at the address.
     pub(crate) async fn health_check(&self, id: u64, addr: &str) -> Result<(), Error> {
         let timeout = Duration::from_millis(self.options.health_check_ms);
-        let answered = self
+        let response = self
             .peers
             .call(addr, Lane::Control, timeout, |client| async move {
                 client.health(pb::HealthRequest {}).await
             })
             .await;
-        let health = answered
+        let health = response
             .map_err(|e| Error::Unreachable { addr: addr.to_owned(), reason: e.to_string() })?;
         if health.member_id != id {
             return Err(Error::WrongMember {
@@ -269,16 +267,15 @@ impl Inner {
         Ok(())
     }
 
+    /// Waits until learner `id` has nearly all entries. Ends early if leadership is lost.
     async fn await_catch_up(&self, id: u64, deadline: Instant) -> Result<(), Error> {
-        let left = deadline.saturating_duration_since(Instant::now());
+        let time_left = deadline.saturating_duration_since(Instant::now());
         let caught_up = self
             .core
-            .wait_for(left, |observed| {
+            .wait_for(time_left, |observed| {
                 let matched = observed.matched.get(&id).copied();
-                !observed.leads
-                    || observed.failure.is_some()
-                    || matched
-                        .is_some_and(|matched| matched + CATCH_UP_LAG_MAX >= observed.last_log)
+                let is_close = |matched: u64| matched + CATCH_UP_LAG_MAX >= observed.last_log;
+                !observed.leads || observed.failure.is_some() || matched.is_some_and(is_close)
             })
             .await;
         let leads = self.core.observation().leads;
@@ -305,7 +302,7 @@ impl Inner {
                 result = call => result,
             };
             if let Err(error) = result {
-                // Otherwise the member learns of its removal when it requests votes.
+                // The member still learns of its removal when it requests votes.
                 tracing::debug!(member = id, %error, "failed to notify removed member");
             }
         });
@@ -314,8 +311,8 @@ impl Inner {
     /// Returns the leader, and waits for an election if there is none.
     async fn leader_or_wait(&self) -> Result<Leader, Error> {
         self.check_running()?;
-        let patience = Duration::from_millis(self.options.leader_wait_ms);
-        self.wait_status(patience, |s| s.leader.is_some()).await;
+        let time_limit = Duration::from_millis(self.options.leader_wait_ms);
+        self.wait_status(time_limit, |s| s.leader.is_some()).await;
         self.check_running()?;
         let status = self.fresh_status();
         if status.is_leader {
@@ -338,34 +335,34 @@ impl Inner {
         let request =
             pb::AddMemberRequest { member: Some(crate::transport::member(id, addr)), forwarded };
         let budget = self.options.health_check_ms + self.options.catch_up_timeout_ms;
-        let answered = self
+        let response = self
             .peers
             .call(remote, Lane::Entries, Duration::from_millis(budget), |client| async move {
                 client.add_member(request).await
             })
             .await;
-        self.membership_response(answered, remote, id)
+        self.membership_response(response, remote, id)
     }
 
     async fn forward_remove(&self, remote: &str, id: u64) -> Result<(), Error> {
         let request = pb::RemoveMemberRequest { id, forwarded: true };
         let timeout = Duration::from_millis(self.options.proposal_timeout_ms);
-        let answered = self
+        let response = self
             .peers
             .call(remote, Lane::Entries, timeout, |client| async move {
                 client.remove_member(request).await
             })
             .await;
-        self.membership_response(answered, remote, id)
+        self.membership_response(response, remote, id)
     }
 
     fn membership_response(
         &self,
-        answered: Result<pb::MembershipResponse, CallError>,
+        response: Result<pb::MembershipResponse, CallError>,
         remote: &str,
         id: u64,
     ) -> Result<(), Error> {
-        match answered {
+        match response {
             Ok(pb::MembershipResponse { refusal: None, .. }) => Ok(()),
             Ok(pb::MembershipResponse { refusal: Some(refusal), .. }) => {
                 Err(Error::from_refusal(refusal, id))

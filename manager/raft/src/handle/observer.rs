@@ -12,14 +12,15 @@ use tokio::time::Instant;
 use super::Inner;
 use crate::{MemberState, Status};
 
-/// Status interval of a single member, whose peers cannot change.
+/// Interval between status updates of a leader without other members, which sends no heartbeats.
 const ALONE_PERIOD: Duration = Duration::from_secs(2);
 
-/// The next heartbeat, and the applied entry at the previous one.
+/// The schedule of a leader's heartbeats.
 struct Heartbeat {
     due_at: Instant,
     /// Whether `due_at` is later than usual, because the group is idle.
     is_delayed: bool,
+    /// The applied index at the previous heartbeat. If it has not changed, the group is idle.
     applied: u64,
 }
 
@@ -33,13 +34,14 @@ pub(super) async fn run(member: Arc<Inner>, status: watch::Sender<Status>) {
             member.core.forbid_elections();
         }
         let current = member.observe();
-        let wake_at = member.keep_time(&current, &mut heartbeat).await;
-        status.send_if_modified(|last| std::mem::replace(last, current) != *last);
+        let wake_at = member.run_timers(&current, &mut heartbeat).await;
+        status.send_if_modified(|published| std::mem::replace(published, current) != *published);
         tokio::select! {
             () = member.token.cancelled() => break,
             () = member.core.changed(&mut changes) => {}
             Ok(()) = evicted.changed() => {}
             () = tokio::time::sleep_until(wake_at) => {}
+            // A missed heartbeat ends the longer interval of an idle group.
             () = member.shared.timeouts.missed(), if heartbeat.is_delayed => heartbeat.due_at = Instant::now(),
         }
         // Waking up this late means that the process was suspended or overloaded.
@@ -47,32 +49,33 @@ pub(super) async fn run(member: Arc<Inner>, status: watch::Sender<Status>) {
             member.shared.timeouts.record_pause();
         }
     }
-    status.send_modify(|last| {
-        if !matches!(last.condition, MemberState::Failed { .. }) {
-            last.condition = MemberState::Stopped;
+    status.send_modify(|published| {
+        if !matches!(published.condition, MemberState::Failed { .. }) {
+            published.condition = MemberState::Stopped;
         }
-        last.is_leader = false;
-        last.leader = None;
+        published.is_leader = false;
+        published.leader = None;
     });
 }
 
 impl Inner {
     fn observe(&self) -> Status {
-        let stored = self.state_machine.timeout_factor();
-        self.shared.timeouts.update(self.core.leads(), stored);
+        let stored_factor = self.state_machine.timeout_factor();
+        self.shared.timeouts.update(self.core.leads(), stored_factor);
         let mut status = self.core.status();
         // The log has a more precise error than openraft.
-        if let (MemberState::Failed { reason }, Some(why)) =
+        if let (MemberState::Failed { reason }, Some(log_failure)) =
             (&mut status.condition, self.wal.failure())
         {
-            *reason = why;
+            *reason = log_failure;
         }
         self.shared.set_has_leader(status.leader.is_some());
         status
     }
 
-    /// Sends a heartbeat if one is due, and returns the time of the next call.
-    async fn keep_time(&self, status: &Status, heartbeat: &mut Heartbeat) -> Instant {
+    /// Sends a heartbeat if one is due, and switches openraft's election timer on or off. Returns
+    /// the time at which to call this again.
+    async fn run_timers(&self, status: &Status, heartbeat: &mut Heartbeat) -> Instant {
         let timeouts = &self.shared.timeouts;
         let now = Instant::now();
         if self.core.leads() {
@@ -81,23 +84,23 @@ impl Inner {
                 return now + ALONE_PERIOD;
             }
             if heartbeat.due_at <= now {
-                let is_idle = std::mem::replace(&mut heartbeat.applied, status.last_applied)
-                    == status.last_applied
+                let applied_before = std::mem::replace(&mut heartbeat.applied, status.last_applied);
+                let is_idle = applied_before == status.last_applied
                     && status.members.iter().all(|member| member.reachable);
                 // The interval is read before the heartbeat is sent, because followers learn of a
                 // longer interval from this heartbeat.
-                let usual = timeouts.heartbeat();
-                let interval = if is_idle { timeouts.idle_heartbeat() } else { usual };
+                let usual_interval = timeouts.heartbeat();
+                let interval = if is_idle { timeouts.idle_heartbeat() } else { usual_interval };
                 heartbeat.due_at = now + interval;
-                heartbeat.is_delayed = interval > usual;
+                heartbeat.is_delayed = interval > usual_interval;
                 self.core.send_heartbeat().await;
             }
             return heartbeat.due_at;
         }
         // A follower needs no election timer until the lease of the last heartbeat has ended.
         let contact = status.leader.and_then(|leader| self.shared.leader_contact(leader));
-        let quiet_until = contact.map(|at| at + timeouts.lease()).filter(|until| *until > now);
-        self.core.set_timer_enabled(quiet_until.is_none());
-        quiet_until.unwrap_or_else(|| now + Duration::from_millis(self.options.heartbeat_ms))
+        let lease_end = contact.map(|at| at + timeouts.lease()).filter(|until| *until > now);
+        self.core.set_timer_enabled(lease_end.is_none());
+        lease_end.unwrap_or_else(|| now + Duration::from_millis(self.options.heartbeat_ms))
     }
 }

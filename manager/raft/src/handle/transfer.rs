@@ -31,10 +31,10 @@ impl Inner {
         to: Option<u64>,
         except: Option<u64>,
     ) -> Result<(), Error> {
-        // The next leader could not complete a change of the voters without a quorum of the
-        // previous ones, and this member may be about to stop.
-        let patience = self.shared.timeouts.contact();
-        self.core.wait_for(patience, |observed| !observed.is_changing || !observed.leads).await;
+        // Waits for a change of the voters to end. Completing it needs a quorum of the previous
+        // voters, which the next leader may lack if this member stops after the transfer.
+        let step_timeout = self.shared.timeouts.contact_timeout();
+        self.core.wait_for(step_timeout, |observed| !observed.is_changing || !observed.leads).await;
         let observed = self.core.observation();
         if !observed.leads {
             return Err(Error::NoLeader);
@@ -46,21 +46,22 @@ impl Inner {
         let is_reachable_voter = |id: u64| {
             self.fresh_status().members.iter().any(|m| m.id == id && m.voter && m.reachable)
         };
-        let furthest = || {
+        let most_up_to_date = || {
             let candidates = observed.voters.iter().copied();
             candidates
                 .filter(|id| *id != me && Some(*id) != except && is_reachable_voter(*id))
                 .max_by_key(|id| observed.matched.get(id).copied())
         };
-        let successor = to.or_else(furthest).ok_or(Error::UnknownMember { id: 0 })?;
+        // ID 0 belongs to no member: the error means that there is no candidate.
+        let successor = to.or_else(most_up_to_date).ok_or(Error::UnknownMember { id: 0 })?;
         if !observed.voters.contains(&successor) {
             return Err(Error::UnknownMember { id: successor });
         }
-        let deadline = Instant::now() + patience * 2;
+        let deadline = Instant::now() + step_timeout * 2;
         while Instant::now() < deadline {
             // Repeated, because the request or the votes can be lost.
             self.core.transfer_leader(successor).await?;
-            let moved = self.core.wait_for(patience, |o| {
+            let moved = self.core.wait_for(step_timeout, |o| {
                 o.failure.is_some() || o.current_leader.is_some_and(|leader| leader != me)
             });
             if moved.await {
@@ -69,7 +70,7 @@ impl Inner {
         }
         Err(Error::Timeout {
             what: "the leadership transfer",
-            waited_ms: u64::try_from((patience * 2).as_millis()).unwrap_or(u64::MAX),
+            waited_ms: u64::try_from((step_timeout * 2).as_millis()).unwrap_or(u64::MAX),
         })
     }
 
@@ -85,12 +86,12 @@ impl Inner {
     }
 
     /// Connects to the other voters, until a quorum responds. Followers have no connections to each
-    /// other, and requests for votes do not wait for slow ones.
+    /// other, and a request for a vote could time out while its connection is being opened.
     async fn connect_to_quorum(self: &Arc<Self>) {
         let me = self.shared.member_id();
         let members = self.fresh_status().members.into_iter();
         let others: Vec<_> = members.filter(|member| member.voter && member.id != me).collect();
-        let mut missing = others.len().div_ceil(2);
+        let mut missing_for_quorum = others.len().div_ceil(2);
         let limit = self.shared.timeouts.lease();
         let connect = |addr: String, lane| {
             let peers = self.peers.clone();
@@ -104,17 +105,17 @@ impl Inner {
         let mut connecting: FuturesUnordered<_> = others
             .into_iter()
             .map(|member| {
-                let votes = connect(member.addr.clone(), Lane::Control);
-                let entries = connect(member.addr, Lane::Entries);
+                let control_lane = connect(member.addr.clone(), Lane::Control);
+                let entries_lane = connect(member.addr, Lane::Entries);
                 // Slower connection attempts continue after a quorum is reached, because the new
                 // leader needs all members.
-                self.tasks.spawn(async { tokio::join!(votes, entries) })
+                self.tasks.spawn(async { tokio::join!(control_lane, entries_lane) })
             })
             .collect();
-        while missing > 0
+        while missing_for_quorum > 0
             && let Some(connected) = connecting.next().await
         {
-            missing -= usize::from(matches!(connected, Ok((true, true))));
+            missing_for_quorum -= usize::from(matches!(connected, Ok((true, true))));
         }
     }
 }

@@ -12,9 +12,10 @@ use zeroize::Zeroizing;
 
 /// Length of the nonce before each record.
 pub(crate) const NONCE_BYTES: usize = 24;
+/// Length of the authentication tag after each record.
+const TAG_BYTES: usize = 16;
 
-/// The 32-byte key for log and snapshots, like SwarmKit's DEK. Wiped when dropped and never
-/// printed.
+/// The data encryption key (DEK) for log and snapshots. Wiped when dropped and never printed.
 #[derive(Clone)]
 pub struct DataKey(Zeroizing<[u8; 32]>);
 
@@ -51,14 +52,14 @@ impl Sealer {
 
     /// Encrypts `plain` as the record `name`: nonce, ciphertext, tag.
     pub(crate) fn seal(&self, name: &[u8], plain: &[u8]) -> io::Result<Vec<u8>> {
-        let mut sealed = Vec::with_capacity(NONCE_BYTES + plain.len() + 16);
+        let mut sealed = Vec::with_capacity(NONCE_BYTES + plain.len() + TAG_BYTES);
         sealed.extend_from_slice(plain);
         let nonce = self.seal_in_place(name, &mut sealed)?;
         sealed.splice(..0, nonce);
         Ok(sealed)
     }
 
-    /// Encrypts `plain` in place and returns the nonce, for large data.
+    /// Like [`Self::seal`] without a copy: `plain` becomes ciphertext and tag. Returns the nonce.
     pub(crate) fn seal_in_place(
         &self,
         name: &[u8],

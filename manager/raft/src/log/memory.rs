@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use super::{Backend, Durability, Each, Op};
+use super::{Backend, Durability, Op, ScanVisitor};
 
 /// Duration of a write and its sync. A member that is stopped meanwhile loses the write.
 pub(crate) const WRITE_TIME: Duration = Duration::from_millis(1);
@@ -27,20 +27,20 @@ struct Content {
     /// Previous values of the records written since the last sync, the latest last.
     unsynced: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     snapshot: Option<Vec<u8>>,
-    /// Number of the member that may write.
-    owner: u64,
+    /// Incremented by each detach. Only an [`AttachedDisk`] with the current value has access.
+    generation: u64,
 }
 
 impl MemoryDisk {
     /// Simulates the end of the member's process: it can no longer read or write.
     pub fn detach(&self) {
-        self.0.lock().owner += 1;
+        self.0.lock().generation += 1;
     }
 
     /// Simulates a power failure: reverts all writes since the last sync.
     pub fn lose_unsynced(&self) {
         let mut content = self.0.lock();
-        content.owner += 1;
+        content.generation += 1;
         for (key, previous) in std::mem::take(&mut content.unsynced).into_iter().rev() {
             match previous {
                 Some(value) => content.records.insert(key, value),
@@ -52,8 +52,8 @@ impl MemoryDisk {
     /// Opens the disk for a member. Earlier members can no longer use it.
     pub(crate) fn attach(&self) -> AttachedDisk {
         self.detach();
-        let owner = self.0.lock().owner;
-        AttachedDisk { owner, disk: self.clone() }
+        let generation = self.0.lock().generation;
+        AttachedDisk { generation, disk: self.clone() }
     }
 }
 
@@ -61,20 +61,20 @@ impl MemoryDisk {
 #[derive(Clone, Debug)]
 pub(crate) struct AttachedDisk {
     disk: MemoryDisk,
-    owner: u64,
+    generation: u64,
 }
 
 impl AttachedDisk {
     fn content(&self) -> io::Result<MutexGuard<'_, Content>> {
         let content = self.disk.0.lock();
-        if content.owner == self.owner {
+        if content.generation == self.generation {
             Ok(content)
         } else {
             Err(io::Error::other("the disk was detached"))
         }
     }
 
-    /// The snapshot, as a file without a directory.
+    /// Copies the snapshot, if there is one, to a memfd.
     pub(crate) fn snapshot(&self) -> io::Result<Option<File>> {
         let content = self.content()?;
         let Some(bytes) = &content.snapshot else {
@@ -96,7 +96,7 @@ impl AttachedDisk {
     }
 }
 
-/// Creates an empty file without a directory.
+/// Creates an empty memfd.
 pub(crate) fn new_file() -> io::Result<File> {
     Ok(memfd_create("raft-snapshot", MemfdFlags::CLOEXEC)?.into())
 }
@@ -123,7 +123,7 @@ impl Backend for AttachedDisk {
         Ok(())
     }
 
-    fn scan(&self, prefix: &[u8], each: &mut Each<'_>) -> io::Result<()> {
+    fn scan(&self, prefix: &[u8], each: &mut ScanVisitor<'_>) -> io::Result<()> {
         let content = self.content()?;
         let found = content.records.range(prefix.to_vec()..);
         found
@@ -144,7 +144,8 @@ mod tests {
         Op::Put(key.into(), value.into())
     }
 
-    fn records(disk: &mut AttachedDisk) -> Vec<String> {
+    /// Each record is the concatenation of its key and its value.
+    fn records_with_prefix_a(disk: &mut AttachedDisk) -> Vec<String> {
         let mut found = vec![];
         disk.scan(b"a", &mut |key, value| {
             found.push(String::from_utf8([key, value].concat()).unwrap());
@@ -157,19 +158,19 @@ mod tests {
     #[test]
     fn only_unsynced_writes_are_lost() {
         let disk = MemoryDisk::default();
-        let mut first = disk.attach();
+        let mut first_process = disk.attach();
         let batch = vec![put("a1", "x"), put("a2", "x"), put("b", "x")];
-        first.commit(batch, Durability::Now).unwrap();
+        first_process.commit(batch, Durability::Now).unwrap();
         let batch = vec![put("a1", "y"), Op::Del("a2".into()), put("a3", "y")];
-        first.commit(batch, Durability::Later).unwrap();
-        first.commit(vec![put("a1", "z")], Durability::Later).unwrap();
-        assert_eq!(records(&mut first), ["a1z", "a3y"]);
+        first_process.commit(batch, Durability::Later).unwrap();
+        first_process.commit(vec![put("a1", "z")], Durability::Later).unwrap();
+        assert_eq!(records_with_prefix_a(&mut first_process), ["a1z", "a3y"]);
 
-        let mut second = disk.attach();
-        assert_eq!(records(&mut second), ["a1z", "a3y"], "the process ended");
-        first.commit(vec![], Durability::Now).unwrap_err();
+        let mut second_process = disk.attach();
+        assert_eq!(records_with_prefix_a(&mut second_process), ["a1z", "a3y"], "the process ended");
+        first_process.commit(vec![], Durability::Now).unwrap_err();
         disk.lose_unsynced();
-        assert_eq!(records(&mut disk.attach()), ["a1x", "a2x"]);
-        second.commit(vec![], Durability::Now).unwrap_err();
+        assert_eq!(records_with_prefix_a(&mut disk.attach()), ["a1x", "a2x"]);
+        second_process.commit(vec![], Durability::Now).unwrap_err();
     }
 }

@@ -1,7 +1,7 @@
 //! Names of records, and splitting of large entries.
 //!
-//! `l/` + index + part contains an entry, and the first part starts with the number of parts. Names
-//! sort like the log. `m/…` contains single values.
+//! An entry is stored in one or more records named `l/` + index + part, so that the names sort like
+//! the log. Its first part starts with the number of parts. Records named `m/…` hold metadata.
 
 use std::io;
 
@@ -17,8 +17,10 @@ pub(crate) const PURGED: &[u8] = b"m/purged";
 pub(crate) const COMMITTED: &[u8] = b"m/committed";
 pub(crate) const ENTRIES: &[u8] = b"l/";
 
+/// Length of the name of an entry: prefix (2), index (8) and part (2).
 const NAME_BYTES: usize = 12;
-const PARTS_BYTES: usize = 2;
+/// Length of the number of parts at the start of the first part.
+const COUNT_BYTES: usize = 2;
 
 /// Returns the name of part `part` of entry `index`.
 pub(crate) fn entry_name(index: u64, part: u16) -> Vec<u8> {
@@ -48,15 +50,15 @@ pub(crate) fn put_entry(
     let parts = u16::try_from(parts).map_err(|_| io::Error::other("entry has too many parts"))?;
 
     let (first, mut rest) = encoded.split_at(encoded.len().min(value_bytes_max));
-    let mut head = Vec::with_capacity(PARTS_BYTES + first.len());
+    let mut head = Vec::with_capacity(COUNT_BYTES + first.len());
     head.extend_from_slice(&parts.to_be_bytes());
     head.extend_from_slice(first);
     let name = entry_name(index, 0);
     ops.push(Op::Put(name.clone(), sealer.seal(&name, &head)?));
 
     for part in 1..parts {
-        let (chunk, after) = rest.split_at(rest.len().min(value_bytes_max));
-        rest = after;
+        let (chunk, remainder) = rest.split_at(rest.len().min(value_bytes_max));
+        rest = remainder;
         let name = entry_name(index, part);
         ops.push(Op::Put(name.clone(), sealer.seal(&name, chunk)?));
     }
@@ -91,7 +93,7 @@ impl Assembler {
         let entry = match self.current.take() {
             None if part == 0 => {
                 let (parts, chunk) =
-                    plain.split_first_chunk::<PARTS_BYTES>().ok_or("the record is too short")?;
+                    plain.split_first_chunk::<COUNT_BYTES>().ok_or("the record is too short")?;
                 let parts = u16::from_be_bytes(*parts);
                 PartialEntry { index, parts, received: 1, bytes: chunk.to_vec() }
             }
@@ -123,21 +125,22 @@ mod tests {
     #[test]
     fn entries_of_all_sizes_roundtrip() {
         let sealer = Sealer::new(&DataKey::new([1; 32]), &[]);
+        let value_bytes_max = 8;
         for size in [0_usize, 1, 7, 8, 9, 16, 1000] {
             let entry: Vec<u8> = (0..size).map(|i| u8::try_from(i % 251).unwrap()).collect();
             let mut ops = Vec::new();
-            let parts = put_entry(&sealer, 5, &entry, 8, &mut ops).unwrap();
+            let parts = put_entry(&sealer, 5, &entry, value_bytes_max, &mut ops).unwrap();
             assert_eq!(ops.len(), usize::from(parts));
 
             let mut assembler = Assembler::default();
-            let mut got = None;
+            let mut assembled = None;
             for op in &ops {
                 let Op::Put(name, sealed) = op else { panic!("only puts") };
                 let (index, part) = parse_entry_name(name).unwrap();
-                assert!(got.is_none(), "returned an entry without its last part");
-                got = assembler.add(index, part, sealer.open(name, sealed).unwrap()).unwrap();
+                assert!(assembled.is_none(), "returned an entry without its last part");
+                assembled = assembler.add(index, part, sealer.open(name, sealed).unwrap()).unwrap();
             }
-            assert_eq!(got.unwrap(), (entry, parts));
+            assert_eq!(assembled.unwrap(), (entry, parts));
             assert_eq!(assembler.unfinished(), None);
         }
     }
@@ -146,6 +149,7 @@ mod tests {
     fn missing_part_is_detected() {
         let mut assembler = Assembler::default();
         assert!(assembler.add(5, 1, vec![1]).is_err(), "the first part is missing");
+        // The first two bytes announce three parts.
         assert!(assembler.add(5, 0, vec![0, 3, 9]).unwrap().is_none());
         assert_eq!(assembler.unfinished(), Some(5));
         assert!(assembler.add(5, 2, vec![9]).is_err(), "the second part is missing");

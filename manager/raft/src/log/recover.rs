@@ -40,25 +40,25 @@ pub(crate) fn recover(
     dir: &Path,
     member_id: u64,
 ) -> Result<Recovered, Error> {
-    let mut values = BTreeMap::new();
+    let mut metadata = BTreeMap::new();
     let mut read = |name: &[u8], sealed: &[u8]| {
-        values.insert(name.to_vec(), sealed.to_vec());
+        metadata.insert(name.to_vec(), sealed.to_vec());
         Ok(())
     };
     backend.scan(b"m/", &mut read).map_err(failed_to("read log in", dir))?;
-    let reader = Reader { sealer, dir, values };
+    let reader = Reader { sealer, dir, metadata };
 
     let (entries, on_disk) = reader.entries(backend)?;
     let member_id = match reader.identity()? {
         Some(found) => found,
-        None if reader.values.is_empty() && on_disk.is_empty() => {
+        None if reader.metadata.is_empty() && on_disk.is_empty() => {
             write_identity(backend, sealer, member_id).map_err(failed_to("write log in", dir))?;
             member_id
         }
         None => return Err(reader.corrupt(record::IDENTITY, "missing")),
     };
     let purged: Option<pb::LogId> = reader.value(record::PURGED)?;
-    let entries = reader.contiguous(entries, purged.as_ref())?;
+    let entries = reader.entries_after_purge(entries, purged.as_ref())?;
     Ok(Recovered {
         member_id,
         vote: reader.value(record::VOTE)?,
@@ -78,7 +78,8 @@ fn write_identity(backend: &mut dyn Backend, sealer: &Sealer, member_id: u64) ->
 struct Reader<'a> {
     sealer: &'a Sealer,
     dir: &'a Path,
-    values: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The encrypted `m/…` records, by name.
+    metadata: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Reader<'_> {
@@ -91,7 +92,7 @@ impl Reader<'_> {
     }
 
     fn value<M: Message + Default>(&self, name: &[u8]) -> Result<Option<M>, Error> {
-        let Some(sealed) = self.values.get(name) else {
+        let Some(sealed) = self.metadata.get(name) else {
             return Ok(None);
         };
         let plain =
@@ -100,7 +101,8 @@ impl Reader<'_> {
         Ok(Some(value))
     }
 
-    /// Distinguishes a wrong key from a corrupted record: with a wrong key nothing decrypts.
+    /// Returns the stored member ID. If its record is unreadable, the key is wrong when no other
+    /// metadata decrypts either, and the record is corrupted otherwise.
     fn identity(&self) -> Result<Option<u64>, Error> {
         match self.value::<pb::LogIdentity>(record::IDENTITY) {
             Ok(None) => Ok(None),
@@ -116,9 +118,9 @@ impl Reader<'_> {
                 Err(self.corrupt(record::IDENTITY, reason))
             }
             Err(damaged) => {
-                let opens =
+                let decrypts =
                     |(name, sealed): (&Vec<u8>, &Vec<u8>)| self.sealer.open(name, sealed).is_ok();
-                if self.values.iter().any(opens) {
+                if self.metadata.iter().any(decrypts) {
                     return Err(damaged);
                 }
                 Err(Error::WrongKey { dir: self.dir.to_owned() })
@@ -131,11 +133,12 @@ impl Reader<'_> {
         &self,
         backend: &dyn Backend,
     ) -> Result<(BTreeMap<u64, pb::Entry>, BTreeMap<u64, u16>), Error> {
-        // Before any entry is decrypted, so that a wrong key is reported as such.
+        // Checks the key first, so that a wrong key is not reported as a damaged entry.
         self.identity()?;
         let mut entries = BTreeMap::new();
         let mut on_disk = BTreeMap::new();
         let mut assembler = Assembler::default();
+        // The scan can only return an `io::Error`, so the precise error is kept here.
         let mut damaged = None;
         let scanned = backend.scan(record::ENTRIES, &mut |name, sealed| {
             let stop = |reason: &str, damaged: &mut Option<Error>| {
@@ -150,7 +153,7 @@ impl Reader<'_> {
             };
             let (encoded, parts) = match assembler.add(index, part, plain) {
                 Ok(None) => return Ok(()),
-                Ok(Some(whole)) => whole,
+                Ok(Some(entry_and_parts)) => entry_and_parts,
                 Err(reason) => return stop(reason, &mut damaged),
             };
             match pb::Entry::decode(encoded.as_slice()) {
@@ -173,8 +176,8 @@ impl Reader<'_> {
         Ok((entries, on_disk))
     }
 
-    /// Checks for gaps after the purged entries.
-    fn contiguous(
+    /// Returns the entries that follow `purged`. Fails if there is a gap.
+    fn entries_after_purge(
         &self,
         mut entries: BTreeMap<u64, pb::Entry>,
         purged: Option<&pb::LogId>,

@@ -13,13 +13,12 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{FallocateFlags, fallocate};
 
-/// The log can grow on a full disk by the size of the file system divided by `SHARE`, within the
-/// bounds of `BYTES`.
-const SHARE: u64 = 32;
-const BYTES: std::ops::RangeInclusive<u64> = 4 << 20..=32 << 20;
+/// The reserve is the size of the file system divided by this, within [`RESERVE_BYTES`].
+const RESERVE_DIVISOR: u64 = 32;
+const RESERVE_BYTES: std::ops::RangeInclusive<u64> = 4 << 20..=32 << 20;
 /// Size of the spare file; opening the log writes some hundred kilobytes.
 const SPARE_BYTES: u64 = 2 << 20;
-const SPARE: &str = "spare";
+const SPARE_FILE: &str = "spare";
 /// Pause between two attempts on a full disk.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -37,8 +36,8 @@ impl Reserve {
     pub(super) fn new(dir: &Path) -> Self {
         let size = rustix::fs::statvfs(dir).map_or(0, |stat| stat.f_blocks * stat.f_frsize);
         Self {
-            bytes: (size / SHARE).clamp(*BYTES.start(), *BYTES.end()),
-            spare: dir.join(SPARE),
+            bytes: (size / RESERVE_DIVISOR).clamp(*RESERVE_BYTES.start(), *RESERVE_BYTES.end()),
+            spare: dir.join(SPARE_FILE),
             has_spare: false,
             retry_at: None,
             is_unsupported: false,
@@ -50,8 +49,8 @@ impl Reserve {
         self.retry_at.is_none()
     }
 
-    /// Allocates as much as the file has used. Best effort: on a full disk, only the rest of the
-    /// reserve remains.
+    /// Restores the reserve beyond the end of `file` once half of it is used, and creates the spare
+    /// file. On a full disk this fails, and the log continues with the rest of the reserve.
     pub(super) fn refill(&mut self, file: &File) {
         if self.is_unsupported || self.retry_at.is_some_and(|at| Instant::now() < at) {
             return;
@@ -67,6 +66,7 @@ impl Reserve {
 
     fn refill_file(&self, file: &File) -> io::Result<()> {
         let metadata = file.metadata()?;
+        // `stat` counts blocks of 512 bytes on every file system.
         let allocated = metadata.blocks() * 512;
         if allocated < metadata.len() + self.bytes / 2 {
             let flags = FallocateFlags::KEEP_SIZE;
@@ -87,10 +87,9 @@ impl Reserve {
     }
 }
 
-/// Deletes the spare file if the log cannot be opened because the disk is full. Returns whether it
-/// existed.
+/// Deletes the spare file, so that the log can be opened on a full disk. Returns whether it did.
 pub(super) fn release_spare(dir: &Path) -> bool {
-    std::fs::remove_file(dir.join(SPARE)).is_ok()
+    std::fs::remove_file(dir.join(SPARE_FILE)).is_ok()
 }
 
 /// Whether an operation failed because the disk is full.

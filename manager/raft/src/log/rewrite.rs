@@ -1,9 +1,8 @@
 //! Replacement of the log's files during a key rotation.
 //!
-//! Append-only storage keeps overwritten values in its files. A new key therefore needs new files:
-//! they are written as `.new` and synced, the old ones are renamed to `.old`, the new ones take
-//! their names, and the old ones are removed. After a crash the existing names show how far the
-//! replacement had come.
+//! Append-only storage keeps overwritten values in its files, so a new key needs new files. They
+//! are written to `log.new` and synced, `log` is renamed to `log.old`, `log.new` to `log`, and
+//! `log.old` is removed. After a crash, the existing directories show how far this had come.
 //!
 //! ```text
 //! found at the start   action
@@ -20,7 +19,7 @@ use std::time::{Duration, Instant};
 use files::failed_to;
 
 use super::sled::SledLog;
-use super::{Backend, Durability, Each, Op, ProgressHook, Seal, sync_dir};
+use super::{Backend, Durability, Op, ProgressHook, Reseal, ScanVisitor, sync_dir};
 use crate::Error;
 
 /// Approximate size of a batch when copying.
@@ -63,7 +62,7 @@ impl LogFiles {
     /// Opens the log in `dir`, and completes or reverts an interrupted replacement.
     pub(super) fn open(dir: &Path, lock: File) -> Result<Self, Error> {
         let mut this = Self { dir: dir.to_owned(), log: None, _lock: lock };
-        this.recover().map_err(failed_to("open the log in", dir))?;
+        this.clean_up_replacement().map_err(failed_to("open the log in", dir))?;
         this.log = Some(SledLog::open(&this.path(""))?);
         Ok(this)
     }
@@ -72,7 +71,7 @@ impl LogFiles {
         self.dir.join(format!("log{suffix}"))
     }
 
-    fn recover(&self) -> io::Result<()> {
+    fn clean_up_replacement(&self) -> io::Result<()> {
         let current = self.path("");
         let new = self.path(".new");
         let old = self.path(".old");
@@ -81,8 +80,8 @@ impl LogFiles {
             tracing::info!("resuming interrupted Raft log rewrite");
             self.rename(&new, &current)?;
         }
-        remove(&new)?;
-        remove(&old)?;
+        remove_if_exists(&new)?;
+        remove_if_exists(&old)?;
         Ok(())
     }
 
@@ -96,9 +95,9 @@ impl LogFiles {
     }
 
     /// Writes and syncs the new files.
-    fn copy(&mut self, seal: &mut Seal<'_>, progress: &ProgressHook) -> io::Result<()> {
+    fn write_new_log(&mut self, seal: &mut Reseal<'_>, progress: &ProgressHook) -> io::Result<()> {
         let new = self.path(".new");
-        remove(&new)?;
+        remove_if_exists(&new)?;
         let mut copies = Batches::default();
         self.log()?.scan(b"", &mut |name, value| copies.push(name, seal(name, value)?))?;
         let mut target = SledLog::open(&new).map_err(io::Error::other)?;
@@ -125,19 +124,19 @@ impl Backend for LogFiles {
         self.log()?.commit_in_order(ops)
     }
 
-    fn scan(&self, prefix: &[u8], each: &mut Each<'_>) -> io::Result<()> {
+    fn scan(&self, prefix: &[u8], each: &mut ScanVisitor<'_>) -> io::Result<()> {
         match &self.log {
             Some(log) => log.scan(prefix, each),
             None => Err(io::Error::other("the log's files could not be replaced")),
         }
     }
 
-    fn rewrite(&mut self, seal: &mut Seal<'_>, progress: &ProgressHook) -> io::Result<()> {
+    fn rewrite(&mut self, seal: &mut Reseal<'_>, progress: &ProgressHook) -> io::Result<()> {
         let current = self.path("");
         let new = self.path(".new");
         let old = self.path(".old");
-        self.copy(seal, progress)?;
-        // Closed first, because the library may access files by name.
+        self.write_new_log(seal, progress)?;
+        // The log is closed before the rename, because sled may access its files by name.
         self.log = None;
         wait_closed(&current);
         self.rename(&current, &old)?;
@@ -145,7 +144,7 @@ impl Backend for LogFiles {
         self.rename(&new, &current)?;
         progress("new log renamed");
         self.log = Some(SledLog::open(&current).map_err(io::Error::other)?);
-        remove(&old)?;
+        remove_if_exists(&old)?;
         files::sync_dir(&self.dir)?;
         progress("old log removed");
         Ok(())
@@ -167,7 +166,7 @@ fn wait_closed(path: &Path) {
 }
 
 /// Removes a directory, if it exists.
-fn remove(path: &Path) -> io::Result<()> {
+fn remove_if_exists(path: &Path) -> io::Result<()> {
     match std::fs::remove_dir_all(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         Ok(()) | Err(_) => Ok(()),

@@ -17,14 +17,15 @@ use std::time::{Duration, Instant};
 use files::failed_to;
 
 use super::reserve::{Reserve, is_disk_full, release_spare};
-use super::{Backend, Durability, Each, Op, private_dir, sync_dir};
+use super::{Backend, Durability, Op, ScanVisitor, private_dir, sync_dir};
 use crate::Error;
 
-/// Pages and cache are small, because the log is only read at startup.
+/// Size of sled's page cache, which is small because the log is only read at startup.
 const CACHE_BYTES: u64 = 4 << 20;
-/// sled's default, on which the following limit depends.
+/// sled's default segment size, on which [`VALUE_BYTES_MAX`] depends.
 const SEGMENT_BYTES: usize = 512 << 10;
-/// 16 values, up to 10 more that are not merged yet, and their names stay below a quarter segment.
+/// Keeps a tree node below a quarter of a segment: it has 16 values, up to 10 more that are not
+/// merged yet, and their names.
 const VALUE_BYTES_MAX: usize = 4 << 10;
 /// How long a previous owner may still be closing the files.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,7 +49,7 @@ impl SledLog {
             .segment_size(SEGMENT_BYTES)
             .flush_every_ms(None);
         let opened = match open_when_unlocked(&config) {
-            // Opening writes a new file.
+            // sled writes a new file when it opens, so on a full disk the spare file makes room.
             Err(sled::Error::Io(error)) if is_disk_full(&error) && release_spare(dir) => {
                 remove_unfinished_snapshots(dir).map_err(failed_to("clean", dir))?;
                 open_when_unlocked(&config)
@@ -75,11 +76,11 @@ impl SledLog {
 
     fn sync(&mut self) -> io::Result<()> {
         self.db.flush()?;
-        // The size is read with `seek`. After `stat`, the next write would change the time of the
-        // file, and its sync would wait for the inode.
+        // The size is read with `seek`, not `stat`. After a `stat`, the kernel updates the mtime at
+        // the next write, and the sync would have to wait for the inode too.
         let size = self.file.seek(SeekFrom::End(0))?;
         // An error is ignored: an incomplete segment only makes the next syncs slower.
-        drop(self.complete_segment(size));
+        drop(self.pad_segment(size));
         self.file.sync_data()?;
         if size != self.size || !self.reserve.is_complete() {
             self.reserve.refill(&self.file);
@@ -88,10 +89,10 @@ impl SledLog {
         Ok(())
     }
 
-    /// Fills the rest of a new segment with zeros, which sled reads as its end. If the file grew
-    /// with each write, each sync would also wait for its size. sled writes nothing between a flush
-    /// and the next change.
-    fn complete_segment(&self, size: u64) -> io::Result<()> {
+    /// Pads the file with zeros to a whole segment, so that later writes do not change its size and
+    /// their syncs need not wait for the inode. sled reads zeros as the end of a segment. This is
+    /// safe after a flush, because sled writes nothing until the next change.
+    fn pad_segment(&self, size: u64) -> io::Result<()> {
         let rest = size.next_multiple_of(SEGMENT_BYTES as u64) - size;
         let rest = usize::try_from(rest).map_err(io::Error::other)?;
         self.file.write_all_at(&vec![0; rest], size)
@@ -114,8 +115,8 @@ impl Backend for SledLog {
         Ok(())
     }
 
-    /// A batch of sled waits for the disk once more, for its header. Without one, sled recovers all
-    /// operations up to some point.
+    /// Avoids sled's atomic batch, whose header costs another wait for the disk. After a crash,
+    /// sled recovers a prefix of the single operations.
     fn commit_in_order(&mut self, ops: Vec<Op>) -> io::Result<()> {
         for op in ops {
             match op {
@@ -126,7 +127,7 @@ impl Backend for SledLog {
         self.sync()
     }
 
-    fn scan(&self, prefix: &[u8], each: &mut Each<'_>) -> io::Result<()> {
+    fn scan(&self, prefix: &[u8], each: &mut ScanVisitor<'_>) -> io::Result<()> {
         for item in self.db.scan_prefix(prefix) {
             let (key, value) = item?;
             each(&key, &value)?;
@@ -169,8 +170,8 @@ fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// sled creates files with the process's umask; later files are protected by the mode of the
-/// directory.
+/// Sets mode 0600 on the existing files, which sled creates with the process's umask. Files that it
+/// creates later are only protected by the mode of the directory.
 fn restrict_files(dir: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;

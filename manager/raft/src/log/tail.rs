@@ -17,8 +17,8 @@ use super::recover::Recovered;
 use crate::Error;
 
 const FILE: &str = "tail";
-/// Distinguishes a complete record from an empty or interrupted one.
-const CHECK: u64 = 0x7377_6172_6d6c_6f67;
+/// "swarmlog" in ASCII. Part of the checksum, so that a record of zeros is not valid.
+const CHECKSUM_SEED: u64 = 0x7377_6172_6d6c_6f67;
 
 /// The end of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,8 +67,8 @@ impl Tail {
         Ok(Self { file, written })
     }
 
-    /// Must be called before a batch is written. The end only moves backward when entries of a
-    /// previous leader are replaced.
+    /// Must be called before a batch is written. If the batch shortens the log, because entries of
+    /// a previous leader are replaced, this records the earlier end first.
     ///
     /// # Errors
     /// If the file cannot be written. After a power failure, the log would then seem to be damaged.
@@ -94,7 +94,7 @@ impl Tail {
     }
 
     fn write(&mut self, end: End) -> io::Result<()> {
-        let fields = [end.index, end.term, end.index ^ end.term ^ CHECK];
+        let fields = [end.index, end.term, end.index ^ end.term ^ CHECKSUM_SEED];
         let bytes: Vec<u8> = fields.iter().flat_map(|field| field.to_be_bytes()).collect();
         self.file.write_all_at(&bytes, 0)?;
         self.written = end;
@@ -102,7 +102,7 @@ impl Tail {
     }
 }
 
-/// The record in the file. `None` if it is missing or incomplete.
+/// Reads the record: index, term and checksum, 8 bytes each. `None` if it is missing or torn.
 fn read(file: &File) -> Option<End> {
     let mut bytes = [0; 24];
     file.read_exact_at(&mut bytes, 0).ok()?;
@@ -111,5 +111,5 @@ fn read(file: &File) -> Option<End> {
         field.map_or(0, |bytes| u64::from_be_bytes(*bytes))
     };
     let end = End { index: field(0), term: field(1) };
-    (field(2) == end.index ^ end.term ^ CHECK).then_some(end)
+    (field(2) == end.index ^ end.term ^ CHECKSUM_SEED).then_some(end)
 }

@@ -1,4 +1,4 @@
-//! Log storage.
+//! Tests of the log on disk: reopening, truncation, keys, damaged records and write errors.
 
 mod torn;
 
@@ -14,9 +14,11 @@ use super::encryption::{ActiveSealer, DataKey, Sealer};
 use super::recover::{Recovered, recover};
 use super::tail::Tail;
 use super::wal::{Command, Wal};
-use super::{Backend, Durability, Each, Op, open, record};
+use super::{Backend, Durability, Op, ScanVisitor, open, record};
 use crate::Error;
 use crate::snapshot::SnapshotFile;
+
+const MEMBER_ID: u64 = 77;
 
 fn key(byte: u8) -> DataKey {
     DataKey::new([byte; 32])
@@ -38,12 +40,12 @@ fn log_id(index: u64) -> Vec<u8> {
 
 fn read(dir: &Path, keyring: &ActiveSealer) -> Result<Recovered, Error> {
     let mut backend = open(dir)?;
-    recover(&mut *backend, &keyring.sealer(), dir, 77)
+    recover(&mut *backend, &keyring.sealer(), dir, MEMBER_ID)
 }
 
 fn start(dir: &Path, keyring: &ActiveSealer) -> Wal {
     let mut backend = open(dir).unwrap();
-    let recovered = recover(&mut *backend, &keyring.sealer(), dir, 77).unwrap();
+    let recovered = recover(&mut *backend, &keyring.sealer(), dir, MEMBER_ID).unwrap();
     let tail = Tail::open(dir, &recovered).unwrap();
     Wal::spawn(backend, keyring.clone(), &recovered, tail).unwrap()
 }
@@ -70,7 +72,7 @@ fn log_of_a_newer_version_is_not_damaged() {
     in_directory(|dir| async move {
         drop(read(&dir, &keyring(1)).unwrap());
         let mut backend = open(&dir).unwrap();
-        let identity = pb::LogIdentity { member_id: 77, format: 2 };
+        let identity = pb::LogIdentity { member_id: MEMBER_ID, format: 2 };
         let sealed = keyring(1).sealer().seal(record::IDENTITY, &identity.encode_to_vec());
         let put = Op::Put(record::IDENTITY.to_vec(), sealed.unwrap());
         backend.commit(vec![put], Durability::Now).unwrap();
@@ -116,7 +118,7 @@ fn reopened_log_contains_all_entries() {
         wal.run(Command::Close).await.unwrap();
 
         let found = read(&dir, &keys).unwrap();
-        assert_eq!(found.member_id, 77);
+        assert_eq!(found.member_id, MEMBER_ID);
         assert_eq!(found.vote, Some(vote));
         assert_eq!(found.committed.unwrap().index, 5);
         assert_eq!(found.purged, None);
@@ -133,20 +135,20 @@ fn truncation_and_purge_are_durable() {
     in_directory(|dir| async move {
         let keys = keyring(1);
         let wal = start(&dir, &keys);
-        let long = |i| entry(i, vec![1; 9_000]);
-        let entries = (0..3_000).map(|i| entry(i, vec![0; 10])).chain([long(3_000), long(3_001)]);
+        let large = |i| entry(i, vec![1; 9_000]);
+        let entries = (0..3_000).map(|i| entry(i, vec![0; 10])).chain([large(3_000), large(3_001)]);
         wal.run(|d| Command::Append(entries.collect(), d)).await.unwrap();
         wal.run(|d| Command::Truncate(3_000, d)).await.unwrap();
         wal.run(|d| Command::Append(vec![entry(3_000, vec![2; 5])], d)).await.unwrap();
         wal.send(Command::Purge(2_990, log_id(2_990))).await.unwrap();
-        // Right after the purge, most of whose entries still exist.
+        // A purge deletes entries in slices, so most of them still exist at this append.
         wal.run(|d| Command::Append(vec![entry(3_001, vec![3])], d)).await.unwrap();
         wal.run(Command::Close).await.unwrap();
 
         let found = read(&dir, &keys).unwrap();
         assert_eq!(found.purged.unwrap().index, 2_990);
         assert_eq!(indexes(&found), (2_991..=3_001).collect::<Vec<_>>());
-        // The next run removes the entries that the crash left.
+        // After a restart, the purge continues with the entries that it has not deleted yet.
         let wal = start(&dir, &keys);
         for i in 3_002..3_020 {
             wal.run(|d| Command::Append(vec![entry(i, vec![])], d)).await.unwrap();
@@ -192,10 +194,10 @@ fn reencryption_leaves_no_records_under_old_key() {
             .await
             .unwrap();
         wal.run(Command::Close).await.unwrap();
-        let sealed_before = sealed_beginnings(&dir);
+        let sealed_before = sealed_prefixes(&dir);
         assert!(sealed_before.len() > 50);
         let bytes = all_bytes(&dir);
-        let is_there = |beginning: &Vec<u8>| bytes.windows(32).any(|window| window == beginning);
+        let is_there = |prefix: &Vec<u8>| bytes.windows(32).any(|window| window == prefix);
         assert!(
             sealed_before.iter().take(3).all(is_there),
             "the search finds records of the old key"
@@ -222,13 +224,13 @@ fn reencryption_leaves_no_records_under_old_key() {
 }
 
 /// First bytes, including the nonce, of every encrypted value.
-fn sealed_beginnings(dir: &Path) -> Vec<Vec<u8>> {
+fn sealed_prefixes(dir: &Path) -> Vec<Vec<u8>> {
     let mut found = vec![];
-    let mut take = |_: &[u8], value: &[u8]| {
+    let mut collect_value = |_: &[u8], value: &[u8]| {
         found.push(value[..32].to_vec());
         Ok(())
     };
-    open(dir).unwrap().scan(b"", &mut take).unwrap();
+    open(dir).unwrap().scan(b"", &mut collect_value).unwrap();
     found
 }
 
@@ -259,15 +261,15 @@ fn damage(dir: &Path, change: impl FnOnce(&mut dyn Backend)) -> String {
 
 fn get(backend: &dyn Backend, name: &[u8]) -> Vec<u8> {
     let mut found = None;
-    let mut take = |_: &[u8], value: &[u8]| {
+    let mut collect_value = |_: &[u8], value: &[u8]| {
         found = Some(value.to_vec());
         Ok(())
     };
-    backend.scan(name, &mut take).unwrap();
+    backend.scan(name, &mut collect_value).unwrap();
     found.unwrap()
 }
 
-async fn twenty_entries(dir: &Path) {
+async fn write_twenty_entries(dir: &Path) {
     let wal = start(dir, &keyring(1));
     let vote = pb::Vote { term: 3, candidate: 9, committed: true }.encode_to_vec();
     wal.run(|d| Command::Vote(vote, d)).await.unwrap();
@@ -289,7 +291,7 @@ fn corruption_error_names_the_record() {
             backend.commit(vec![Op::Del(name)], Durability::Now).unwrap();
         }
     };
-    let moved = |backend: &mut dyn Backend| {
+    let copy_entry_3_to_4 = |backend: &mut dyn Backend| {
         let value = get(backend, &record::entry_name(3, 0));
         let op = Op::Put(record::entry_name(4, 0), value);
         backend.commit(vec![op], Durability::Now).unwrap();
@@ -297,7 +299,7 @@ fn corruption_error_names_the_record() {
     type Change = Box<dyn FnOnce(&mut dyn Backend)>;
     let cases: Vec<(Change, &str)> = vec![
         (Box::new(flip(record::entry_name(7, 0))), "entry 7 part 0: decryption failed"),
-        (Box::new(moved), "entry 4 part 0: decryption failed"),
+        (Box::new(copy_entry_3_to_4), "entry 4 part 0: decryption failed"),
         (Box::new(remove(record::entry_name(7, 0))), "entry 7 part 0: missing"),
         (Box::new(flip(record::VOTE.to_vec())), "m/vote: decryption failed"),
         (Box::new(flip(record::IDENTITY.to_vec())), "m/id: decryption failed"),
@@ -305,7 +307,7 @@ fn corruption_error_names_the_record() {
     ];
     for (change, expected) in cases {
         in_directory(|dir| async move {
-            twenty_entries(&dir).await;
+            write_twenty_entries(&dir).await;
             assert_eq!(damage(&dir, change), expected);
         });
     }
@@ -315,7 +317,7 @@ fn corruption_error_names_the_record() {
 fn sled_opens_after_crash_during_its_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    runtime.block_on(twenty_entries(dir.path()));
+    runtime.block_on(write_twenty_entries(dir.path()));
     let left = dir.path().join("log/snap.0000000000001234.generating");
     std::fs::write(&left, b"half a snapshot").unwrap();
     let found = read(dir.path(), &keyring(1)).unwrap();
@@ -328,18 +330,18 @@ fn directory_is_accessible_by_owner_only() {
     use std::os::unix::fs::PermissionsExt as _;
     let mode = |path: &Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
     in_directory(|dir| async move {
-        twenty_entries(&dir).await;
+        write_twenty_entries(&dir).await;
         assert_eq!(mode(&dir), 0o700);
         assert_eq!(mode(&dir.join("log")), 0o700);
         assert_eq!(mode(&dir.join("log/db")), 0o600);
     });
 }
 
-/// Fails or panics from a certain commit on.
+/// Accepts `commits_left` commits and counts them. Then it fails as a full disk does, or panics.
 struct Faulty {
     commits_left: usize,
     panics: bool,
-    written: Arc<Mutex<usize>>,
+    commits: Arc<Mutex<usize>>,
 }
 
 impl Backend for Faulty {
@@ -349,11 +351,11 @@ impl Backend for Faulty {
             return Err(io::Error::from(io::ErrorKind::StorageFull));
         }
         self.commits_left -= 1;
-        *self.written.lock() += 1;
+        *self.commits.lock() += 1;
         Ok(())
     }
 
-    fn scan(&self, _: &[u8], _: &mut Each<'_>) -> io::Result<()> {
+    fn scan(&self, _: &[u8], _: &mut ScanVisitor<'_>) -> io::Result<()> {
         Ok(())
     }
 
@@ -367,8 +369,9 @@ fn write_error_fails_all_later_commands() {
     for panics in [false, true] {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
-            let written = Arc::default();
-            let mut faulty = Faulty { commits_left: 2, panics, written: Arc::clone(&written) };
+            let commits = Arc::default();
+            // `recover` uses the first commit for the member ID, and entry 0 the second.
+            let mut faulty = Faulty { commits_left: 2, panics, commits: Arc::clone(&commits) };
             let recovered = recover(&mut faulty, &keyring(1).sealer(), Path::new("/"), 1).unwrap();
             let wal = spawn(faulty, &recovered);
             wal.run(|d| Command::Append(vec![entry(0, vec![])], d)).await.unwrap();
@@ -379,7 +382,7 @@ fn write_error_fails_all_later_commands() {
                 assert_eq!(error.kind(), kind);
             }
             assert!(wal.run(Command::Close).await.is_err());
-            assert_eq!(*written.lock(), 2);
+            assert_eq!(*commits.lock(), 2);
             let gone = wal.run(|d| Command::Vote(vec![], d)).await.unwrap_err();
             assert_eq!(gone.kind(), io::ErrorKind::BrokenPipe);
         });
@@ -390,9 +393,9 @@ fn write_error_fails_all_later_commands() {
 fn queued_commands_share_a_sync() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
-        let written = Arc::default();
+        let commits = Arc::default();
         let faulty =
-            Slow(Faulty { commits_left: usize::MAX, panics: false, written: Arc::clone(&written) });
+            Slow(Faulty { commits_left: usize::MAX, panics: false, commits: Arc::clone(&commits) });
         let recovered = Recovered {
             member_id: 1,
             vote: None,
@@ -406,10 +409,11 @@ fn queued_commands_share_a_sync() {
             (0..200).map(|i| wal.run(move |d| Command::Append(vec![entry(i, vec![])], d)));
         let outcomes = futures::future::join_all(appends).await;
         assert!(outcomes.iter().all(Result::is_ok));
-        assert!(*written.lock() < 20, "{} syncs for 200 appends", written.lock());
+        assert!(*commits.lock() < 20, "{} syncs for 200 appends", commits.lock());
     });
 }
 
+/// Takes 5 ms for each commit, so that commands queue up meanwhile.
 struct Slow(Faulty);
 
 impl Backend for Slow {
@@ -418,7 +422,7 @@ impl Backend for Slow {
         self.0.commit(ops, durability)
     }
 
-    fn scan(&self, prefix: &[u8], each: &mut Each<'_>) -> io::Result<()> {
+    fn scan(&self, prefix: &[u8], each: &mut ScanVisitor<'_>) -> io::Result<()> {
         self.0.scan(prefix, each)
     }
 

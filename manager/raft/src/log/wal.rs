@@ -1,5 +1,5 @@
-//! The thread that writes the log: encrypts all waiting entries, writes them as one batch with one
-//! sync, and then notifies all callers in order.
+//! The thread that writes the write-ahead log (WAL): encrypts all waiting entries, writes them as
+//! one batch with one sync, and then notifies all callers in order.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,7 +25,7 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 /// Entries purged per batch: more at once made sled block for 0.2 s.
 const PURGE_SLICE: usize = 500;
 
-/// Receives the result exactly once, even if the thread ends.
+/// A callback that receives the result of a command exactly once: an error if it is dropped.
 pub(crate) struct Done(Option<Box<dyn FnOnce(io::Result<()>) + Send>>);
 
 impl Done {
@@ -43,7 +43,7 @@ impl Done {
 impl Drop for Done {
     fn drop(&mut self) {
         if let Some(f) = self.0.take() {
-            f(Err(stopped()));
+            f(Err(stopped_error()));
         }
     }
 }
@@ -56,9 +56,9 @@ pub(crate) enum Command {
     Vote(Vec<u8>, Done),
     /// Removes all entries from this index on.
     Truncate(u64, Done),
-    /// Removes all entries up to this index, whose encoded ID is the new marker.
+    /// Removes all entries up to this index, and stores its encoded log ID as [`record::PURGED`].
     Purge(u64, Vec<u8>),
-    /// Writes the last committed entry with the next batch.
+    /// Stores the encoded log ID of the last committed entry with the next durable batch.
     Committed(Vec<u8>),
     /// Encrypts everything with the current key, with a test hook.
     Reseal(ProgressHook, Done),
@@ -70,8 +70,9 @@ pub(crate) enum Command {
 #[derive(Clone)]
 pub(crate) struct Wal {
     tx: mpsc::Sender<Command>,
-    /// The last committed entry, if not queued yet.
+    /// The encoded log ID of the last committed entry, if not queued yet.
     committed: Arc<Mutex<Option<Vec<u8>>>>,
+    /// Set by the writer at its first error.
     failure: Arc<OnceLock<String>>,
 }
 
@@ -115,7 +116,7 @@ impl Wal {
             on_disk: recovered.on_disk.clone(),
             purge_upto: recovered.purged.as_ref().map(|p| p.index),
             committed: None,
-            failed: None,
+            error: None,
             vote_term: End::of(recovered).term,
             tail: None,
         };
@@ -138,7 +139,7 @@ impl Wal {
     pub(crate) async fn send(&self, command: Command) -> io::Result<()> {
         let committed = self.committed.lock().take().map(Command::Committed);
         for command in committed.into_iter().chain([command]) {
-            self.tx.send(command).await.map_err(|_| stopped())?;
+            self.tx.send(command).await.map_err(|_| stopped_error())?;
         }
         Ok(())
     }
@@ -148,11 +149,11 @@ impl Wal {
         let (tx, rx) = tokio::sync::oneshot::channel();
         // The receiver is dropped if the caller was canceled.
         self.send(command(Done::new(move |outcome| drop(tx.send(outcome))))).await?;
-        rx.await.map_err(|_| stopped())?
+        rx.await.map_err(|_| stopped_error())?
     }
 }
 
-fn stopped() -> io::Error {
+fn stopped_error() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the log writer has stopped")
 }
 
@@ -165,7 +166,7 @@ struct Batch {
     entries: usize,
     durable: bool,
     waiting: Vec<Done>,
-    /// A command that requires all earlier ones on disk.
+    /// A `Reseal` or `Close`, which ends the batch and runs after the batch is on disk.
     barrier: Option<Command>,
 }
 
@@ -177,10 +178,10 @@ struct Writer {
     on_disk: BTreeMap<u64, u16>,
     /// Entries up to here are purged in slices.
     purge_upto: Option<u64>,
-    /// The last committed entry, if not written yet.
+    /// The encoded log ID of the last committed entry, if not written yet.
     committed: Option<Vec<u8>>,
     /// The first error. Nothing is written afterwards, because the content of the disk is unknown.
-    failed: Option<(io::ErrorKind, String)>,
+    error: Option<(io::ErrorKind, String)>,
     vote_term: u64,
     /// Missing in simulations.
     tail: Option<Tail>,
@@ -226,7 +227,7 @@ impl Writer {
     fn try_next(&self, rx: &mut mpsc::Receiver<Command>) -> Result<Option<Command>, TryRecvError> {
         match rx.try_recv() {
             Ok(command) => Ok(Some(command)),
-            Err(TryRecvError::Empty) if self.failed.is_none() && self.has_to_purge() => Ok(None),
+            Err(TryRecvError::Empty) if self.error.is_none() && self.has_to_purge() => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -243,7 +244,7 @@ impl Writer {
         for done in batch.waiting {
             done.call(match &outcome {
                 Ok(()) => Ok(()),
-                Err(error) => Err(copy(error)),
+                Err(error) => Err(clone_error(error)),
             });
         }
         match batch.barrier {
@@ -334,7 +335,7 @@ impl Writer {
     }
 
     fn write(&mut self, batch: &mut Batch) -> io::Result<()> {
-        if let Some((kind, reason)) = &self.failed {
+        if let Some((kind, reason)) = &self.error {
             return Err(io::Error::new(*kind, reason.clone()));
         }
         let outcome = self.commit(batch);
@@ -342,7 +343,7 @@ impl Writer {
             tracing::error!(%error, "failed to write Raft log");
             // Only the first error gets here.
             self.failure.set(format!("failed to write Raft log: {error}")).ok();
-            self.failed = Some((error.kind(), error.to_string()));
+            self.error = Some((error.kind(), error.to_string()));
         }
         outcome
     }
@@ -359,7 +360,7 @@ impl Writer {
         }
         // If the batch only appends entries that have a single part, the log is valid after each
         // operation, so the batch need not be atomic.
-        let is_divisible = batch.durable && batch.ops.len() == batch.entries;
+        let may_be_partial = batch.durable && batch.ops.len() == batch.entries;
         if batch.durable
             && let Some(encoded) = self.committed.take()
         {
@@ -381,7 +382,7 @@ impl Writer {
         std::panic::catch_unwind(move || {
             // Captures the whole wrapper instead of its field, which is not unwind safe.
             let backend = backend;
-            if is_divisible {
+            if may_be_partial {
                 backend.0.commit_in_order(ops)
             } else {
                 backend.0.commit(ops, durability)
@@ -423,6 +424,6 @@ fn deletions(entries: &BTreeMap<u64, u16>) -> impl Iterator<Item = Op> {
     })
 }
 
-fn copy(error: &io::Error) -> io::Error {
+fn clone_error(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
 }

@@ -71,8 +71,8 @@ impl raft_server::Raft for GrpcService {
         &self,
         request: Request<pb::TransferLeaderRequest>,
     ) -> GrpcResult<pb::TransferLeaderResponse> {
-        // The transfer runs in its own task, because the leader does not wait long for the
-        // response.
+        // The transfer runs in its own task, so that it continues if the leader cancels the call
+        // after its short timeout.
         let inner = Arc::clone(&self.raft.inner);
         let request = request.into_inner();
         let tasks = &self.raft.inner.tasks;
@@ -88,7 +88,7 @@ impl raft_server::Raft for GrpcService {
         use pb::propose_response::Outcome;
         let request = request.into_inner();
         let timeout = Duration::from_millis(request.timeout_ms.into());
-        let outcome = match self.raft.inner.propose_here(request.data.into(), timeout).await {
+        let outcome = match self.raft.inner.serve_proposal(request.data.into(), timeout).await {
             Ok(c) => Outcome::Committed(pb::Committed { index: c.index, response: c.response }),
             Err(refusal) => Outcome::Refusal(refusal),
         };
@@ -101,7 +101,7 @@ impl raft_server::Raft for GrpcService {
     ) -> GrpcResult<pb::ReadIndexResponse> {
         use pb::read_index_response::Outcome;
         let timeout = Duration::from_millis(request.into_inner().timeout_ms.into());
-        let outcome = match self.raft.inner.read_here(timeout).await {
+        let outcome = match self.raft.inner.serve_read_index(timeout).await {
             Ok(index) => Outcome::Index(index),
             Err(refusal) => Outcome::Refusal(refusal),
         };
@@ -118,6 +118,7 @@ impl raft_server::Raft for GrpcService {
         if member.id == 0 || member.addr.is_empty() {
             return Err(Status::invalid_argument("a member requires an ID and an address"));
         }
+        // A forwarded request comes from another member, so it needs no admission.
         let added = match &self.admission {
             Some(admission) if !request.forwarded => {
                 admission.admit(&extensions, member.id, &member.addr).await

@@ -25,33 +25,36 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 /// Time limit for every operation.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Keeps all applied commands in order.
+/// Keeps all applied commands in order, and responds to the third one, `x`, with `3. x`. It rejects
+/// forwarded commands that start with `unknown`, as if they came from a newer version.
 #[derive(Default)]
 pub(crate) struct Journal {
-    state: Mutex<(Vec<Vec<u8>>, usize)>,
+    commands: Mutex<Vec<Vec<u8>>>,
+    /// Number of snapshots that were restored.
+    restores: AtomicUsize,
 }
 
 impl Journal {
     pub(crate) fn commands(&self) -> Vec<String> {
-        let state = self.state.lock();
-        state.0.iter().map(|c| String::from_utf8_lossy(c).into_owned()).collect()
+        let commands = self.commands.lock();
+        commands.iter().map(|c| String::from_utf8_lossy(c).into_owned()).collect()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.state.lock().0.len()
+        self.commands.lock().len()
     }
 
     pub(crate) fn restores(&self) -> usize {
-        self.state.lock().1
+        self.restores.load(Ordering::Relaxed)
     }
 }
 
 impl StateMachine for Journal {
     fn apply(&self, _: u64, data: &[u8]) -> Result<Vec<u8>, BoxError> {
-        let mut state = self.state.lock();
-        state.0.push(data.to_vec());
+        let mut commands = self.commands.lock();
+        commands.push(data.to_vec());
         let text = String::from_utf8_lossy(&data[..data.len().min(20)]);
-        Ok(format!("{}. {text}", state.0.len()).into_bytes())
+        Ok(format!("{}. {text}", commands.len()).into_bytes())
     }
 
     fn check(&self, data: &[u8]) -> Result<(), BoxError> {
@@ -59,7 +62,7 @@ impl StateMachine for Journal {
     }
 
     fn snapshot(&self) -> Box<dyn FnOnce() -> Vec<u8> + Send> {
-        let commands = self.state.lock().0.clone();
+        let commands = self.commands.lock().clone();
         Box::new(move || {
             let mut bytes = Vec::new();
             for command in commands {
@@ -79,16 +82,16 @@ impl StateMachine for Journal {
             commands.push(command.to_vec());
             data = rest;
         }
-        let mut state = self.state.lock();
-        state.0 = commands;
-        state.1 += 1;
+        self.restores.fetch_add(1, Ordering::Relaxed);
+        *self.commands.lock() = commands;
         Ok(())
     }
 }
 
-/// A token per address that is canceled while the address is partitioned.
+/// The network between the members, which can partition, delay and deny their connections.
 #[derive(Clone, Default)]
 pub(crate) struct Net {
+    /// A token per address that is canceled while the address is partitioned.
     cuts: Arc<Mutex<BTreeMap<SocketAddr, CancellationToken>>>,
     denying: Arc<Mutex<BTreeSet<SocketAddr>>>,
     dials: Arc<AtomicUsize>,
@@ -116,7 +119,7 @@ impl Net {
         self.denying.lock().insert(addr);
     }
 
-    fn cut(&self, addr: SocketAddr) {
+    fn partition(&self, addr: SocketAddr) {
         self.token(addr).cancel();
     }
 
@@ -125,13 +128,13 @@ impl Net {
     }
 }
 
-struct Wire {
+struct NetDialer {
     net: Net,
     own: SocketAddr,
 }
 
 #[boxed::future]
-impl Dialer for Wire {
+impl Dialer for NetDialer {
     async fn dial(&self, addr: &str) -> Result<Channel, BoxError> {
         let to: SocketAddr = addr.parse()?;
         let net = self.net.clone();
@@ -230,13 +233,13 @@ impl Node {
     async fn start_at(options: Options, net: Net, listener: TcpListener) -> Self {
         let addr = listener.local_addr().unwrap();
         let journal = Arc::new(Journal::default());
-        let dialer = Arc::new(Wire { net: net.clone(), own: addr });
+        let dialer = Arc::new(NetDialer { net: net.clone(), own: addr });
         let raft = Raft::start(options.clone(), journal.clone(), dialer).await.unwrap();
         let mut server = JoinSet::new();
         let service = raft.grpc_service(None);
         let accept = {
             let net = net.clone();
-            async_stream(listener, move |stream| Link::new(stream, &net, [addr; 2]))
+            incoming_links(listener, move |stream| Link::new(stream, &net, [addr; 2]))
         };
         let denying = Arc::clone(&net.denying);
         let authorize = InterceptorLayer::new(move |request| {
@@ -291,17 +294,17 @@ impl Node {
         String::from_utf8(committed.response).unwrap()
     }
 
-    pub(crate) fn cut(&self) {
-        self.net.cut(self.addr);
+    pub(crate) fn partition(&self) {
+        self.net.partition(self.addr);
     }
 
     pub(crate) fn heal(&self) {
         self.net.heal(self.addr);
     }
 
-    /// Kills the member and releases its directory.
+    /// Kills the member and releases its directory. Returns the argument for [`Self::restart`].
     pub(crate) async fn kill(mut self) -> (Options, SocketAddr, Net) {
-        self.cut();
+        self.partition();
         self.server.shutdown().await;
         self.raft.shutdown().await;
         (self.options, self.addr, self.net)
@@ -317,7 +320,7 @@ impl Node {
     }
 }
 
-fn async_stream(
+fn incoming_links(
     listener: TcpListener,
     wrap: impl Fn(TcpStream) -> Link,
 ) -> impl tokio_stream::Stream<Item = io::Result<Link>> {
@@ -334,7 +337,7 @@ pub(crate) struct Group {
     pub(crate) nodes: Vec<Node>,
     pub(crate) net: Net,
     dir: tempfile::TempDir,
-    change: fn(&mut Options),
+    configure: fn(&mut Options),
 }
 
 impl Group {
@@ -343,15 +346,15 @@ impl Group {
         Self::with(count, |_| {}).await
     }
 
-    pub(crate) async fn with(count: u64, change: fn(&mut Options)) -> Self {
-        let mut group = Self::empty(change);
+    pub(crate) async fn with(count: u64, configure: fn(&mut Options)) -> Self {
+        let mut group = Self::empty(configure);
         for _ in 0..count {
             group.grow().await;
         }
         group
     }
 
-    fn empty(change: fn(&mut Options)) -> Self {
+    fn empty(configure: fn(&mut Options)) -> Self {
         // RUST_LOG enables logs for debugging.
         let levels: Targets = std::env::var("RUST_LOG")
             .unwrap_or_default()
@@ -360,24 +363,25 @@ impl Group {
         let output = tracing_subscriber::fmt::layer().with_test_writer();
         drop(tracing_subscriber::registry().with(levels).with(output).try_init());
         let dir = tempfile::tempdir().unwrap();
-        Self { nodes: Vec::new(), net: Net::default(), dir, change }
+        Self { nodes: Vec::new(), net: Net::default(), dir, configure }
     }
 
     fn options(&self, id: u64) -> Options {
         let key = DataKey::new([u8::try_from(id % 256).unwrap(); 32]);
         let mut options = Options::new(self.dir.path().join(id.to_string()), id, key);
-        (self.change)(&mut options);
+        (self.configure)(&mut options);
         options
     }
 
     /// Creates a member that is in no group.
-    pub(crate) async fn fresh(&self, id: u64) -> Node {
+    pub(crate) async fn unjoined_node(&self, id: u64) -> Node {
         Node::start(self.options(id), self.net.clone()).await
     }
 
+    /// Adds a voter, and returns its ID.
     pub(crate) async fn grow(&mut self) -> u64 {
         let id = 1 + self.nodes.iter().map(Node::id).max().unwrap_or(0);
-        let node = self.fresh(id).await;
+        let node = self.unjoined_node(id).await;
         match self.nodes.first() {
             None => node.raft.bootstrap(&node.addr.to_string()).await.unwrap(),
             Some(first) => {
@@ -405,13 +409,13 @@ impl Group {
         }
     }
 
-    /// Separates the leader from the others.
-    pub(crate) async fn split(&mut self) -> Node {
+    /// Removes the leader from `nodes` and returns it. It keeps running and stays connected.
+    pub(crate) async fn take_leader(&mut self) -> Node {
         let at = self.leader().await;
         self.nodes.remove(at)
     }
 
-    /// Waits until all members have applied the same commands, and returns them.
+    /// Waits until all members have applied `len` commands, which must be equal, and returns them.
     pub(crate) async fn converged(&self, len: usize) -> Vec<String> {
         for node in &self.nodes {
             node.wait_len(len).await;

@@ -19,26 +19,26 @@ fn members_are_added_and_removed() {
             group.nodes[0].wait("four", |s| s.members.iter().filter(|m| m.voter).count() == 4);
         assert_eq!(status.await.members.len(), 4);
 
-        // Requested by a follower.
+        // One follower requests the removal of another, which is notified.
         let leader = group.leader().await;
-        let gone = group.nodes.remove((leader + 1) % 4);
+        let removed = group.nodes.remove((leader + 1) % 4);
         let leader = group.leader().await;
-        group.nodes[(leader + 1) % 3].raft.remove_member(gone.id()).await.unwrap();
-        let status = gone.wait("is notified", |s| s.condition == MemberState::Removed).await;
+        group.nodes[(leader + 1) % 3].raft.remove_member(removed.id()).await.unwrap();
+        let status = removed.wait("is notified", |s| s.condition == MemberState::Removed).await;
         assert!(!status.is_leader);
-        let refused = gone.raft.propose(b"x".to_vec()).await;
+        let refused = removed.raft.propose(b"x".to_vec()).await;
         assert!(matches!(refused, Err(Error::MemberRemoved { .. })), "{refused:?}");
 
-        // Adding a member twice succeeds; a wrong address and a removed ID fail.
+        // Removing a member again succeeds. Removing an unknown ID and adding a removed one fail.
         let raft = &group.nodes[0].raft;
-        raft.remove_member(gone.id()).await.unwrap();
+        raft.remove_member(removed.id()).await.unwrap();
         assert!(matches!(raft.remove_member(999).await, Err(Error::UnknownMember { id: 999 })));
-        let again = raft.add_member(gone.id(), &gone.addr.to_string()).await;
+        let again = raft.add_member(removed.id(), &removed.addr.to_string()).await;
         assert!(matches!(again, Err(Error::MemberRemoved { .. })), "{again:?}");
 
         group.nodes[1].propose("two").await;
         assert_eq!(group.converged(2).await, ["one", "two"]);
-        assert_eq!(gone.journal.len(), 1);
+        assert_eq!(removed.journal.len(), 1);
     });
 }
 
@@ -52,8 +52,8 @@ fn removed_member_is_notified_when_it_reconnects() {
         let dead = follower.kill().await;
         let leader = group.leader().await;
         group.nodes[leader].raft.remove_member(id).await.unwrap();
-        let back = Node::restart(dead).await;
-        back.wait("is notified", |s| s.condition == MemberState::Removed).await;
+        let restarted = Node::restart(dead).await;
+        restarted.wait("is notified", |s| s.condition == MemberState::Removed).await;
         let term = group.nodes[leader].status().term;
         group.nodes[leader].propose("undisturbed").await;
         assert_eq!(group.nodes[leader].status().term, term);
@@ -64,15 +64,15 @@ fn removed_member_is_notified_when_it_reconnects() {
 fn leader_transfers_leadership_before_removing_itself() {
     run(async {
         let mut group = Group::new(3).await;
-        let leader = group.split().await;
+        let leader = group.take_leader().await;
         leader.raft.remove_member(leader.id()).await.unwrap_or_else(|e| {
             // The member may learn of its removal before it receives the response.
             assert!(matches!(e, Error::MemberRemoved { .. }), "{e}");
         });
         leader.wait("is notified", |s| s.condition == MemberState::Removed).await;
-        let at = group.leader().await;
-        group.nodes[at].propose("after").await;
-        assert_eq!(group.nodes[at].status().members.len(), 2);
+        let new_leader = group.leader().await;
+        group.nodes[new_leader].propose("after").await;
+        assert_eq!(group.nodes[new_leader].status().members.len(), 2);
     });
 }
 
@@ -95,7 +95,7 @@ fn removal_that_would_lose_quorum_is_rejected() {
             .wait("misses one", |s| s.members.iter().any(|m| m.id == dead_id && !m.reachable))
             .await;
         let alive = group.nodes[1 - leader].id();
-        // Requested through a follower, so that the error is transferred.
+        // The remaining follower requests its own removal, so the error crosses the network.
         let refused = group.nodes[1 - leader].raft.remove_member(alive).await;
         assert!(matches!(refused, Err(Error::QuorumLoss { .. })), "{refused:?}");
         group.nodes[leader].raft.remove_member(dead_id).await.unwrap();
@@ -117,7 +117,7 @@ fn unreachable_member_cannot_be_added() {
         let refused = raft.add_member(5, &silent.local_addr().unwrap().to_string()).await;
         assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
         assert!(started_at.elapsed() < Duration::from_secs(3));
-        let other = group.fresh(6).await;
+        let other = group.unjoined_node(6).await;
         let refused = raft.add_member(5, &other.addr.to_string()).await;
         assert!(matches!(refused, Err(Error::WrongMember { actual: 6, .. })), "{refused:?}");
         assert_eq!(group.nodes[0].status().members.len(), 1, "nothing was changed");
@@ -146,26 +146,26 @@ fn member_address_can_change() {
     });
 }
 
-/// Both previous voters must confirm the new one, so the change could not be completed after the
-/// leader has stopped.
+/// Adding the third voter needs both previous voters. If the leader stopped in the middle of the
+/// change, its successor could not complete it.
 #[test]
 fn leader_completes_a_change_before_it_transfers_leadership() {
     run(async {
         let mut group = Group::new(2).await;
         let leader = group.leader().await;
-        let new = group.fresh(9).await;
+        let new = group.unjoined_node(9).await;
         let id = new.id();
         let remote = group.nodes[leader].addr;
         let addr = new.addr;
-        let leaving = async {
+        let transfer_during_change = async {
             let is_voter = |s: &Status| s.members.iter().any(|m| m.id == id && m.voter);
             group.nodes[leader].wait("votes", is_voter).await;
             let leader = &group.nodes[leader].raft;
             leader.transfer_leadership(None).await.unwrap();
         };
         let remote = remote.to_string();
-        let own = addr.to_string();
-        let (joined, ()) = tokio::join!(new.raft.join(&remote, &own), leaving);
+        let own_addr = addr.to_string();
+        let (joined, ()) = tokio::join!(new.raft.join(&remote, &own_addr), transfer_during_change);
         joined.unwrap();
         group.nodes.push(new);
         group.nodes.remove(leader).kill().await;

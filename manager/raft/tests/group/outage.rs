@@ -14,10 +14,11 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use super::harness::Group;
 
 /// Duration of each outage.
-const OUTAGE: Duration = Duration::from_secs(2);
-/// Heartbeats every 100 ms, and entries every 500 ms at the end of the backoff.
+const OUTAGE_DURATION: Duration = Duration::from_secs(2);
+/// Most connection attempts in an outage: one per heartbeat (100 ms), one per retry of the entries
+/// (500 ms at the end of the backoff), and a margin.
 const DIALS_MAX: usize = 40;
-/// One for heartbeats and one for entries.
+/// Most log lines in an outage: one warning about heartbeats and one about entries.
 const LINES_MAX: usize = 2;
 
 /// Behavior of the unreachable member's address.
@@ -71,7 +72,7 @@ async fn serve(listener: TcpListener, outage: Outage) {
     }
 }
 
-/// On one thread, because the subscriber is thread-local.
+/// The group runs on one thread, because the subscriber that captures the log is thread-local.
 #[test]
 fn leader_limits_calls_to_unreachable_member() {
     let lines = Lines::default();
@@ -87,6 +88,7 @@ fn leader_limits_calls_to_unreachable_member() {
             let mut group = Group::new(3).await;
             let leader = group.leader().await;
             let (_, addr, net) = group.nodes.remove((leader + 1) % 3).kill().await;
+            // `kill` partitions the address, but connections must reach the socket below.
             net.heal(addr);
             let mut servers = JoinSet::new();
             if !matches!(outage, Outage::Refused) {
@@ -97,9 +99,9 @@ fn leader_limits_calls_to_unreachable_member() {
             }
             group.nodes[0].propose("one is away").await;
             lines.take();
-            let before = net.dials();
-            tokio::time::sleep(OUTAGE).await;
-            let dials = net.dials() - before;
+            let dials_before = net.dials();
+            tokio::time::sleep(OUTAGE_DURATION).await;
+            let dials = net.dials() - dials_before;
             let lines = lines.take();
             assert!(dials <= DIALS_MAX, "{outage:?}: {dials} connections");
             assert!(lines.len() <= LINES_MAX, "{outage:?}: {lines:#?}");

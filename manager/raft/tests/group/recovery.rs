@@ -5,7 +5,7 @@ use swarm_raft::{Error, MemberState, Seed, StateMachine as _, create_group, forc
 use super::harness::{Group, Node};
 use super::run;
 
-fn first(text: &'static str) -> swarm_raft::FirstProposal {
+fn first_proposal(text: &'static str) -> swarm_raft::FirstProposal {
     Box::new(move |id| {
         assert_ne!(id, 0);
         text.as_bytes().to_vec()
@@ -17,9 +17,9 @@ fn survivor_keeps_all_entries_that_it_has_acknowledged() {
     run(async {
         let mut group = Group::new(3).await;
         group.nodes[0].propose("by all").await;
-        let leader = group.split().await;
+        let leader = group.take_leader().await;
         let absent = group.nodes.remove(1);
-        absent.cut();
+        absent.partition();
         // Only the leader and the survivor have these entries, and only the leader knows that the
         // last one is committed.
         for number in 0..20 {
@@ -29,7 +29,7 @@ fn survivor_keeps_all_entries_that_it_has_acknowledged() {
         let absent = absent.kill().await;
         let (options, addr, net) = group.nodes.remove(0).kill().await;
 
-        let forced = force_new_group(options.clone(), addr.to_string(), first("forced"));
+        let forced = force_new_group(options.clone(), addr.to_string(), first_proposal("forced"));
         forced.await.unwrap();
         let survivor = Node::restart((options, addr, net)).await;
         assert!(survivor.status().is_leader, "{:?}", survivor.status());
@@ -39,7 +39,7 @@ fn survivor_keeps_all_entries_that_it_has_acknowledged() {
         assert_eq!(survivor.journal.commands(), expected);
         assert_eq!(survivor.status().members.len(), 1);
 
-        // The previous members would have a quorum. They are removed instead.
+        // The two other members would form a quorum of the old group, but learn of their removal.
         for old in [Node::restart(leader).await, Node::restart(absent).await] {
             let is_removed = |status: &swarm_raft::Status| status.condition == MemberState::Removed;
             old.wait("is removed", is_removed).await;
@@ -49,10 +49,10 @@ fn survivor_keeps_all_entries_that_it_has_acknowledged() {
         }
 
         // A new member receives everything and can lead.
-        let new = group.fresh(9).await;
+        let new = group.unjoined_node(9).await;
         let remote = survivor.addr.to_string();
-        let own = new.addr.to_string();
-        new.raft.join(&remote, &own).await.unwrap();
+        let own_addr = new.addr.to_string();
+        new.raft.join(&remote, &own_addr).await.unwrap();
         let transferred = survivor.raft.transfer_leadership(Some(new.id())).await;
         transferred.unwrap();
         group.nodes.extend([survivor, new]);
@@ -67,8 +67,8 @@ fn survivor_keeps_all_entries_that_it_has_acknowledged() {
 fn member_without_log_cannot_be_recovered() {
     run(async {
         let group = Group::new(1).await;
-        let (options, addr, _) = group.fresh(9).await.kill().await;
-        let forced = force_new_group(options, addr.to_string(), first("x")).await;
+        let (options, addr, _) = group.unjoined_node(9).await.kill().await;
+        let forced = force_new_group(options, addr.to_string(), first_proposal("x")).await;
         assert!(matches!(forced, Err(Error::Empty { .. })), "{forced:?}");
     });
 }
@@ -80,14 +80,17 @@ fn new_group_continues_after_a_snapshot() {
         for number in 0..5 {
             group.nodes[0].propose(&format!("{number}")).await;
         }
+        // The seed is the state of the old group, whose member 1 must never return.
         let seed =
             || Seed { index: 1_000, state: group.nodes[0].journal.snapshot()(), removed: vec![1] };
-        let state = seed();
-        let again = seed();
-        let (options, addr, net) = group.fresh(9).await.kill().await;
-        let created = create_group(options.clone(), addr.to_string(), state, first("restored"));
+        let first_seed = seed();
+        let second_seed = seed();
+        let (options, addr, net) = group.unjoined_node(9).await.kill().await;
+        let created =
+            create_group(options.clone(), addr.to_string(), first_seed, first_proposal("restored"));
         created.await.unwrap();
-        let twice = create_group(options.clone(), addr.to_string(), again, first("x")).await;
+        let twice =
+            create_group(options.clone(), addr.to_string(), second_seed, first_proposal("x")).await;
         assert!(matches!(twice, Err(Error::AlreadyInitialized)), "{twice:?}");
 
         for _ in 0..2 {

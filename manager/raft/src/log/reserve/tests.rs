@@ -9,13 +9,13 @@ use crate::log::encryption::{ActiveSealer, DataKey, Sealer};
 use crate::log::{Durability, Op, open};
 use crate::snapshot::SnapshotFile;
 
-/// Directory of the small file system, set in the copy of this process that has one.
-const DIR: &str = "SWARM_TEST_SMALL_DISK";
+/// Environment variable that passes the mount point of the small tmpfs to the child process.
+const SMALL_DISK_VARIABLE: &str = "SWARM_TEST_SMALL_DISK";
 
-/// Runs the named test again where a file system of 24 MiB and 100 files is mounted, and checks
-/// that it passes. Returns its directory in that copy.
+/// In the parent process, runs `test` again in a child with a tmpfs of 24 MiB and 100 inodes,
+/// checks that it passes, and returns `None`. In the child, returns the mount point.
 fn small_disk(test: &str) -> Option<PathBuf> {
-    if let Some(dir) = std::env::var_os(DIR) {
+    if let Some(dir) = std::env::var_os(SMALL_DISK_VARIABLE) {
         return Some(dir.into());
     }
     let dir = tempfile::tempdir().unwrap();
@@ -26,9 +26,10 @@ fn small_disk(test: &str) -> Option<PathBuf> {
         .args(["-m", "sh", "-c", script])
         .arg(std::env::current_exe().unwrap())
         .args([test, dir.path().to_str().unwrap()])
-        .env(DIR, dir.path())
+        .env(SMALL_DISK_VARIABLE, dir.path())
         .output();
     match output {
+        // Status 1 means that `unshare` has failed, and 77 that `mount` has.
         Ok(output) if !matches!(output.status.code(), Some(1 | 77)) => {
             let text = [output.stdout, output.stderr].concat();
             let text = String::from_utf8_lossy(&text);
@@ -39,8 +40,8 @@ fn small_disk(test: &str) -> Option<PathBuf> {
     None
 }
 
-/// Takes all space and all files that are left.
-fn fill(dir: &Path) {
+/// Uses up all free blocks and inodes.
+fn fill_disk(dir: &Path) {
     let mut filler = File::create(dir.join("filler")).unwrap();
     while io::Write::write(&mut filler, &[1; 4096]).is_ok() {}
     let mut files = (0..).map(|number| File::create(dir.join(format!("filler-{number}"))));
@@ -60,7 +61,7 @@ fn log_is_written_and_opened_on_a_full_disk() {
         log.commit(vec![entry], Durability::Now).unwrap();
     };
     put(&mut log, 0);
-    fill(&disk);
+    fill_disk(&disk);
     for number in 1..500 {
         put(&mut log, number);
     }
@@ -78,7 +79,7 @@ fn log_is_written_and_opened_on_a_full_disk() {
     assert_eq!(entries, 1000);
 }
 
-/// A member stops permanently when its snapshot cannot be written.
+/// A member would stop permanently if writing its snapshot failed, so it waits for space first.
 #[tokio::test(start_paused = true)]
 async fn snapshot_waits_for_room() {
     let test = "log::reserve::tests::snapshot_waits_for_room";
@@ -86,7 +87,7 @@ async fn snapshot_waits_for_room() {
     let keyring = ActiveSealer::new(Sealer::new(&DataKey::new([1; 32]), &[]));
     let snapshots = SnapshotFile::open(&disk, keyring).unwrap();
     let state = vec![7; 4 << 20];
-    fill(&disk);
+    fill_disk(&disk);
     let room = snapshots.wait_for_room(state.len());
     tokio::pin!(room);
     let minute = Duration::from_secs(60);
@@ -94,6 +95,7 @@ async fn snapshot_waits_for_room() {
     std::fs::remove_file(disk.join("filler")).unwrap();
     std::fs::remove_file(disk.join("filler-0")).unwrap();
     tokio::time::timeout(minute, &mut room).await.unwrap();
-    fill(&disk);
+    fill_disk(&disk);
+    // The space was allocated during the wait, so the write succeeds on a disk that is full again.
     snapshots.write(pb::SnapshotHeader::default(), state).unwrap();
 }

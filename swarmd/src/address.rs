@@ -1,4 +1,5 @@
-//! Listen, advertise and data path addresses of a node.
+//! Parses and chooses the addresses of a node: where its manager listens, which address it
+//! advertises to other nodes, and the data path addresses, which carry the traffic of containers.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -7,7 +8,6 @@ pub const PORT_DEFAULT: u16 = types::network::MANAGER_PORT_DEFAULT;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The value is not an address.
     #[error("invalid {field} {value:?}: use IP, IP:PORT or an interface name")]
     Malformed { field: &'static str, value: String },
     /// Other nodes cannot reach an unspecified address.
@@ -24,13 +24,11 @@ pub enum Error {
         /// Addresses of this machine.
         machine: Vec<IpAddr>,
     },
-    /// The data path address has a port.
     #[error(
         "invalid data path address {0:?}: it has a port; use an IP address or an interface name, and \
          `init --data-path-port` to select the port of the swarm"
     )]
     DataPathPort(String),
-    /// The data path address is unusable.
     #[error(
         "invalid data path address {value:?}: {problem}; use an interface name or one of {}",
         list_or_none(.machine)
@@ -41,18 +39,17 @@ pub enum Error {
         /// Addresses of this machine.
         machine: Vec<IpAddr>,
     },
-    /// The interface has no address.
     #[error("{field} {value:?}: the interface has no address")]
     NoAddress { field: &'static str, value: String },
     /// No address was given, and the machine has none or several.
     #[error(
         "could not choose an advertise address, because this machine has {}: use --advertise-addr",
-        list(.0)
+        describe_ambiguity(.0)
     )]
     Ambiguous(Vec<IpAddr>),
 }
 
-fn list(addresses: &[IpAddr]) -> String {
+fn describe_ambiguity(addresses: &[IpAddr]) -> String {
     if addresses.is_empty() {
         return "only loopback addresses".to_owned();
     }
@@ -71,17 +68,15 @@ fn join(addresses: &[IpAddr]) -> String {
     texts.join(", ")
 }
 
-/// Names with which the bridges of container engines and virtual machines begin. Other machines
-/// cannot reach their addresses.
+/// Name prefixes of the bridges of container engines and virtual machines; `sw-` is that of this
+/// daemon. Other machines cannot reach the addresses of these bridges.
 const CONTAINER_BRIDGES: [&str; 9] =
     ["docker", "podman", "cni", "nerdctl", "virbr", "lxcbr", "lxdbr", "incusbr", "sw-"];
 
 /// An interface and one of its addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InterfaceAddress {
-    /// Name of the interface.
     pub interface: String,
-    /// One of its addresses.
     pub address: IpAddr,
 }
 
@@ -149,8 +144,9 @@ pub fn data_path(text: &str, machine: &[InterfaceAddress]) -> Result<Vec<IpAddr>
     let refused =
         |problem| Error::DataPath { value: text.to_owned(), problem, machine: suggested(machine) };
     if machine.iter().any(|entry| entry.interface == text) {
-        let own: Vec<_> = machine.iter().filter(|entry| entry.interface == text).cloned().collect();
-        let found = one_of_each(usable(&own));
+        let entries: Vec<_> =
+            machine.iter().filter(|entry| entry.interface == text).cloned().collect();
+        let found = first_per_family(usable(&entries));
         if found.is_empty() {
             return Err(refused("the interface has no address that other nodes can reach"));
         }
@@ -169,7 +165,7 @@ pub fn data_path(text: &str, machine: &[InterfaceAddress]) -> Result<Vec<IpAddr>
     if address.is_unspecified() || address.is_multicast() || is_link_local(&address) {
         return Err(refused("other nodes cannot reach it"));
     }
-    // The address is also the source of packets.
+    // A data path address is the source address of outgoing packets, so it must be local.
     if !machine.iter().any(|entry| entry.address == address) {
         return Err(refused("it is not an address of this machine"));
     }
@@ -184,28 +180,28 @@ pub fn data_path_of(advertised: IpAddr, machine: &[InterfaceAddress]) -> Vec<IpA
         return Vec::new();
     }
     let interface = machine.iter().find(|entry| entry.address == advertised);
-    let same: Vec<_> = machine
+    let entries: Vec<_> = machine
         .iter()
         .filter(|entry| interface.is_some_and(|interface| interface.interface == entry.interface))
         .cloned()
         .collect();
-    one_of_each(std::iter::once(advertised).chain(usable(&same)))
+    first_per_family(std::iter::once(advertised).chain(usable(&entries)))
 }
 
-/// Addresses to choose from: other machines cannot reach those of container bridges.
+/// The addresses that a node can advertise: the usable ones that are not on a container bridge.
 fn suggested(machine: &[InterfaceAddress]) -> Vec<IpAddr> {
-    let others = machine.iter().filter(|entry| !is_container_bridge(&entry.interface));
-    usable(&others.cloned().collect::<Vec<_>>()).collect()
+    let entries = machine.iter().filter(|entry| !is_container_bridge(&entry.interface));
+    usable(&entries.cloned().collect::<Vec<_>>()).collect()
 }
 
-/// Addresses that other nodes can reach.
+/// The addresses that are neither loopback nor link-local.
 pub(crate) fn usable(machine: &[InterfaceAddress]) -> impl Iterator<Item = IpAddr> {
     let addresses = machine.iter().map(|entry| entry.address);
     addresses.filter(|ip| !ip.is_loopback() && !is_link_local(ip))
 }
 
 /// The first address of each family.
-fn one_of_each(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
+fn first_per_family(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
     let mut found: Vec<IpAddr> = Vec::new();
     for address in addresses {
         if found.iter().all(|known| known.is_ipv4() != address.is_ipv4()) {
@@ -224,31 +220,33 @@ pub fn remote(text: &str) -> Result<SocketAddr, Error> {
     Ok(address)
 }
 
+/// Parses `IP` or `INTERFACE`, each with an optional `:PORT`. An interface stands for its first
+/// address, preferably an IPv4 one. `field` names the value in errors.
 fn parse(
     field: &'static str,
     text: &str,
-    port: u16,
+    default_port: u16,
     machine: &[InterfaceAddress],
 ) -> Result<SocketAddr, Error> {
     if let Ok(address) = text.parse::<SocketAddr>() {
         return Ok(address);
     }
     if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
-        return Ok(SocketAddr::new(ip, port));
+        return Ok(SocketAddr::new(ip, default_port));
     }
     let malformed = || Error::Malformed { field, value: text.to_owned() };
     let (name, port) = match text.split_once(':') {
         Some((name, port)) => (name, port.parse().map_err(|_| malformed())?),
-        None => (text, port),
+        None => (text, default_port),
     };
-    let of_interface: Vec<IpAddr> =
+    let addresses: Vec<IpAddr> =
         machine.iter().filter(|entry| entry.interface == name).map(|entry| entry.address).collect();
-    if of_interface.is_empty() {
+    if addresses.is_empty() {
         let known = machine.iter().any(|entry| entry.interface == name);
         let value = text.to_owned();
         return Err(if known { Error::NoAddress { field, value } } else { malformed() });
     }
-    let first = of_interface.iter().find(|ip| ip.is_ipv4()).unwrap_or(&of_interface[0]);
+    let first = addresses.iter().find(|ip| ip.is_ipv4()).unwrap_or(&addresses[0]);
     Ok(SocketAddr::new(*first, port))
 }
 
@@ -278,7 +276,7 @@ mod tests {
         entries.iter().map(entry).collect()
     }
 
-    fn at(text: &str) -> SocketAddr {
+    fn addr(text: &str) -> SocketAddr {
         text.parse().unwrap()
     }
 
@@ -295,7 +293,7 @@ mod tests {
             ("[::1]:99", "[::1]:99"),
         ];
         for (text, expected) in table {
-            assert_eq!(listen(text, &machine), Ok(at(expected)), "{text}");
+            assert_eq!(listen(text, &machine), Ok(addr(expected)), "{text}");
         }
         for text in ["nowhere", "eth0:x", "10.0.0.5:99999", "1.2.3"] {
             assert!(matches!(listen(text, &machine), Err(Error::Malformed { .. })), "{text}");
@@ -305,34 +303,35 @@ mod tests {
     #[test]
     fn advertising() {
         let advertise = |text, listen, machine: &[_]| advertise(text, listen, &[], machine);
-        let any = at("0.0.0.0:2377");
-        let one = machine(&[("lo", "127.0.0.1"), ("eth0", "10.0.0.5"), ("eth0", "fe80::1")]);
-        let two = machine(&[("eth0", "10.0.0.5"), ("sw-b2f1", "172.17.0.1"), ("eth1", "10.1.0.5")]);
-        let six = machine(&[("eth0", "fd00::5"), ("eth0", "fe80::1")]);
+        let any = addr("0.0.0.0:2377");
+        let one_ipv4 = machine(&[("lo", "127.0.0.1"), ("eth0", "10.0.0.5"), ("eth0", "fe80::1")]);
+        let two_ipv4 =
+            machine(&[("eth0", "10.0.0.5"), ("sw-b2f1", "172.17.0.1"), ("eth1", "10.1.0.5")]);
+        let only_ipv6 = machine(&[("eth0", "fd00::5"), ("eth0", "fe80::1")]);
         let docker = machine(&[
             ("br-lan", "10.0.0.5"),
             ("docker0", "172.17.0.1"),
             ("br-0a1b2c3d4e5f", "172.18.0.1"),
         ]);
-        assert_eq!(advertise("", any, &docker), Ok(at("10.0.0.5:2377")));
-        assert_eq!(advertise("", any, &one), Ok(at("10.0.0.5:2377")));
-        assert_eq!(advertise("", any, &six), Ok(at("[fd00::5]:2377")));
-        assert_eq!(advertise("", at("10.1.0.5:7"), &two), Ok(at("10.1.0.5:7")));
-        assert_eq!(advertise("eth1", any, &two), Ok(at("10.1.0.5:2377")));
-        assert_eq!(advertise("10.1.0.5:5", any, &two), Ok(at("10.1.0.5:5")));
-        assert_eq!(advertise("127.0.0.2:5", any, &two), Ok(at("127.0.0.2:5")));
-        assert!(matches!(advertise("", any, &two), Err(Error::Ambiguous(a)) if a.len() == 2));
+        assert_eq!(advertise("", any, &docker), Ok(addr("10.0.0.5:2377")));
+        assert_eq!(advertise("", any, &one_ipv4), Ok(addr("10.0.0.5:2377")));
+        assert_eq!(advertise("", any, &only_ipv6), Ok(addr("[fd00::5]:2377")));
+        assert_eq!(advertise("", addr("10.1.0.5:7"), &two_ipv4), Ok(addr("10.1.0.5:7")));
+        assert_eq!(advertise("eth1", any, &two_ipv4), Ok(addr("10.1.0.5:2377")));
+        assert_eq!(advertise("10.1.0.5:5", any, &two_ipv4), Ok(addr("10.1.0.5:5")));
+        assert_eq!(advertise("127.0.0.2:5", any, &two_ipv4), Ok(addr("127.0.0.2:5")));
+        assert!(matches!(advertise("", any, &two_ipv4), Err(Error::Ambiguous(a)) if a.len() == 2));
         assert!(matches!(advertise("", any, &[]), Err(Error::Ambiguous(a)) if a.is_empty()));
-        assert!(matches!(advertise("0.0.0.0", any, &one), Err(Error::Unspecified(_))));
-        let foreign = advertise("10.0.0.77", any, &two).unwrap_err();
+        assert!(matches!(advertise("0.0.0.0", any, &one_ipv4), Err(Error::Unspecified(_))));
+        let foreign = advertise("10.0.0.77", any, &two_ipv4).unwrap_err();
         assert_eq!(
             foreign.to_string(),
             "invalid advertise address 10.0.0.77: it is not an address of this machine; use an \
              interface name or one of 10.0.0.5, 10.1.0.5, or add --data-path-addr if it belongs to a load \
              balancer or NAT"
         );
-        let translated = super::advertise("192.0.2.1", any, &[[10, 0, 0, 5].into()], &two);
-        assert_eq!(translated, Ok(at("192.0.2.1:2377")));
+        let translated = super::advertise("192.0.2.1", any, &[[10, 0, 0, 5].into()], &two_ipv4);
+        assert_eq!(translated, Ok(addr("192.0.2.1:2377")));
     }
 
     #[test]
@@ -386,8 +385,8 @@ mod tests {
 
     #[test]
     fn remote_addresses_are_validated() {
-        assert_eq!(remote("10.0.0.1"), Ok(at("10.0.0.1:2377")));
-        assert_eq!(remote("10.0.0.1:5"), Ok(at("10.0.0.1:5")));
+        assert_eq!(remote("10.0.0.1"), Ok(addr("10.0.0.1:2377")));
+        assert_eq!(remote("10.0.0.1:5"), Ok(addr("10.0.0.1:5")));
         assert!(matches!(remote("host.example"), Err(Error::Malformed { .. })));
         assert!(matches!(remote("0.0.0.0:1"), Err(Error::Unspecified(_))));
     }

@@ -12,7 +12,8 @@ pub(crate) fn interface_of(address: IpAddr, machine: &[InterfaceAddress]) -> Str
     found.map_or_else(String::new, |entry| entry.interface.clone())
 }
 
-/// Replaces the addresses that their interfaces no longer have. `None` if nothing has changed.
+/// Returns `settings` with each address that this machine has lost replaced by the current address
+/// of the same interface and family. `None` if nothing has changed.
 pub(crate) fn follow(settings: &Settings, machine: &[InterfaceAddress]) -> Option<Settings> {
     let mut changed = settings.clone();
     let successor = |old: IpAddr, interface: &str| {
@@ -82,12 +83,12 @@ mod tests {
 
     #[test]
     fn other_addresses_are_kept() {
-        let data = ("eth1", "10.1.0.5");
+        let eth1 = ("eth1", "10.1.0.5");
         for (advertised, interface, addresses, reason) in [
-            ("10.0.0.5:2377", "eth0", &[data, ("eth0", "10.0.0.5")][..], "unchanged"),
-            ("10.0.0.5:2377", "eth0", &[data], "the interface has no address at the moment"),
-            ("10.0.0.5:2377", "eth0", &[data, ("eth0", "fe80::1")], "link-local only"),
-            ("192.0.2.1:2377", "", &[data, ("eth0", "10.0.0.5")], "behind NAT"),
+            ("10.0.0.5:2377", "eth0", &[eth1, ("eth0", "10.0.0.5")][..], "unchanged"),
+            ("10.0.0.5:2377", "eth0", &[eth1], "the interface has no address at the moment"),
+            ("10.0.0.5:2377", "eth0", &[eth1, ("eth0", "fe80::1")], "link-local only"),
+            ("192.0.2.1:2377", "", &[eth1, ("eth0", "10.0.0.5")], "behind NAT"),
         ] {
             let before = settings(advertised, interface);
             assert_eq!(follow(&before, &machine(addresses)), None, "{reason}");

@@ -6,7 +6,7 @@ use types::cluster::SubnetPool;
 
 use crate::Error;
 
-/// Networks of the swarm must not have the addresses of the machine. Reads its routes.
+/// Fails if a pool overlaps a subnet to which this machine has a route.
 pub(crate) fn check(pools: &[SubnetPool]) -> Result<(), Error> {
     if pools.is_empty() {
         return Ok(());
@@ -15,11 +15,11 @@ pub(crate) fn check(pools: &[SubnetPool]) -> Result<(), Error> {
         field: "DefaultAddrPool",
         problem: format!("failed to read the routes of this machine: {error}"),
     })?;
-    let node = rustix::system::uname();
-    compare(pools, &used, &node.nodename().to_string_lossy())
+    let uname = rustix::system::uname();
+    check_overlap(pools, &used, &uname.nodename().to_string_lossy())
 }
 
-fn compare(pools: &[SubnetPool], used: &[IpNet], node: &str) -> Result<(), Error> {
+fn check_overlap(pools: &[SubnetPool], used: &[IpNet], node: &str) -> Result<(), Error> {
     for SubnetPool { base, .. } in pools {
         if let Some(used) = used.iter().find(|used| overlap(used, base)) {
             return Err(Error::Field {
@@ -48,7 +48,7 @@ mod tests {
             ("fd00::/48", 64, Some("overlaps with fd00::/64")),
         ] {
             let base = base.parse().unwrap();
-            let error = compare(&[SubnetPool { base, size }], &used, "n1").err();
+            let error = check_overlap(&[SubnetPool { base, size }], &used, "n1").err();
             let error = error.map(|error| error.to_string()).unwrap_or_default();
             assert_eq!(error.is_empty(), expected.is_none(), "{base}: {error}");
             assert!(error.contains(expected.unwrap_or_default()), "{error}");

@@ -25,9 +25,9 @@ impl Addresses {
     pub(crate) async fn bind(&self) -> Result<(TcpListener, Settings), Error> {
         let machine = machine_addresses()?;
         let data_path = address::data_path(&self.data_path, &machine)?;
-        let wanted = address::listen(&self.listen, &machine)?;
-        let listener = listen(&wanted.to_string()).await?;
-        let bound = listener.local_addr().unwrap_or(wanted);
+        let requested = address::listen(&self.listen, &machine)?;
+        let listener = listen(&requested.to_string()).await?;
+        let bound = listener.local_addr().unwrap_or(requested);
         let advertise = address::advertise(&self.advertise, bound, &data_path, &machine)?;
         let settings = Settings {
             managers: vec![advertise.to_string()],
@@ -36,29 +36,30 @@ impl Addresses {
         Ok((listener, settings))
     }
 
-    /// Replaces the given addresses of an existing node, and all addresses if another machine had
-    /// them.
+    /// Returns the settings of an existing node with the addresses that the user has given. The
+    /// other addresses stay as in `old`, or get their defaults if `old` comes from another machine.
     pub(crate) fn change(&self, old: Settings, is_other_machine: bool) -> Result<Settings, Error> {
-        let is_given = |text: &String| !text.is_empty() || is_other_machine;
+        let is_replaced = |text: &String| !text.is_empty() || is_other_machine;
         let machine = machine_addresses()?;
-        let current = |text: &str, default: Result<SocketAddr, address::Error>| match text.parse() {
+        let parse_or = |text: &str, default: Result<SocketAddr, address::Error>| match text.parse()
+        {
             Ok(address) => Ok(address),
             Err(_) => default,
         };
-        let listen = if is_given(&self.listen) {
+        let listen = if is_replaced(&self.listen) {
             address::listen(&self.listen, &machine)?
         } else {
-            current(&old.listen_addr, address::listen("", &machine))?
+            parse_or(&old.listen_addr, address::listen("", &machine))?
         };
-        let data_path = if is_given(&self.data_path) {
+        let data_path = if is_replaced(&self.data_path) {
             address::data_path(&self.data_path, &machine)?
         } else {
             old.data_path
         };
-        let advertise = if is_given(&self.advertise) {
+        let advertise = if is_replaced(&self.advertise) {
             address::advertise(&self.advertise, listen, &data_path, &machine)?
         } else {
-            current(&old.advertise_addr, address::advertise("", listen, &data_path, &machine))?
+            parse_or(&old.advertise_addr, address::advertise("", listen, &data_path, &machine))?
         };
         Ok(Settings {
             managers: vec![advertise.to_string()],
@@ -115,10 +116,11 @@ pub(crate) fn manager_port(settings: &Settings) -> u16 {
     listener.map_or(address::PORT_DEFAULT, |listener| listener.port())
 }
 
-/// Address of a manager, which can be given by host name.
+/// Resolves the address of a manager: an IP address or a host name, with an optional port.
 pub(crate) async fn resolve(text: &str) -> Result<SocketAddr, Error> {
     let is_name = text.contains(|c: char| c.is_ascii_alphabetic()) && !text.contains(['[', ' ']);
     let remote = address::remote(text);
+    // IPv6 addresses contain letters too, so a text that parses as an address is not a name.
     if !is_name || remote.is_ok() {
         return Ok(remote?);
     }

@@ -1,5 +1,6 @@
-//! Audit events of requests that were authorized or refused. Changes of the cluster are recorded together with
-//! the change, and sessions in containers on their node.
+//! Audit events of requests that were authorized or refused. Other code records the rest of the
+//! audit log: a change of the cluster together with that change, and a session in a container on
+//! the node of the container.
 
 mod rpcs;
 
@@ -29,7 +30,7 @@ const PERIOD: Duration = Duration::from_secs(10);
 pub(crate) struct Audit {
     control: ControlProxy,
     journal: Journal,
-    recent: Arc<Mutex<Recent>>,
+    refusals: Arc<Mutex<RefusalCounter>>,
 }
 
 /// A request that was recorded, and has not ended yet.
@@ -41,18 +42,18 @@ pub(crate) struct Record {
 }
 
 /// The number of refusals in the current period.
-struct Recent {
+struct RefusalCounter {
     since: Instant,
     count: u32,
 }
 
 impl Audit {
     pub(crate) fn new(control: &ControlProxy, journal: &Journal) -> Self {
-        let recent = Recent { since: Instant::now(), count: 0 };
+        let counter = RefusalCounter { since: Instant::now(), count: 0 };
         Self {
             control: control.clone(),
             journal: journal.clone(),
-            recent: Arc::new(Mutex::new(recent)),
+            refusals: Arc::new(Mutex::new(counter)),
         }
     }
 
@@ -71,7 +72,7 @@ impl Audit {
 
     /// Records an authorized request before it has any effect.
     pub(crate) fn permit(&self, origin: &Origin, request: &str, object: Object) -> Record {
-        // The leader drops events that are too large.
+        // The texts are shortened, because the leader drops events that are too large.
         let event = Event::local(Timestamp::now(), EventKind::Audit, "request", "")
             .with("type", object.kind)
             .with("name", shortened(object.name))
@@ -83,17 +84,17 @@ impl Audit {
 
     /// Records that a request about an object was refused.
     pub(crate) fn refuse(&self, author: &Author, object: &str, reason: &str) {
-        let Some(others) = self.recent.lock().add(Instant::now()) else {
+        let Some(omitted) = self.refusals.lock().add(Instant::now()) else {
             return;
         };
         let event = Event::local(Timestamp::now(), EventKind::Audit, "refuse", "")
             .with("name", shortened(object.to_owned()))
             .with("error", shortened(reason.to_owned()));
-        let others = if others > 0 { others.to_string() } else { String::new() };
-        self.journal.report(event.by(author).with("others", others));
+        let omitted = if omitted > 0 { omitted.to_string() } else { String::new() };
+        self.journal.report(event.by(author).with("others", omitted));
     }
 
-    /// Records the requests that the authorization refuses.
+    /// Returns an observer that records the denied requests of users, but not those of nodes.
     pub(crate) fn observer(&self) -> DenialObserver {
         let audit = self.clone();
         Arc::new(move |refused: Refused<'_>| {
@@ -122,11 +123,12 @@ impl Audit {
 }
 
 impl Record {
-    /// Records a failure of the request, and repeats its record in a swarm that it has joined.
+    /// Ends the request, and records its `error` if it has failed.
     pub(crate) fn finish(self, error: Option<&str>) {
         let journal = &self.audit.journal;
         let cluster = self.audit.control.cluster_id();
-        // A swarm does not receive the events before the request that has made this machine a member.
+        // If the request has made this machine a member of a swarm, its event is reported again,
+        // because the swarm does not receive events from before the join.
         if cluster.is_some() && cluster != self.cluster {
             journal.report(self.event.clone());
         }
@@ -137,17 +139,18 @@ impl Record {
     }
 }
 
-impl Recent {
-    /// Counts a refusal. Returns the number of those that were not recorded, or `None` if this one is not.
+impl RefusalCounter {
+    /// Counts a refusal. Returns `None` if it exceeds the limit and must not be recorded. Otherwise
+    /// returns how many refusals were omitted since the last recorded one.
     fn add(&mut self, now: Instant) -> Option<u32> {
-        let mut others = 0;
+        let mut omitted = 0;
         if now.duration_since(self.since) >= PERIOD {
-            others = self.count.saturating_sub(REFUSALS_MAX);
+            omitted = self.count.saturating_sub(REFUSALS_MAX);
             self.since = now;
             self.count = 0;
         }
         self.count = self.count.saturating_add(1);
-        (self.count <= REFUSALS_MAX).then_some(others)
+        (self.count <= REFUSALS_MAX).then_some(omitted)
     }
 }
 
@@ -164,10 +167,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn repeated_refusals_are_counted() {
         let since = Instant::now();
-        let mut recent = Recent { since, count: 0 };
-        let recorded = (0..100).filter_map(|_| recent.add(since)).count();
+        let mut counter = RefusalCounter { since, count: 0 };
+        let recorded = (0..100).filter_map(|_| counter.add(since)).count();
         assert_eq!(recorded, 20);
-        assert_eq!(recent.add(since + PERIOD), Some(80));
-        assert_eq!(recent.add(since + PERIOD), Some(0));
+        assert_eq!(counter.add(since + PERIOD), Some(80));
+        assert_eq!(counter.add(since + PERIOD), Some(0));
     }
 }

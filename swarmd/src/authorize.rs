@@ -21,8 +21,8 @@ pub(crate) fn registry(store: Store) -> Registry {
     Arc::new(move |peer| certificate_status(&store.state(), peer))
 }
 
-/// A node that is missing in this store is judged by its certificate: a lagging manager would
-/// otherwise reject the leader that updates it.
+/// Decides whether the certificate of a peer is still valid in `state`. A node that is missing in
+/// `state` is accepted: a lagging manager would otherwise reject the leader that updates it.
 pub(crate) fn certificate_status(state: &State, peer: &PeerCertificate) -> CertificateStatus {
     let Some(cluster) = state.cluster() else {
         return match peer {
@@ -35,9 +35,11 @@ pub(crate) fn certificate_status(state: &State, peer: &PeerCertificate) -> Certi
             CertificateStatus::Removed
         }
         PeerCertificate::Node(node) if node.role == NodeRole::Manager => {
-            let demoted = cluster.access.demoted.get(&node.node_id);
-            let issued = node.cert_not_before.plus(BACKDATE);
-            if demoted.is_some_and(|at| issued <= *at) {
+            // A certificate from before a demotion no longer proves the role. Certificates are
+            // backdated, so their time of issue is after the start of their validity.
+            let demoted_at = cluster.access.demoted.get(&node.node_id);
+            let issued_at = node.cert_not_before.plus(BACKDATE);
+            if demoted_at.is_some_and(|time| issued_at <= *time) {
                 CertificateStatus::Demoted
             } else {
                 CertificateStatus::Good

@@ -25,12 +25,12 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum number of chunks that wait for the client.
 const CHUNKS_MAX: usize = 16;
 
-/// Describes the images of `state`, and returns their archive. Waits for those that the manager `own` is
-/// about to receive.
+/// Returns a summary of the images that `state` needs, and their archive. Waits for images that are
+/// still being copied to this manager, whose ID is `own_id`.
 pub(crate) async fn export(
     images: &Images,
     state: &State,
-    own: NodeId,
+    own_id: NodeId,
 ) -> Result<(BackupImages, BoxStream<'static, Result<Part, Status>>), Status> {
     let mut digests = BTreeSet::new();
     let needed: Vec<&Reference> = state
@@ -41,9 +41,10 @@ pub(crate) async fn export(
     let mut included = vec![];
     let mut missing = vec![];
     for (position, name) in needed.into_iter().enumerate() {
-        // The leader orders the copies in the same order.
+        // The leader assigns copies in this order, and at most `NODE_COPIES_MAX` to a node, so
+        // waiting for a later image is useless.
         let has_room = position < NODE_COPIES_MAX;
-        while has_room && images.find(name).is_none() && has_source(state, name, own) {
+        while has_room && images.find(name).is_none() && has_source(state, name, own_id) {
             if Instant::now() >= deadline {
                 return Err(Status::unavailable(format!(
                     "image {name} has not been copied to this manager: try again, or look for the \
@@ -62,8 +63,8 @@ pub(crate) async fn export(
     Ok((BackupImages { count, missing }, archive(images, included)))
 }
 
-/// Whether only rollbacks name the image, and not even a node that is down has it. Otherwise, all backups
-/// would fail until it leaves the history.
+/// Whether only rollbacks name the image, and not even a node that is down has it. Such an image
+/// does not count as missing, or all backups would fail until it leaves the history.
 fn is_lost_for_good(state: &State, name: &Reference) -> bool {
     let specs = state.services().map(|service| &service.spec.task);
     let mut current = specs.filter_map(|task| task.image_without_registry());
@@ -72,13 +73,13 @@ fn is_lost_for_good(state: &State, name: &Reference) -> bool {
 }
 
 /// Whether another node can provide the image to this one.
-fn has_source(state: &State, name: &Reference, own: NodeId) -> bool {
-    let Some(own) = state.node(own) else {
+fn has_source(state: &State, name: &Reference, own_id: NodeId) -> bool {
+    let Some(own_node) = state.node(own_id) else {
         return false;
     };
     let holders = Holders::of(name, state.nodes().map(|node| &**node));
     let mut available = holders.available();
-    available.any(|holder| holder.id != own.id && has_same_platform(holder, own))
+    available.any(|holder| holder.id != own_node.id && has_same_platform(holder, own_node))
 }
 
 /// Writes the archive on a thread, which ends when the stream is dropped.
@@ -95,6 +96,7 @@ fn archive(images: &Images, names: Vec<Reference>) -> BoxStream<'static, Result<
     parts.chain(stream::once(end)).boxed()
 }
 
+/// Sends the written bytes to a channel, and blocks while the channel is full.
 struct ChunkWriter(mpsc::Sender<Vec<u8>>);
 
 impl Write for ChunkWriter {

@@ -37,16 +37,16 @@ pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 const JOIN_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Time after which a manager that does not respond is given up. Its address is probably wrong.
 const JOIN_RETRIES_TIME: Duration = Duration::from_secs(5);
-/// Time after which a manager without a leader is not tried again. It waits 3 s for a leader before
-/// it responds.
+/// How long a join is retried while the manager has no leader. In each attempt, the manager waits 3
+/// s for a leader before it responds.
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(10);
-/// Time after which the replacement of a node that is still ready is given up. A node stays ready for
-/// 15 s after its daemon has stopped.
+/// How long a join that replaces another node is retried while that node is still ready. A node
+/// stays ready for 15 s after its daemon has stopped.
 const IN_USE_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time limit for a renewal by one manager.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Response of a manager.
+/// The identity with the certificate that a manager has issued.
 pub(crate) struct Issued {
     pub(crate) identity: Identity,
     /// Addresses of the managers.
@@ -63,18 +63,18 @@ pub(crate) async fn join(
     availability: Availability,
 ) -> Result<Issued, Error> {
     let attempt = || Box::pin(join_once(addr, token, availability));
-    repeated(|| within(addr, JOIN_TIMEOUT, attempt())).await
+    with_retries(|| with_timeout(addr, JOIN_TIMEOUT, attempt())).await
 }
 
-/// Repeats an attempt to join while it fails without effect.
-async fn repeated<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, Error>
+/// Repeats an attempt to join, for as long as [`retry_period`] allows for its error.
+async fn with_retries<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
 {
     let started_at = Instant::now();
     loop {
         match attempt().await {
-            Err(error) if started_at.elapsed() + JOIN_RETRY_PAUSE < retries_time(&error) => {
+            Err(error) if started_at.elapsed() + JOIN_RETRY_PAUSE < retry_period(&error) => {
                 tracing::info!(error = failure::chain(&error), "failed to join, retrying");
                 tokio::time::sleep(JOIN_RETRY_PAUSE).await;
             }
@@ -85,7 +85,7 @@ where
 
 /// How long a join is repeated after this error. Not at all if the node may have joined: the next
 /// attempt would create another node.
-fn retries_time(error: &Error) -> Duration {
+fn retry_period(error: &Error) -> Duration {
     match error {
         Error::Unreachable { .. } => JOIN_RETRIES_TIME,
         Error::Refused { status, .. } if manager::signer::has_no_leader(status) => {
@@ -103,8 +103,8 @@ async fn join_once(
 ) -> Result<Issued, Error> {
     let unreachable = |source| Error::Unreachable { addr: addr.to_owned(), source };
     let refused = |status| Error::Refused { addr: addr.to_owned(), status };
-    let stranger = bootstrap_channel(addr).await.map_err(unreachable)?;
-    let bundle = CaClient::new(stranger)
+    let unverified = bootstrap_channel(addr).await.map_err(unreachable)?;
+    let bundle = CaClient::new(unverified)
         .get_root_certificate(GetRootCertificateRequest {})
         .await
         .map_err(refused)?
@@ -151,21 +151,21 @@ pub(crate) async fn renew(tls: &Tls, managers: &[String]) -> Result<Issued, Rene
     let identity = tls
         .identity()
         .ok_or_else(|| RenewError::NotNow("this node has no certificate to renew".to_owned()))?;
-    let mut why = "no manager is known".to_owned();
-    let mut unknown = None;
-    let mut refused = None;
+    let mut last_error = "no manager is known".to_owned();
+    let mut not_found = None;
+    let mut refusal = None;
     for addr in managers {
-        let mut tried = if identity.is_expired(Timestamp::now()) {
-            within(addr, RENEW_TIMEOUT, reissue_at(&identity, addr)).await
+        let mut result = if identity.is_expired(Timestamp::now()) {
+            with_timeout(addr, RENEW_TIMEOUT, reissue_at(&identity, addr)).await
         } else {
-            within(addr, RENEW_TIMEOUT, renew_at(tls, addr)).await
+            with_timeout(addr, RENEW_TIMEOUT, renew_at(tls, addr)).await
         };
-        if let Err(error) = &tried
+        if let Err(error) = &result
             && is_rejected(error)
         {
-            tried = within(addr, RENEW_TIMEOUT, reissue_at(&identity, addr)).await;
+            result = with_timeout(addr, RENEW_TIMEOUT, reissue_at(&identity, addr)).await;
         }
-        match tried {
+        match result {
             Ok(issued) => return Ok(issued),
             Err(Error::Refused { status, .. })
                 if manager::signer::proves_removal(&status, identity.node_id()) =>
@@ -173,25 +173,25 @@ pub(crate) async fn renew(tls: &Tls, managers: &[String]) -> Result<Issued, Rene
                 return Err(RenewError::Removed(status.message().to_owned()));
             }
             Err(Error::Refused { status, .. }) if status.code() == Code::NotFound => {
-                unknown = Some(status.message().to_owned());
+                not_found = Some(status.message().to_owned());
             }
-            Err(error @ Error::Refused { .. }) => refused = Some(failure::chain(&error)),
-            Err(error) => why = failure::chain(&error),
+            Err(error @ Error::Refused { .. }) => refusal = Some(failure::chain(&error)),
+            Err(error) => last_error = failure::chain(&error),
         }
     }
-    Err(match unknown {
+    Err(match not_found {
         Some(reason) => RenewError::Unknown(reason),
         // The response of a manager says more than a failed connection to another one.
-        None => RenewError::NotNow(refused.unwrap_or(why)),
+        None => RenewError::NotNow(refusal.unwrap_or(last_error)),
     })
 }
 
-async fn within(
+async fn with_timeout(
     addr: &str,
     limit: Duration,
-    tried: impl Future<Output = Result<Issued, Error>>,
+    attempt: impl Future<Output = Result<Issued, Error>>,
 ) -> Result<Issued, Error> {
-    let timeout = tokio::time::timeout(limit, tried).await;
+    let timeout = tokio::time::timeout(limit, attempt).await;
     timeout.unwrap_or_else(|_| Err(Error::Timeout { addr: addr.to_owned(), after: limit }))
 }
 
@@ -212,6 +212,7 @@ async fn renew_at(tls: &Tls, addr: &str) -> Result<Issued, Error> {
     let key = PrivateKey::generate()?;
     let request = IssueNodeCertificateRequest {
         csr_pem: key.csr_pem()?,
+        // The current certificate authenticates a renewal. The next two fields are only for joins.
         token: String::new(),
         availability: 0,
     };
@@ -226,14 +227,14 @@ async fn renew_at(tls: &Tls, addr: &str) -> Result<Issued, Error> {
 /// one, then requests a certificate for the known key.
 async fn reissue_at(identity: &Identity, addr: &str) -> Result<Issued, Error> {
     let unreachable = |source| Error::Unreachable { addr: addr.to_owned(), source };
-    let stranger = bootstrap_channel(addr).await.map_err(unreachable)?;
-    let shown = CaClient::new(stranger)
+    let unverified = bootstrap_channel(addr).await.map_err(unreachable)?;
+    let response = CaClient::new(unverified)
         .get_root_certificate(GetRootCertificateRequest {})
         .await
         .map_err(refused(addr))?;
     // The signatures of trusted root CAs are the only proof that the new one is authentic.
-    let roots = RootBundle::from_pem(shown.bundle_pem)
-        .and_then(|root| identity.roots().follow(&shown.lineage, root, Timestamp::now()))
+    let roots = RootBundle::from_pem(response.bundle_pem)
+        .and_then(|root| identity.roots().follow(&response.lineage, root, Timestamp::now()))
         .map_err(|source| Error::Lineage { addr: addr.to_owned(), source })?;
     let pinned = pinned_channel(addr, &roots).await.map_err(unreachable)?;
     let request = ReissueNodeCertificateRequest {
@@ -268,7 +269,7 @@ fn refused(addr: &str) -> impl FnOnce(Status) -> Error {
 mod tests {
     use super::*;
 
-    /// With virtual time, so only the limits count.
+    /// The listener never responds. Time is paused, so only the timeouts add to the elapsed time.
     #[tokio::test(start_paused = true)]
     async fn silent_address_is_reported_soon() {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -288,7 +289,7 @@ mod tests {
         in_use.metadata_mut().insert("swarm-node-in-use", value);
         for (down_after, joins) in [(20, true), (60, false)] {
             let down_at = Instant::now() + Duration::from_secs(down_after);
-            let joined = repeated(|| async {
+            let joined = with_retries(|| async {
                 if Instant::now() < down_at {
                     return Err(refused("m1")(in_use.clone()));
                 }
@@ -304,9 +305,9 @@ mod tests {
         let value = "true".parse().unwrap();
         without_leader.metadata_mut().insert("swarm-no-leader", value);
         let unconfirmed = Status::unavailable("the change may still be applied");
-        for (status, expected) in [(without_leader, 2), (unconfirmed, 1)] {
+        for (status, expected_attempts) in [(without_leader, 2), (unconfirmed, 1)] {
             let mut attempts = 0;
-            let joined = repeated(|| {
+            let joined = with_retries(|| {
                 attempts += 1;
                 let response = match attempts {
                     1 => Err(refused("m1")(status.clone())),
@@ -318,8 +319,8 @@ mod tests {
                     response
                 }
             });
-            assert_eq!(joined.await.is_ok(), expected == 2);
-            assert_eq!(attempts, expected);
+            assert_eq!(joined.await.is_ok(), expected_attempts == 2);
+            assert_eq!(attempts, expected_attempts);
         }
     }
 }

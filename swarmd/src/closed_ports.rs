@@ -4,10 +4,11 @@ use proto::objects;
 use types::host_check::Finding;
 use types::network::{ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT};
 
-/// Stands for the source of the packets in a command.
+/// Placeholder for the addresses of the other nodes in the suggested firewall command.
 const NODES: &str = "NODES";
 
-/// Checks the ports of this node. `manager_addr` is its own address if it is a manager.
+/// Returns a warning if the firewall blocks ports that other nodes must reach. `manager_addr` is
+/// the address of this node if it is a manager.
 pub(crate) async fn warnings(manager_addr: Option<&str>, vxlan_port: u16) -> Vec<objects::Finding> {
     let manager_port = manager_addr.and_then(|addr| addr.rsplit(':').next()?.parse().ok());
     let tcp = manager_port.into_iter().chain([IMAGE_PORT]);

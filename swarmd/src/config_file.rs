@@ -13,14 +13,15 @@ use serde_json::{Map, Value};
 use syntax::daemon_json::{self, Meaning};
 use types::host_check::Finding;
 
-/// Only this file may be missing.
+/// The default settings file. Unlike a file that the user names, it may be missing.
 pub const PATH_DEFAULT: &str = "/etc/swarmd/daemon.json";
 
-/// Docker keeps this file in its `data-root`.
+/// A file that marks a directory as Docker's `data-root`.
 const DOCKER_FILE: &str = "engine-id";
 
 const SUBORDINATE_IDS: &str = "/etc/subuid";
 
+/// The settings of a file, translated to command-line options.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ConfigFile {
     /// Options that the command line and the environment do not have.
@@ -51,10 +52,11 @@ impl ConfigFile {
             let added = file.add(key, value, command, given);
             added.map_err(|problem| io::Error::other(format!("invalid {key:?}: {problem}")))?;
         }
-        // The log options of the file are meant for the log driver of the file.
+        // The `log-opts` of the file are meant for its own log driver, so they are dropped if the
+        // command line selects another driver.
         let driver = settings.get("log-driver").and_then(Value::as_str);
-        if let Some(given) = given_value(command, given, "--log-driver")
-            && given != driver.filter(|driver| !driver.is_empty()).unwrap_or("json-file")
+        if let Some(given_driver) = given_value(command, given, "--log-driver")
+            && given_driver != driver.filter(|driver| !driver.is_empty()).unwrap_or("json-file")
             && file.options.extract_if(.., |option| option.starts_with("--log-opt=")).count() > 0
         {
             file.ignore("log-opts", "--log-driver selects another driver");
@@ -76,10 +78,11 @@ impl ConfigFile {
             let problem = format!("{key:?} in {} has no effect: {reason}", path.display());
             Finding::warning("settings", problem, "correct or remove it, and restart swarmd")
         };
-        let missed = self.ignored.iter().filter(|setting| !setting.is_harmless);
-        missed.map(warning).collect()
+        let problems = self.ignored.iter().filter(|setting| !setting.is_harmless);
+        problems.map(warning).collect()
     }
 
+    /// Adds the options for one setting, or records why it is ignored. Fails if it is invalid.
     fn add(
         &mut self,
         key: &str,
@@ -94,6 +97,7 @@ impl ConfigFile {
             Meaning::Adapted("--log", _) if value.is_boolean() || value.is_null() => return Ok(()),
             Meaning::Adapted("--log", _) => return Err(format!("{value} is not true or false")),
             Meaning::Option(option) | Meaning::Adapted(option, _) => option,
+            // An empty reason means that the value is what `swarmd` always does.
             Meaning::Unnecessary("") => return Ok(()),
             Meaning::Unnecessary(why) | Meaning::Different(why) | Meaning::Refused(why) => {
                 if is_restriction(key, value) {
@@ -119,7 +123,8 @@ impl ConfigFile {
         if key == "hosts" {
             values = self.socket_of(values).into_iter().map(Some).collect();
         }
-        // Earlier versions have ignored this key, and started with any value.
+        // An invalid `ip` is only a warning, so that a file with which earlier versions started
+        // does not prevent the start after an upgrade.
         if key == "ip"
             && value.as_str().is_none_or(|text| text.parse::<std::net::IpAddr>().is_err())
         {
@@ -133,18 +138,19 @@ impl ConfigFile {
             self.ignore(key, &format!("{option} is given"));
             return Ok(());
         }
-        let word = |value: Option<String>| match value {
+        let to_argument = |value: Option<String>| match value {
             Some(value) => Ok(format!("{option}={}", translate(key, value)?)),
             None => Ok::<_, String>(option.to_owned()),
         };
-        let words = values.into_iter().map(word).collect::<Result<Vec<_>, _>>()?;
-        let line = std::iter::once("swarmd").chain(words.iter().map(String::as_str));
+        let arguments = values.into_iter().map(to_argument).collect::<Result<Vec<_>, _>>()?;
+        // Parsing these options alone validates them, and ties an error to this setting.
+        let line = std::iter::once("swarmd").chain(arguments.iter().map(String::as_str));
         command.clone().try_get_matches_from(line).map_err(|error| {
             let text = error.to_string();
-            let first = text.lines().next().unwrap_or_default();
-            first.trim_start_matches("error: ").to_owned()
+            let first_line = text.lines().next().unwrap_or_default();
+            first_line.trim_start_matches("error: ").to_owned()
         })?;
-        self.options.extend(words);
+        self.options.extend(arguments);
         Ok(())
     }
 
@@ -190,7 +196,7 @@ impl ConfigFile {
     }
 }
 
-/// Whether containers or clients could do more without this setting.
+/// Whether the setting restricts containers or clients, so that ignoring it is a security risk.
 fn is_restriction(key: &str, value: &Value) -> bool {
     match key {
         "icc" => *value == false,
@@ -225,11 +231,12 @@ fn translate(key: &str, value: String) -> Result<String, String> {
     }
 }
 
-/// The IDs for Docker's `USER[:GROUP]`. Docker creates the user `dockremap` itself for `default`.
+/// The range `START:COUNT` of `USER[:GROUP]` in `ranges`, the content of `/etc/subuid`. Without an
+/// entry, `dockremap` means `default`, because Docker creates that user for `default`.
 fn range_of_user(ranges: &str, owner: &str) -> Option<String> {
     let user = owner.split(':').next()?;
-    let own = ranges.lines().find_map(|line| line.trim().strip_prefix(user)?.strip_prefix(':'));
-    own.or((user == "dockremap").then_some("default")).map(str::to_owned)
+    let range = ranges.lines().find_map(|line| line.trim().strip_prefix(user)?.strip_prefix(':'));
+    range.or((user == "dockremap").then_some("default")).map(str::to_owned)
 }
 
 /// The first value of an option on the command line or in the environment.

@@ -1,5 +1,5 @@
-//! Requests to the containers, builds, images, volumes, plugins and networks of any node, whose messages
-//! pass unchanged.
+//! Routes requests for containers, builds, images, volumes, plugins and networks to the node that
+//! has them, without changing their messages.
 //!
 //! Users call the [`ContainerRouter`]. If a header selects another node, it sends the request there,
 //! where the [`PermittedContainers`] receive it. Each request has its own connection between the two
@@ -45,7 +45,7 @@ pub(crate) use local::LocalContainers;
 pub(crate) use permitted::PermittedContainers;
 pub(crate) use router::ContainerRouter;
 
-/// Responds to the requests of all RPCs.
+/// A handler for all RPCs of the [`SERVICES`], at the level of HTTP.
 pub(crate) trait Respond: Clone + Send + Sync + 'static {
     fn respond(
         &self,
@@ -101,7 +101,8 @@ fn service(request: &http::Request<Body>) -> &str {
     request.uri().path().split('/').nth(1).unwrap_or_default()
 }
 
-/// Whether nodes of earlier versions accept a request only on their socket.
+/// Whether a request is for the machine itself, such as for its images, volumes or disk space.
+/// Nodes of earlier versions accept such a request only on their socket, not from a manager.
 fn is_for_machine(request: &http::Request<Body>) -> bool {
     match service(request) {
         CONTAINERS => false,
@@ -110,14 +111,15 @@ fn is_for_machine(request: &http::Request<Body>) -> bool {
     }
 }
 
-/// Whether a container can select the node of a request. Otherwise, the audit log would lack the node.
+/// Whether a request may select its node by naming a container. Other requests must name the node,
+/// because the audit log would not show it otherwise.
 fn is_for_container(request: &http::Request<Body>) -> bool {
-    let of_files = ["LocalContainers/Commit", "LocalContainers/Export"];
-    !is_for_machine(request) || of_files.contains(&method(request).as_str())
+    let container_methods = ["LocalContainers/Commit", "LocalContainers/Export"];
+    !is_for_machine(request) || container_methods.contains(&method(request).as_str())
 }
 
-/// The RPC of a request in permissions, such as `Exec`. Those of the machine include their service, as in
-/// `Volumes/Remove`, because several services have the same methods.
+/// The name of the RPC in permissions, such as `Exec`. Except for containers and builds, it
+/// includes the service, as in `Volumes/Remove`, because several services have the same methods.
 fn method(request: &http::Request<Body>) -> String {
     let separator = match service(request) {
         CONTAINERS | BUILDS => '/',
@@ -133,7 +135,7 @@ mod tests {
 
     #[test]
     fn permissions_distinguish_the_services_of_the_machine() {
-        for (path, expected, is_new) in [
+        for (path, expected, is_machine_request) in [
             ("/swarm.containers.v1.Containers/Exec", "Exec", false),
             ("/swarm.builds.v1.Builds/Build", "Build", false),
             ("/swarm.builds.v1.Builds/Prune", "Prune", true),
@@ -142,7 +144,7 @@ mod tests {
         ] {
             let request = http::Request::post(path).body(Body::empty()).unwrap();
             assert_eq!(method(&request), expected);
-            assert_eq!(is_for_machine(&request), is_new, "{path}");
+            assert_eq!(is_for_machine(&request), is_machine_request, "{path}");
         }
     }
 

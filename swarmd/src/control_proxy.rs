@@ -31,6 +31,7 @@ const START_MAX: Duration = Duration::from_secs(20);
 /// Forwards requests to the manager in this process. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct ControlProxy {
+    /// The gRPC routes of the control API. `None` while no manager runs.
     current: Arc<watch::Sender<Option<Routes>>>,
     /// The API behind these routes.
     api: Arc<ArcSwapOption<ControlApi>>,
@@ -38,8 +39,8 @@ pub(crate) struct ControlProxy {
 }
 
 impl ControlProxy {
-    /// Creates a proxy that rejects requests, unless `status` announces a manager that still
-    /// starts.
+    /// Creates a proxy without a manager. Requests wait while `status` shows that a manager is
+    /// starting, and are rejected otherwise.
     pub(crate) fn new(status: watch::Receiver<LocalNodeStatus>) -> Self {
         Self { current: Arc::default(), api: Arc::default(), status }
     }
@@ -86,7 +87,8 @@ impl ControlProxy {
         Ok(api)
     }
 
-    /// Like [`Self::api`], for a container that this node does not have.
+    /// Like [`Self::api`], to look for a container that this node does not have. On a worker or
+    /// outside of a swarm, the error says that the container was not found.
     pub(crate) async fn api_for_container(&self, key: &str) -> Result<ControlApi, Status> {
         let refused = match self.api().await {
             Ok(api) => return Ok(api),
@@ -109,7 +111,7 @@ impl ControlProxy {
         let mut status = self.status.clone();
         let start = async {
             tokio::select! {
-                // The senders end with the daemon.
+                // Errors are ignored: they only occur when the daemon stops and drops the senders.
                 _ = current.wait_for(Option::is_some) => {}
                 _ = status.wait_for(|status| !is_starting(status)) => {}
             }
@@ -123,6 +125,7 @@ impl ControlProxy {
 
 fn is_starting(status: &LocalNodeStatus) -> bool {
     let role = status.member.as_ref().map(|member| member.role);
+    // A node whose role is not known yet may turn out to be a manager.
     status.state == LocalNodeState::Pending && role != Some(NodeRole::Worker)
 }
 
@@ -177,6 +180,7 @@ mod tests {
         }
 
         status.send_modify(|status| status.state = LocalNodeState::Pending);
+        // A waiting request continues as soon as the manager is there.
         let mut waiting = std::pin::pin!(proxy.routes());
         assert!(waiting.as_mut().now_or_never().is_none());
         proxy.current.send_replace(Some(Routes::default()));

@@ -29,6 +29,7 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for the tasks of a stopping daemon.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// A running daemon, with or without a node in a swarm.
 pub struct Daemon {
     membership: Arc<Membership>,
     stop: CancellationToken,
@@ -62,8 +63,8 @@ impl Daemon {
         })?;
         let records = Files::in_dir(state_dir.task_records());
         let machine = engine.api(&images, volumes.clone(), records, journal);
-        let view = watch::Sender::new(LocalNodeStatus::default());
-        let control = ControlProxy::new(view.subscribe());
+        let status = watch::Sender::new(LocalNodeStatus::default());
+        let control = ControlProxy::new(status.subscribe());
         let events = EventSource::start(&control, outgoing, &tasks);
         let containers = ContainerRouter::new(&machine, &control, &peers, &events, &tasks);
         let environment = Arc::new(Environment {
@@ -75,7 +76,7 @@ impl Daemon {
             events,
             control,
             containers,
-            view,
+            view: status,
             timing: options.raft,
             cert_expiry_min: options.cert_expiry_min,
             secret_drivers: Arc::new(options.secret_drivers),
@@ -99,7 +100,8 @@ impl Daemon {
         let membership = Arc::new(Membership::new(environment));
         let stop = CancellationToken::new();
         {
-            // Users see the status of the node while it starts, but cannot change it.
+            // While the node starts, users can read its status, but this lock delays joins and
+            // leaves.
             let mut node = membership.node.lock().await;
             membership.announce_resume();
             let gid = options.socket_gid;
@@ -137,7 +139,7 @@ impl Daemon {
         Box::pin(self.membership.leave(force)).await
     }
 
-    /// Status of this node, with its changes.
+    /// Subscribes to the status of this node.
     pub fn view(&self) -> watch::Receiver<LocalNodeStatus> {
         self.membership.view()
     }
@@ -162,7 +164,7 @@ impl Daemon {
     /// afterwards.
     #[boxed::future]
     pub async fn shutdown(self) {
-        // A join in progress is canceled: it has not started anything yet.
+        // A join that holds the lock for longer is abandoned: it has not started anything yet.
         let node = tokio::time::timeout(BUSY_TIMEOUT, self.membership.node.lock()).await;
         if let Ok(Some(node)) = node.map(|mut node| node.take()) {
             node.stop().await;

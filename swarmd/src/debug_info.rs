@@ -48,7 +48,7 @@ fn raft(manager: &ManagerStatus) -> Value {
             "Role": if member.voter { "voter" } else { "learner" },
             "Leader": raft.leader == Some(member.id),
             "Reachable": member.reachable,
-            // Only the leader knows the last entries of the members.
+            // Only the leader knows the index of the last log entry of each member.
             "LastLog": log.matched.get(&member.id),
         })
     };
@@ -109,6 +109,7 @@ fn store(state: &State) -> Value {
     })
 }
 
+/// The address usage of a network. `FreeAddresses` is that of its fullest subnet.
 fn addresses(state: &State, network: &Network) -> Value {
     let subnets: Vec<String> =
         network.subnets.iter().map(|subnet| subnet.subnet.to_string()).collect();

@@ -19,7 +19,7 @@ use crate::state_dir::Settings;
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Time limit for checking whether a manager still accepts this node.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 pub(crate) struct RaftDialer(pub(crate) Tls);
@@ -30,7 +30,8 @@ impl manager::raft::Dialer for RaftDialer {
         Ok(self.0.connect(addr, ExpectRole::Manager, &DialOptions::default()).await?)
     }
 
-    /// A connection can outlive its certificate, but is rejected then.
+    /// Changes with the certificate of this node, so that Raft reconnects. Peers reject requests on
+    /// a connection whose certificate is no longer valid.
     fn generation(&self) -> u64 {
         self.0.generation()
     }
@@ -83,11 +84,11 @@ impl worker::ManagerDialer for AgentDialer {
         let addr = &reachable_addr(addr, &self.tls, &self.settings);
         let connected = self.tls.connect(addr, ExpectRole::Manager, &options).await;
         let channel = connected.inspect_err(|error| self.report_rejection(error))?;
-        // Only removed nodes are denied this RPC, so its error distinguishes the kinds of
-        // `Rejection`.
+        // This RPC probes the connection. Only removed nodes are denied it, so `PermissionDenied`
+        // means `Rejection::Node`, while a TLS error means `Rejection::Certificate`.
         let mut client = CaClient::new(channel.clone());
-        let greeting = client.get_root_certificate(GetRootCertificateRequest {});
-        if let Err(status) = tokio::time::timeout(GREETING_TIMEOUT, greeting).await? {
+        let probe = client.get_root_certificate(GetRootCertificateRequest {});
+        if let Err(status) = tokio::time::timeout(PROBE_TIMEOUT, probe).await? {
             self.report_rejection(&status);
             if status.code() == Code::PermissionDenied {
                 tracing::warn!(
@@ -106,7 +107,7 @@ impl worker::ManagerDialer for AgentDialer {
 /// The address at which this node reaches the manager that advertises `addr`. This differs only
 /// for its own manager. Both the agent and renewals of the certificate connect this way.
 pub(crate) fn reachable_addr(addr: &str, tls: &Tls, settings: &Settings) -> String {
-    // A worker can advertise the same public address as a manager.
+    // Behind NAT, a worker can advertise the same address as a manager, so the role is checked too.
     let is_manager = tls.identity().is_some_and(|own| own.role() == NodeRole::Manager);
     if !is_manager || addr != settings.advertise_addr {
         return addr.to_owned();
@@ -116,8 +117,8 @@ pub(crate) fn reachable_addr(addr: &str, tls: &Tls, settings: &Settings) -> Stri
     direct.map_or_else(|| addr.to_owned(), |direct| direct.to_string())
 }
 
-/// The address of the own listener if another port or machine is advertised. A forwarded port often does not
-/// work from the machine behind it.
+/// The address of this manager's listener if `advertised` is a forwarded port, else `None`. A
+/// forwarded port is often unreachable from the machine to which it leads.
 fn direct_addr(advertised: &str, listen: &str, machine: &[InterfaceAddress]) -> Option<SocketAddr> {
     let advertised: SocketAddr = advertised.parse().ok()?;
     let mut listen: SocketAddr = listen.parse().ok()?;

@@ -1,14 +1,14 @@
-//! Opens the node on a full disk, while containers that fill it are still running.
+//! Lets a node start on a full disk, by pausing the containers that could fill it again.
 
 use std::path::Path;
 
 use worker::Engine;
 
-/// Less space or fewer files than this: opening the Raft log may fail.
+/// With fewer free bytes or inodes than this, opening the Raft log may fail.
 const FREE_BYTES_MIN: u64 = 16 << 20;
-const FREE_FILES_MIN: u64 = 64;
+const FREE_INODES_MIN: u64 = 64;
 
-/// Containers continue when this is dropped.
+/// Unpauses the containers when it is dropped.
 pub(crate) struct Paused(Engine);
 
 impl Drop for Paused {
@@ -21,9 +21,10 @@ impl Drop for Paused {
 /// the log releases its reserve; a running container could use that space first.
 pub(crate) fn pause_containers_if_full(state_dir: &Path, engine: &Engine) -> Option<Paused> {
     let stat = rustix::fs::statvfs(state_dir).ok()?;
-    // Containers run as root, and can use the blocks that file systems reserve for root.
+    // The blocks reserved for root count as free, because containers run as root. File systems
+    // without an inode limit report `f_files` as 0.
     let is_full = stat.f_bfree * stat.f_frsize < FREE_BYTES_MIN
-        || (stat.f_files > 0 && stat.f_ffree < FREE_FILES_MIN);
+        || (stat.f_files > 0 && stat.f_ffree < FREE_INODES_MIN);
     is_full.then(|| {
         tracing::warn!("disk is full, containers are paused until the node has started");
         engine.executor.pause(true);

@@ -1,4 +1,5 @@
-//! Docker's API: where the daemon serves it, and the membership of this machine for it.
+//! Serves Docker's API on sockets and TCP, and implements its calls that init, join or leave a
+//! swarm.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,20 +30,20 @@ use socket::Socket;
 /// Name of the socket in the directory for runtime state.
 const SOCKET: &str = "docker.sock";
 
-/// Creates the sockets and serves them and the listener until `stop`. `other` is an additional socket,
+/// Creates the sockets and serves them and the listener until `stop`. `extra_socket` is an additional socket,
 /// such as `/var/run/docker.sock`.
 pub(crate) fn serve(
     membership: &Arc<Membership>,
-    other: Option<PathBuf>,
+    extra_socket: Option<PathBuf>,
     listener: Option<Listener>,
     gid: Option<u32>,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
     let environment = &membership.environment;
-    let own = environment.state_dir.run_dir().join(SOCKET);
+    let default_socket = environment.state_dir.run_dir().join(SOCKET);
     let mut connections = SelectAll::new();
     let mut sockets: Vec<Socket> = vec![];
-    for path in std::iter::once(own).chain(other) {
+    for path in std::iter::once(default_socket).chain(extra_socket) {
         if sockets.iter().any(|socket| socket.is_at(&path)) {
             continue;
         }
@@ -82,6 +83,8 @@ pub(crate) fn serve(
     Ok(())
 }
 
+/// The daemon as Docker's API sees it. Changes of the membership go through `complete`, which
+/// finishes them even if the client disconnects.
 struct DockerDaemon(Arc<Membership>);
 
 #[boxed::future]
@@ -92,6 +95,7 @@ impl Daemon for DockerDaemon {
         LocalNode {
             state: match view.state {
                 LocalNodeState::Inactive => LocalState::Inactive,
+                // A node that is being promoted or demoted keeps running its tasks.
                 LocalNodeState::Pending if view.is_changing_role => LocalState::Active,
                 LocalNodeState::Pending => LocalState::Pending,
                 LocalNodeState::Active => LocalState::Active,
@@ -129,14 +133,14 @@ impl Daemon for DockerDaemon {
             availability: request.availability,
             spec: request.spec,
         };
-        let made = self.0.complete(async move { membership.init(init).await }).await;
-        made.map(|made| made.node_id).map_err(refused)
+        let initialized = self.0.complete(async move { membership.init(init).await }).await;
+        initialized.map(|initialized| initialized.node_id).map_err(docker_error)
     }
 
     async fn join(&self, request: api_docker::Join) -> Result<(), ApiError> {
         let membership = self.0.clone();
         let canceled = CancellationToken::new();
-        let _disconnected = canceled.clone().drop_guard();
+        let _cancel_on_disconnect = canceled.clone().drop_guard();
         let join = Join {
             remote_addr: request.remote_addr,
             token: request.token,
@@ -146,22 +150,22 @@ impl Daemon for DockerDaemon {
             availability: request.availability,
         };
         let joined = self.0.complete(async move { membership.join(join, &canceled).await });
-        joined.await.map(drop).map_err(refused)
+        joined.await.map(drop).map_err(docker_error)
     }
 
     async fn leave(&self, force: bool) -> Result<(), ApiError> {
         let membership = self.0.clone();
         let left = self.0.complete(async move { membership.leave(force).await });
-        left.await.map_err(refused)
+        left.await.map_err(docker_error)
     }
 
     async fn unlock(&self, key: &str) -> Result<(), ApiError> {
-        self.0.unlock(key).await.map_err(refused)
+        self.0.unlock(key).await.map_err(docker_error)
     }
 }
 
-/// The error with Docker's status code, and its text where clients know it.
-fn refused(error: Error) -> ApiError {
+/// Converts an error to Docker's status code, and to Docker's text where clients depend on it.
+fn docker_error(error: Error) -> ApiError {
     let unavailable = |text: &str| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text);
     match &error {
         Error::AlreadyMember => unavailable(

@@ -24,9 +24,10 @@ use crate::peers::Peers;
 use crate::state_dir::StateDir;
 use crate::{Error, LocalNodeStatus, LogLevels, RecentLog, health};
 
-/// Resources shared by all nodes of this daemon.
+/// The resources of the daemon. They outlive its node, which changes with each join and leave.
 pub(crate) struct Environment {
     pub(crate) state_dir: StateDir,
+    /// The certificates and keys of the node.
     pub(crate) files: NodeFiles,
     pub(crate) engine: Engine,
     pub(crate) volumes: worker::VolumeStore,
@@ -35,6 +36,7 @@ pub(crate) struct Environment {
     /// Containers of all nodes.
     pub(crate) containers: ContainerRouter,
     pub(crate) events: EventSource,
+    /// Publishes the status of the node.
     pub(crate) view: watch::Sender<LocalNodeStatus>,
     pub(crate) timing: RaftTiming,
     pub(crate) cert_expiry_min: Duration,
@@ -47,6 +49,7 @@ pub(crate) struct Environment {
     pub(crate) image_service: ImageTransferService,
     /// Status of the manager, while this node is one.
     pub(crate) monitor: Arc<ArcSwapOption<ManagerMonitor>>,
+    /// `None` while this node is not a manager.
     pub(crate) manager_access: watch::Sender<Option<ManagerAccess>>,
     /// Whether the agent has a session with the leader.
     pub(crate) connected: watch::Sender<bool>,

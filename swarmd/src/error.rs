@@ -28,25 +28,20 @@ pub enum Error {
     /// The stored events could not be encrypted with another key.
     #[error(transparent)]
     Events(#[from] files::FileError),
-    /// The node is already in a swarm.
     #[error(
         "this node is already part of a swarm: use `swarmctl leave` to leave it before joining \
          another one"
     )]
     AlreadyMember,
-    /// The identity belongs to another machine.
     #[error(
         "this machine is a copy of node {0}, with which it cannot share an identity: run \
          `swarmctl leave --force` here, and join the swarm again"
     )]
     Copied(types::NodeId),
-    /// The manager is not locked.
     #[error("swarm is not locked")]
     NotLocked,
-    /// The manager is locked.
     #[error("{LOCKED}")]
     Locked,
-    /// A locked manager can only leave by force.
     #[error("{LOCKED}; use --force to leave without unlocking")]
     LeaveLocked,
     /// The unlock key is malformed or wrong.
@@ -55,10 +50,9 @@ pub enum Error {
     /// The cluster contains an invalid unlock key.
     #[error("the swarm's unlock key")]
     UnlockKey(#[from] transport::identity::UnlockKeyError),
-    /// The node is not in a swarm.
     #[error("this node is not part of a swarm")]
     NotMember,
-    /// A manager must confirm leaving.
+    /// A manager can only leave by force. The text explains the consequences.
     #[error("{0}")]
     LeaveNeedsForce(String),
     /// Only a manager can replace lost managers.
@@ -67,16 +61,15 @@ pub enum Error {
          manager, or restore a backup"
     )]
     WorkerRecovery,
-    /// The manager that should replace the others does not run.
+    /// `--force-new-cluster` was used on a node whose manager does not run.
     #[error("the manager on this node does not run: {}", reason(.0))]
     NoManagerToRecover(String),
     /// The cluster does not need to be recovered.
     #[error("{}", quorum_exists(.0))]
     QuorumExists(Vec<String>),
-    /// Only managers can create backups.
     #[error("this node is not an active manager: run this command on a manager")]
     NoManagerToBackUp,
-    /// The state of this manager may be old.
+    /// A backup was refused, because no leader confirms that the state is current.
     #[error(
         "the swarm does not have a leader, so the state of this manager can be old: try again, or see \
          `swarmctl init --help` about --force-new-cluster if managers are permanently lost"
@@ -85,7 +78,7 @@ pub enum Error {
     /// The backup cannot be restored.
     #[error("{0}")]
     Restore(String),
-    /// The Raft log is damaged and the only copy of the state, as far as known.
+    /// The Raft log is damaged, and is kept because it may be the only copy of the state.
     #[error(
         "the Raft log is damaged ({damage}), and will be replaced as soon as the other managers have a \
          quorum ({reason})"
@@ -95,16 +88,13 @@ pub enum Error {
         /// Why it was not repaired.
         reason: String,
     },
-    /// A request field is invalid.
     #[error("{field}: {problem}")]
     Field { field: &'static str, problem: String },
     /// A cluster setting is invalid.
     #[error(transparent)]
     Spec(#[from] manager::control_api::Invalid),
-    /// An address is invalid.
     #[error(transparent)]
     Address(#[from] address::Error),
-    /// The name of a manager could not be resolved.
     #[error(
         "failed to resolve {host}: use the IP address of the manager, or correct its DNS record"
     )]
@@ -113,16 +103,13 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
-    /// The join token is invalid.
     #[error(transparent)]
     Token(#[from] transport::identity::TokenError),
-    /// The manager has another root CA than the token.
     #[error(
         "the join token does not match the root CA of {addr}: the token is from another \
          swarm, the root CA was rotated, or the connection is intercepted"
     )]
     RootMismatch { addr: String },
-    /// No manager responds at the address.
     #[error("cannot reach a manager at {addr}{}", reach_hint(addr, source))]
     Unreachable {
         addr: String,
@@ -132,7 +119,6 @@ pub enum Error {
     /// A manager rejected the request.
     #[error("{addr}: {}", .status.message())]
     Refused { addr: String, status: Status },
-    /// The request timed out.
     #[error("no response from {addr} within {} s", after.as_secs())]
     Timeout { addr: String, after: Duration },
     /// The node has a certificate but is not ready: it has no session, or is not in the Raft group.
@@ -148,7 +134,6 @@ pub enum Error {
         #[source]
         source: transport::identity::Error,
     },
-    /// The listen address is unusable.
     #[error("cannot listen at {addr}{}", port_hint(source))]
     Listen {
         addr: String,
@@ -172,7 +157,6 @@ pub enum Error {
     /// The state directory is unusable.
     #[error(transparent)]
     StateDir(#[from] state_dir::Error),
-    /// Containers of the left swarm could not be removed.
     #[error("some containers of this swarm could not be removed: {0}")]
     Remains(worker::ExecutorError),
     /// The local socket is unusable.
@@ -182,7 +166,6 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
-    /// The daemon is stopping.
     #[error("the daemon is stopping")]
     Stopping,
 }
@@ -206,8 +189,8 @@ fn reach_hint(addr: &str, error: &transport::tls::Error) -> String {
                 clocks, for example with `timedatectl set-ntp true`"
             .to_owned();
     }
-    let first: &(dyn std::error::Error + 'static) = error;
-    let mut causes = std::iter::successors(Some(first), |&cause| cause.source());
+    let outermost: &(dyn std::error::Error + 'static) = error;
+    let mut causes = std::iter::successors(Some(outermost), |&cause| cause.source());
     let Some(firewall) = causes.find_map(probable_firewall) else {
         return ", check its address and firewall".to_owned();
     };
@@ -220,8 +203,8 @@ fn reach_hint(addr: &str, error: &transport::tls::Error) -> String {
     )
 }
 
-/// A manager that does not answer cannot name its firewall. But ufw drops packets, and firewalld rejects
-/// them as if the host were unreachable.
+/// Guesses the firewall of an unreachable manager from the connection error: ufw drops packets,
+/// which causes a timeout, and firewalld rejects them as if the host were unreachable.
 fn probable_firewall(cause: &(dyn std::error::Error + 'static)) -> Option<Firewall> {
     use std::io::ErrorKind::{HostUnreachable, PermissionDenied, TimedOut};
     if let Some(transport::tls::Error::Timeout { .. }) = cause.downcast_ref() {

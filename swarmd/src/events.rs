@@ -37,7 +37,7 @@ enum AuditEvents {
 }
 
 impl EventSource {
-    /// Saves unsent audit events until `tasks` stop.
+    /// Creates the source, and spawns a task that saves unsent audit events until `tasks` stop.
     pub(crate) fn start(control: &ControlProxy, outgoing: NodeEvents, tasks: &TaskGroup) -> Self {
         let saving = outgoing.clone().keep_saving(tasks.stopping());
         tasks.spawn("saving audit events", async move {
@@ -52,8 +52,8 @@ impl EventSource {
     async fn watch(&self, caller: Caller, query: EventQuery) -> Result<EventStream, Status> {
         match self.control.api().await {
             Ok(api) => api.as_caller(caller).watch_events(query).map_err(api_grpc::status::of),
-            // On a manager, users would mistake the events of this machine for those of the
-            // cluster.
+            // A manager that is unavailable does not fall back to the events of this machine,
+            // because users would mistake them for those of the cluster.
             Err(unavailable) if self.control.is_manager() => Err(unavailable),
             Err(_) => {
                 let watch = |query| self.journal.watch(query, Timestamp::now());
@@ -105,8 +105,9 @@ fn query(request: wire::WatchRequest, audit: AuditEvents) -> Result<EventQuery, 
         .collect::<Result<_, _>>()
         .map_err(|problem| Status::invalid_argument(format!("invalid filter: {problem}")))?;
     let filter = EventFilter::new(filters);
-    let after = Some(&request.after).filter(|after| !after.is_empty());
-    let after = after.map(|after| after.parse()).transpose();
+    // On the wire, an empty position and a time of 0 mean that the field is not set.
+    let position = Some(&request.after).filter(|text| !text.is_empty());
+    let after = position.map(|text| text.parse()).transpose();
     let time = |time: u64| (time > 0).then_some(Timestamp(time));
     Ok(EventQuery {
         filter: filter.map_err(|error| Status::invalid_argument(error.to_string()))?,

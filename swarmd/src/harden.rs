@@ -34,8 +34,8 @@ const UNNEEDED: CapabilitySet = CapabilitySet::LINUX_IMMUTABLE
 const DESCRIPTORS_PREPARED: i32 = 4096;
 
 const OOM_SCORE_FILE: &str = "/proc/self/oom_score_adj";
-/// From -1000 (never killed) to 1000 (first): after containers and before shims, as the systemd unit
-/// has it.
+/// From -1000 (never killed) to 1000 (killed first). With this score, which the systemd unit sets
+/// too, the OOM killer takes containers before the daemon, and the daemon before shims.
 const OOM_SCORE_ADJ: i32 = -500;
 
 /// Hardens this process. Must be called while it has one thread. Returns errors for the log, which
@@ -43,33 +43,38 @@ const OOM_SCORE_ADJ: i32 = -500;
 #[must_use]
 pub fn harden() -> Vec<String> {
     std::panic::set_hook(Box::new(log_panic));
-    let mut failed = vec![];
-    let mut note = |what: &str, done: rustix::io::Result<()>| {
-        if let Err(errno) = done {
-            failed.push(format!("{what}: {errno}"));
+    let mut failures = vec![];
+    let mut record_failure = |what: &str, result: rustix::io::Result<()>| {
+        if let Err(errno) = result {
+            failures.push(format!("{what}: {errno}"));
         }
     };
     // Files without an explicit mode are private to the daemon.
     umask(Mode::from_raw_mode(0o077));
-    note("disable core dumps", forbid_core_dumps());
-    note("hide memory from other users", set_dumpable_behavior(DumpableBehavior::NotDumpable));
-    note("raise the open file limit", raise_open_files());
-    note("lower the OOM score", lower_oom_score());
-    note("drop capabilities", drop_capabilities());
-    failed
+    record_failure("disable core dumps", forbid_core_dumps());
+    record_failure(
+        "hide memory from other users",
+        set_dumpable_behavior(DumpableBehavior::NotDumpable),
+    );
+    record_failure("raise the open file limit", raise_open_files());
+    record_failure("lower the OOM score", lower_oom_score());
+    record_failure("drop capabilities", drop_capabilities());
+    failures
 }
 
-/// Every connection, container and network takes descriptors. Containers have limits of their own.
+/// Raises the soft limit of open files to the hard limit, because every connection, container and
+/// network needs descriptors. Containers have limits of their own.
 fn raise_open_files() -> rustix::io::Result<()> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let limit = Rlimit { current: maximum, maximum };
     setrlimit(Resource::Nofile, limit)?;
-    // With several threads, each growth of the kernel's table of descriptors stops them for up to 100 ms.
+    // Opening a high descriptor grows the descriptor table now. Once the process has several
+    // threads, each growth stops them for up to 100 ms.
     drop(rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), DESCRIPTORS_PREPARED - 1));
     Ok(())
 }
 
-/// A container that takes all memory is killed, not the daemon. Containers have scores of their own.
+/// Makes the OOM killer prefer containers to the daemon. Containers do not inherit this score.
 fn lower_oom_score() -> rustix::io::Result<()> {
     let lower = || -> std::io::Result<()> {
         let score = std::fs::read_to_string(OOM_SCORE_FILE)?;
@@ -82,7 +87,7 @@ fn lower_oom_score() -> rustix::io::Result<()> {
         .map_err(|error| rustix::io::Errno::from_io_error(&error).unwrap_or(rustix::io::Errno::IO))
 }
 
-/// The hard limit stays, because containers inherit it and may enable core dumps.
+/// Sets only the soft limit, because containers inherit the hard one and may enable core dumps.
 fn forbid_core_dumps() -> rustix::io::Result<()> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Core);
     let limit = Rlimit { current: Some(0), maximum };
@@ -90,12 +95,12 @@ fn forbid_core_dumps() -> rustix::io::Result<()> {
 }
 
 fn drop_capabilities() -> rustix::io::Result<()> {
-    let now = capabilities(None)?;
+    let current = capabilities(None)?;
     set_capabilities(
         None,
         CapabilitySets {
-            effective: now.effective - UNNEEDED,
-            permitted: now.permitted - UNNEEDED,
+            effective: current.effective - UNNEEDED,
+            permitted: current.permitted - UNNEEDED,
             inheritable: CapabilitySet::empty(),
         },
     )

@@ -13,7 +13,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) is_connected: bool,
     /// Whether the Raft group has a leader, as far as this manager knows.
     pub(crate) has_leader: bool,
-    /// Why the node accepts no new tasks.
+    /// A lack of disk space, because of which the node accepts no new tasks.
     pub(crate) disk: Option<Finding>,
     pub(crate) now: Timestamp,
 }
@@ -43,7 +43,7 @@ pub(crate) fn problems(facts: Facts<'_>) -> Vec<Finding> {
             &status.error,
             "solve this problem; `journalctl -u swarmd` shows what led to it",
         )),
-        LocalNodeState::Active => problems.extend(connection(&facts)),
+        LocalNodeState::Active => problems.extend(connection_problem(&facts)),
     }
     if let Some(member) = &status.member
         && member.certificate_renewal.is_set()
@@ -61,7 +61,7 @@ pub(crate) fn problems(facts: Facts<'_>) -> Vec<Finding> {
 }
 
 /// The problem of an active node without a leader.
-fn connection(facts: &Facts<'_>) -> Option<Finding> {
+fn connection_problem(facts: &Facts<'_>) -> Option<Finding> {
     let role = facts.status.member.as_ref().map(|member| member.role);
     if role == Some(NodeRole::Manager) && !facts.has_leader {
         return Some(Finding::error(
@@ -93,7 +93,9 @@ mod tests {
     use super::*;
     use crate::NodeMembership;
 
-    fn checks(
+    /// Returns the names of the checks that fail after `change` to the facts of a healthy node,
+    /// whose certificate is due for renewal at time 10.
+    fn failed_checks(
         state: LocalNodeState,
         role: NodeRole,
         change: impl Fn(&mut Facts<'_>),
@@ -123,16 +125,16 @@ mod tests {
         use LocalNodeState::{Active, Locked};
         use NodeRole::{Manager, Worker};
         let none: [&str; 0] = [];
-        assert_eq!(checks(Active, Worker, |_| ()), none);
-        assert_eq!(checks(Active, Manager, |_| ()), none);
+        assert_eq!(failed_checks(Active, Worker, |_| ()), none);
+        assert_eq!(failed_checks(Active, Manager, |_| ()), none);
         let no_leader =
             |facts: &mut Facts<'_>| (facts.has_leader, facts.is_connected) = (false, false);
-        assert_eq!(checks(Active, Manager, no_leader), ["managers"]);
-        assert_eq!(checks(Active, Worker, no_leader), ["managers"]);
-        let full =
+        assert_eq!(failed_checks(Active, Manager, no_leader), ["managers"]);
+        assert_eq!(failed_checks(Active, Worker, no_leader), ["managers"]);
+        let full_disk =
             |facts: &mut Facts<'_>| facts.disk = Some(Finding::error("disk", "full", "clean up"));
-        assert_eq!(checks(Locked, Manager, full), ["node", "disk"]);
-        let late = |facts: &mut Facts<'_>| facts.now = Timestamp(11);
-        assert_eq!(checks(Active, Worker, late), ["certificate"]);
+        assert_eq!(failed_checks(Locked, Manager, full_disk), ["node", "disk"]);
+        let renewal_overdue = |facts: &mut Facts<'_>| facts.now = Timestamp(11);
+        assert_eq!(failed_checks(Active, Worker, renewal_overdue), ["certificate"]);
     }
 }

@@ -15,6 +15,8 @@ pub(crate) fn interface_addresses() -> std::io::Result<Vec<InterfaceAddress>> {
     Ok(interfaces.into_iter().map(address).collect())
 }
 
+/// Whether an interface is a container bridge whose name a user has chosen. The name does not
+/// reveal such a bridge, so the worker marks it with an interface group.
 fn is_named_bridge(name: &str) -> bool {
     let group = std::fs::read_to_string(format!("/sys/class/net/{name}/netdev_group"));
     group.is_ok_and(|group| group.trim().parse() == Ok(worker::NAMED_BRIDGE_GROUP))

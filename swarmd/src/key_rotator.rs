@@ -1,6 +1,8 @@
 //! Keeps a manager's key file in the desired state: autolock and rotation of the data key.
 //!
-//! Level-triggered: compares the counters in the cluster object with those in the file.
+//! The data key encrypts the Raft log and the events. With autolock, the unlock key encrypts the
+//! key file. The rotator compares the counters of both keys in the cluster object with those in the
+//! file, so it cannot miss a change.
 //!
 //! A rotation survives a crash after any step, because the file has every key that is in use:
 //!
@@ -30,7 +32,7 @@ use crate::Error;
 /// can decrypt.
 const DATA_KEY_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
 /// Maximum interval for checking the age of the data key.
-const LOOK_PAUSE: Duration = Duration::from_secs(3600);
+const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 /// Delay before the next attempt after an error.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
@@ -40,8 +42,10 @@ pub(crate) type ProgressHook = Arc<dyn Fn(&'static str) + Send + Sync>;
 /// Counters of the changes that the key file reflects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct KeyFileState {
+    /// Version of the unlock key that the file uses.
     key_version: u64,
     data_key_epoch: u64,
+    /// Creation time of the data key, in seconds since the Unix epoch.
     data_key_made: u64,
     is_rotating: bool,
 }
@@ -49,21 +53,22 @@ struct KeyFileState {
 /// Required changes to the key file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct KeyActions {
+    /// Whether to encrypt the file with another unlock key, or to decrypt it.
     relock: bool,
     rotate: bool,
 }
 
-fn due(kept: &KeyFileState, wanted: &ClusterLock, now: Timestamp) -> KeyActions {
-    let age = seconds(now).saturating_sub(kept.data_key_made);
+fn due_actions(file_state: &KeyFileState, wanted: &ClusterLock, now: Timestamp) -> KeyActions {
+    let age = unix_seconds(now).saturating_sub(file_state.data_key_made);
     KeyActions {
-        relock: wanted.key_version > kept.key_version,
-        rotate: kept.is_rotating
-            || wanted.data_key_epoch > kept.data_key_epoch
+        relock: wanted.key_version > file_state.key_version,
+        rotate: file_state.is_rotating
+            || wanted.data_key_epoch > file_state.data_key_epoch
             || age >= DATA_KEY_LIFE.as_secs(),
     }
 }
 
-fn seconds(now: Timestamp) -> u64 {
+fn unix_seconds(now: Timestamp) -> u64 {
     now.0 / 1_000_000_000
 }
 
@@ -93,16 +98,16 @@ impl KeyRotator {
     /// because it was stored in plaintext or under an old unlock key.
     pub(crate) async fn run(self, store: Store, exposed: Arc<Notify>) {
         let mut watch = store.watch();
-        let mut kept = None;
+        let mut cached = None;
         loop {
             let wanted = store.state().cluster().map(|cluster| cluster.lock.clone());
             let pause = match wanted {
-                None => LOOK_PAUSE,
-                Some(wanted) => match self.follow(&mut kept, &wanted, &exposed).await {
-                    Ok(()) => LOOK_PAUSE,
+                None => CHECK_INTERVAL,
+                Some(wanted) => match self.reconcile(&mut cached, &wanted, &exposed).await {
+                    Ok(()) => CHECK_INTERVAL,
                     Err(error) => {
                         tracing::error!(error = chain(&error), "failed to update key file");
-                        kept = None;
+                        cached = None;
                         RETRY_PAUSE
                     }
                 },
@@ -114,29 +119,30 @@ impl KeyRotator {
         }
     }
 
-    async fn follow(
+    /// Brings the key file to the `wanted` state. `cached` avoids reading an unchanged file again.
+    async fn reconcile(
         &self,
-        known: &mut Option<KeyFileState>,
+        cached: &mut Option<KeyFileState>,
         wanted: &ClusterLock,
         exposed: &Notify,
     ) -> Result<(), Error> {
-        let kept = match known {
-            Some(kept) => *kept,
+        let file_state = match cached {
+            Some(file_state) => *file_state,
             None => self.read().await?,
         };
-        *known = Some(kept);
-        let due = due(&kept, wanted, Timestamp::now());
-        if due.relock {
+        *cached = Some(file_state);
+        let actions = due_actions(&file_state, wanted, Timestamp::now());
+        if actions.relock {
             self.relock(wanted).await?;
             if !wanted.unlock_key.is_empty() {
                 exposed.notify_one();
             }
-            *known = None;
+            *cached = None;
         }
-        if due.rotate {
-            let epoch = wanted.data_key_epoch.max(kept.data_key_epoch);
+        if actions.rotate {
+            let epoch = wanted.data_key_epoch.max(file_state.data_key_epoch);
             self.rotate_data_key(epoch, Timestamp::now()).await?;
-            *known = None;
+            *cached = None;
         }
         Ok(())
     }
@@ -144,8 +150,8 @@ impl KeyRotator {
     async fn read(&self) -> Result<KeyFileState, Error> {
         self.on_disk(|files| {
             let file = files.key_file()?;
-            let kept = file.as_ref().map_or(Ok(KeyFileState::default()), KeyFileState::of);
-            kept.map_err(|source| key_file_error(files, source))
+            let file_state = file.as_ref().map_or(Ok(KeyFileState::default()), KeyFileState::of);
+            file_state.map_err(|source| key_file_error(files, source))
         })
         .await
     }
@@ -186,7 +192,7 @@ impl KeyRotator {
                 {
                     return Ok(pending);
                 }
-                let key = DataKey::generate().map_err(|source| unusable(files, source))?;
+                let key = DataKey::generate().map_err(|source| identity_error(files, source))?;
                 files.update_headers(|file| {
                     file.set_raft_dek_pending(Some(&key));
                     Ok(())
@@ -205,7 +211,7 @@ impl KeyRotator {
                 file.set_raft_dek(Some(&key));
                 file.set_raft_dek_pending(None);
                 file.set_data_key_epoch(epoch);
-                file.set_data_key_made(seconds(now));
+                file.set_data_key_made(unix_seconds(now));
                 Ok(())
             })
         })
@@ -247,14 +253,14 @@ async fn node_keys(files: &NodeFiles, now: Timestamp) -> Result<(DataKey, Option
     on_disk(files, move |files| {
         let keys = |file: KeyFile| Ok((file.raft_dek()?, file.raft_dek_pending()?));
         let found = files.key_file()?.map_or(Ok((None, None)), keys);
-        let (kept, pending) = found.map_err(|source| key_file_error(files, source))?;
-        if let Some(key) = kept {
+        let (current, pending) = found.map_err(|source| key_file_error(files, source))?;
+        if let Some(key) = current {
             return Ok((key, pending));
         }
-        let key = DataKey::generate().map_err(|source| unusable(files, source))?;
+        let key = DataKey::generate().map_err(|source| identity_error(files, source))?;
         files.update_headers(|file| {
             file.set_raft_dek(Some(&key));
-            file.set_data_key_made(seconds(now));
+            file.set_data_key_made(unix_seconds(now));
             Ok(())
         })?;
         Ok((key, pending))
@@ -262,7 +268,8 @@ async fn node_keys(files: &NodeFiles, now: Timestamp) -> Result<(DataKey, Option
     .await
 }
 
-/// The keys for events, which are those of the log. The first one encrypts.
+/// The keys for stored events, which are those of the Raft log. New events are encrypted with the
+/// first one; during a rotation, the second one decrypts older events.
 pub(crate) async fn disk_keys(
     files: &NodeFiles,
     now: Timestamp,
@@ -276,7 +283,7 @@ fn key_file_error(files: &NodeFiles, source: KeyFileError) -> transport::identit
     transport::identity::FilesError::KeyFile { path: files.dir().to_owned(), source }
 }
 
-fn unusable(
+fn identity_error(
     files: &NodeFiles,
     source: transport::identity::Error,
 ) -> transport::identity::FilesError {

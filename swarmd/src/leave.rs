@@ -5,23 +5,23 @@ use manager::raft::Status;
 /// Explains why a manager requires `--force` to leave.
 pub(crate) fn warning(status: &Status) -> String {
     let voters: Vec<_> = status.members.iter().filter(|member| member.voter).collect();
-    let others = voters.iter().filter(|voter| voter.id != status.member_id).count();
+    let other_voters = voters.iter().filter(|voter| voter.id != status.member_id).count();
     let others_reachable =
         voters.iter().filter(|voter| voter.id != status.member_id && voter.reachable).count();
     let mut text = "this node is a manager, and leaving removes it from the Raft group".to_owned();
     if voters.iter().all(|voter| voter.id != status.member_id) {
         return "this node is joining as a manager, and has no vote yet: use --force".to_owned();
     }
-    if others == 0 {
+    if other_voters == 0 {
         text.push_str("; it is the last manager, so all state of the swarm is erased: use --force");
         return text;
     }
-    if others_reachable < others / 2 + 1 {
+    if others_reachable < other_voters / 2 + 1 {
         text.push_str(&format!(
-            "; {others_reachable} of the {others} other managers can be reached, so the swarm \
+            "; {others_reachable} of the {other_voters} other managers can be reached, so the swarm \
              would be left without a quorum"
         ));
-    } else if others == 2 {
+    } else if other_voters == 2 {
         text.push_str("; two managers would remain, and losing either one loses quorum");
     } else if status.is_leader {
         text.push_str("; it is the current leader");
@@ -36,7 +36,8 @@ mod tests {
 
     use super::*;
 
-    fn status(own: u64, members: &[(u64, bool)], is_leader: bool) -> Status {
+    /// The status of the member `own_id`. `members` are the voters, as (ID, is reachable).
+    fn status(own_id: u64, members: &[(u64, bool)], is_leader: bool) -> Status {
         let member = |(id, reachable): &(u64, bool)| Member {
             id: *id,
             addr: format!("10.0.0.{id}:2377"),
@@ -44,7 +45,7 @@ mod tests {
             reachable: *reachable,
         };
         Status {
-            member_id: own,
+            member_id: own_id,
             is_leader,
             members: members.iter().map(member).collect(),
             ..Status::default()
@@ -53,13 +54,15 @@ mod tests {
 
     #[test]
     fn warning_names_the_consequences() {
+        let leader = |members: &[(u64, bool)]| status(1, members, true);
+        let follower = |members: &[(u64, bool)]| status(1, members, false);
         let table = [
-            (status(1, &[(1, true)], true), "last manager"),
-            (status(1, &[], false), "no vote yet"),
-            (status(1, &[(1, true), (2, false), (3, true)], true), "without a quorum"),
-            (status(1, &[(1, true), (2, true), (3, true)], true), "two managers"),
-            (status(1, &[(1, true), (2, true)], true), "current leader"),
-            (status(1, &[(1, true), (2, true)], false), "is a manager"),
+            (leader(&[(1, true)]), "last manager"),
+            (follower(&[]), "no vote yet"),
+            (leader(&[(1, true), (2, false), (3, true)]), "without a quorum"),
+            (leader(&[(1, true), (2, true), (3, true)]), "two managers"),
+            (leader(&[(1, true), (2, true)]), "current leader"),
+            (follower(&[(1, true), (2, true)]), "is a manager"),
         ];
         for (status, words) in table {
             let text = warning(&status);

@@ -45,8 +45,8 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a request for the status waits for the start of the node, which usually takes less.
 const START_MAX: Duration = Duration::from_secs(1);
 
-/// Maximum size of the requests on a connection that were not read yet, in bytes. Each stream has its own
-/// limit of 1 MiB, so that a program that reads nothing does not delay the other streams.
+/// The HTTP/2 flow control window of a connection. It is far larger than the 1 MiB of each stream,
+/// so that a program that does not read its input does not delay the other streams.
 const UNREAD_BYTES_MAX: u32 = 64 << 20;
 
 /// Size of the chunks of a backup.
@@ -96,13 +96,13 @@ pub(crate) fn serve(
     environment.tasks.spawn("local socket", async move {
         let stopped = stop.clone();
         let serving = router.serve_with_incoming_shutdown(incoming, stopped.cancelled_owned());
-        let bounded = async {
+        let stop_deadline = async {
             stop.cancelled().await;
             tokio::time::sleep(STOP_TIMEOUT).await;
         };
         let served = tokio::select! {
             served = serving => served.map_err(|error| chain(&error)),
-            () = bounded => Ok(()),
+            () = stop_deadline => Ok(()),
         };
         // Removed, because a socket without a listener would confuse users.
         drop(std::fs::remove_file(socket));
@@ -111,6 +111,8 @@ pub(crate) fn serve(
     Ok(())
 }
 
+/// The RPCs of the daemon itself. Changes of the membership go through `complete`, which finishes
+/// them even if the client disconnects.
 struct DaemonService {
     membership: Arc<Membership>,
 }
@@ -174,13 +176,14 @@ impl Rpc for DaemonService {
         };
         let vxlan_port = init.spec.network.data_path_port;
         let membership = self.membership.clone();
-        let made = self.membership.complete(async move { membership.init(init).await }).await?;
+        let initialized =
+            self.membership.complete(async move { membership.init(init).await }).await?;
         Ok(Response::new(InitResponse {
-            warnings: closed_ports::warnings(Some(&made.advertise_addr), vxlan_port).await,
-            node_id: made.node_id.to_string(),
-            advertise_addr: made.advertise_addr,
-            worker_token: made.worker_token,
-            unlock_key: made.unlock_key,
+            warnings: closed_ports::warnings(Some(&initialized.advertise_addr), vxlan_port).await,
+            node_id: initialized.node_id.to_string(),
+            advertise_addr: initialized.advertise_addr,
+            worker_token: initialized.worker_token,
+            unlock_key: initialized.unlock_key,
         }))
     }
 
@@ -196,7 +199,7 @@ impl Rpc for DaemonService {
         };
         let membership = self.membership.clone();
         let canceled = CancellationToken::new();
-        let _disconnected = canceled.clone().drop_guard();
+        let _cancel_on_disconnect = canceled.clone().drop_guard();
         let joined =
             self.membership.complete(async move { membership.join(join, &canceled).await });
         let node_id = joined.await?;
@@ -267,14 +270,14 @@ impl Rpc for DaemonService {
         let mut archive: BoxStream<'static, Result<Part, Status>> = Box::pin(stream::empty());
         if with_images {
             let images = &self.membership.environment.machine.images;
-            let (described, parts) =
+            let (summary, parts) =
                 backup_images::export(images, &backup.state, backup.node_id).await?;
-            header.images = Some(described);
+            header.images = Some(summary);
             archive = parts;
         }
         let count = state.len().div_ceil(CHUNK_BYTES);
-        let chunks = (0..count).map(move |number| {
-            let start = number * CHUNK_BYTES;
+        let chunks = (0..count).map(move |index| {
+            let start = index * CHUNK_BYTES;
             Part::Data(state[start..state.len().min(start + CHUNK_BYTES)].to_vec())
         });
         let parts = std::iter::once(Part::Header(header)).chain(chunks);

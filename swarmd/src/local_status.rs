@@ -11,6 +11,7 @@ pub enum LocalNodeState {
     /// Not in a swarm.
     #[default]
     Inactive,
+    /// Starting, joining a swarm, or changing its role.
     Pending,
     /// Member of a swarm.
     Active,

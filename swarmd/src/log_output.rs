@@ -72,6 +72,7 @@ mod tests {
         }
     }
 
+    /// Logs `hostile` as a message and as each kind of field, and returns the output.
     fn log(is_colored: bool, hostile: &str) -> String {
         let buffer = Buffer::default();
         let stream = buffer.clone();
@@ -96,15 +97,16 @@ mod tests {
         let buffer = Buffer::default();
         let stream = buffer.clone();
         let recent = RecentLog::default();
-        let copy = recent.clone();
+        let recent_for_writer = recent.clone();
         let subscriber = tracing_subscriber::fmt()
             .json()
             .with_writer(move || LogOutput {
                 stream: stream.clone(),
-                recent: copy.clone(),
+                recent: recent_for_writer.clone(),
                 is_colored: false,
             })
             .finish();
+        // U+009B starts a control sequence in terminals, and U+202E reverses the text direction.
         let hostile = "a\nforged\u{9b}2J\u{202e}\"b";
         tracing::subscriber::with_default(subscriber, || tracing::info!(hostile, "event"));
         let text = String::from_utf8(buffer.0.lock().clone()).unwrap();

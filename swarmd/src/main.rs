@@ -28,11 +28,10 @@ const WORKER_THREADS: usize = 2;
 
 /// Threads for blocking work: disk, images, creating containers.
 const BLOCKING_THREADS_MAX: usize = 64;
-/// Idle threads end after this time, which is before an idle daemon last returns memory to the
-/// system.
+/// Idle threads end after this time. It is short, so that their stacks are already free when
+/// `memory::release_when_idle` makes its last release.
 const BLOCKING_THREADS_IDLE_MAX: Duration = Duration::from_secs(3);
 
-/// Default log filter.
 const LOG_DEFAULT: &str = "info";
 
 /// Run a swarm node. Containers keep running while the daemon is stopped or replaced.
@@ -78,7 +77,7 @@ struct Arguments {
     docker_listen: Option<SocketAddr>,
 
     /// Other host name or address by which Docker's clients reach --docker-listen; repeatable
-    #[arg(long = "docker-name", value_name = "HOST", value_parser = host, requires = "docker_listen")]
+    #[arg(long = "docker-name", value_name = "HOST", value_parser = parse_host, requires = "docker_listen")]
     docker_names: Vec<String>,
 
     /// Group that may access the sockets, by name or GID
@@ -102,7 +101,7 @@ struct Arguments {
     selinux_enabled: bool,
 
     /// Engine label for placement constraints; repeatable
-    #[arg(long = "engine-label", value_name = "KEY=VALUE", value_parser = label)]
+    #[arg(long = "engine-label", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     engine_labels: Vec<(String, String)>,
 
     /// Generic resource for tasks: KIND=NUMBER, or KIND=NAME for each one; repeatable
@@ -114,11 +113,11 @@ struct Arguments {
     log_driver: String,
 
     /// Option of the log driver, such as max-size=10m; repeatable
-    #[arg(long = "log-opt", value_name = "KEY=VALUE", value_parser = label)]
+    #[arg(long = "log-opt", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     log_options: Vec<(String, String)>,
 
     /// Secret driver program, on managers; repeatable
-    #[arg(long = "secret-driver", value_name = "NAME=PROGRAM", value_parser = secret_driver)]
+    #[arg(long = "secret-driver", value_name = "NAME=PROGRAM", value_parser = parse_secret_driver)]
     secret_drivers: Vec<(String, PathBuf)>,
 
     /// Encrypt networks with the WireGuard of the kernel, if it has one
@@ -146,7 +145,7 @@ struct Arguments {
     registry_mirrors: Vec<String>,
 
     /// Address for Prometheus metrics and health checks, such as 127.0.0.1:9323 [default: none]
-    #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_listen_address)]
     metrics_addr: Option<SocketAddr>,
 
     /// Log filter: LEVEL or TARGET=LEVEL,...
@@ -216,14 +215,14 @@ struct RaftArguments {
     raft_election_max: u64,
 }
 
-fn label(text: &str) -> Result<(String, String), String> {
+fn parse_key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         Some(_) | None => Err("it must be KEY=VALUE".to_owned()),
     }
 }
 
-fn host(text: &str) -> Result<String, String> {
+fn parse_host(text: &str) -> Result<String, String> {
     let is_label = |label: &str| {
         let is_valid = |c: char| c.is_ascii_alphanumeric() || c == '-';
         (1..=63).contains(&label.len()) && label.chars().all(is_valid)
@@ -235,7 +234,7 @@ fn host(text: &str) -> Result<String, String> {
     }
 }
 
-fn secret_driver(text: &str) -> Result<(String, PathBuf), String> {
+fn parse_secret_driver(text: &str) -> Result<(String, PathBuf), String> {
     match text.split_once('=') {
         Some((name, program)) if !name.is_empty() && program.starts_with('/') => {
             Ok((name.to_owned(), PathBuf::from(program)))
@@ -247,12 +246,12 @@ fn secret_driver(text: &str) -> Result<(String, PathBuf), String> {
 fn main() -> ExitCode {
     memory::tune_allocator();
     this_process::use_builtin_name_services();
-    // The version contains the commit. In tests, each commit would cause another compilation.
+    // The version contains the commit. Tests omit it, or each commit would recompile them.
     #[cfg(not(test))]
     this_process::set_version(build_version::version!());
     // Must run before other threads start and secrets are loaded.
-    let unhardened = harden::harden();
-    match run(&unhardened) {
+    let hardening_errors = harden::harden();
+    match run(&hardening_errors) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let error = format!("{error:#}");
@@ -282,7 +281,7 @@ fn configure(mut line: Vec<OsString>) -> anyhow::Result<(Arguments, ConfigFile)>
     Ok((Arguments::try_parse_from(line)?, file))
 }
 
-fn run(unhardened: &[String]) -> anyhow::Result<()> {
+fn run(hardening_errors: &[String]) -> anyhow::Result<()> {
     let (arguments, file) = configure(std::env::args_os().collect())?;
     if arguments.check_docker_objects {
         return check_docker_objects();
@@ -305,7 +304,7 @@ fn run(unhardened: &[String]) -> anyhow::Result<()> {
     if let Err(error) = memory::lock() {
         tracing::warn!(%error, "failed to lock memory, keys may be swapped to disk");
     }
-    for problem in unhardened {
+    for problem in hardening_errors {
         tracing::warn!(error = problem, "failed to harden process");
     }
     anyhow::ensure!(
@@ -397,7 +396,7 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     if let Err(error) = trace::start("swarmd") {
         tracing::warn!(%error, "traces are off");
     }
-    // Clients only find the default socket on their own.
+    // The hint below needs `--host` for any socket but the default one.
     let client = if options.socket == Path::new(SOCKET_DEFAULT) {
         "swarmctl".to_owned()
     } else {
@@ -444,12 +443,12 @@ async fn serve(options: Options) -> anyhow::Result<()> {
 mod released;
 
 /// Reads an address as Docker does: it can have a name, and without a host it means all addresses.
-fn listen_address(text: &str) -> Result<SocketAddr, String> {
-    let all = if text.starts_with(':') { "0.0.0.0" } else { "" };
-    let found = std::net::ToSocketAddrs::to_socket_addrs(&format!("{all}{text}"))
+fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
+    let default_host = if text.starts_with(':') { "0.0.0.0" } else { "" };
+    let found = std::net::ToSocketAddrs::to_socket_addrs(&format!("{default_host}{text}"))
         .map_err(|error| format!("use HOST:PORT, such as 127.0.0.1:9323: {error}"))?;
-    let first = found.min_by_key(SocketAddr::is_ipv6);
-    first.ok_or_else(|| "the host has no address".to_owned())
+    let preferred = found.min_by_key(SocketAddr::is_ipv6);
+    preferred.ok_or_else(|| "the host has no address".to_owned())
 }
 
 #[cfg(test)]
@@ -461,6 +460,7 @@ mod tests {
         released::check(Arguments::command()).unwrap();
     }
 
+    /// Configures the daemon with a file that has a byte order mark and CRLF, as from Windows.
     fn with_file(settings: &str, options: &str) -> anyhow::Result<(Arguments, ConfigFile)> {
         let file = tempfile::NamedTempFile::new()?;
         std::fs::write(&file, format!("\u{feff}{{\r\n{settings}\r\n}}\r\n"))?;
@@ -470,6 +470,7 @@ mod tests {
 
     #[test]
     fn settings_become_options_unless_those_are_given() {
+        // Settings, command line, expected options from the file, expected ignored keys.
         #[rustfmt::skip]
         let table = [
             (r#""labels": ["a=1", "b=2"]"#, "", "--engine-label=a=1 --engine-label=b=2", ""),
@@ -504,7 +505,7 @@ mod tests {
     fn invalid_settings_are_named() {
         let docker = tempfile::tempdir().unwrap();
         std::fs::write(docker.path().join("engine-id"), "").unwrap();
-        let of_docker = format!(r#""data-root": {:?}"#, docker.path().to_str().unwrap());
+        let docker_data_root = format!(r#""data-root": {:?}"#, docker.path().to_str().unwrap());
         for (settings, words) in [
             (r#""labels": ["a"]"#, r#"invalid "labels": invalid value 'a'"#),
             (r#""metrics-addr": ["a", "b"]"#, r#"invalid "metrics-addr""#),
@@ -516,7 +517,7 @@ mod tests {
             (r#""authorization-plugins": ["a"]"#, "restriction"),
             (r#""log-level": "loud""#, "is not debug, info"),
             (r#""data-root": "swarm""#, "is not an absolute path"),
-            (&of_docker, "is Docker's directory"),
+            (&docker_data_root, "is Docker's directory"),
             (r#""labels": [],"#, "at line 3"),
         ] {
             let error = format!("{:#}", with_file(settings, "").map(drop).unwrap_err());

@@ -34,7 +34,6 @@ pub struct Init {
     /// Address or interface for container traffic; empty means the advertise address and its
     /// interface's address of the other family.
     pub data_path_addr: String,
-    /// Availability of this node.
     pub availability: Availability,
     /// Settings of the swarm.
     pub spec: ClusterSpec,
@@ -62,7 +61,6 @@ pub struct Join {
     pub advertise_addr: String,
     /// As for [`Init`].
     pub data_path_addr: String,
-    /// Availability of this node.
     pub availability: Availability,
 }
 
@@ -71,7 +69,7 @@ pub(crate) struct Membership {
     pub(crate) environment: Arc<Environment>,
     /// Locked while the node joins, leaves or stops.
     pub(crate) node: Mutex<Option<NodeHandle>>,
-    /// Whether the node of an earlier start was resumed.
+    /// Whether the attempt to resume the node of an earlier start has ended.
     pub(crate) has_started: watch::Sender<bool>,
 }
 
@@ -90,15 +88,15 @@ impl Membership {
         let _ = self.has_started.subscribe().wait_for(|has_started| *has_started).await;
     }
 
-    /// Sets the status that users see until the node has started.
+    /// Shows the status `Pending` until the node has started, if this machine is in a swarm.
     pub(crate) fn announce_resume(&self) {
         if !matches!(self.environment.files.key_file(), Ok(None)) {
             self.environment.view.send_modify(|view| view.state = LocalNodeState::Pending);
         }
     }
 
-    /// Completes a change of the node, even if the client disconnects: the node could otherwise remain
-    /// stopped, or exist only in part.
+    /// Runs a change of the node to its end, even if the client disconnects: the node could
+    /// otherwise remain stopped, or exist only in part.
     pub(crate) async fn complete<T: Send + 'static>(
         &self,
         change: impl Future<Output = Result<T, Error>> + Send + 'static,
@@ -116,7 +114,7 @@ impl Membership {
         result.await.map_err(|_| Error::Stopping)?
     }
 
-    /// Resumes the node described in the directory.
+    /// Resumes the node of the state directory, if any, into `current`. Errors go to the status.
     pub(crate) async fn resume_into(&self, current: &mut Option<NodeHandle>) {
         match self.try_resume().await {
             Ok(Some(node)) => *current = Some(node),
@@ -209,12 +207,12 @@ impl Membership {
         let node_id = node.id;
         let worker_token = cluster.root_ca.worker_token.clone();
         let unlock_key = cluster.lock.unlock_key.clone();
-        let begin = Bootstrap::Create(Box::new((cluster, node)));
-        let start = Start { identity, settings, manager: Some((begin, listener)) };
-        *current = Some(self.begin(start).await?);
+        let bootstrap = Bootstrap::Create(Box::new((cluster, node)));
+        let start = Start { identity, settings, manager: Some((bootstrap, listener)) };
+        *current = Some(self.start_new_node(start).await?);
         tracing::info!(node = %node_id, addr = advertise, "swarm initialized");
         if !self.settled_within(JOIN_TIMEOUT).await {
-            // The swarm exists, and its status is visible.
+            // This is no error, because the swarm exists, and its status shows the progress.
             tracing::warn!("timed out waiting for the first node to become ready");
         }
         Ok(Initialized { node_id, advertise_addr: advertise, worker_token, unlock_key })
@@ -231,14 +229,15 @@ impl Membership {
         let remote = resolve(&request.remote_addr).await?;
         let machine = interfaces::interface_addresses().unwrap_or_default();
         let data_path = address::data_path(&request.data_path_addr, &machine)?;
-        let wanted = address::listen(&request.listen_addr, &machine)?;
-        // Bound first, so that a manager that cannot listen does not join.
-        let listener = listen(&wanted.to_string()).await;
+        let requested = address::listen(&request.listen_addr, &machine)?;
+        // The port is bound before the join, but an error only counts if the node becomes a
+        // manager.
+        let listener = listen(&requested.to_string()).await;
         let bound = listener
             .as_ref()
             .ok()
             .and_then(|listener| listener.local_addr().ok())
-            .unwrap_or(wanted);
+            .unwrap_or(requested);
         let advertise =
             advertise_towards(&request.advertise_addr, bound, remote, &data_path, &machine)?;
         let remote = remote.to_string();
@@ -258,7 +257,7 @@ impl Membership {
             NodeRole::Worker => None,
             NodeRole::Manager => Some((Bootstrap::Join(managers), listener?)),
         };
-        let node = self.begin(Start { identity, settings, manager }).await?;
+        let node = self.start_new_node(Start { identity, settings, manager }).await?;
         tracing::info!(node = %node_id, %role, "joined a swarm");
         *current = Some(node);
         if self.settled_within(JOIN_TIMEOUT).await {
@@ -268,7 +267,8 @@ impl Membership {
         }
     }
 
-    /// Waits until the node is ready, so that the next command finds it. Returns whether it is.
+    /// Waits until the node is no longer pending, so that the next command can use it. Returns
+    /// `false` after `limit`.
     pub(crate) async fn settled_within(&self, limit: Duration) -> bool {
         let mut view = self.view();
         let settled = view.wait_for(|view| view.state != LocalNodeState::Pending);
@@ -276,25 +276,25 @@ impl Membership {
     }
 
     /// Saves the identity and starts the node. Removes the identity again on errors.
-    pub(crate) async fn begin(&self, start: Start) -> Result<NodeHandle, Error> {
+    pub(crate) async fn start_new_node(&self, start: Start) -> Result<NodeHandle, Error> {
         let environment = self.environment.clone();
         // The new swarm does not receive the earlier events of this machine.
         environment.events.outgoing.forget().await;
         let identity = start.identity.clone();
-        let begin = start.manager.as_ref().map(|(begin, _)| begin);
+        let bootstrap = start.manager.as_ref().map(|(bootstrap, _)| bootstrap);
         let settings = Settings {
-            is_incomplete: matches!(begin, Some(Bootstrap::Create(_) | Bootstrap::Restore(_))),
+            is_incomplete: matches!(bootstrap, Some(Bootstrap::Create(_) | Bootstrap::Restore(_))),
             ..start.settings.clone()
         };
-        let keep = move || -> Result<(), Error> {
+        let save = move || -> Result<(), Error> {
             // The identity is written last, because it makes this machine a node.
             environment.state_dir.remove_membership()?;
             environment.state_dir.save_settings(&settings)?;
             environment.files.save(&identity)?;
             Ok(())
         };
-        let kept = tokio::task::spawn_blocking(keep).await.map_err(|_| Error::Stopping)?;
-        let started = match kept {
+        let saved = tokio::task::spawn_blocking(save).await.map_err(|_| Error::Stopping)?;
+        let started = match saved {
             Ok(()) => NodeHandle::start(self.environment.clone(), start).await,
             Err(error) => Err(error),
         };
@@ -315,7 +315,7 @@ impl Membership {
             key.parse().map_err(|error| Error::InvalidKey(format!("invalid key: {error}")))?;
         let unlocked = match current.as_ref() {
             Some(node) => node.unlock(key).await,
-            // The node does not start on this machine before its keys can be read.
+            // Without a node, as on a copied machine, the keys are only decrypted, for a recovery.
             None => Ok(self.environment.files.unlock(&key)?),
         };
         match unlocked {

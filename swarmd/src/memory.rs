@@ -8,21 +8,21 @@ use std::time::Duration;
 const ARENAS_MAX: libc::c_int = 2;
 /// Free memory at the top of an arena, in bytes, above which it is returned to the system.
 const TRIM_THRESHOLD: libc::c_int = 4 << 20;
-/// Size in bytes from which freed allocations are returned to the system immediately. It is above the
-/// buffers of streams, whose pages the kernel would otherwise clear for each chunk.
+/// Size in bytes from which freed allocations are returned to the system immediately. The buffers
+/// of streams must stay below it, or the kernel would clear new pages for each chunk.
 const MMAP_THRESHOLD: libc::c_int = 2 << 20;
-/// Bytes by which the heap grows beyond a request. `calloc` writes to them: with the default, the empty
-/// histograms of sled occupy 5 MiB.
+/// Bytes by which the heap grows beyond a request. `calloc` writes to them, so with the default,
+/// the empty histograms of the database library sled occupy 5 MiB.
 const TOP_PAD: libc::c_int = 0;
 
 /// The daemon is idle after a period in which it has used less than this processor time.
 const IDLE_PERIOD: Duration = Duration::from_secs(2);
 const IDLE_TIME_MAX: Duration = Duration::from_millis(20);
-/// Idle periods after which memory is returned. A burst of work has small consequences within the next seconds,
-/// such as a comparison of the networks.
+/// Memory is returned after the first idle period and again after the fourth, because small
+/// follow-up work, such as a check of the networks, comes seconds after a burst.
 const RELEASE_PERIODS: [u32; 2] = [1, 4];
 
-/// Work that touches fewer new pages is not worth a release.
+/// Work that causes fewer page faults has not used enough new memory to be worth a release.
 const FAULTS_MIN: libc::c_long = 1000;
 
 /// Configures the allocator. Must be called before other threads start.
@@ -90,16 +90,17 @@ fn release() {
     let start = &raw const __executable_start;
     let end = &raw const _etext;
     let length = (end.addr() - start.addr()) & !(rustix::param::page_size() - 1);
-    // SAFETY: the linker puts only read-only pages between these symbols, so they equal the file from which they
-    // return. Trimming only affects free memory.
+    // SAFETY: the linker puts only read-only pages between these symbols, so the kernel reloads the
+    // same content from the file. Trimming only affects free memory.
     unsafe {
         libc::malloc_trim(0);
         libc::madvise(start.cast_mut().cast(), length, libc::MADV_DONTNEED_LOCKED);
     }
 }
 
-/// Receives the calls of the static C library for `madvise` (see `build.rs`). It returns free parts of the heap and
-/// the stacks of ended threads with `MADV_DONTNEED`, which the kernel refuses for locked memory.
+/// Replaces `madvise` for the static C library (see `build.rs`). The library frees heap pages and
+/// stacks of ended threads with `MADV_DONTNEED`, which the kernel refuses for locked memory, so
+/// `MADV_DONTNEED_LOCKED` is tried first.
 ///
 /// # Safety
 /// As for `madvise`.

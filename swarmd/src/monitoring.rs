@@ -93,13 +93,14 @@ impl Endpoint {
     /// The metrics. `None` if collecting them panicked.
     async fn metrics(&self) -> Option<Exposition> {
         let mut collected = self.collected.clone().lock_owned().await;
-        if let Some((at, metrics)) = &*collected
-            && at.elapsed() < AGE_MAX
+        if let Some((collected_at, metrics)) = &*collected
+            && collected_at.elapsed() < AGE_MAX
         {
             return Some(metrics.clone());
         }
         let environment = self.environment.clone();
-        // Continues if the client disconnects: otherwise clients could start any number of them.
+        // A task of its own keeps the lock even if the client disconnects. Otherwise, clients could
+        // start any number of collections at once.
         let collecting = self.collecting.spawn(async move {
             let metrics = Scrape::collect(&environment).await.encode().await;
             *collected = Some((Instant::now(), metrics.clone()));

@@ -41,8 +41,8 @@ const COMMANDS_MAX: usize = 4;
 pub(crate) struct Start {
     pub(crate) identity: Identity,
     pub(crate) settings: Settings,
-    /// For a manager: how it starts, and its listener, bound beforehand if errors must be reported
-    /// to the user.
+    /// For a manager: how it starts, and its listener. The caller binds the listener, so that it
+    /// can report a port in use to the user.
     pub(crate) manager: Option<(Bootstrap, TcpListener)>,
 }
 
@@ -85,9 +85,9 @@ impl NodeHandle {
     pub(crate) async fn start(environment: Arc<Environment>, start: Start) -> Result<Self, Error> {
         let Start { identity, settings, manager } = start;
         let mut actor = actor::NodeActor::new(environment, Some(identity), settings)?;
-        if let Some((begin, listener)) = manager {
-            actor.start_manager(begin, listener).await?;
-            // The settings on disk say that the manager has not written its log yet.
+        if let Some((bootstrap, listener)) = manager {
+            actor.start_manager(bootstrap, listener).await?;
+            // The settings on disk have `is_incomplete` set until now, when the log exists.
             let saved = actor.environment.state_dir.save_settings(&actor.settings);
             if let Err(error) = saved {
                 actor.stop(Absence::Temporary).await;
@@ -128,34 +128,34 @@ impl NodeHandle {
 
     /// Leaves the swarm and removes its state.
     pub(crate) async fn leave(&self, force: bool) -> Result<(), Error> {
-        let (response, answered) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         if self.commands.send(Command::Leave { force, response }).await.is_err() {
             return Err(Error::NotMember);
         }
-        answered.await.map_err(|_| Error::Stopping)?
+        receiver.await.map_err(|_| Error::Stopping)?
     }
 
     /// Decrypts the keys of a locked node and starts it.
     pub(crate) async fn unlock(&self, key: UnlockKey) -> Result<(), Error> {
-        let (response, answered) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         let sent = self.commands.send(Command::Unlock { key, response });
         sent.await.map_err(|_| Error::NotLocked)?;
-        answered.await.map_err(|_| Error::Stopping)?
+        receiver.await.map_err(|_| Error::Stopping)?
     }
 
     /// The running manager, if there is one.
     pub(crate) async fn manager(&self) -> Option<ManagerHandle> {
-        let (response, answered) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         self.commands.send(Command::Manager { response }).await.ok()?;
-        answered.await.ok()?
+        receiver.await.ok()?
     }
 
     /// Stops everything except containers.
     pub(crate) async fn stop(&self) {
-        let (response, answered) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         if self.commands.send(Command::Stop { response }).await.is_ok() {
             // Without a response the actor has ended too.
-            drop(answered.await);
+            drop(receiver.await);
         }
     }
 }

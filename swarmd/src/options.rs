@@ -24,7 +24,6 @@ pub const SOCKET_DEFAULT: &str = "/run/swarm/swarmd.sock";
 /// Default rotation period for the keys of encrypted networks.
 pub const KEY_PERIOD_DEFAULT: Duration = KeyTiming::PERIOD_DEFAULT;
 
-/// Options of the daemon.
 #[derive(Clone)]
 pub struct Options {
     /// Directory for persistent state, created with mode 0700.
@@ -34,7 +33,7 @@ pub struct Options {
     pub run_dir: PathBuf,
     /// Unix socket for local clients, created with mode 0600.
     pub socket: PathBuf,
-    /// Additional socket for Docker's API, which is always served in `run_dir`.
+    /// A second socket for Docker's API, besides the one in `run_dir`.
     pub docker_socket: Option<PathBuf>,
     /// Address on which a manager serves Docker's API to clients with certificates.
     pub docker_listen: Option<SocketAddr>,
@@ -45,14 +44,12 @@ pub struct Options {
     pub socket_gid: Option<u32>,
     /// Engine labels for placement constraints.
     pub engine_labels: Labels,
-    /// Engine that runs the tasks.
     pub engine: EngineChoice,
     pub raft: RaftTiming,
     /// Shortest permitted certificate lifetime: [`transport::identity::NODE_VALIDITY_MIN`] except in tests.
     pub cert_expiry_min: Duration,
     /// Secret driver programs by name.
     pub secret_drivers: manager::SecretDrivers,
-    /// Settings for container registries.
     pub registries: worker::registry::Options,
     /// Address of the monitoring endpoint.
     pub metrics_addr: Option<SocketAddr>,

@@ -38,7 +38,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of requests to containers that a manager sends to other nodes at the same time. Each
 /// one has its own connection.
 pub(crate) const CONTAINER_REQUESTS_MAX: usize = 1000;
-/// Maximum size of the output that a manager holds for a user who reads slowly.
+/// The HTTP/2 window, which limits the output that a manager holds for a user who reads slowly.
 const OUTPUT_BYTES_MAX: u32 = 512 << 10;
 
 /// The services for other nodes.
@@ -71,17 +71,18 @@ impl Peers {
         self.tls.store(None);
     }
 
-    /// Connects to a node for a single request to its containers. TCP alone detects a dead node, so that
-    /// idle sessions cost nothing. Other requests use `pings`, which also detect a daemon that hangs.
+    /// Connects to a node for a single request. Sessions in containers leave the detection of a
+    /// dead node to TCP, so that idle ones cost nothing. Requests for the machine set `use_pings`,
+    /// because HTTP/2 pings also detect a daemon that hangs.
     pub(crate) async fn dial_containers(
         &self,
         node: NodeId,
         addr: IpAddr,
-        pings: bool,
+        use_pings: bool,
     ) -> Result<Channel, BoxError> {
         let defaults = DialOptions::default();
         let options = DialOptions {
-            keepalive_interval: defaults.keepalive_interval.filter(|_| pings),
+            keepalive_interval: defaults.keepalive_interval.filter(|_| use_pings),
             keepalive_timeout: PING_TIMEOUT,
             window_bytes: Some(OUTPUT_BYTES_MAX),
             ..defaults
@@ -120,8 +121,8 @@ impl manager::NodeDialer for Peers {
 async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<(), BoxError> {
     let listener = listen().await?;
     let registry: Registry = Arc::new(|peer| match peer {
-        // A worker does not know which nodes were removed. These obtain nothing, because the
-        // managers assign them no tasks, moves or permissions.
+        // A worker does not know which nodes were removed, so it accepts all. A removed node gains
+        // nothing, because the managers assign it no tasks, moves or permissions.
         PeerCertificate::Node(_) => CertificateStatus::Good,
         PeerCertificate::Client(_) => CertificateStatus::Removed,
     });
@@ -131,7 +132,7 @@ async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<
         is_manager: Arc::new(|_| false),
         is_bulk: true,
     };
-    let caller = |mut request: tonic::Request<()>| {
+    let add_caller_id = |mut request: tonic::Request<()>| {
         let node = transport::authorize::node(&request)?.node_id;
         request.extensions_mut().insert(node);
         Ok(request)
@@ -142,8 +143,14 @@ async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<
         .max_frame_size(transport::tls::BULK_BYTES)
         .layer(Authorize::new(rules, tls.clone(), registry)?)
         .add_routes(add_services(Routes::default(), &services.containers))
-        .add_service(InterceptedService::new(ImageTransferServer::new(services.images), caller))
-        .add_service(InterceptedService::new(VolumeTransferServer::new(services.volumes), caller))
+        .add_service(InterceptedService::new(
+            ImageTransferServer::new(services.images),
+            add_caller_id,
+        ))
+        .add_service(InterceptedService::new(
+            VolumeTransferServer::new(services.volumes),
+            add_caller_id,
+        ))
         .add_service(AnnouncementService::server(services.announcements));
     let incoming = transport::tls::incoming(listener, tls, policy, stop.clone());
     router.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()).await?;
@@ -152,8 +159,8 @@ async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<
 
 async fn listen() -> std::io::Result<TcpListener> {
     // A listener for IPv6 also accepts IPv4. The second attempt is for machines without IPv6.
-    let all = SocketAddr::from((Ipv6Addr::UNSPECIFIED, IMAGE_PORT));
-    match TcpListener::bind(all).await {
+    let any_ipv6 = SocketAddr::from((Ipv6Addr::UNSPECIFIED, IMAGE_PORT));
+    match TcpListener::bind(any_ipv6).await {
         Ok(listener) => Ok(listener),
         Err(_) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, IMAGE_PORT)).await,
     }

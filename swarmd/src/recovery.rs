@@ -46,7 +46,7 @@ pub(crate) struct Backup {
 pub(crate) struct ForceNewCluster {
     /// Only return the consequences.
     pub(crate) is_dry_run: bool,
-    /// Also while the managers have a quorum.
+    /// Proceed even if the managers still have a quorum.
     pub(crate) force: bool,
     /// Given addresses replace those of the node.
     pub(crate) addresses: Addresses,
@@ -81,10 +81,10 @@ impl Membership {
             None => None,
         };
         let mut response = match &manager {
-            Some(manager) => examine(manager, subject.node_id, request.force).await?,
+            Some(manager) => preview_recovery(manager, subject.node_id, request.force).await?,
             // The state directory was copied to this machine, and its node does not start here.
             None if is_copy => {
-                find_original(&identity, &old, request.force).await?;
+                require_original_is_gone(&identity, &old, request.force).await?;
                 wire::ForceNewClusterResponse::default()
             }
             None => {
@@ -114,7 +114,7 @@ impl Membership {
         }
     }
 
-    /// Returns the manager of the node, which may have just been started.
+    /// Waits for the manager of the node to start. `None` after an error or a timeout.
     async fn started_manager(&self, node: &NodeHandle) -> Option<ManagerHandle> {
         let started = async {
             loop {
@@ -136,12 +136,12 @@ impl Membership {
         let options = running_manager::raft_options(files, raft_dir, environment.timing).await?;
         let node_id = identity.node_id();
         let addr = settings.advertise_addr.clone();
-        let own = addr.clone();
-        let first = move |raft_id| {
-            let member = ManagerStatus { raft_id, addr: own };
+        let member_addr = addr.clone();
+        let first_entry = move |raft_id| {
+            let member = ManagerStatus { raft_id, addr: member_addr };
             manager::recovery(node_id, member, &System::host())
         };
-        manager::raft::force_new_group(options, addr, Box::new(first)).await?;
+        manager::raft::force_new_group(options, addr, Box::new(first_entry)).await?;
         // The settings are saved last. After a crash before that, the new group only has a wrong
         // address, which the manager corrects.
         Ok(environment.state_dir.save_settings(settings)?)
@@ -215,7 +215,7 @@ impl Membership {
             settings,
             manager: Some((Bootstrap::Restore(Box::new(restored)), listener)),
         };
-        *current = Some(self.begin(start).await?);
+        *current = Some(self.start_new_node(start).await?);
         let node = &response.node_id;
         let cluster = &response.cluster_id;
         tracing::warn!(node, cluster, "swarm restored from a backup");
@@ -227,8 +227,8 @@ impl Membership {
     }
 }
 
-/// Describes the consequences for a cluster whose manager runs here.
-async fn examine(
+/// Describes what a recovery would change. Fails if a quorum responds, unless `force` is set.
+async fn preview_recovery(
     manager: &ManagerHandle,
     node_id: types::NodeId,
     force: bool,
@@ -244,7 +244,8 @@ async fn examine(
     });
     let voters = group.members.iter().filter(|member| member.voter).count();
     let is_responding = |id: u64| responding.iter().any(|member| member.id == id);
-    if responding.len() + 1 > voters / 2 && !force {
+    let has_quorum = responding.len() + 1 > voters / 2;
+    if has_quorum && !force {
         let managers = responding.into_iter().map(|member| member.addr).collect();
         return Err(Error::QuorumExists(managers));
     }
@@ -255,7 +256,7 @@ async fn examine(
     }
     let other_managers =
         state.nodes().filter(|node| node.id != node_id && node.spec.role == NodeRole::Manager);
-    let lost = |node: &std::sync::Arc<Node>| {
+    let lost_manager = |node: &std::sync::Arc<Node>| {
         let member = node.manager_status.clone().unwrap_or_default();
         wire::LostManager {
             hostname: node.hostname(),
@@ -271,7 +272,7 @@ async fn examine(
         .max();
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     Ok(wire::ForceNewClusterResponse {
-        lost_managers: other_managers.map(lost).collect(),
+        lost_managers: other_managers.map(lost_manager).collect(),
         nodes: count(state.nodes().count()),
         services: count(state.services().count()),
         last_change_at: last_change.unwrap_or_default().0,
@@ -280,7 +281,11 @@ async fn examine(
 }
 
 /// Fails if managers of the cluster respond, including the one from which the state was copied.
-async fn find_original(identity: &Identity, old: &Settings, force: bool) -> Result<(), Error> {
+async fn require_original_is_gone(
+    identity: &Identity,
+    old: &Settings,
+    force: bool,
+) -> Result<(), Error> {
     let tls = Tls::new(Some(identity.clone()))?;
     let options = DialOptions { connect_timeout: SEARCH_TIMEOUT, ..DialOptions::default() };
     let mut addrs = old.managers.clone();

@@ -26,15 +26,15 @@ const MANAGERS: &[Caller] = &[Caller::Manager];
 /// All nodes of the cluster.
 const NODES: &[Caller] = &[Caller::Worker, Caller::Manager];
 /// Read access. Responses contain no secrets, and readers do not receive join tokens.
-const LOOK: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Reader];
+const READ: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Reader];
 /// Read access, and managers that forward requests to the leader.
-const LOOK_OR_FORWARDED: &[Caller] =
+const READ_OR_FORWARDED: &[Caller] =
     &[Caller::Local, Caller::Operator, Caller::Reader, Caller::Manager];
-const CHANGE: &[Caller] = &[Caller::Local, Caller::Operator];
+const WRITE: &[Caller] = &[Caller::Local, Caller::Operator];
 /// Write access, and managers that forward requests to the leader.
-const CHANGE_OR_FORWARDED: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Manager];
-/// The objects of a machine: the callers of `exec`, and managers that forward their requests to the node.
-const ANY_NODE: &[Caller] = CHANGE_OR_FORWARDED;
+const WRITE_OR_FORWARDED: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Manager];
+/// Callers of RPCs for the objects of a machine that a manager can forward to any node.
+const ANY_NODE: &[Caller] = WRITE_OR_FORWARDED;
 /// Everyone: a joining machine has no certificate yet.
 pub(crate) const ANYONE: &[Caller] = &Caller::ALL;
 
@@ -44,7 +44,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         // The token or the client certificate determines what is issued.
         unrecorded(ca::GET_ROOT_CERTIFICATE, ANYONE),
         recorded(ca::ISSUE_NODE_CERTIFICATE, ANYONE, Daemon),
-        // Signed with the known key of the node.
+        // The request is signed with the key that the cluster knows for the node.
         recorded(ca::REISSUE_NODE_CERTIFICATE, ANYONE, Daemon),
         // Agents can only act for the node of their certificate.
         unrecorded(dispatcher::SESSION, NODES),
@@ -68,73 +68,73 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(raft::REMOVE_MEMBER, MANAGERS),
         unrecorded(raft::HEALTH, MANAGERS),
         unrecorded(raft::NOTIFY_REMOVED, MANAGERS),
-        unrecorded(control::GET_CLUSTER, LOOK),
-        in_raft_log(control::UPDATE_CLUSTER, CHANGE),
-        recorded(control::GET_UNLOCK_KEY, CHANGE, Daemon),
-        in_raft_log(control::ROTATE_ROOT, CHANGE),
-        in_raft_log(control::ROTATE_JOIN_TOKEN, CHANGE),
-        in_raft_log(control::CREATE_JOIN_TOKEN, CHANGE),
-        unrecorded(control::LIST_JOIN_TOKENS, LOOK),
-        in_raft_log(control::REMOVE_JOIN_TOKEN, CHANGE),
+        unrecorded(control::GET_CLUSTER, READ),
+        in_raft_log(control::UPDATE_CLUSTER, WRITE),
+        recorded(control::GET_UNLOCK_KEY, WRITE, Daemon),
+        in_raft_log(control::ROTATE_ROOT, WRITE),
+        in_raft_log(control::ROTATE_JOIN_TOKEN, WRITE),
+        in_raft_log(control::CREATE_JOIN_TOKEN, WRITE),
+        unrecorded(control::LIST_JOIN_TOKENS, READ),
+        in_raft_log(control::REMOVE_JOIN_TOKEN, WRITE),
         // Remote access can only be granted locally on a manager.
         in_raft_log(control::CREATE_CLIENT, LOCAL),
-        unrecorded(control::LIST_CLIENTS, LOOK),
-        in_raft_log(control::REMOVE_CLIENT, CHANGE),
-        unrecorded(control::LIST_NODES, LOOK),
-        unrecorded(control::GET_NODE, LOOK),
-        in_raft_log(control::UPDATE_NODE, CHANGE),
-        unrecorded(control::PLAN_NODE, CHANGE),
-        in_raft_log(control::REMOVE_NODE, CHANGE),
-        in_raft_log(control::ABANDON_VOLUMES, CHANGE),
-        in_raft_log(control::MOVE_VOLUME, CHANGE),
-        unrecorded(control::GET_VOLUME_MOVE, LOOK),
-        unrecorded(control::LIST_NEEDED_VOLUMES, LOOK),
-        in_raft_log(control::CREATE_SERVICE, CHANGE),
-        unrecorded(control::LIST_SERVICES, LOOK),
-        unrecorded(control::GET_SERVICE, LOOK),
-        in_raft_log(control::UPDATE_SERVICE, CHANGE),
-        in_raft_log(control::REMOVE_SERVICE, CHANGE),
-        in_raft_log(control::RUN_JOB, CHANGE),
-        in_raft_log(control::PROMOTE, CHANGE),
-        in_raft_log(control::REBALANCE, CHANGE),
-        unrecorded(control::LIST_ROUTES, LOOK),
-        in_raft_log(control::RETRY_CERTIFICATE, CHANGE),
-        unrecorded(control::PLAN_SERVICE, CHANGE),
-        unrecorded(control::WATCH_SERVICE, LOOK),
-        unrecorded(control::SERVICE_LOGS, LOOK_OR_FORWARDED),
-        in_raft_log(control::DEPLOY_STACK, CHANGE),
-        in_raft_log(control::ROLLBACK_STACK, CHANGE),
-        in_raft_log(control::REMOVE_STACK, CHANGE),
-        unrecorded(control::LIST_DEPLOYMENTS, LOOK),
-        unrecorded(control::LIST_TASKS, LOOK),
-        unrecorded(control::GET_TASK, LOOK),
-        in_raft_log(control::LOGIN_REGISTRY, CHANGE),
-        in_raft_log(control::LOGOUT_REGISTRY, CHANGE),
-        unrecorded(control::LIST_REGISTRIES, LOOK),
+        unrecorded(control::LIST_CLIENTS, READ),
+        in_raft_log(control::REMOVE_CLIENT, WRITE),
+        unrecorded(control::LIST_NODES, READ),
+        unrecorded(control::GET_NODE, READ),
+        in_raft_log(control::UPDATE_NODE, WRITE),
+        unrecorded(control::PLAN_NODE, WRITE),
+        in_raft_log(control::REMOVE_NODE, WRITE),
+        in_raft_log(control::ABANDON_VOLUMES, WRITE),
+        in_raft_log(control::MOVE_VOLUME, WRITE),
+        unrecorded(control::GET_VOLUME_MOVE, READ),
+        unrecorded(control::LIST_NEEDED_VOLUMES, READ),
+        in_raft_log(control::CREATE_SERVICE, WRITE),
+        unrecorded(control::LIST_SERVICES, READ),
+        unrecorded(control::GET_SERVICE, READ),
+        in_raft_log(control::UPDATE_SERVICE, WRITE),
+        in_raft_log(control::REMOVE_SERVICE, WRITE),
+        in_raft_log(control::RUN_JOB, WRITE),
+        in_raft_log(control::PROMOTE, WRITE),
+        in_raft_log(control::REBALANCE, WRITE),
+        unrecorded(control::LIST_ROUTES, READ),
+        in_raft_log(control::RETRY_CERTIFICATE, WRITE),
+        unrecorded(control::PLAN_SERVICE, WRITE),
+        unrecorded(control::WATCH_SERVICE, READ),
+        unrecorded(control::SERVICE_LOGS, READ_OR_FORWARDED),
+        in_raft_log(control::DEPLOY_STACK, WRITE),
+        in_raft_log(control::ROLLBACK_STACK, WRITE),
+        in_raft_log(control::REMOVE_STACK, WRITE),
+        unrecorded(control::LIST_DEPLOYMENTS, READ),
+        unrecorded(control::LIST_TASKS, READ),
+        unrecorded(control::GET_TASK, READ),
+        in_raft_log(control::LOGIN_REGISTRY, WRITE),
+        in_raft_log(control::LOGOUT_REGISTRY, WRITE),
+        unrecorded(control::LIST_REGISTRIES, READ),
         // Contents arrive encrypted and are never returned; readers see names and labels.
-        unrecorded(control::GET_SEAL_KEY, CHANGE),
-        in_raft_log(control::CREATE_SECRET, CHANGE),
-        unrecorded(control::LIST_SECRETS, LOOK),
-        unrecorded(control::GET_SECRET, LOOK),
-        in_raft_log(control::UPDATE_SECRET, CHANGE),
-        in_raft_log(control::REMOVE_SECRET, CHANGE),
-        in_raft_log(control::CREATE_CONFIG, CHANGE),
-        unrecorded(control::LIST_CONFIGS, LOOK),
-        unrecorded(control::GET_CONFIG, LOOK),
-        in_raft_log(control::UPDATE_CONFIG, CHANGE),
-        in_raft_log(control::REMOVE_CONFIG, CHANGE),
-        in_raft_log(control::CREATE_NETWORK, CHANGE),
-        unrecorded(control::LIST_NETWORKS, LOOK),
-        unrecorded(control::GET_NETWORK, LOOK),
-        in_raft_log(control::REMOVE_NETWORK, CHANGE),
-        in_raft_log(control::PRUNE_NETWORKS, CHANGE),
-        in_raft_log(control::CONNECT_NETWORK, CHANGE),
-        in_raft_log(control::DISCONNECT_NETWORK, CHANGE),
+        unrecorded(control::GET_SEAL_KEY, WRITE),
+        in_raft_log(control::CREATE_SECRET, WRITE),
+        unrecorded(control::LIST_SECRETS, READ),
+        unrecorded(control::GET_SECRET, READ),
+        in_raft_log(control::UPDATE_SECRET, WRITE),
+        in_raft_log(control::REMOVE_SECRET, WRITE),
+        in_raft_log(control::CREATE_CONFIG, WRITE),
+        unrecorded(control::LIST_CONFIGS, READ),
+        unrecorded(control::GET_CONFIG, READ),
+        in_raft_log(control::UPDATE_CONFIG, WRITE),
+        in_raft_log(control::REMOVE_CONFIG, WRITE),
+        in_raft_log(control::CREATE_NETWORK, WRITE),
+        unrecorded(control::LIST_NETWORKS, READ),
+        unrecorded(control::GET_NETWORK, READ),
+        in_raft_log(control::REMOVE_NETWORK, WRITE),
+        in_raft_log(control::PRUNE_NETWORKS, WRITE),
+        in_raft_log(control::CONNECT_NETWORK, WRITE),
+        in_raft_log(control::DISCONNECT_NETWORK, WRITE),
         // The check repairs networks and causes load on every node.
-        recorded(control::VERIFY_NETWORKS, CHANGE_OR_FORWARDED, Daemon),
-        unrecorded(events::WATCH, LOOK),
-        // Contains the users, addresses and commands of others.
-        unrecorded(events::WATCH_AUDIT, CHANGE),
+        recorded(control::VERIFY_NETWORKS, WRITE_OR_FORWARDED, Daemon),
+        unrecorded(events::WATCH, READ),
+        // Readers are excluded: the audit log shows the addresses and commands of other users.
+        unrecorded(events::WATCH_AUDIT, WRITE),
         unrecorded(daemon::GET_STATUS, LOCAL),
         recorded(daemon::INIT, LOCAL, Daemon),
         recorded(daemon::JOIN, LOCAL, Daemon),
@@ -143,24 +143,24 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(daemon::GET_DEBUG_INFO, LOCAL),
         recorded(daemon::SET_LOG_FILTER, LOCAL, Daemon),
         recorded(daemon::FORCE_NEW_CLUSTER, LOCAL, Daemon),
-        // Contains all keys of the cluster.
+        // A backup changes nothing, but is recorded because it contains all keys of the cluster.
         recorded(daemon::BACKUP, LOCAL, Daemon),
         recorded(daemon::RESTORE, LOCAL, Daemon),
-        // Managers send them to the node of the container, where each needs a permission of the leader.
-        session(containers::EXEC, CHANGE_OR_FORWARDED),
-        session(containers::ATTACH, CHANGE_OR_FORWARDED),
-        session(containers::FORWARD, CHANGE_OR_FORWARDED),
-        unrecorded(containers::GET_FILE, CHANGE_OR_FORWARDED),
-        session(containers::READ_FILES, CHANGE_OR_FORWARDED),
-        session(containers::WRITE_FILES, CHANGE_OR_FORWARDED),
-        unrecorded(containers::LIST_CHANGES, LOOK_OR_FORWARDED),
-        unrecorded(containers::WATCH_STATISTICS, LOOK_OR_FORWARDED),
-        unrecorded(containers::LIST_PROCESSES, LOOK_OR_FORWARDED),
-        unrecorded(containers::INSPECT, LOOK_OR_FORWARDED),
-        unrecorded(containers::READ_LOGS, LOOK_OR_FORWARDED),
-        unrecorded(containers::WAIT, LOOK_OR_FORWARDED),
-        recorded(containers::STOP, CHANGE_OR_FORWARDED, Container),
-        recorded(containers::KILL, CHANGE_OR_FORWARDED, Container),
+        // Managers forward these to the node of the container, with a permission of the leader.
+        session(containers::EXEC, WRITE_OR_FORWARDED),
+        session(containers::ATTACH, WRITE_OR_FORWARDED),
+        session(containers::FORWARD, WRITE_OR_FORWARDED),
+        unrecorded(containers::GET_FILE, WRITE_OR_FORWARDED),
+        session(containers::READ_FILES, WRITE_OR_FORWARDED),
+        session(containers::WRITE_FILES, WRITE_OR_FORWARDED),
+        unrecorded(containers::LIST_CHANGES, READ_OR_FORWARDED),
+        unrecorded(containers::WATCH_STATISTICS, READ_OR_FORWARDED),
+        unrecorded(containers::LIST_PROCESSES, READ_OR_FORWARDED),
+        unrecorded(containers::INSPECT, READ_OR_FORWARDED),
+        unrecorded(containers::READ_LOGS, READ_OR_FORWARDED),
+        unrecorded(containers::WAIT, READ_OR_FORWARDED),
+        recorded(containers::STOP, WRITE_OR_FORWARDED, Container),
+        recorded(containers::KILL, WRITE_OR_FORWARDED, Container),
         named_pair(local_containers::CREATE, LOCAL, Container, |request| {
             let container = request.spec.and_then(|spec| spec.task?.container);
             (request.name, container.unwrap_or_default().image)
@@ -193,10 +193,10 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         named_pair(local_networks::DISCONNECT_NETWORK, LOCAL, Network, |request| {
             (request.network, request.container)
         }),
-        // Like the requests to containers, they need a permission of the leader on another node.
-        session(builds::BUILD, CHANGE_OR_FORWARDED),
-        recorded(builds::SHELL, CHANGE_OR_FORWARDED, Builder),
-        recorded(builds::READ_STEP, CHANGE_OR_FORWARDED, Builder),
+        // Builds on another node need a permission of the leader, like requests to containers.
+        session(builds::BUILD, WRITE_OR_FORWARDED),
+        recorded(builds::SHELL, WRITE_OR_FORWARDED, Builder),
+        recorded(builds::READ_STEP, WRITE_OR_FORWARDED, Builder),
         unrecorded(builds::GET_USAGE, ANY_NODE),
         recorded(builds::PRUNE, ANY_NODE, Builder),
         recorded(images::LOAD, ANY_NODE, Image),
@@ -222,7 +222,8 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         named(volumes::PRUNE, ANY_NODE, Volume, |request| request.names.join(" ")),
         named(volumes::EXPORT, ANY_NODE, Volume, |request| request.name),
         named(volumes::IMPORT, ANY_NODE, Volume, |request| request.name),
-        // A plugin can be root on its node, like any service of an operator. Its settings can be passwords.
+        // Operators may manage plugins: a plugin can be root on its node, but so can their
+        // services. Settings of plugins can be passwords, so only names are recorded.
         unrecorded(plugins::GET_PRIVILEGES, ANY_NODE),
         named_pair(plugins::INSTALL, ANY_NODE, Daemon, |request| (request.remote, request.alias)),
         unrecorded(plugins::LIST, ANY_NODE),

@@ -43,8 +43,8 @@ use crate::{Error, authorize};
 const KEEPALIVE: Duration = Duration::from_secs(3);
 /// Maximum number of concurrent requests per connection. Agents have two streams, managers a few.
 const STREAMS_MAX: u32 = 128;
-/// Maximum size of the requests on a stream and on a connection that were not read yet, in bytes. Some
-/// programs in containers never read what a client sends, which must not delay its other streams.
+/// HTTP/2 flow control windows of a stream and of a connection. The second is larger, so that a
+/// program that never reads its input does not delay the other streams of the client.
 const UNREAD_STREAM_BYTES_MAX: u32 = 512 << 10;
 const UNREAD_BYTES_MAX: u32 = 4 << 20;
 /// Maximum size of request headers. Ours need a few hundred bytes.
@@ -72,6 +72,7 @@ pub(crate) struct Context {
 
 pub(crate) struct RunningManager {
     manager: Manager,
+    /// Notified when the private key of the node must be replaced.
     exposed: Arc<Notify>,
     /// Connections to Docker's API on TCP.
     docker_connections: Connections,
@@ -83,7 +84,7 @@ impl RunningManager {
     pub(crate) async fn start(
         context: Context,
         listener: TcpListener,
-        begin: Bootstrap,
+        bootstrap: Bootstrap,
     ) -> Result<Self, Error> {
         let parts = Parts {
             internet: Arc::new(manager::acme::HostInternet),
@@ -101,18 +102,17 @@ impl RunningManager {
             own_images: Some(context.own_images),
             system: System::host(),
         };
-        let manager = Manager::start(parts, begin).await?;
+        let manager = Manager::start(parts, bootstrap).await?;
         let this = Self {
             docker_connections: Connections::new(authorize::registry(manager.store().clone())),
             manager,
             exposed: Arc::default(),
         };
         this.serve(&context.tls, context.containers, context.events, listener);
-        this.keep_keys(context.files);
+        this.spawn_key_rotator(context.files);
         Ok(this)
     }
 
-    /// Control API of this manager.
     pub(crate) fn api(&self) -> &ControlApi {
         self.manager.api()
     }
@@ -201,10 +201,10 @@ impl RunningManager {
         let admission = AcceptPolicy {
             is_bulk: false,
             connections: connections.clone(),
-            is_manager: self.managers_addresses(),
+            is_manager: self.manager_address_check(),
         };
         let incoming = transport::tls::incoming(listener, tls.clone(), admission, tasks.stopping());
-        self.reject_connections(connections);
+        self.close_revoked_connections(connections);
         let stopped = tasks.stopping().cancelled_owned();
         tasks.spawn("services for other nodes", async move {
             let served = router.serve_with_incoming_shutdown(incoming, stopped).await;
@@ -213,7 +213,7 @@ impl RunningManager {
     }
 
     /// Returns a function that checks whether an address belongs to a manager.
-    fn managers_addresses(&self) -> Arc<dyn Fn(IpAddr) -> bool + Send + Sync> {
+    fn manager_address_check(&self) -> Arc<dyn Fn(IpAddr) -> bool + Send + Sync> {
         let status = self.manager.raft().status();
         Arc::new(move |addr| {
             let status = status.borrow();
@@ -225,7 +225,7 @@ impl RunningManager {
     }
 
     /// Closes connections of nodes that were removed or demoted.
-    fn reject_connections(&self, connections: Connections) {
+    fn close_revoked_connections(&self, connections: Connections) {
         let mut watch = self.manager.store().watch();
         let docker_connections = self.docker_connections.clone();
         let tasks = self.manager.tasks();
@@ -246,16 +246,15 @@ impl RunningManager {
         });
     }
 
-    /// Starts the maintenance of the key file.
-    fn keep_keys(&self, files: NodeFiles) {
-        let keeper = KeyRotator {
+    fn spawn_key_rotator(&self, files: NodeFiles) {
+        let rotator = KeyRotator {
             files,
             raft: self.manager.raft().clone(),
             events: self.manager.events().clone(),
             progress: Arc::new(|_| ()),
         };
-        let keeping = keeper.run(self.manager.store().clone(), self.exposed.clone());
-        self.manager.tasks().spawn_endless("key rotation", keeping);
+        let rotation = rotator.run(self.manager.store().clone(), self.exposed.clone());
+        self.manager.tasks().spawn_endless("key rotation", rotation);
     }
 }
 
@@ -280,7 +279,7 @@ async fn event_options(files: &NodeFiles, raft_dir: &Path) -> Result<DiskOptions
     Ok(DiskOptions::new(raft_dir.join("events"), keys))
 }
 
-/// Random and never zero, because a removed member ID must not be used again.
+/// A member ID other than zero. It is random, because a removed ID must not be used again.
 fn random_member_id() -> Result<u64, Error> {
     let id = getrandom::u64().map_err(transport::identity::Error::Random)?;
     Ok(id.max(1))

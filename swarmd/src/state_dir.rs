@@ -14,9 +14,8 @@ use crate::machine_identity::MachineIdentity;
 
 const LOCK: &str = "lock";
 const SETTINGS: &str = "swarm.json";
-/// Version of the settings.
 const SETTINGS_VERSION: u32 = 1;
-/// Version of the files of containers and of the agent that have none of their own.
+/// Format version of the worker's directory, for those of its files that carry no version.
 const WORKER_FORMAT: u32 = 1;
 /// Version of the tasks, their records and the keys of networks in the run directory.
 const RUN_FORMAT: u32 = 1;
@@ -66,14 +65,13 @@ fn io_error(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error
 /// Settings of this node in its swarm, in addition to its identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// Version of the file.
     #[serde(default)]
     pub version: FormatVersion<SETTINGS_VERSION>,
     /// Listen address as a manager, `ip:port`.
     pub listen_addr: String,
     /// Advertise address, `ip:port`.
     pub advertise_addr: String,
-    /// Managers known when the node joined, `host:port`.
+    /// The last known managers, `host:port`.
     pub managers: Vec<String>,
     /// Data path addresses, at most one per address family, if set by the user; empty means
     /// `advertise_addr`.
@@ -109,7 +107,7 @@ impl StateDir {
     /// Opens and locks the directory, which is created with mode 0700 if missing.
     pub fn open(path: &Path, run_dir: &Path) -> Result<Self, Error> {
         files::create_private_dir(path).map_err(io_error("create", path))?;
-        make_open_dir(run_dir)?;
+        create_public_dir(run_dir)?;
         if !is_in_memory(run_dir) {
             tracing::warn!(
                 path = %run_dir.display(),
@@ -133,8 +131,9 @@ impl StateDir {
         Ok(this)
     }
 
-    /// Moves the endpoints to the agent's directory. The first versions stored them next to it,
-    /// together with the managers, which the settings contain too.
+    /// Migrates the layout of the first versions: moves their endpoints file to the agent's
+    /// directory unless the one there is newer, and removes their list of managers, which the
+    /// settings contain too.
     fn move_agent_files(&self) -> Result<(), Error> {
         let previous = self.containers().join(ENDPOINTS);
         let current = self.agent().join(ENDPOINTS);
@@ -256,9 +255,8 @@ impl StateDir {
     }
 }
 
-/// Other users need access to the socket in this directory; private files have their own
-/// directories.
-fn make_open_dir(path: &Path) -> Result<(), Error> {
+/// Creates a directory that all users can read, because they need access to the socket in it.
+fn create_public_dir(path: &Path) -> Result<(), Error> {
     let made = fs::DirBuilder::new().recursive(true).create(path);
     made.map_err(io_error("create", path))?;
     let mode = fs::metadata(path).map(|metadata| metadata.permissions().mode() | 0o755);
@@ -273,7 +271,7 @@ fn is_in_memory(path: &Path) -> bool {
         .is_ok_and(|file_system| [TMPFS_MAGIC, RAMFS_MAGIC].contains(&file_system.f_type))
 }
 
-/// Links files instead of copying them, so that this also works on a full disk.
+/// Copies a tree with hard links, so that this also works on a full disk.
 fn link_tree(from: &Path, to: &Path) -> Result<(), Error> {
     let kind = match fs::symlink_metadata(from) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -324,7 +322,7 @@ mod tests {
         let open = || StateDir::open(dir.path(), &dir.path().join("run")).unwrap();
         let current = open().agent().join(ENDPOINTS);
         let worker = dir.path().join(WORKER);
-        // The second time, this version was installed again after an earlier one.
+        // The second round simulates a downgrade and another upgrade: the old path is newer.
         for content in ["first", "second"] {
             fs::create_dir_all(&worker).unwrap();
             fs::write(worker.join(ENDPOINTS), content).unwrap();

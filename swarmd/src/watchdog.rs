@@ -1,5 +1,5 @@
-//! Notifies the watchdog of systemd while the daemon works, which includes the loops without which
-//! the node is useless.
+//! Notifies the watchdog of systemd as long as no essential loop hangs: those of the node, the
+//! agent and the leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,11 +25,11 @@ const NODE_STEP_TICKS_MAX: u32 = 10 * TICKS;
 /// daemon delays ticks and loops alike.
 #[derive(Debug, Default)]
 struct HangDetector {
-    /// The current steps of the loops, and the number of ticks that have seen them.
+    /// By name of the loop: the number of its current step, and how many ticks that has lasted.
     steps: BTreeMap<&'static str, (u64, u32)>,
 }
 
-/// A loop with the maximum number of ticks for a step.
+/// The name of a loop, its activity, and the maximum number of ticks for one of its steps.
 type Loop = (&'static str, Activity, u32);
 
 impl HangDetector {
@@ -42,7 +42,7 @@ impl HangDetector {
                 continue;
             };
             let ticks = match previous.get(name) {
-                Some((known, ticks)) if *known == step => ticks + 1,
+                Some((previous_step, ticks)) if *previous_step == step => ticks + 1,
                 Some(_) | None => 0,
             };
             if ticks > ticks_max {
@@ -62,7 +62,8 @@ pub(crate) async fn run(
     manager: Arc<ArcSwapOption<ManagerMonitor>>,
 ) {
     let mut limit_us = 0;
-    if !sd_notify::watchdog_enabled(false, &mut limit_us) {
+    let unset_env = false;
+    if !sd_notify::watchdog_enabled(unset_env, &mut limit_us) {
         return std::future::pending().await;
     }
     let mut interval = tokio::time::interval(Duration::from_micros(limit_us) / TICKS);
@@ -77,8 +78,8 @@ pub(crate) async fn run(
             ("agent", agent.clone(), STEP_TICKS_MAX),
         ];
         if let Some(manager) = &*manager.load() {
-            let leading = manager.activities();
-            loops.extend(leading.map(|(name, activity)| (name, activity, STEP_TICKS_MAX)));
+            let leader_loops = manager.activities();
+            loops.extend(leader_loops.map(|(name, activity)| (name, activity, STEP_TICKS_MAX)));
         }
         let hanging = detector.tick(loops);
         if hanging.is_empty() {

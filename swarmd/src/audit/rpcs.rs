@@ -79,7 +79,8 @@ where
         let Some(Recording::OnArrival { kind, names }) = row.map(|row| &row.recording) else {
             return self.inner.call(request).boxed();
         };
-        // Only this instance of the service is known to be ready.
+        // `poll_ready` was called on `self.inner`, so that instance serves the request, and a clone
+        // takes its place.
         let unready = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, unready);
         let audit = self.audit.clone();
@@ -87,7 +88,7 @@ where
             let (head, body) = request.into_parts();
             let name = short_name(head.uri.path());
             let (service, method) = name.split_once('/').unwrap_or_default();
-            let (mut object, body) = match object(*kind, names.as_ref(), body).await {
+            let (mut object, body) = match read_object(*kind, names.as_ref(), body).await {
                 Ok(found) => found,
                 Err(status) => return Ok(status.into_http()),
             };
@@ -95,10 +96,11 @@ where
             match (header(CONTAINER_KEY), header(NODE_KEY)) {
                 // With this header, the service ignores the key in the message.
                 (Some(container), _) => object.name = container.to_owned(),
+                // Without a container, these services act on the node itself.
                 (None, Some(node)) if matches!(service, "Containers" | "Builds") => {
                     object.name = node.to_owned();
                 }
-                // Objects of different nodes can have the same name.
+                // Objects of different nodes can have the same name, so the node is added.
                 (None, Some(node)) => {
                     let subject = format!("{} on node {node}", object.subject);
                     object.subject = subject.trim_start().to_owned();
@@ -117,7 +119,7 @@ where
 }
 
 /// Returns the object of a request, and the body that still contains the request.
-async fn object(
+async fn read_object(
     kind: EventKind,
     names: Option<&Names>,
     body: Body,

@@ -17,6 +17,9 @@ const BEGIN: &str =
     "<!-- rpc table: written by `SWARM_WRITE_DOCS=1 cargo test -p swarmd authorize` -->\n";
 const END: &str = "<!-- end of the rpc table -->\n";
 
+const REMOVED_NODE: u128 = 66;
+const DEMOTED_NODE: u128 = 77;
+
 #[test]
 fn every_rpc_has_exactly_one_rule() {
     let rules: BTreeSet<&str> = rules().map(|(path, _)| path).collect();
@@ -28,8 +31,8 @@ fn every_rpc_has_exactly_one_rule() {
 #[test]
 fn only_ca_rpcs_are_public() {
     for (path, callers) in rules() {
-        let open = callers.contains(&Caller::Anyone);
-        assert_eq!(open, path.starts_with("/swarm.ca.v1.Ca/"), "{path}");
+        let is_public = callers.contains(&Caller::Anyone);
+        assert_eq!(is_public, path.starts_with("/swarm.ca.v1.Ca/"), "{path}");
     }
 }
 
@@ -37,8 +40,8 @@ fn only_ca_rpcs_are_public() {
 fn workers_and_users_cannot_call_each_others_rpcs() {
     let users = [Caller::Local, Caller::Operator, Caller::Reader];
     for (path, callers) in rules().filter(|(_, callers)| *callers != ANYONE) {
-        let is_users = users.iter().any(|user| callers.contains(user));
-        assert!(!is_users || !callers.contains(&Caller::Worker), "{path}");
+        let allows_users = users.iter().any(|user| callers.contains(user));
+        assert!(!allows_users || !callers.contains(&Caller::Worker), "{path}");
         let method = path.strip_prefix("/swarm.control.v1.Control/");
         let is_forwarded = matches!(method, Some("ServiceLogs" | "VerifyNetworks"))
             || path.starts_with("/swarm.containers.")
@@ -47,8 +50,9 @@ fn workers_and_users_cannot_call_each_others_rpcs() {
             || path.starts_with("/swarm.daemon.v1.Images/")
             || path.starts_with("/swarm.daemon.v1.Plugins/")
             || path.starts_with("/swarm.daemon.v1.Volumes/");
-        let is_managers = callers.contains(&Caller::Manager);
-        assert!(!is_users || !is_managers || is_forwarded, "{path}");
+        let allows_managers = callers.contains(&Caller::Manager);
+        // Managers may call an RPC of users only if they forward it for them.
+        assert!(!allows_users || !allows_managers || is_forwarded, "{path}");
     }
 }
 
@@ -58,11 +62,11 @@ fn callers_with_write_access_can_read() {
         let may = |caller| callers.contains(&caller);
         assert!(!may(Caller::Reader) || may(Caller::Operator), "{path}");
         assert!(!may(Caller::Operator) || may(Caller::Local), "{path}");
-        let words = ["Get", "List", "Watch", "Inspect", "ServiceLogs", "ReadLogs", "Wait"];
+        let read_prefixes = ["Get", "List", "Watch", "Inspect", "ServiceLogs", "ReadLogs", "Wait"];
         let method = path.rsplit('/').next().unwrap_or(path);
-        let looks = words.iter().any(|word| method.starts_with(word));
+        let is_read = read_prefixes.iter().any(|word| method.starts_with(word));
         let is_ca = path.starts_with("/swarm.ca.");
-        assert!(!may(Caller::Reader) || looks || is_ca, "{path} is no look");
+        assert!(!may(Caller::Reader) || is_read || is_ca, "{path} is no look");
     }
 }
 
@@ -84,12 +88,12 @@ fn reference_page_contains_the_rpc_table() {
 }
 
 fn node(role: NodeRole, number: u128, issued_at: u64) -> PeerCertificate {
-    let begin = Timestamp::from_secs(issued_at).0 - Timestamp::default().plus(BACKDATE).0;
+    let not_before = Timestamp::from_secs(issued_at).0 - Timestamp::default().plus(BACKDATE).0;
     PeerCertificate::Node(NodeIdentity {
         node_id: NodeId::from_number(number),
         role,
         cluster_id: ClusterId::from_number(1),
-        cert_not_before: Timestamp(begin),
+        cert_not_before: Timestamp(not_before),
         cert_not_after: Timestamp(u64::MAX),
     })
 }
@@ -103,7 +107,7 @@ fn client(role: ClientRole, number: u128) -> PeerCertificate {
     })
 }
 
-async fn filled() -> Store {
+async fn store_with_revocations() -> Store {
     let store = Store::new();
     let known = Client {
         name: "ci".to_owned(),
@@ -118,10 +122,10 @@ async fn filled() -> Store {
         ..Default::default()
     };
     let mut cluster = Cluster::try_from(message).unwrap();
-    cluster.revoked = [(NodeId::from_number(66), Timestamp(u64::MAX))].into();
+    cluster.revoked = [(NodeId::from_number(REMOVED_NODE), Timestamp(u64::MAX))].into();
     cluster.access = Access {
         clients: [(ClientId::from_number(5), known)].into(),
-        demoted: [(NodeId::from_number(77), Timestamp::from_secs(10_000))].into(),
+        demoted: [(NodeId::from_number(DEMOTED_NODE), Timestamp::from_secs(10_000))].into(),
         ..Access::default()
     };
     LocalProposer::new(store.clone()).propose(vec![Action::Create(cluster.into())]).await.unwrap();
@@ -130,16 +134,18 @@ async fn filled() -> Store {
 
 #[tokio::test]
 async fn stored_role_overrides_certificate() {
-    let store = filled().await;
+    // The demotion was at second 10,000, and client 5 is a reader. The last argument of `node` is
+    // the second at which its certificate was issued.
+    let store = store_with_revocations().await;
     for (peer, expected) in [
         (node(NodeRole::Worker, 1, 20_000), CertificateStatus::Good),
         (node(NodeRole::Manager, 1, 20_000), CertificateStatus::Good),
-        (node(NodeRole::Worker, 66, 20_000), CertificateStatus::Removed),
-        (node(NodeRole::Manager, 66, 20_000), CertificateStatus::Removed),
-        (node(NodeRole::Manager, 77, 9_999), CertificateStatus::Demoted),
-        (node(NodeRole::Manager, 77, 10_000), CertificateStatus::Demoted),
-        (node(NodeRole::Manager, 77, 10_001), CertificateStatus::Good),
-        (node(NodeRole::Worker, 77, 9_999), CertificateStatus::Good),
+        (node(NodeRole::Worker, REMOVED_NODE, 20_000), CertificateStatus::Removed),
+        (node(NodeRole::Manager, REMOVED_NODE, 20_000), CertificateStatus::Removed),
+        (node(NodeRole::Manager, DEMOTED_NODE, 9_999), CertificateStatus::Demoted),
+        (node(NodeRole::Manager, DEMOTED_NODE, 10_000), CertificateStatus::Demoted),
+        (node(NodeRole::Manager, DEMOTED_NODE, 10_001), CertificateStatus::Good),
+        (node(NodeRole::Worker, DEMOTED_NODE, 9_999), CertificateStatus::Good),
         (client(ClientRole::Reader, 5), CertificateStatus::Good),
         (client(ClientRole::Operator, 5), CertificateStatus::Removed),
         (client(ClientRole::Reader, 6), CertificateStatus::Removed),

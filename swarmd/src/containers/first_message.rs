@@ -1,4 +1,4 @@
-//! The subject of a request in its first message, for records.
+//! Reads the subject of a request, such as its command, from its first message for the audit log.
 
 use futures::StreamExt as _;
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
@@ -30,33 +30,34 @@ pub(super) async fn subject(method: &str, body: Body) -> Result<(String, Body), 
         _ => return Ok((String::new(), body)),
     };
     let (message, body) = peek(body).await?;
-    // The service reports an invalid message.
+    // An invalid message has no subject here. The service rejects it later.
     let subject = decode(&message).unwrap_or_default();
     Ok((shortened(subject), body))
 }
 
-/// Reads a body up to the end of its first message.
+/// Returns the first gRPC message of a body, and a body that still has all its bytes. The message
+/// is empty if it is incomplete or too large.
 pub(crate) async fn peek(mut body: Body) -> Result<(Vec<u8>, Body), Status> {
-    let mut read = Vec::new();
+    let mut buffer = Vec::new();
     let message = loop {
-        if let Some(length) = message_length(&read) {
+        if let Some(length) = message_length(&buffer) {
             let end = HEADER_BYTES + length;
-            if length > MESSAGE_BYTES_MAX || read.len() >= end {
-                break read.get(HEADER_BYTES..end).unwrap_or_default().to_vec();
+            if length > MESSAGE_BYTES_MAX || buffer.len() >= end {
+                break buffer.get(HEADER_BYTES..end).unwrap_or_default().to_vec();
             }
         }
         match body.frame().await.transpose()?.map(Frame::into_data) {
-            Some(Ok(data)) => read.extend_from_slice(&data),
+            Some(Ok(data)) => buffer.extend_from_slice(&data),
             Some(Err(_)) | None => break vec![],
         }
     };
-    let first = futures::stream::iter([Ok(Frame::data(read.into()))]);
+    let first = futures::stream::iter([Ok(Frame::data(buffer.into()))]);
     let frames = first.chain(BodyStream::new(body));
     Ok((message, Body::new(StreamBody::new(frames))))
 }
 
-fn message_length(read: &[u8]) -> Option<usize> {
-    let length = read.get(1..HEADER_BYTES)?.try_into().ok()?;
+fn message_length(buffer: &[u8]) -> Option<usize> {
+    let length = buffer.get(1..HEADER_BYTES)?.try_into().ok()?;
     usize::try_from(u32::from_be_bytes(length)).ok()
 }
 
@@ -69,14 +70,14 @@ pub(super) fn arguments(message: &[u8]) -> Option<Vec<String>> {
 }
 
 fn command(message: &[u8]) -> Option<String> {
-    let word = |word: &String| {
+    let quote = |word: &String| {
         if word.is_empty() || word.contains(char::is_whitespace) {
             format!("{word:?}")
         } else {
             word.clone()
         }
     };
-    let words: Vec<String> = arguments(message)?.iter().map(word).collect();
+    let words: Vec<String> = arguments(message)?.iter().map(quote).collect();
     Some(words.join(" "))
 }
 
@@ -140,6 +141,7 @@ mod tests {
                 ..WriteFilesOptions::default()
             })),
         });
+        // The header announces a message of 4 GiB.
         let oversized = [0, 0xff, 0xff, 0xff, 0xff, 7].to_vec();
         for (method, first, expected) in [
             ("Exec", &exec, r#"sh -c "echo a""#),
@@ -152,9 +154,10 @@ mod tests {
             ("WriteFiles", &write, "/srv"),
             ("Attach", &input, ""),
         ] {
-            let sent = [&first[..], &input].concat();
-            let sent = if first.len() < 10 { first.clone() } else { sent };
-            // The size of the parts that arrive differs from that of the messages.
+            // The incomplete messages are the short ones. More bytes would complete them.
+            let is_incomplete = first.len() < 10;
+            let sent = if is_incomplete { first.clone() } else { [&first[..], &input].concat() };
+            // The body arrives in chunks that do not align with its messages.
             for size in [1, 7, 1000] {
                 let parts: Vec<_> = sent
                     .chunks(size)

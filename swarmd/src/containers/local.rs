@@ -1,4 +1,4 @@
-//! The containers and other objects of this node, for requests that are permitted.
+//! Serves permitted requests for the containers and other objects of this node.
 
 use api_grpc_machine::{
     BuildsService, ContainersService, ExitCode, ImagesService, LocalContainersService,
@@ -67,7 +67,8 @@ impl LocalContainers {
         self.api.find(key).await.map_err(status::of)
     }
 
-    /// Responds to a request, until `stop`.
+    /// Responds to a request, and records it as a session. `permitted` describes the user and the
+    /// container, and `stop` ends the response.
     pub(super) async fn respond(
         &self,
         mut request: http::Request<Body>,
@@ -75,12 +76,14 @@ impl LocalContainers {
         stop: CancellationToken,
     ) -> http::Response<Body> {
         let headers = request.headers_mut();
+        // Only the permission selects the container, never the headers of the caller.
         headers.remove(CONTAINER_KEY);
         headers.remove(NODE_KEY);
         if let Some(id) = permitted.task {
             let id = HeaderValue::from_str(id.as_str()).expect("IDs are visible ASCII");
             headers.insert(CONTAINER_KEY, id);
         }
+        // Docker's API passes the ID of its exec in a header, so that the events can contain it.
         let exec_id = headers.remove(EXEC_KEY);
         let mut exec = None;
         if let Some(id) = exec_id.as_ref().and_then(|id| id.to_str().ok()) {
@@ -95,7 +98,8 @@ impl LocalContainers {
         }
         let exit_code = ExitCode::default();
         request.extensions_mut().insert(exit_code.clone());
-        let request = request.map(|body| Body::new(body.map_err(interrupted)));
+        let request = request.map(|body| Body::new(body.map_err(cancellation_as_error)));
+        // An event without an action, from which the session derives its events.
         let container = match permitted.task {
             Some(id) => self.api.event(id, "").await,
             None => None,
@@ -109,7 +113,7 @@ impl LocalContainers {
 
 /// Turns the cancellation of a request into an error. Otherwise, a service would see a normal end
 /// of the stream, and a program would mistake a part of its input for all of it.
-fn interrupted(status: Status) -> Status {
+fn cancellation_as_error(status: Status) -> Status {
     match status.code() {
         Code::Cancelled => Status::aborted("the client has disconnected"),
         _ => status,

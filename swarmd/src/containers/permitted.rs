@@ -14,6 +14,7 @@ use super::{LocalContainers, Respond, method};
 #[derive(Clone)]
 pub(crate) struct PermittedContainers {
     pub(crate) containers: LocalContainers,
+    /// The permissions that the leader has sent to this node. Each is valid for one request.
     pub(crate) permissions: ContainerPermissions,
     /// Ends all responses.
     pub(crate) stop: CancellationToken,
@@ -34,6 +35,7 @@ impl Respond for PermittedContainers {
         let permitted = self.permissions.take(id, manager, &method).await.ok_or_else(|| {
             Status::permission_denied("the leader has not permitted this request: try again")
         })?;
+        // Callers on other nodes must not see the local containers of this machine.
         request.extensions_mut().insert(TasksOnly);
         Ok(self.containers.respond(request, &permitted, self.stop.clone()).await)
     }

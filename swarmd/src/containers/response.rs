@@ -10,7 +10,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::Status;
 use tonic::body::Body;
 
-/// The body of a response. `G` is dropped with it.
+/// The body of a response. It holds a guard `G`, such as a session, until the response is dropped.
 pub(super) struct ResponseBody<G> {
     body: Body,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -43,6 +43,7 @@ impl<G: Send + Unpin + 'static> ResponseBody<G> {
         })
     }
 
+    /// Ends the body with trailers that contain the status `Unavailable`.
     fn end(&mut self, reason: &str) -> Frame<Bytes> {
         self.is_over = true;
         let text = format!(
@@ -93,9 +94,9 @@ mod tests {
     #[tokio::test]
     async fn interrupted_responses_end_with_a_status() {
         let data = || Ok(Frame::data(Bytes::from_static(b"a")));
-        let complete = HeaderMap::from_iter([(Status::GRPC_STATUS, 0.into())]);
-        for (frames, is_stopped, expected) in [
-            (vec![data(), Ok(Frame::trailers(complete))], false, ""),
+        let status_ok = HeaderMap::from_iter([(Status::GRPC_STATUS, 0.into())]);
+        for (frames, is_stopped, expected_error) in [
+            (vec![data(), Ok(Frame::trailers(status_ok))], false, ""),
             (vec![data()], false, "lost the connection to node n2"),
             (vec![Err(Status::unknown("reset"))], false, "lost the connection"),
             (vec![data()], true, "is stopping"),
@@ -109,8 +110,8 @@ mod tests {
             let response = ResponseBody::wrap(response, "n2".to_owned(), stop, ());
             let body = response.into_body().collect().await.unwrap();
             let status = Status::from_header_map(body.trailers().unwrap()).unwrap();
-            assert!(status.message().contains(expected), "{status}");
-            assert_eq!(status.code() == tonic::Code::Ok, expected.is_empty());
+            assert!(status.message().contains(expected_error), "{status}");
+            assert_eq!(status.code() == tonic::Code::Ok, expected_error.is_empty());
         }
     }
 }

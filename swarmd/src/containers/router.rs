@@ -36,25 +36,25 @@ pub(crate) struct ContainerRouter {
     /// Limits the requests to other nodes.
     forwarded: Arc<Semaphore>,
     stop: CancellationToken,
-    /// Whether operators also reach the containers without a service on this node.
+    /// Whether remote clients with the operator role also reach the local containers of this node.
     is_open_to_operators: bool,
 }
 
 /// The container of a request; without a task, all containers of the node.
 struct Target {
     task: Option<TaskId>,
-    /// `None` for this node.
-    other: Option<(ControlApi, ContainerNode)>,
+    /// The node with the container, and the API that permits requests to it. `None` for this node.
+    remote: Option<(ControlApi, ContainerNode)>,
 }
 
 impl Target {
     fn local(task: Option<TaskId>) -> Self {
-        Self { task, other: None }
+        Self { task, remote: None }
     }
 
     fn new(api: ControlApi, found: &ContainerTarget) -> Result<Self, Error> {
         let node = api.container_node(found.node)?;
-        Ok(Self { task: found.task, other: node.map(|node| (api, node)) })
+        Ok(Self { task: found.task, remote: node.map(|node| (api, node)) })
     }
 }
 
@@ -84,17 +84,22 @@ impl ContainerRouter {
         &self.containers
     }
 
-    /// All containers, for Docker's API, with which operators also create containers on this node.
+    /// The router for Docker's API. Operators can create local containers through that API, so they
+    /// also reach local containers.
     pub(crate) fn for_docker(&self) -> api_docker::Containers {
         let router = Self { is_open_to_operators: true, ..self.clone() };
         let router = api_docker::Router::new(super::Server::<_, 0>(router));
         api_docker::Containers::new(router, self.stop.clone())
     }
 
-    async fn target(&self, headers: &HeaderMap, is_local: bool) -> Result<Target, Status> {
-        match (text(headers, CONTAINER_KEY)?, text(headers, NODE_KEY)?) {
+    async fn find_target(
+        &self,
+        headers: &HeaderMap,
+        may_reach_local: bool,
+    ) -> Result<Target, Status> {
+        match (header_text(headers, CONTAINER_KEY)?, header_text(headers, NODE_KEY)?) {
             (None, None) => Ok(Target::local(None)),
-            (Some(key), None) => self.container(key, is_local).await,
+            (Some(key), None) => self.find_container(key, may_reach_local).await,
             (None, Some(key)) => {
                 let api = self.control.api().await?;
                 let found = api.find_node(key);
@@ -107,15 +112,17 @@ impl ContainerRouter {
         }
     }
 
-    /// `is_local` is whether the user may use the socket of this node. Others only reach tasks.
-    async fn container(&self, key: &str, is_local: bool) -> Result<Target, Status> {
-        let local = if is_local { self.containers.find(key).await } else { Ok(None) };
+    /// Finds a container on this node or, through the manager, on any node. Without
+    /// `may_reach_local`, only the containers of tasks are found.
+    async fn find_container(&self, key: &str, may_reach_local: bool) -> Result<Target, Status> {
+        let local = if may_reach_local { self.containers.find(key).await } else { Ok(None) };
         let api = match &local {
             Ok(Some(found)) if found.is_exact => {
                 self.check_is_no_service(key)?;
                 return Ok(Target::local(Some(found.id)));
             }
-            // Other nodes can have containers that match too.
+            // After an inexact match or a failed lookup, the key can still match a task on another
+            // node.
             Ok(Some(_)) | Err(_) => self.control.current(),
             Ok(None) => Some(self.control.api_for_container(key).await?),
         };
@@ -126,7 +133,7 @@ impl ContainerRouter {
         match found {
             Some(Ok(target)) => Ok(target),
             Some(Err(error)) if !matches!(error, Error::NotFound { .. }) => Err(status::of(error)),
-            // Managers only know the containers of tasks.
+            // Managers only know the containers of tasks, so the result of this node counts.
             Some(Err(_)) | None => {
                 let missing = || Status::not_found(format!("No such container: {key}"));
                 let found = local?.ok_or_else(missing)?;
@@ -135,7 +142,7 @@ impl ContainerRouter {
         }
     }
 
-    /// Rejects the name of a container that a service has too.
+    /// Fails if `key`, which names a container of this node, is also the name of a service.
     fn check_is_no_service(&self, key: &str) -> Result<(), Status> {
         let service = self.control.current().map(|api| api.get_service(key));
         match service {
@@ -149,11 +156,12 @@ impl ContainerRouter {
         }
     }
 
+    /// Obtains the leader's permission for a request, and sends the request to another node.
     async fn forward(
         &self,
         api: ControlApi,
         node: ContainerNode,
-        described: ContainerRequest,
+        description: ContainerRequest,
         mut request: http::Request<Body>,
     ) -> Result<http::Response<Body>, Status> {
         let is_machine = is_for_machine(&request);
@@ -168,7 +176,7 @@ impl ContainerRouter {
         })?;
         // The permission arrives at the node while this manager connects.
         let (permission, connection) = tokio::join!(
-            api.permit_container(node.id, described),
+            api.permit_container(node.id, description),
             self.nodes.dial_containers(node.id, node.addr, is_machine),
         );
         let permission = permission.map_err(status::of)?;
@@ -204,15 +212,15 @@ impl Respond for ContainerRouter {
         }
         let author = self.audit.author(&origin, &method(&request));
         let object = request.headers().get(CONTAINER_KEY).cloned();
-        let described = ContainerRequest {
+        let description = ContainerRequest {
             method: author.request.clone(),
             user: author.user.clone(),
             origin: author.origin.clone(),
             certificate: author.certificate.clone(),
             ..ContainerRequest::default()
         };
-        let is_session = described.events().is_some();
-        let response = self.permit(&origin, described, request).await;
+        let is_session = description.events().is_some();
+        let response = self.route(&origin, description, request).await;
         if let Err(refused) = &response
             && is_session
         {
@@ -224,40 +232,41 @@ impl Respond for ContainerRouter {
 }
 
 impl ContainerRouter {
-    /// Sends a request to the node of its container. `described` does not contain the container yet.
-    async fn permit(
+    /// Sends a request to the node of its container, after adding its task and subject to
+    /// `description`.
+    async fn route(
         &self,
         origin: &Origin,
-        mut described: ContainerRequest,
+        mut description: ContainerRequest,
         request: http::Request<Body>,
     ) -> Result<http::Response<Body>, Status> {
-        let is_local = match origin.peer.caller() {
+        let may_reach_local = match origin.peer.caller() {
             Caller::Operator => self.is_open_to_operators,
             caller => caller == Caller::Local,
         };
         if request.headers().contains_key(CONTAINER_KEY) && !is_for_container(&request) {
             return Err(Status::invalid_argument(format!(
                 "the header {CONTAINER_KEY} is not valid for {}: select a node with {NODE_KEY}",
-                described.method
+                description.method
             )));
         }
-        let target = self.target(request.headers(), is_local).await?;
+        let target = self.find_target(request.headers(), may_reach_local).await?;
         let (parts, body) = request.into_parts();
-        let (subject, body) = subject(&described.method, body).await?;
-        described.subject = subject;
-        described.task = target.task;
+        let (subject, body) = subject(&description.method, body).await?;
+        description.subject = subject;
+        description.task = target.task;
         let mut request = http::Request::from_parts(parts, body);
-        if !is_local {
+        if !may_reach_local {
             request.extensions_mut().insert(TasksOnly);
         }
-        match target.other {
-            Some((api, node)) => self.forward(api, node, described, request).await,
-            None => Ok(self.containers.respond(request, &described, self.stop.clone()).await),
+        match target.remote {
+            Some((api, node)) => self.forward(api, node, description, request).await,
+            None => Ok(self.containers.respond(request, &description, self.stop.clone()).await),
         }
     }
 }
 
-fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Status> {
+fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Status> {
     let text = headers.get(name).map(HeaderValue::to_str).transpose();
     text.map_err(|_| Status::invalid_argument(format!("the header {name} is invalid")))
 }

@@ -8,23 +8,23 @@ use worker::events::Journal;
 /// A session, which ends when it is dropped.
 pub(super) struct Session {
     journal: Journal,
-    /// The events at its end.
+    /// The events that are reported when the session ends.
     ends: Vec<Event>,
     /// An additional event if the user leaves the program with the detach keys.
     detach: Option<Event>,
     exit_code: ExitCode,
 }
 
-/// A program as a client of Docker's API knows it.
+/// An exec that a client of Docker's API has created.
 pub(super) struct DockerExec<'a> {
     pub(super) id: &'a str,
-    /// Its words, without quotes.
+    /// The program and its arguments, separated by spaces and without quotes.
     pub(super) command: String,
 }
 
 impl Session {
-    /// Reports the start of a session. `container` is an event of its container without an action. `None`
-    /// for requests that only look at a container.
+    /// Reports the start of a session. `container` is an event without an action, the template for
+    /// the events of the container. Returns `None` for requests that only inspect a container.
     pub(super) fn start(
         journal: &Journal,
         request: &ContainerRequest,
@@ -33,8 +33,7 @@ impl Session {
         exit_code: ExitCode,
     ) -> Option<Self> {
         let (start, end) = request.events()?;
-        let id = u128::from_be_bytes(OsRandom.bytes());
-        let id = format!("{id:032x}");
+        let session_id = format!("{:032x}", u128::from_be_bytes(OsRandom.bytes()));
         let (object, name) =
             container.as_ref().map_or((String::new(), String::new()), |container| {
                 (container.id.clone(), container.attribute("name").to_owned())
@@ -42,29 +41,29 @@ impl Session {
         let audit = Event::local(Timestamp::now(), EventKind::Audit, start, object)
             .with("type", EventKind::Container)
             .with("name", name)
-            .with("session", &id)
+            .with("session", &session_id)
             .with("subject", &request.subject)
             .by(&request.author());
         journal.report(audit.clone());
-        let mut ends = vec![action(audit, end)];
+        let mut ends = vec![with_action(audit, end)];
         let mut detach = None;
         if let Some(container) = container {
-            let (id, command) = match exec.filter(|exec| is_exec_id(exec.id)) {
+            let (exec_id, command) = match exec.filter(|exec| is_exec_id(exec.id)) {
                 Some(exec) => (exec.id, exec.command),
-                None => (id.as_str(), request.subject.clone()),
+                None => (session_id.as_str(), request.subject.clone()),
             };
             let container = match request.method.as_str() {
-                "Exec" => container.with("execID", id),
+                "Exec" => container.with("execID", exec_id),
                 _ => container,
             };
             let (starts, end) = docker_actions(&request.method, &command);
             for start in starts {
-                journal.report(action(container.clone(), &start));
+                journal.report(with_action(container.clone(), &start));
             }
             if request.method == "Attach" {
-                detach = Some(action(container.clone(), "detach"));
+                detach = Some(with_action(container.clone(), "detach"));
             }
-            ends.extend(end.map(|end| action(container, end)));
+            ends.extend(end.map(|end| with_action(container, end)));
         }
         Some(Self { journal: journal.clone(), ends, detach, exit_code })
     }
@@ -86,13 +85,13 @@ fn is_exec_id(text: &str) -> bool {
     text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-fn action(event: Event, action: &str) -> Event {
+fn with_action(event: Event, action: &str) -> Event {
     Event { action: action.to_owned(), ..event }
 }
 
 /// The actions that Docker reports at the start and the end of a request.
 fn docker_actions(method: &str, command: &str) -> (Vec<String>, Option<&'static str>) {
-    let (starts, end) = match method {
+    let (start, end) = match method {
         "Exec" => {
             let starts = ["exec_create", "exec_start"].map(|start| format!("{start}: {command}"));
             return (starts.to_vec(), Some("exec_die"));
@@ -102,7 +101,7 @@ fn docker_actions(method: &str, command: &str) -> (Vec<String>, Option<&'static 
         "WriteFiles" => ("extract-to-dir", None),
         _ => return (vec![], None),
     };
-    (vec![starts.to_owned()], end)
+    (vec![start.to_owned()], end)
 }
 
 #[cfg(test)]
@@ -147,8 +146,8 @@ mod tests {
         let ids: Vec<&str> = events.iter().map(|event| event.id.as_str()).collect();
         assert_eq!(ids, ["5a"; 5]);
         assert_eq!(events[4].attribute("execID"), "e".repeat(64));
-        let looks = ContainerRequest::default();
-        assert!(Session::start(&journal, &looks, None, None, ExitCode::default()).is_none());
+        let inspection = ContainerRequest::default();
+        assert!(Session::start(&journal, &inspection, None, None, ExitCode::default()).is_none());
     }
 
     #[test]
@@ -160,8 +159,8 @@ mod tests {
         let container = Some(Event::local(Timestamp(1), EventKind::Container, "", "5a"));
         drop(Session::start(&journal, &request, container, None, ExitCode::default()));
         let events = events.take().unwrap().events;
-        let of_container = events.iter().filter(|event| event.kind == EventKind::Container);
-        let actions: Vec<&str> = of_container.map(|event| event.action.as_str()).collect();
+        let container_events = events.iter().filter(|event| event.kind == EventKind::Container);
+        let actions: Vec<&str> = container_events.map(|event| event.action.as_str()).collect();
         assert_eq!(actions, ["attach"]);
     }
 }

@@ -1,5 +1,5 @@
-//! Docker's API on TCP, for clients with certificates. Only managers know these clients, so the port
-//! closes all connections at other times.
+//! Docker's API on TCP, for clients with certificates. Only managers can verify these clients, so
+//! every connection is closed while this node is not a manager.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -20,6 +20,7 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Time limit for the headers of a request, also between requests.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
+/// The authorization of Docker's calls, with denials recorded in the audit log.
 pub(super) fn policy(environment: &Environment, tls: Tls, registry: Registry) -> Policy {
     let policy = Policy::new(api_docker::rules(), tls, registry)
         .expect("a test holds that no call exists twice");
@@ -61,6 +62,7 @@ impl Listener {
         });
     }
 
+    /// Waits until this node is a manager. Until then, it accepts connections and closes them.
     async fn wait_for_manager(&self, environment: &Environment) -> ManagerAccess {
         let mut current = environment.manager_access.subscribe();
         loop {
@@ -71,7 +73,7 @@ impl Listener {
             tokio::select! {
                 // This cannot fail, because the environment owns the sender.
                 _ = current.changed() => {}
-                closed = self.socket.accept() => if closed.is_err() {
+                accepted = self.socket.accept() => if accepted.is_err() {
                     tokio::time::sleep(ACCEPT_RETRY).await;
                 },
             }
@@ -85,17 +87,19 @@ impl Listener {
         environment: &Environment,
         parts: Arc<Parts>,
     ) -> std::io::Result<()> {
+        // `incoming` consumes a listener, so it gets a duplicate, and the port stays open
+        // afterwards.
         let socket = rustix::io::fcntl_dupfd_cloexec(&self.socket, 0)?;
         let socket = TcpListener::from_std(socket.into())?;
         let api = manager.api;
         let names = self.names.clone();
-        let issue = move |local: IpAddr| {
+        let issue_certificate = move |local_ip: IpAddr| {
             let issued = api
-                .issue_server(&[&names[..], &[local.to_string()]].concat())
+                .issue_server(&[&names[..], &[local_ip.to_string()]].concat())
                 .inspect_err(|error| tracing::debug!(%error, "no certificate"));
             issued.ok()
         };
-        let tls = NamedTls { node: manager.tls.clone(), issue: Arc::new(issue) };
+        let tls = NamedTls { node: manager.tls.clone(), issue: Arc::new(issue_certificate) };
         let admission = AcceptPolicy {
             is_bulk: false,
             connections: manager.connections.clone(),
@@ -104,8 +108,8 @@ impl Listener {
         let incoming = transport::tls::incoming(socket, tls, admission, manager.stopping.clone());
         let policy = policy(environment, manager.tls, manager.registry);
         api_docker::serve(parts, policy, incoming, Some(IDLE_MAX), manager.stopping).await;
-        // Sessions in containers outlive their requests. Without the manager, they would stay open
-        // after the removal of their client.
+        // Sessions in containers outlive their requests. A stopped manager cannot close them when
+        // their client is revoked, so they are closed now.
         manager.connections.close_all();
         Ok(())
     }

@@ -12,13 +12,14 @@ use tokio::net::UnixListener;
 use crate::Error;
 use crate::local_socket::create_parent;
 
-/// A socket file of this daemon. It is removed on drop, because it would confuse users without its
-/// listener.
+/// A socket file of this daemon. It is removed on drop, because a socket without a listener would
+/// confuse users.
 pub(super) struct Socket {
     path: PathBuf,
-    /// Device and inode. Docker replaces the file when it starts.
-    file: (u64, u64),
-    /// Prevents that another file receives the same inode.
+    /// Device and inode of the socket. They show whether Docker has replaced the file at `path`,
+    /// which it does when it starts.
+    file_id: (u64, u64),
+    /// Keeps the inode allocated, so that no other file can receive its number.
     _listener: std::os::fd::OwnedFd,
 }
 
@@ -37,7 +38,7 @@ impl Socket {
             create_parent(&path)?;
             let listener = transport::unix::bind(&path, gid)?;
             let socket = Self {
-                file: file_at(&path)?,
+                file_id: file_id_at(&path)?,
                 path: path.clone(),
                 _listener: rustix::io::fcntl_dupfd_cloexec(&listener, 0)?,
             };
@@ -48,7 +49,7 @@ impl Socket {
 
     /// Whether a path leads to this socket.
     pub(super) fn is_at(&self, path: &Path) -> bool {
-        file_at(path).is_ok_and(|file| file == self.file)
+        file_id_at(path).is_ok_and(|id| id == self.file_id)
     }
 }
 
@@ -60,7 +61,7 @@ impl Drop for Socket {
     }
 }
 
-fn file_at(path: &Path) -> io::Result<(u64, u64)> {
+fn file_id_at(path: &Path) -> io::Result<(u64, u64)> {
     fs::metadata(path).map(|file| (file.dev(), file.ino()))
 }
 
@@ -74,7 +75,7 @@ fn obstacle(path: &Path) -> io::Result<Option<&'static str>> {
         }
         Ok(_) => {}
     }
-    // Without blocking, because the other daemon may hang.
+    // The probe does not block, because the other daemon may hang.
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
     let probe = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
     match rustix::net::connect(probe, &SocketAddrUnix::new(path)?) {
@@ -102,6 +103,7 @@ mod tests {
             assert!(claim(name).is_none(), "{name}");
         }
 
+        // A socket without a listener is replaced, and a missing directory is created.
         let mode = rustix::fs::Mode::RUSR;
         let kind = rustix::fs::FileType::Socket;
         rustix::fs::mknodat(rustix::fs::CWD, path("stale"), kind, mode, 0).unwrap();
@@ -110,6 +112,7 @@ mod tests {
             assert!(!path(name).exists(), "{name}");
         }
 
+        // A socket that another daemon has put at the path survives the drop.
         let replaced = claim("replaced").unwrap();
         fs::rename(path("served"), path("replaced")).unwrap();
         drop(replaced);

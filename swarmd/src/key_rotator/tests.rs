@@ -9,6 +9,7 @@ use types::{ClusterId, NodeId, NodeRole};
 
 use super::*;
 
+/// A day in nanoseconds, the unit of `Timestamp`.
 const DAY: u64 = 24 * 3600 * 1_000_000_000;
 
 #[test]
@@ -25,6 +26,7 @@ fn key_actions_follow_from_key_file_state() {
         data_key_epoch,
     };
     let now = Timestamp(101 * DAY);
+    // The last column is (relock, rotate). The data key was made on day 100, and lasts 90 days.
     let table = [
         (file_state, desired(3, 5), now, (false, false)),
         (file_state, desired(4, 5), now, (true, false)),
@@ -38,7 +40,7 @@ fn key_actions_follow_from_key_file_state() {
         (KeyFileState { is_rotating: true, ..file_state }, desired(3, 5), now, (false, true)),
     ];
     for (file_state, desired, now, expected) in table {
-        let KeyActions { relock, rotate } = due(&file_state, &desired, now);
+        let KeyActions { relock, rotate } = due_actions(&file_state, &desired, now);
         assert_eq!((relock, rotate), expected, "{file_state:?} {desired:?} {now:?}");
     }
 }
@@ -102,8 +104,9 @@ async fn errors_of_the_key_file_name_their_cause() {
     let key_file = files.dir().join("swarm-node.key");
     std::fs::create_dir(&key_file).unwrap();
     let error = chain(&data_keys(&files, Timestamp::now()).await.err().unwrap());
-    let names_it = error.contains(&key_file.display().to_string()) && error.contains("directory");
-    assert!(names_it && !error.contains("locked"), "{error}");
+    let names_cause =
+        error.contains(&key_file.display().to_string()) && error.contains("directory");
+    assert!(names_cause && !error.contains("locked"), "{error}");
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -119,7 +122,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Decrypts a copy with all keys that were ever valid.
+/// Unlocks a copied key file if it is locked. Exactly one of `keys` must fit.
 fn unlock(files: &NodeFiles, keys: &[UnlockKey]) {
     if files.is_locked().unwrap() {
         let opened = keys.iter().filter(|key| files.unlock(key).is_ok()).count();
@@ -146,6 +149,7 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
     }
     raft.propose(b"after".to_vec()).await.unwrap();
 
+    // Each copy is what a crash after that step would leave on disk.
     let crashes: Arc<Mutex<Vec<(&str, PathBuf)>>> = Arc::default();
     let progress: ProgressHook = {
         let crashes = crashes.clone();
@@ -167,21 +171,22 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
     let first = keys[0].reveal().to_string();
     let second = keys[1].reveal().to_string();
     let settings = [(first, 1, 1), (second, 2, 2), (String::new(), 3, 3)];
-    let mut last = ClusterLock::default();
+    let mut last_lock = ClusterLock::default();
     for (unlock_key, key_version, data_key_epoch) in settings {
-        last = ClusterLock { unlock_key, key_version, data_key_epoch };
+        last_lock = ClusterLock { unlock_key, key_version, data_key_epoch };
         let exposed = Notify::new();
-        rotator.follow(&mut None, &last, &exposed).await.unwrap();
+        rotator.reconcile(&mut None, &last_lock, &exposed).await.unwrap();
         let was_notified = futures::FutureExt::now_or_never(exposed.notified()).is_some();
-        assert_eq!(was_notified, !last.unlock_key.is_empty());
+        assert_eq!(was_notified, !last_lock.unlock_key.is_empty());
         assert_eq!(
             NodeFiles::open(files.dir()).unwrap().is_locked().unwrap(),
-            !last.unlock_key.is_empty()
+            !last_lock.unlock_key.is_empty()
         );
     }
     raft.shutdown().await;
     drop(rotator);
 
+    // Restart from each copy.
     let crashes = crashes.lock().clone();
     assert!(crashes.len() > 30, "{} steps", crashes.len());
     for (step, dir) in crashes {
@@ -197,7 +202,7 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
             events: EventLog::default(),
             progress: Arc::new(|_| ()),
         };
-        rotator.follow(&mut None, &last, &Notify::new()).await.unwrap();
+        rotator.reconcile(&mut None, &last_lock, &Notify::new()).await.unwrap();
         let file_state = rotator.read().await.unwrap();
         assert_eq!(
             (file_state.key_version, file_state.data_key_epoch, file_state.is_rotating),

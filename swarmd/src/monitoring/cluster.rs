@@ -26,7 +26,7 @@ const FAMILIES: &[Family] = &[
     gauge("swarm_cluster_nodes", "Number of nodes", &["state"], |scrape, out| {
         let states =
             [NodeState::Ready, NodeState::Down, NodeState::Disconnected, NodeState::Unknown];
-        let Some(state) = state(scrape) else { return };
+        let Some(state) = leader_state(scrape) else { return };
         for node_state in states {
             let nodes = state.nodes().filter(|node| node.status.state == node_state);
             out.add([&node_state.to_string()], nodes.count());
@@ -37,7 +37,7 @@ const FAMILIES: &[Family] = &[
         "1 if the node is ready",
         &["node_id", "hostname"],
         |scrape, out| {
-            for node in state(scrape).into_iter().flat_map(State::nodes) {
+            for node in leader_state(scrape).into_iter().flat_map(State::nodes) {
                 let labels = [node.id.as_str(), &node.hostname()];
                 out.add(labels, node.status.state == NodeState::Ready);
             }
@@ -48,7 +48,7 @@ const FAMILIES: &[Family] = &[
         "Number of tasks, including those that have ended",
         &["state"],
         |scrape, out| {
-            let Some(state) = state(scrape) else { return };
+            let Some(state) = leader_state(scrape) else { return };
             let mut counts = BTreeMap::<TaskState, usize>::new();
             state.tasks().for_each(|task| *counts.entry(task.status.state).or_default() += 1);
             for task_state in TaskState::ALL {
@@ -58,17 +58,17 @@ const FAMILIES: &[Family] = &[
         },
     ),
     gauge("swarm_service_desired_tasks", "Desired number of tasks", SERVICE, |scrape, out| {
-        services(scrape, out, |view| view.desired_tasks);
+        add_per_service(scrape, out, |view| view.desired_tasks);
     }),
     gauge("swarm_service_running_tasks", "Number of running tasks", SERVICE, |scrape, out| {
-        services(scrape, out, |view| view.running_tasks);
+        add_per_service(scrape, out, |view| view.running_tasks);
     }),
     gauge(
         "swarm_service_update_paused",
         "1 if the last update or rollback was paused after failures",
         SERVICE,
         |scrape, out| {
-            services(scrape, out, |view| {
+            add_per_service(scrape, out, |view| {
                 let update = view.service.update_status.as_ref();
                 let state = update.map(|update| update.state);
                 let is_paused = |update_state| {
@@ -98,7 +98,7 @@ const FAMILIES: &[Family] = &[
         "Running tasks on each side of a trial",
         &["service", "side"],
         |scrape, out| {
-            let Some(state) = state(scrape) else { return };
+            let Some(state) = leader_state(scrape) else { return };
             for (service, _) in trials(scrape) {
                 for side in [Side::Stable, Side::Candidate] {
                     let tasks = state
@@ -130,7 +130,7 @@ const FAMILIES: &[Family] = &[
         "Free addresses in the smallest subnet of an overlay network",
         &["network"],
         |scrape, out| {
-            let Some(state) = state(scrape) else { return };
+            let Some(state) = leader_state(scrape) else { return };
             for network in state.networks() {
                 let subnets = network.subnets.iter();
                 let free = subnets.map(|subnet| state.allocations().free(network, subnet));
@@ -141,7 +141,7 @@ const FAMILIES: &[Family] = &[
         },
     ),
     gauge("swarm_published_ports", "Ports that services publish", &["protocol"], |scrape, out| {
-        let Some(state) = state(scrape) else { return };
+        let Some(state) = leader_state(scrape) else { return };
         for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
             let ports = state.services().flat_map(|service| &service.endpoint.ports);
             let count = ports.filter(|port| port.protocol == protocol).count();
@@ -150,17 +150,17 @@ const FAMILIES: &[Family] = &[
     }),
 ];
 
-fn state(scrape: &Scrape) -> Option<&State> {
+fn leader_state(scrape: &Scrape) -> Option<&State> {
     scrape.leader().map(|leader| &*leader.state)
 }
 
 fn trials(scrape: &Scrape) -> impl Iterator<Item = (&Service, Trial)> {
-    let services = state(scrape).into_iter().flat_map(State::services);
+    let services = leader_state(scrape).into_iter().flat_map(State::services);
     services.filter_map(|service| Some((&**service, service.open_trial()?)))
 }
 
-fn services(scrape: &Scrape, out: &mut Samples<'_>, value: impl Fn(&ServiceView) -> u64) {
-    let Some(state) = state(scrape) else { return };
+fn add_per_service(scrape: &Scrape, out: &mut Samples<'_>, value: impl Fn(&ServiceView) -> u64) {
+    let Some(state) = leader_state(scrape) else { return };
     for service in state.services() {
         let view = ServiceView::new(state, service);
         out.add([&service.spec.name], value(&view));

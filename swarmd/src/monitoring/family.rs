@@ -69,7 +69,7 @@ impl Family {
         format!("{}{suffix}", self.name)
     }
 
-    /// Writes the family in the exposition format.
+    /// Writes the family, and adds the number of its series beyond [`SERIES_MAX`] to `dropped`.
     pub(super) fn encode(
         &self,
         scrape: &Scrape,
@@ -111,12 +111,14 @@ impl Samples<'_> {
     pub(super) fn add<const N: usize>(&mut self, labels: [&str; N], value: impl Value) {
         let kind = self.family.kind;
         self.write(&labels, |encoder| match kind {
-            Kind::Counter => encoder.encode_counter::<NoLabelSet, f64, f64>(&value.number(), None),
-            Kind::Gauge | Kind::Histogram => encoder.encode_gauge(&value.number()),
+            Kind::Counter => {
+                encoder.encode_counter::<NoLabelSet, f64, f64>(&value.into_f64(), None)
+            }
+            Kind::Gauge | Kind::Histogram => encoder.encode_gauge(&value.into_f64()),
         });
     }
 
-    /// Adds a histogram. Each bucket has its upper bound, and the count above the previous one.
+    /// Adds a histogram. A bucket is an upper bound and a count, which is not cumulative.
     pub(super) fn add_histogram(&mut self, labels: &[&str], sum: f64, buckets: &[(f64, u64)]) {
         let count = buckets.iter().map(|(_, count)| *count).fold(0, u64::saturating_add);
         self.write(labels, |encoder| {
@@ -135,7 +137,8 @@ impl Samples<'_> {
             return;
         }
         let names = self.family.labels.iter().copied();
-        let labels: Vec<(&str, String)> = names.zip(labels.iter().copied().map(label)).collect();
+        let labels: Vec<(&str, String)> =
+            names.zip(labels.iter().copied().map(escape_label)).collect();
         self.result = if labels.is_empty() {
             encode(&mut self.encoder)
         } else {
@@ -145,49 +148,49 @@ impl Samples<'_> {
 }
 
 /// Escapes a label value. Nodes and users choose names, which must not forge other samples.
-fn label(text: &str) -> String {
+fn escape_label(text: &str) -> String {
     let text = escape::value(text);
     text.replace('\\', r"\\").replace('"', "\\\"")
 }
 
 /// A value of a sample.
 pub(super) trait Value {
-    fn number(self) -> f64;
+    fn into_f64(self) -> f64;
 }
 
 impl Value for f64 {
-    fn number(self) -> f64 {
+    fn into_f64(self) -> f64 {
         self
     }
 }
 
 impl Value for bool {
-    fn number(self) -> f64 {
+    fn into_f64(self) -> f64 {
         f64::from(u8::from(self))
     }
 }
 
 impl Value for u64 {
     #[expect(clippy::cast_precision_loss, reason = "samples are floating-point numbers")]
-    fn number(self) -> f64 {
+    fn into_f64(self) -> f64 {
         self as f64
     }
 }
 
 impl Value for usize {
-    fn number(self) -> f64 {
-        (self as u64).number()
+    fn into_f64(self) -> f64 {
+        (self as u64).into_f64()
     }
 }
 
 impl Value for std::time::Duration {
-    fn number(self) -> f64 {
+    fn into_f64(self) -> f64 {
         self.as_secs_f64()
     }
 }
 
 impl Value for types::Timestamp {
-    fn number(self) -> f64 {
+    fn into_f64(self) -> f64 {
         std::time::Duration::from_nanos(self.0).as_secs_f64()
     }
 }

@@ -15,19 +15,19 @@ const LOOP: &[&str] = &["loop"];
 
 const FAMILIES: &[Family] = &[
     gauge("swarm_raft_has_leader", "1 if the Raft group has a leader", &[], |scrape, out| {
-        manager(scrape, out, |manager| manager.raft.leader.is_some());
+        set_on_manager(scrape, out, |manager| manager.raft.leader.is_some());
     }),
     gauge("swarm_raft_is_leader", "1 if this manager is the leader", &[], |scrape, out| {
-        manager(scrape, out, |manager| manager.raft.is_leader);
+        set_on_manager(scrape, out, |manager| manager.raft.is_leader);
     }),
     gauge("swarm_raft_term", "Number of the current term", &[], |scrape, out| {
-        manager(scrape, out, |manager| manager.raft.term);
+        set_on_manager(scrape, out, |manager| manager.raft.term);
     }),
     gauge("swarm_raft_log_index", "Index of the last entry in the log", &[], |scrape, out| {
-        manager(scrape, out, |manager| manager.log.last_log);
+        set_on_manager(scrape, out, |manager| manager.log.last_log);
     }),
     gauge("swarm_raft_applied_index", "Index of the last applied entry", &[], |scrape, out| {
-        manager(scrape, out, |manager| manager.log.last_applied);
+        set_on_manager(scrape, out, |manager| manager.log.last_applied);
     }),
     gauge("swarm_raft_members", "Members of the Raft group", &["role"], |scrape, out| {
         if let Some(manager) = &scrape.manager {
@@ -52,16 +52,16 @@ const FAMILIES: &[Family] = &[
         "swarm_raft_commits",
         "Entries that this manager has committed as leader",
         &[],
-        |scrape, out| manager(scrape, out, |manager| manager.log.commits),
+        |scrape, out| set_on_manager(scrape, out, |manager| manager.log.commits),
     ),
     counter(
         "swarm_raft_commit_seconds",
         "Total time until these entries were committed",
         &[],
-        |scrape, out| manager(scrape, out, |manager| manager.log.commit_time),
+        |scrape, out| set_on_manager(scrape, out, |manager| manager.log.commit_time),
     ),
     gauge("swarm_store_version", "Index of the last change of the store", &[], |scrape, out| {
-        manager(scrape, out, |manager| manager.state.version().index);
+        set_on_manager(scrape, out, |manager| manager.state.version().index);
     }),
     gauge("swarm_store_objects", "Number of stored objects", &["kind"], |scrape, out| {
         if let Some(ManagerStatus { state, .. }) = &scrape.manager {
@@ -102,11 +102,15 @@ const FAMILIES: &[Family] = &[
         loops(scrape).for_each(|status| out.add([status.name], status.failures));
     }),
     gauge("swarm_dispatcher_sessions", "Nodes connected to this manager", &[], |scrape, out| {
-        manager(scrape, out, |manager| manager.sessions);
+        set_on_manager(scrape, out, |manager| manager.sessions);
     }),
 ];
 
-fn manager<V: Value>(scrape: &Scrape, out: &mut Samples<'_>, value: impl Fn(&ManagerStatus) -> V) {
+fn set_on_manager<V: Value>(
+    scrape: &Scrape,
+    out: &mut Samples<'_>,
+    value: impl Fn(&ManagerStatus) -> V,
+) {
     if let Some(manager) = &scrape.manager {
         out.set(value(manager));
     }

@@ -98,25 +98,25 @@ const FAMILIES: &[Family] = &[
         |scrape, out| out.set(scrape.is_disk_full),
     ),
     gauge("swarm_containers", "Number of containers", SLOT, |scrape, out| {
-        containers(scrape, out, |container| container.containers);
+        add_per_slot(scrape, out, |container| container.containers);
     }),
     counter("swarm_container_cpu_seconds", "CPU time", SLOT, |scrape, out| {
-        containers(scrape, out, |container| container.cpu);
+        add_per_slot(scrape, out, |container| container.cpu);
     }),
     gauge(
         "swarm_container_memory_bytes",
         "Memory, without cached files that the kernel can drop",
         SLOT,
-        |scrape, out| containers(scrape, out, |container| container.memory_bytes),
+        |scrape, out| add_per_slot(scrape, out, |container| container.memory_bytes),
     ),
     gauge("swarm_container_processes", "Number of processes and threads", SLOT, |scrape, out| {
-        containers(scrape, out, |container| container.processes);
+        add_per_slot(scrape, out, |container| container.processes);
     }),
     counter("swarm_container_read_bytes", "Bytes read from disks", SLOT, |scrape, out| {
-        containers(scrape, out, |container| container.read_bytes);
+        add_per_slot(scrape, out, |container| container.read_bytes);
     }),
     counter("swarm_container_written_bytes", "Bytes written to disks", SLOT, |scrape, out| {
-        containers(scrape, out, |container| container.written_bytes);
+        add_per_slot(scrape, out, |container| container.written_bytes);
     }),
     gauge("swarm_node_networks", "Number of networks on this node", &[], |scrape, out| {
         out.set(scrape.networks.networks);
@@ -186,7 +186,7 @@ const FAMILIES: &[Family] = &[
     ),
 ];
 
-fn containers<V: Value>(
+fn add_per_slot<V: Value>(
     scrape: &Scrape,
     out: &mut Samples<'_>,
     value: impl Fn(&ContainerStatistics) -> V,

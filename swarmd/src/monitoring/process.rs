@@ -3,7 +3,6 @@
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 
-/// Resource usage of the daemon.
 #[derive(Debug, PartialEq)]
 pub(super) struct Process {
     pub(super) cpu_secs: f64,
@@ -33,16 +32,17 @@ fn parse(process: &str, system: &str) -> Option<Process> {
     // The program name before the last parenthesis can contain spaces.
     let (_, fields) = process.rsplit_once(") ")?;
     let fields: Vec<&str> = fields.split(' ').collect();
-    // The first of these fields has number 3.
+    // proc(5) numbers the fields from 1, and the first one after the name is 3. Those used here are
+    // utime (14), stime (15), num_threads (20), starttime (22) and rss (24).
     let field = |number: usize| -> Option<u64> { fields.get(number - 3)?.parse().ok() };
-    let boot = system.lines().find_map(|line| line.strip_prefix("btime "))?;
+    let boot_time = system.lines().find_map(|line| line.strip_prefix("btime "))?;
     #[expect(clippy::cast_precision_loss, reason = "samples are floating-point numbers")]
     let secs = |ticks: u64| ticks as f64 / clock_ticks_per_second() as f64;
     Some(Process {
         cpu_secs: secs(field(14)? + field(15)?),
         memory_bytes: field(24)? * page_size() as u64,
         threads: field(20)?,
-        started_at_secs: boot.trim().parse::<f64>().ok()? + secs(field(22)?),
+        started_at_secs: boot_time.trim().parse::<f64>().ok()? + secs(field(22)?),
         open_files: 0,
         open_files_max: None,
     })

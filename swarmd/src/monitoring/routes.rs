@@ -47,13 +47,13 @@ const FAMILIES: &[Family] = &[
         "swarm_route_certificate_expiry_timestamp_seconds",
         "Expiry of the certificate; 0 without one",
         &["host"],
-        |scrape, out| certificates(scrape, out, |route| route.not_after),
+        |scrape, out| add_per_host(scrape, out, |route| route.not_after),
     ),
     gauge(
         "swarm_route_certificate_renewal_timestamp_seconds",
         "Start of the last sixth of its lifetime",
         &["host"],
-        |scrape, out| certificates(scrape, out, RouteStatus::late_at),
+        |scrape, out| add_per_host(scrape, out, RouteStatus::late_at),
     ),
 ];
 
@@ -62,7 +62,8 @@ fn routes(scrape: &Scrape) -> impl Iterator<Item = (&RouteStatistics, &str)> {
     routes.map(|route| (route, if route.is_candidate { "candidate" } else { "stable" }))
 }
 
-fn certificates(scrape: &Scrape, out: &mut Samples<'_>, time: fn(&RouteStatus) -> Timestamp) {
+/// Adds a time of the certificate of each host with TLS. Only the leader reports them.
+fn add_per_host(scrape: &Scrape, out: &mut Samples<'_>, time: fn(&RouteStatus) -> Timestamp) {
     let Some(leader) = scrape.leader() else { return };
     let mut routes = manager::control_api::route_list(&leader.state).routes;
     routes.dedup_by(|a, b| a.route.host == b.route.host);

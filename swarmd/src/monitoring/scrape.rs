@@ -61,7 +61,7 @@ impl Scrape {
         }
     }
 
-    /// The cluster state, if this manager is the leader: others can have an old state.
+    /// The status of this manager if it is the leader. Other managers can have an old state.
     pub(super) fn leader(&self) -> Option<&ManagerStatus> {
         self.manager.as_ref().filter(|manager| manager.raft.is_leader)
     }
@@ -78,7 +78,7 @@ impl Scrape {
         };
         match tokio::task::spawn_blocking(encode).await {
             Ok(metrics) => metrics,
-            // The runtime only cancels it when it shuts down.
+            // The error is a panic, because the runtime only cancels the task when it shuts down.
             Err(error) => std::panic::resume_unwind(error.into_panic()),
         }
     }
@@ -92,7 +92,8 @@ impl fmt::Debug for Scrape {
 
 impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        // The group of this node is the last one, because it contains the number of dropped series.
+        // In reverse order, the group of this node comes last. It reports the number of dropped
+        // series, which is only known after the other groups.
         for group in GROUPS.iter().rev() {
             for family in group.families {
                 family.encode(self, &self.dropped, &mut encoder)?;

@@ -19,11 +19,11 @@ use tokio::task::{AbortHandle, JoinSet};
 /// Maximum number of connections. A new one closes the oldest, so that clients that never read do
 /// not keep others out.
 pub(super) const CONNECTIONS_MAX: usize = 256;
-/// Time limit for a connection, which serves one request. The default of Prometheus.
+/// Time limit for a connection, which serves one request: the default timeout of Prometheus.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// Size of the buffer for a request: the minimum of the library.
+/// Size of the buffer for a request: the minimum that hyper allows.
 const REQUEST_BYTES_MAX: usize = 8 << 10;
-/// Pause after the process has too many open files, for example.
+/// Pause after a failed `accept`, for example when the process has too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -72,11 +72,11 @@ pub(super) async fn serve<F>(
         {
             oldest.abort();
         }
-        open.push_back(connections.spawn(connection(stream, respond.clone())));
+        open.push_back(connections.spawn(serve_connection(stream, respond.clone())));
     }
 }
 
-async fn connection<F>(stream: TcpStream, respond: impl Fn(Parts) -> F)
+async fn serve_connection<F>(stream: TcpStream, respond: impl Fn(Parts) -> F)
 where
     F: Future<Output = Page>,
 {

@@ -15,7 +15,7 @@ use super::*;
 const REFERENCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
 
 /// Time limit of a test with a real network.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
 fn reference_page_contains_all_metrics() {
@@ -39,7 +39,7 @@ fn names_follow_the_conventions_of_prometheus() {
         assert!(name.starts_with("swarm_") || name.starts_with("process_"), "{name}");
         let is_valid = |c: char| c.is_ascii_lowercase() || c == '_';
         assert!(name.chars().all(is_valid), "{name}");
-        // Base units, and the suffix of counters is added.
+        // Names use base units, and omit the suffixes that the encoder adds.
         for suffix in ["_total", "_count", "_sum", "_bucket", "_ms", "_kib", "_percent"] {
             assert!(!name.ends_with(suffix), "{name}");
         }
@@ -85,9 +85,9 @@ async fn only_reading_is_allowed() {
         ("nonsense\r\n\r\n".into(), "400 Bad Request", ""),
     ] {
         let response = request(address, &text).await.unwrap_or_default();
-        let (head, end) = response.split_once("\r\n\r\n").unwrap_or_default();
+        let (head, received_body) = response.split_once("\r\n\r\n").unwrap_or_default();
         assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{response:?}");
-        assert_eq!(end, body);
+        assert_eq!(received_body, body);
     }
 }
 
@@ -124,7 +124,7 @@ async fn clients_receive_the_format_that_they_accept() {
     }
 }
 
-/// Without the limit, the last clients would wait until the first ones time out.
+/// Without the eviction of old connections, new clients would wait until those time out.
 #[tokio::test]
 async fn clients_that_never_read_do_not_keep_others_out() {
     let (address, listener) = listen().await;
@@ -147,10 +147,10 @@ async fn clients_that_never_read_do_not_keep_others_out() {
         }
         let response = request(address, &get("/metrics")).await.unwrap();
         assert_eq!(response.split_once("\r\n\r\n").unwrap().1.len(), 8 << 20);
-        // The oldest connection was closed.
+        // An early connection, which has sent no request, was closed.
         let mut rest = vec![];
         drop(idle[1].read_to_end(&mut rest).await);
         assert_eq!(rest, b"");
     };
-    tokio::time::timeout(PATIENCE, test).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, test).await.unwrap();
 }

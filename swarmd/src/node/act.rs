@@ -1,4 +1,4 @@
-//! Actions of the node actor, and their results as facts.
+//! Carries out the actions of the node actor, and records their results as facts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +47,7 @@ impl NodeActor {
             Action::IssueOwnCertificate => self.issue_own_certificate().await,
             Action::LeaveRaftGroup => self.leave_raft_group().await,
             Action::ChangeAddress => self.change_address().await,
+            // `NodeActor::step` handles these itself.
             Action::DeleteState | Action::ArchiveState | Action::Stop | Action::Wait(_) => {}
         }
     }
@@ -116,7 +117,8 @@ impl NodeActor {
         self.environment.connected.send_replace(false);
     }
 
-    /// Connects again with the new addresses of this machine. Containers keep running.
+    /// Stops agent and manager, and saves the new addresses of this machine, with which the next
+    /// steps start them again. Containers keep running.
     async fn change_address(&mut self) {
         self.stop(Absence::Temporary).await;
         self.facts.has_agent = false;
@@ -170,19 +172,19 @@ impl NodeActor {
     pub(super) async fn adopt_issued(&mut self, issued: Issued) {
         let was_expired =
             self.identity().is_ok_and(|identity| identity.is_expired(Timestamp::now()));
-        let mut new = certificate(&issued.identity);
+        let mut renewed = certificate(&issued.identity);
         if was_expired {
             // An expired certificate is reissued for its old key. Another renewal follows at once,
             // which the new certificate authenticates, and replaces the key.
-            new.due = Timestamp::now();
+            renewed.due = Timestamp::now();
         }
         if let Err(error) = self.adopt(issued.identity).await {
             let reason = format!("failed to save the new certificate: {}", chain(&error));
             return self.renewal_failed(reason, RenewalCause::ThisNode);
         }
-        tracing::info!(role = %new.role, until = %new.not_after, "certificate renewed");
+        tracing::info!(role = %renewed.role, until = %renewed.not_after, "certificate renewed");
         self.rejected.send_replace(None);
-        self.facts.renewed(new, Timestamp::now());
+        self.facts.renewed(renewed, Timestamp::now());
     }
 
     fn renewal_failed(&mut self, reason: String, cause: RenewalCause) {
@@ -191,7 +193,7 @@ impl NodeActor {
     }
 
     /// Adopts the trusted root CAs of the managers if they have changed.
-    pub(super) async fn trust(&mut self, bundle_pem: &str) -> Result<(), Error> {
+    pub(super) async fn adopt_roots(&mut self, bundle_pem: &str) -> Result<(), Error> {
         let identity = self.identity()?;
         if bundle_pem.is_empty() || bundle_pem.as_bytes() == identity.roots().pem() {
             return Ok(());
@@ -203,8 +205,8 @@ impl NodeActor {
     /// Saves a new identity and uses it.
     async fn adopt(&mut self, identity: Identity) -> Result<(), Error> {
         let files = self.environment.files.clone();
-        let kept = identity.clone();
-        blocking(move || Ok(files.save(&kept)?)).await?;
+        let to_save = identity.clone();
+        blocking(move || Ok(files.save(&to_save)?)).await?;
         let tls_info = identity.tls_info();
         self.tls.swap(identity)?;
         self.tls_info.send_replace(tls_info);
@@ -222,12 +224,12 @@ impl NodeActor {
             self.environment.state_dir.path(),
             &self.environment.engine,
         );
-        let mut started = self.join_again().await;
+        let mut started = self.bind_and_start_manager().await;
         if let Err(error) = &started
             && repair::is_damaged(error)
         {
             started = match self.discard_damaged_log(error).await {
-                Ok(()) => self.join_again().await,
+                Ok(()) => self.bind_and_start_manager().await,
                 Err(error) => Err(error),
             };
         }
@@ -240,15 +242,15 @@ impl NodeActor {
     }
 
     /// Starts a manager with its log, or as a new member without one.
-    async fn join_again(&mut self) -> Result<(), Error> {
+    async fn bind_and_start_manager(&mut self) -> Result<(), Error> {
         let listener = listen(&self.settings.listen_addr).await?;
-        let begin = Bootstrap::Join(self.managers());
-        self.start_manager(begin, listener).await
+        let bootstrap = Bootstrap::Join(self.managers());
+        self.start_manager(bootstrap, listener).await
     }
 
     pub(super) async fn start_manager(
         &mut self,
-        begin: Bootstrap,
+        bootstrap: Bootstrap,
         listener: TcpListener,
     ) -> Result<(), Error> {
         let networks = self.environment.engine.networks.clone();
@@ -263,7 +265,8 @@ impl NodeActor {
             secret_drivers: self.environment.secret_drivers.clone(),
             registry: self.environment.registry.clone(),
             own_images: {
-                // Connections to the manager can outlast the daemon, and must not keep its store locked.
+                // The reference is weak, because connections to the manager can outlast the daemon,
+                // and must not keep the image store locked.
                 let environment = Arc::downgrade(&self.environment);
                 Arc::new(move |name| {
                     let image = environment.upgrade()?.machine.images.find(name)?;
@@ -275,7 +278,7 @@ impl NodeActor {
             events: self.environment.events.clone(),
             answers: Arc::new(move |node| networks.answers(node)),
         };
-        let manager = RunningManager::start(context, listener, begin).await?;
+        let manager = RunningManager::start(context, listener, bootstrap).await?;
         self.facts.has_raft_log = true;
         if manager.is_member() {
             self.facts.membership = Membership::Member;
@@ -311,7 +314,7 @@ impl NodeActor {
         }
     }
 
-    /// Deletes the Raft log and its key.
+    /// Deletes the Raft log and its key, after archiving them if `keeps_log` is set.
     pub(super) async fn delete_raft_log(&mut self) {
         let copied = if self.keeps_log { self.copy_state().await } else { Ok(()) };
         let environment = self.environment.clone();

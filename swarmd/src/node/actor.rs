@@ -28,9 +28,10 @@ use crate::{Error, LocalNodeStatus};
 pub(super) struct NodeActor {
     pub(super) environment: Arc<Environment>,
     pub(super) facts: Facts,
-    /// Without an identity while the node's keys are locked.
+    /// Has no identity while the keys of the node are locked.
     pub(super) tls: Tls,
     pub(super) settings: Settings,
+    /// The latest notice of the leader about this node. The agent sends it through `notices_tx`.
     pub(super) notices: watch::Receiver<Option<NodeNotice>>,
     pub(super) notices_tx: watch::Sender<Option<NodeNotice>>,
     /// Certificate information that is reported to the managers.
@@ -39,10 +40,10 @@ pub(super) struct NodeActor {
     pub(super) worker: Option<Worker>,
     pub(super) manager: Option<RunningManager>,
     /// Time of the next check of the machine's addresses.
-    pub(super) addresses_at: Instant,
+    pub(super) next_address_check: Instant,
     /// Settings with the new address of this machine.
     pub(super) new_settings: Option<Settings>,
-    /// Managers that contacted this node, and the last recovery of the cluster that it knows.
+    /// The managers that have announced themselves, and the last known recovery of the cluster.
     pub(super) announcements: watch::Sender<Announcement>,
     pub(super) announced: watch::Receiver<Announcement>,
     /// Whether to keep a copy of the Raft log that is deleted next.
@@ -59,7 +60,7 @@ enum Step {
     Ended(Result<(), Error>),
 }
 
-/// Receives the result of the last request.
+/// The caller that waits for the end of the node, after a request to leave or to stop.
 pub(super) enum Response {
     None,
     Left(oneshot::Sender<Result<(), Error>>),
@@ -95,7 +96,7 @@ impl NodeActor {
             rejected: watch::Sender::default(),
             worker: None,
             manager: None,
-            addresses_at: Instant::now(),
+            next_address_check: Instant::now(),
             new_settings: None,
         };
         if let Some(identity) = identity {
@@ -175,7 +176,7 @@ impl NodeActor {
                 },
                 action => {
                     if action == Action::StopManager {
-                        // Users must know the reason while the manager stops.
+                        // Stopping takes time, during which the status must show the reason.
                         self.publish();
                     }
                     // Boxed, because the callers' futures are already large.

@@ -9,6 +9,8 @@ use crate::running_manager::RunningManager;
 use crate::{Error, leave};
 
 impl NodeActor {
+    /// Handles a command. Leaving and stopping only become facts here, and `response` keeps the
+    /// caller until the node has ended.
     pub(super) async fn handle(&mut self, command: Command, response: &mut Response) {
         match command {
             Command::Leave { force, response: left } => match self.check_leave(force) {
@@ -37,6 +39,7 @@ impl NodeActor {
         }
     }
 
+    /// Fails for a running or locked manager, unless `force` is set.
     fn check_leave(&self, force: bool) -> Result<(), Error> {
         match &self.manager {
             _ if force => Ok(()),

@@ -34,7 +34,7 @@ pub(super) enum Action {
     LeaveRaftGroup,
     /// Stop, remove all containers and delete the state of the swarm. The node's life ends.
     DeleteState,
-    /// The same, but keep a copy of the state.
+    /// Like `DeleteState`, but keep a copy of the state.
     ArchiveState,
     /// Stop, and keep containers and state. The node's life ends.
     Stop,
@@ -68,10 +68,10 @@ pub(super) fn decide(facts: &Facts, now: Timestamp) -> Vec<Action> {
     }
     let must_renew = facts.must_renew(now);
     if must_renew && certificate.is_expired(now) && facts.renewals.is_due(now) {
-        // Other nodes reject an expired certificate.
+        // Other nodes reject an expired certificate, so it is renewed before anything starts.
         return vec![Action::RenewCertificate];
     }
-    plan.manager(facts);
+    plan.reconcile_manager(facts);
     if !facts.has_agent {
         plan.attempt(Action::StartAgent, &facts.agent_failures);
     }
@@ -95,7 +95,7 @@ impl Plan {
         Self { now, actions: vec![], wake_at: now.plus(WAIT_MAX) }
     }
 
-    /// Adds an action that can fail or whose cause can return.
+    /// Adds an action unless `attempts` still requires a pause; then plans to wake up after it.
     fn attempt(&mut self, action: Action, attempts: &Attempts) {
         if attempts.is_due(self.now) {
             self.actions.push(action);
@@ -105,7 +105,7 @@ impl Plan {
     }
 
     /// Starts or stops the manager according to certificate and membership.
-    fn manager(&mut self, facts: &Facts) {
+    fn reconcile_manager(&mut self, facts: &Facts) {
         let should_manage = facts.should_manage();
         match facts.manager {
             ManagerState::Ended => self.actions.push(Action::StopManager),
@@ -113,7 +113,7 @@ impl Plan {
                 self.actions.push(Action::StopManager);
             }
             ManagerState::Running { is_open, .. } => {
-                // A joining manager has an empty or old store.
+                // The API stays closed while a manager joins, because its store is empty or old.
                 if !is_open && facts.membership == Membership::Member {
                     self.actions.push(Action::OpenControlApi);
                 }

@@ -6,7 +6,7 @@ use types::{NodeRole, Timestamp};
 
 use crate::dialer::Rejection;
 
-/// Pause after an attempt, doubled from the first to the second value.
+/// The pause after an attempt starts at the minimum, and doubles up to the maximum.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 
@@ -36,7 +36,8 @@ pub(super) struct Facts {
     pub(super) has_raft_log: bool,
     /// Whether the agent was started.
     pub(super) has_agent: bool,
-    /// Whether the managers know the node's description, since users refer to nodes by hostname.
+    /// Whether the managers have the node's description. Users refer to nodes by hostname, so a
+    /// node is not ready before that.
     pub(super) is_known: bool,
     /// Error of the last renewal, until one succeeds.
     pub(super) renewal_error: Option<RenewalError>,
@@ -50,7 +51,6 @@ pub(super) struct Facts {
     pub(super) agent_failures: Attempts,
 }
 
-/// A request of the user or the daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Request {
     /// Leave the swarm. The user has confirmed the consequences.
@@ -134,9 +134,12 @@ pub(super) struct Attempts {
 impl Attempts {
     /// Records an attempt that ended at `now`.
     pub(super) fn record(&mut self, now: Timestamp) {
-        let is_first = now >= self.next_at.plus(PAUSE_MAX);
-        self.pause =
-            if is_first { PAUSE_MIN } else { (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX) };
+        let is_after_quiet_period = now >= self.next_at.plus(PAUSE_MAX);
+        self.pause = if is_after_quiet_period {
+            PAUSE_MIN
+        } else {
+            (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX)
+        };
         self.next_at = now.plus(self.pause);
     }
 
@@ -162,6 +165,7 @@ impl Facts {
 
     /// The node received a new certificate.
     pub(super) fn renewed(&mut self, certificate: Certificate, now: Timestamp) {
+        // If the cause of this renewal can return at once, the pause keeps growing.
         let may_recur = self.rejection.is_some()
             || self.membership == Membership::Removed
             || certificate.due <= now;
@@ -175,7 +179,7 @@ impl Facts {
         self.is_promoted =
             certificate.role == NodeRole::Manager && (was_worker || self.is_promoted);
         self.certificate = Some(certificate);
-        // The certificate is based on a newer state than earlier notices.
+        // The new certificate reflects a newer state than the notice that requested it.
         self.is_renewal_requested = false;
         self.is_key_exposed = false;
         self.rejection = None;
@@ -234,12 +238,12 @@ impl Facts {
             || self.certificate.is_some_and(|certificate| now >= certificate.due)
     }
 
-    /// Whether this manager must issue its own certificate, because there may be no quorum until it
-    /// has one: all managers were off until their certificates expired.
+    /// Whether this manager must issue its own certificate. If all managers were off until their
+    /// certificates expired, no quorum can form to renew them.
     pub(super) fn must_issue_own(&self, now: Timestamp) -> bool {
         let is_expired = self.certificate.is_some_and(|certificate| certificate.is_expired(now));
         let is_leaderless = matches!(self.manager, ManagerState::Running { is_led: false, .. });
-        // After its own failure, the node tries the other managers first.
+        // The node first tries the other managers, and does so again after its own attempt fails.
         let may_issue =
             self.renewal_error.as_ref().is_some_and(|error| error.cause != RenewalCause::ThisNode);
         is_expired && is_leaderless && may_issue

@@ -1,4 +1,4 @@
-//! Facts of the node: what has changed, and waiting for changes.
+//! Updates the facts of the node from its agent and manager, and waits for them to change.
 
 use std::time::Duration;
 
@@ -26,11 +26,11 @@ impl NodeActor {
         if self.notices.has_changed().unwrap_or(false) {
             let notice = self.notices.borrow_and_update().clone();
             if let Some(notice) = notice {
-                self.receive(notice).await;
+                self.handle_notice(notice).await;
             }
         }
-        if Instant::now() >= self.addresses_at {
-            self.addresses_at = Instant::now() + ADDRESS_PERIOD;
+        if Instant::now() >= self.next_address_check {
+            self.next_address_check = Instant::now() + ADDRESS_PERIOD;
             self.new_settings = interfaces::interface_addresses()
                 .ok()
                 .and_then(|machine| address_change::follow(&self.settings, &machine));
@@ -57,8 +57,8 @@ impl NodeActor {
         let Some(manager) = &self.manager else {
             return;
         };
-        // A manager is also over if one of its background tasks has failed.
-        let condition = manager.over().now_or_never();
+        // `None` while the manager works. A failed background task ends it too.
+        let end_state = manager.over().now_or_never();
         let status = manager.member().raft().current_status();
         let is_open = matches!(self.facts.manager, ManagerState::Running { is_open: true, .. });
         self.facts.manager = ManagerState::Running {
@@ -66,7 +66,7 @@ impl NodeActor {
             is_led: status.leader.is_some_and(|leader| leader != status.member_id),
             has_peers: status.members.iter().filter(|member| member.voter).count() > 1,
         };
-        match condition {
+        match end_state {
             None | Some(MemberState::Running) => return,
             Some(MemberState::Stopped) => {}
             Some(MemberState::Removed) => {
@@ -83,8 +83,8 @@ impl NodeActor {
         self.facts.manager = ManagerState::Ended;
     }
 
-    async fn receive(&mut self, notice: NodeNotice) {
-        if let Err(error) = self.trust(&notice.root_bundle_pem).await {
+    async fn handle_notice(&mut self, notice: NodeNotice) {
+        if let Err(error) = self.adopt_roots(&notice.root_bundle_pem).await {
             tracing::error!(error = chain(&error), "rejected root CA certificates sent by manager");
         }
         if !notice.managers.is_empty() && notice.managers != self.settings.managers {
@@ -112,14 +112,14 @@ impl NodeActor {
         let is_known_member = self.facts.membership == Membership::Member;
         let is_rejected = self.facts.rejection.is_some();
         let mut rejected = self.rejected.subscribe();
-        let over = async {
+        let manager_ended = async {
             match manager {
                 Some(manager) => drop(manager.over().await),
                 None => std::future::pending().await,
             }
         };
         let worker = self.worker.as_ref();
-        let failed = async {
+        let agent_failed = async {
             match worker {
                 Some(worker) => drop(worker.failed().await),
                 None => std::future::pending().await,
@@ -135,7 +135,7 @@ impl NodeActor {
                 Some(_) | None => std::future::pending().await,
             }
         };
-        let exposed = async {
+        let key_exposed = async {
             match manager {
                 Some(manager) => manager.exposed().await,
                 None => std::future::pending().await,
@@ -150,17 +150,18 @@ impl NodeActor {
         let command = tokio::select! {
             command = commands.recv() => command.unwrap_or(Command::Abandon),
             Ok(_) = rejected.wait_for(Option::is_some), if !is_rejected => return,
+            // `changed` marks the value as seen, but `observe` must still find it new.
             Ok(()) = self.notices.changed() => return self.notices.mark_changed(),
             Ok(()) = self.announced.changed() => return self.announced.mark_changed(),
-            () = over => return,
-            () = failed => return,
+            () = manager_ended => return,
+            () = agent_failed => return,
             () = settled => return,
-            () = exposed => {
+            () = key_exposed => {
                 self.facts.is_key_exposed = true;
                 return;
             }
             () = alarm => return,
-            () = tokio::time::sleep_until(self.addresses_at) => return,
+            () = tokio::time::sleep_until(self.next_address_check) => return,
         };
         self.handle(command, response).await;
     }

@@ -9,7 +9,7 @@ use crate::LocalNodeStatus;
 use crate::local_status::NodeMembership;
 
 impl NodeActor {
-    /// All known manager addresses, the latest first.
+    /// All known manager addresses, those of the most current source first.
     pub(super) fn managers(&self) -> Vec<String> {
         let mut addrs: Vec<String> = vec![];
         let mut add = |known: Vec<String>| {
@@ -32,8 +32,8 @@ impl NodeActor {
         addrs
     }
 
-    /// The managers for users. While this node has a session, the leader sends it every change, and
-    /// other known addresses are obsolete, such as those of an earlier announcement.
+    /// The manager addresses that users see. While this node has a session, the leader sends it
+    /// every change, so addresses that are not in its list are obsolete.
     fn current_managers(&self) -> Vec<String> {
         let known = self.managers();
         let is_connected = *self.environment.connected.borrow();
@@ -59,6 +59,7 @@ impl NodeActor {
             certificate_expiry: identity
                 .as_ref()
                 .map_or_else(Timestamp::default, Identity::not_after),
+            // The largest random number gives the latest possible time.
             certificate_renewal: identity
                 .as_ref()
                 .map_or_else(Timestamp::default, |identity| identity.renew_at(u32::MAX)),

@@ -17,10 +17,10 @@ use super::facts::Membership;
 use crate::environment::blocking;
 use crate::{Error, certificate};
 
-/// Time limits for the other managers before this one starts: for connections, which machines that are
-/// off do not accept, and for responses, which can take longer on busy machines.
-const REACH_TIMEOUT: Duration = Duration::from_millis(300);
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limits for querying the other managers before this one starts. The one for connecting is
+/// short, because a machine that is off never accepts. Busy machines take longer to respond.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl NodeActor {
     /// Whether another manager knows a recovery of the cluster that this one has missed. The managers
@@ -29,12 +29,13 @@ impl NodeActor {
         let known = self.settings.recovered_at;
         let requests: FuturesUnordered<_> =
             self.other_managers().into_iter().map(|addr| recovered_at(&self.tls, addr)).collect();
-        let later = requests.any(|at| std::future::ready(at.is_some_and(|at| at > known)));
-        let later = tokio::time::timeout(QUESTION_TIMEOUT, later).await;
-        later.unwrap_or(false)
+        let any_newer = requests.any(|at| std::future::ready(at.is_some_and(|at| at > known)));
+        let has_missed = tokio::time::timeout(RESPONSE_TIMEOUT, any_newer).await;
+        has_missed.unwrap_or(false)
     }
 
-    /// Follows announcements of other managers.
+    /// Saves the announced time of the last recovery, and leaves the Raft group if that recovery
+    /// has replaced this manager.
     pub(super) fn observe_announcements(&mut self) {
         let announced = self.announced.borrow_and_update().clone();
         if announced.recovered_at.0 > self.settings.recovered_at {
@@ -48,12 +49,12 @@ impl NodeActor {
         };
         let manager = manager.member();
         let state = manager.store().state();
-        let is_older = state
+        let predates_recovery = state
             .cluster()
             .is_some_and(|cluster| cluster.access.recovered_at < announced.recovered_at);
         let members = &announced.managers;
         let is_replaced = !members.is_empty() && !members.contains_key(&manager.raft().member_id());
-        if is_older && is_replaced {
+        if predates_recovery && is_replaced {
             self.leave_old_group();
         }
     }
@@ -75,7 +76,7 @@ impl NodeActor {
     /// If the other managers have no quorum. The log could then be the only copy of the state.
     pub(super) async fn discard_damaged_log(&mut self, damage: &Error) -> Result<(), Error> {
         let unrepaired = |reason: String| Error::DamagedLog { damage: chain(damage), reason };
-        // Issuing a certificate requires a quorum, to which this manager cannot contribute.
+        // A renewal proves that the others have a quorum, because issuing a certificate needs one.
         let issued = certificate::renew(&self.tls, &self.other_managers())
             .await
             .map_err(|error| unrepaired(chain(&error)))?;
@@ -119,7 +120,7 @@ pub(super) fn is_damaged(error: &Error) -> bool {
 
 /// The last recovery that a manager knows.
 async fn recovered_at(tls: &Tls, addr: String) -> Option<u64> {
-    let options = DialOptions { tcp_timeout: REACH_TIMEOUT, ..DialOptions::default() };
+    let options = DialOptions { tcp_timeout: CONNECT_TIMEOUT, ..DialOptions::default() };
     let channel = tls.connect(&addr, ExpectRole::Manager, &options).await;
     let mut client = CaClient::new(channel.ok()?);
     let root = client.get_root_certificate(GetRootCertificateRequest {});
@@ -154,7 +155,7 @@ mod tests {
         let started_at = Instant::now();
         assert_eq!(recovered_at(&tls, addr.to_string()).await, None);
         let delay = started_at.elapsed();
-        assert!(delay >= REACH_TIMEOUT, "the listener responded after {delay:?}");
-        assert!(delay < REACH_TIMEOUT * 2, "{delay:?}");
+        assert!(delay >= CONNECT_TIMEOUT, "the listener responded after {delay:?}");
+        assert!(delay < CONNECT_TIMEOUT * 2, "{delay:?}");
     }
 }

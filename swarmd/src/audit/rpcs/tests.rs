@@ -17,7 +17,8 @@ use crate::LocalNodeStatus;
 use crate::authorize::rules;
 use crate::control_proxy::ControlProxy;
 
-/// Sends an RPC of a local user through the gate, and returns the audit events.
+/// Sends an RPC of the local user 7 through the gate to a service that responds with `status`, and
+/// returns the audit events.
 async fn call(path: &str, message: &impl Message, status: Status) -> Vec<Event> {
     let journal = Journal::default();
     let control = ControlProxy::new(watch::channel(LocalNodeStatus::default()).1);
@@ -25,6 +26,7 @@ async fn call(path: &str, message: &impl Message, status: Status) -> Vec<Event> 
     let policy = Policy::new(rules(), Tls::new(None).unwrap(), registry);
     let gate = Gate::new(policy.unwrap(), &Audit::new(&control, &journal));
     let length = u32::try_from(message.encoded_len()).unwrap().to_be_bytes();
+    // A gRPC frame: the compression flag, the length and the message.
     let body = [&[0][..], &length, &message.encode_to_vec()].concat();
     let user = UnixPeer { uid: 7, gid: 7, pid: 1, is_allowed: true };
     let request = http::Request::post(path).extension(user);
@@ -39,18 +41,20 @@ async fn call(path: &str, message: &impl Message, status: Status) -> Vec<Event> 
 
 #[tokio::test]
 async fn every_rpc_that_changes_something_or_enters_a_container_is_audited() {
-    let looks = ["Get", "List", "Watch", "Inspect", "Plan", "Wait"];
+    let read_prefixes = ["Get", "List", "Watch", "Inspect", "Plan", "Wait"];
     let other_reads = ["Control/ServiceLogs", "Containers/ReadLogs", "Images/Verify"];
     for path in proto::rpc_paths() {
         let rpcs::Row { callers, recording, .. } = rpcs::find(path).unwrap();
         let name = short_name(path);
         let (service, method) = name.split_once('/').unwrap();
         let events = call(path, &(), Status::ok("")).await;
-        let is_read = looks.iter().any(|word| method.starts_with(word)) && method != "GetUnlockKey";
+        // Reading the unlock key is audited, because the key is a secret.
+        let is_read =
+            read_prefixes.iter().any(|word| method.starts_with(word)) && method != "GetUnlockKey";
         if !callers.contains(&Caller::Local) || is_read || other_reads.contains(&name) {
             assert_eq!(events, [], "{path}");
         } else if matches!(recording, Recording::InRaftLog) {
-            // This service has no API without the caller.
+            // The control API records the caller together with the change, so the gate does not.
             assert_eq!((service, events.len()), ("Control", 0), "{path}");
         } else if matches!(recording, Recording::Session) {
             let request =
@@ -64,7 +68,7 @@ async fn every_rpc_that_changes_something_or_enters_a_container_is_audited() {
     }
 }
 
-/// A valid request for many RPCs.
+/// A message with strings in the fields 1 and 2, which decodes as the request of many RPCs.
 #[derive(Message)]
 struct Pair {
     #[prost(string, tag = "1")]

@@ -20,22 +20,22 @@ fn worker() -> Facts {
     }
 }
 
-fn running(is_led: bool) -> ManagerState {
-    ManagerState::Running { is_open: true, is_led, has_peers: true }
-}
+const FOLLOWER: ManagerState =
+    ManagerState::Running { is_open: true, is_led: true, has_peers: true };
+const LEADERLESS: ManagerState =
+    ManagerState::Running { is_open: true, is_led: false, has_peers: true };
 
 fn manager() -> Facts {
     Facts {
         certificate: Some(certificate(NodeRole::Manager)),
-        manager: running(true),
+        manager: FOLLOWER,
         membership: Membership::Member,
         has_raft_log: true,
         ..worker()
     }
 }
 
-/// Facts after a change.
-fn after(mut facts: Facts, change: impl FnOnce(&mut Facts)) -> Facts {
+fn changed(mut facts: Facts, change: impl FnOnce(&mut Facts)) -> Facts {
     change(&mut facts);
     facts
 }
@@ -51,7 +51,7 @@ fn failed_renewal(cause: RenewalCause) -> RenewalError {
     RenewalError { reason: "no manager answers".to_owned(), cause }
 }
 
-/// Compares actions and status, after a second without other events.
+/// Asserts the actions, other than waiting, and the status one second after [`NOW`].
 #[track_caller]
 fn check(facts: Facts, actions: &[Action], state: LocalNodeState) {
     let now = NOW.plus(Duration::from_secs(1));
@@ -66,12 +66,12 @@ use LocalNodeState::{Active, Error, Locked, Pending};
 
 #[test]
 fn new_address_is_used_before_anything_else() {
-    for node in [worker(), manager(), after(manager(), expired)] {
-        let moved = after(node, |facts| facts.has_new_address = true);
+    for node in [worker(), manager(), changed(manager(), expired)] {
+        let moved = changed(node, |facts| facts.has_new_address = true);
         let state = status(&moved, NOW).0;
         check(moved, &[ChangeAddress], state);
     }
-    let removed = after(worker(), |facts| {
+    let removed = changed(worker(), |facts| {
         facts.has_new_address = true;
         facts.is_removed = true;
     });
@@ -94,32 +94,32 @@ fn unchanged_node_waits_for_its_renewal() {
 fn join() {
     let new = Facts { has_agent: false, is_known: false, ..worker() };
     check(new.clone(), &[StartAgent], Pending);
-    check(after(new, |facts| facts.has_agent = true), &[], Pending);
+    check(changed(new, |facts| facts.has_agent = true), &[], Pending);
     check(worker(), &[], Active);
     // A manager is started with the join, and opened when it has received the state.
-    let joining = after(manager(), |facts| {
+    let joining = changed(manager(), |facts| {
         facts.membership = Membership::Unknown;
         facts.manager = ManagerState::Running { is_open: false, is_led: false, has_peers: false };
     });
     check(joining.clone(), &[], Pending);
-    let joined = after(joining, |facts| facts.membership = Membership::Member);
+    let joined = changed(joining, |facts| facts.membership = Membership::Member);
     check(joined, &[OpenControlApi], Pending);
 }
 
 #[test]
 fn restart() {
-    let worker = after(worker(), |facts| facts.has_agent = false);
+    let worker = changed(worker(), |facts| facts.has_agent = false);
     check(worker, &[StartAgent], Active);
-    let manager = after(manager(), |facts| {
+    let manager = changed(manager(), |facts| {
         facts.has_agent = false;
         facts.manager = ManagerState::Stopped;
         facts.membership = Membership::Unknown;
     });
     check(manager.clone(), &[StartManager, StartAgent], Pending);
     // Other managers reject an expired certificate, so it is renewed before anything starts.
-    let expired = after(manager, expired);
+    let expired = changed(manager, expired);
     check(expired.clone(), &[RenewCertificate], Pending);
-    let failed = after(expired, |facts| {
+    let failed = changed(expired, |facts| {
         let now = NOW.plus(Duration::from_secs(1));
         facts.renewal_failed(failed_renewal(RenewalCause::Managers), now);
     });
@@ -128,20 +128,21 @@ fn restart() {
 
 #[test]
 fn failed_agent_is_started_again() {
-    let failed = after(worker(), |facts| facts.agent_failed(NOW));
+    let failed = changed(worker(), |facts| facts.agent_failed(NOW));
     assert_eq!(decide(&failed, NOW), [Wait(NOW.plus(PAUSE_MIN))]);
     check(failed, &[StartAgent], Active);
 }
 
 #[test]
 fn promote() {
-    let promoted = after(worker(), |facts| facts.noticed(NodeRole::Manager, false));
+    let renew_now = false;
+    let promoted = changed(worker(), |facts| facts.noticed(NodeRole::Manager, renew_now));
     check(promoted.clone(), &[RenewCertificate], Active);
-    let renewed = after(promoted, |facts| {
+    let renewed = changed(promoted, |facts| {
         facts.renewed(certificate(NodeRole::Manager), NOW);
     });
     check(renewed.clone(), &[StartManager], Pending);
-    let failed = after(renewed, |facts| {
+    let failed = changed(renewed, |facts| {
         facts.manager_started(Err("port in use".to_owned()), NOW);
     });
     check(failed, &[StartManager], Error);
@@ -149,32 +150,33 @@ fn promote() {
 
 #[test]
 fn demote() {
-    let demoted = after(manager(), |facts| facts.noticed(NodeRole::Worker, false));
+    let renew_now = false;
+    let demoted = changed(manager(), |facts| facts.noticed(NodeRole::Worker, renew_now));
     check(demoted.clone(), &[RenewCertificate], Active);
-    let renewed = after(demoted, |facts| {
+    let renewed = changed(demoted, |facts| {
         facts.renewed(certificate(NodeRole::Worker), NOW);
     });
     check(renewed.clone(), &[StopManager], Pending);
-    let stopped = after(renewed, |facts| facts.manager = ManagerState::Stopped);
+    let stopped = changed(renewed, |facts| facts.manager = ManagerState::Stopped);
     check(stopped.clone(), &[DeleteRaftLog], Active);
-    let deleted = after(stopped, |facts| facts.raft_log_deleted(Ok(()), NOW));
+    let deleted = changed(stopped, |facts| facts.raft_log_deleted(Ok(()), NOW));
     check(deleted, &[], Active);
 }
 
 #[test]
 fn evicted_from_the_raft_group() {
-    let evicted = after(manager(), |facts| {
+    let evicted = changed(manager(), |facts| {
         facts.manager = ManagerState::Ended;
         facts.membership = Membership::Removed;
     });
     check(evicted.clone(), &[StopManager], Pending);
-    let stopped = after(evicted, |facts| facts.manager = ManagerState::Stopped);
+    let stopped = changed(evicted, |facts| facts.manager = ManagerState::Stopped);
     check(stopped.clone(), &[DeleteRaftLog], Pending);
-    let deleted = after(stopped, |facts| facts.raft_log_deleted(Ok(()), NOW));
+    let deleted = changed(stopped, |facts| facts.raft_log_deleted(Ok(()), NOW));
     check(deleted.clone(), &[RenewCertificate], Pending);
     // Only a new certificate starts another manager.
     for (role, next) in [(NodeRole::Worker, vec![]), (NodeRole::Manager, vec![StartManager])] {
-        let renewed = after(deleted.clone(), |facts| facts.renewed(certificate(role), NOW));
+        let renewed = changed(deleted.clone(), |facts| facts.renewed(certificate(role), NOW));
         let now = NOW.plus(Duration::from_secs(1));
         let mut decided = decide(&renewed, now);
         decided.retain(|action| !matches!(action, Wait(_)));
@@ -185,15 +187,15 @@ fn evicted_from_the_raft_group() {
 #[test]
 fn removed_from_the_cluster() {
     // One manager's opinion only leads to a request, which a quorum decides.
-    let rejected = after(worker(), |facts| facts.rejection = Some(Rejection::Node));
+    let rejected = changed(worker(), |facts| facts.rejection = Some(Rejection::Node));
     check(rejected.clone(), &[RenewCertificate], Active);
-    let unconfirmed = after(rejected, |facts| {
+    let unconfirmed = changed(rejected, |facts| {
         facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW);
     });
     check(unconfirmed.clone(), &[RenewCertificate], Error);
-    let removed = after(unconfirmed, |facts| facts.is_removed = true);
+    let removed = changed(unconfirmed, |facts| facts.is_removed = true);
     check(removed, &[ArchiveState], Error);
-    let unknown = after(worker(), |facts| {
+    let unknown = changed(worker(), |facts| {
         let error = failed_renewal(RenewalCause::NodeUnknown);
         facts.renewal_failed(error, NOW);
     });
@@ -202,31 +204,31 @@ fn removed_from_the_cluster() {
 
 #[test]
 fn certificate_due_or_expired() {
-    let due = after(worker(), |facts| facts.certificate.as_mut().unwrap().due = NOW);
+    let due = changed(worker(), |facts| facts.certificate.as_mut().unwrap().due = NOW);
     check(due.clone(), &[RenewCertificate], Active);
-    // Until it expires, users need not know.
+    // A failed renewal is no error for users until the certificate expires.
     let failed =
-        after(due, |facts| facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW));
+        changed(due, |facts| facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW));
     check(failed.clone(), &[RenewCertificate], Active);
-    check(after(failed, expired), &[RenewCertificate], Error);
+    check(changed(failed, expired), &[RenewCertificate], Error);
 }
 
 #[test]
 fn certificate_refused_by_the_managers() {
-    let refused = after(worker(), |facts| facts.rejection = Some(Rejection::Certificate));
+    let refused = changed(worker(), |facts| facts.rejection = Some(Rejection::Certificate));
     check(refused.clone(), &[RenewCertificate], Active);
     let failed =
-        after(refused, |facts| facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW));
+        changed(refused, |facts| facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW));
     let (_, text) = status(&failed, NOW);
     assert!(text.starts_with("mutual TLS"), "{text}");
-    let renewed = after(failed, |facts| facts.renewed(certificate(NodeRole::Worker), NOW));
+    let renewed = changed(failed, |facts| facts.renewed(certificate(NodeRole::Worker), NOW));
     check(renewed, &[], Active);
 }
 
 #[test]
 fn exposed_key() {
     for facts in [worker(), manager()] {
-        let exposed = after(facts, |facts| facts.is_key_exposed = true);
+        let exposed = changed(facts, |facts| facts.is_key_exposed = true);
         check(exposed, &[RenewCertificate], Active);
     }
 }
@@ -235,40 +237,40 @@ fn exposed_key() {
 fn locked() {
     let locked = Facts { is_known: true, has_raft_log: true, ..Facts::default() };
     check(locked.clone(), &[], Locked);
-    let unlocked = after(locked.clone(), |facts| {
+    let unlocked = changed(locked.clone(), |facts| {
         facts.certificate = Some(certificate(NodeRole::Manager));
     });
     check(unlocked, &[StartManager, StartAgent], Pending);
-    let left = after(locked, |facts| facts.request = Some(Request::Leave));
+    let left = changed(locked, |facts| facts.request = Some(Request::Leave));
     check(left, &[DeleteState], Locked);
 }
 
 #[test]
 fn leader_lost() {
-    let leaderless = after(manager(), |facts| facts.manager = running(false));
+    let leaderless = changed(manager(), |facts| facts.manager = LEADERLESS);
     check(leaderless.clone(), &[], Active);
     // Without a leader no other manager can renew the certificate.
-    let expired = after(leaderless, expired);
+    let expired = changed(leaderless, expired);
     check(expired.clone(), &[RenewCertificate], Active);
     let failed =
-        after(expired, |facts| facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW));
+        changed(expired, |facts| facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW));
     check(failed.clone(), &[IssueOwnCertificate], Error);
-    let led = after(failed.clone(), |facts| facts.manager = running(true));
+    let led = changed(failed.clone(), |facts| facts.manager = FOLLOWER);
     check(led, &[RenewCertificate], Error);
     let failed_again =
-        after(failed, |facts| facts.renewal_failed(failed_renewal(RenewalCause::ThisNode), NOW));
+        changed(failed, |facts| facts.renewal_failed(failed_renewal(RenewalCause::ThisNode), NOW));
     check(failed_again, &[RenewCertificate], Error);
 }
 
 #[test]
 fn storage_failed() {
-    let failed = after(manager(), |facts| {
+    let failed = changed(manager(), |facts| {
         facts.manager = ManagerState::Ended;
         facts.manager_error = Some("the disk is full".to_owned());
     });
     check(failed.clone(), &[StopManager], Error);
     // The log is kept.
-    let stopped = after(failed, |facts| facts.manager = ManagerState::Stopped);
+    let stopped = changed(failed, |facts| facts.manager = ManagerState::Stopped);
     check(stopped, &[StartManager], Error);
 }
 
@@ -277,20 +279,20 @@ fn leave_and_stop() {
     let table = [
         (worker(), vec![DeleteState]),
         (manager(), vec![LeaveRaftGroup, DeleteState]),
-        (after(manager(), |facts| facts.manager = ManagerState::Stopped), vec![DeleteState]),
+        (changed(manager(), |facts| facts.manager = ManagerState::Stopped), vec![DeleteState]),
     ];
     for (facts, actions) in table {
-        // Whatever else is due.
-        let facts = after(facts, expired);
-        let leaving = after(facts.clone(), |facts| facts.request = Some(Request::Leave));
+        // The request wins over other actions that are due, such as this renewal.
+        let facts = changed(facts, expired);
+        let leaving = changed(facts.clone(), |facts| facts.request = Some(Request::Leave));
         assert_eq!(decide(&leaving, NOW), actions);
-        let stopping = after(facts, |facts| facts.request = Some(Request::Stop));
+        let stopping = changed(facts, |facts| facts.request = Some(Request::Stop));
         assert_eq!(decide(&stopping, NOW), [Stop]);
     }
 }
 
-/// Lets every action of a day have a result after which its cause returns. Returns their number.
-fn repeat(mut facts: Facts, result: impl Fn(&mut Facts, Action, Timestamp)) -> usize {
+/// Simulates a day, and returns the number of actions. `result` applies the outcome of each one.
+fn count_actions(mut facts: Facts, result: impl Fn(&mut Facts, Action, Timestamp)) -> usize {
     let mut now = NOW;
     let mut actions = 0;
     while now < NOW.plus(DAY) {
@@ -313,7 +315,7 @@ fn repeat(mut facts: Facts, result: impl Fn(&mut Facts, Action, Timestamp)) -> u
 
 #[test]
 fn no_action_repeats_without_pause() {
-    // Two actions per pause at most, and some more at the beginning.
+    // At most two actions per longest pause of 30 s, and 50 more while the pauses are shorter.
     let max = 2 * usize::try_from(DAY.as_secs() / 30).unwrap() + 50;
     let expiring = |role| Certificate { due: NOW, not_after: NOW, ..certificate(role) };
     let rejected = |facts: &mut Facts| facts.rejection = Some(Rejection::Certificate);
@@ -323,28 +325,28 @@ fn no_action_repeats_without_pause() {
             NodeRole::Manager => manager(),
         };
         // Renewals fail.
-        let count = repeat(after(start.clone(), expired), |facts, action, now| {
+        let count = count_actions(changed(start.clone(), expired), |facts, action, now| {
             let is_renewal = matches!(action, RenewCertificate);
             let cause = if is_renewal { RenewalCause::Managers } else { RenewalCause::ThisNode };
             facts.renewal_failed(failed_renewal(cause), now);
         });
         assert!((100..max).contains(&count), "{role}: {count}");
         // Renewals succeed, but the managers reject the new certificate too.
-        let count = repeat(after(start.clone(), rejected), |facts, _, now| {
+        let count = count_actions(changed(start.clone(), rejected), |facts, _, now| {
             facts.renewed(certificate(role), now);
             rejected(facts);
         });
         assert!((100..max).contains(&count), "{role}: {count}");
         // Clocks differ by more than the lifetime of a certificate.
-        let count = repeat(after(start, expired), |facts, _, now| {
+        let count = count_actions(changed(start, expired), |facts, _, now| {
             facts.renewed(expiring(role), now);
         });
         assert!((100..max).contains(&count), "{role}: {count}");
     }
     // A manager fails right after each start, cannot start, or is removed from each group.
-    let stopped = after(manager(), |facts| facts.manager = ManagerState::Stopped);
+    let stopped = changed(manager(), |facts| facts.manager = ManagerState::Stopped);
     for error in [None, Some("no permission".to_owned())] {
-        let count = repeat(stopped.clone(), |facts, action, now| match action {
+        let count = count_actions(stopped.clone(), |facts, action, now| match action {
             StartManager => {
                 let result = error.clone().map_or(Ok(()), Err);
                 facts.manager_started(result, now);
@@ -356,7 +358,7 @@ fn no_action_repeats_without_pause() {
         });
         assert!((100..max).contains(&count), "{error:?}: {count}");
     }
-    let count = repeat(stopped, |facts, action, now| match action {
+    let count = count_actions(stopped, |facts, action, now| match action {
         StartManager => {
             facts.manager_started(Ok(()), now);
             facts.manager = ManagerState::Ended;
@@ -380,9 +382,9 @@ fn pauses_survive_a_clock_that_is_set_back() {
 
 #[test]
 fn only_promotion_and_demotion_change_the_role() {
-    let renewed = |facts, role| after(facts, |facts| facts.renewed(certificate(role), NOW));
-    let removed = after(manager(), |facts| facts.membership = Membership::Removed);
-    let failed = after(manager(), |facts| facts.manager = ManagerState::Ended);
+    let renewed = |facts, role| changed(facts, |facts| facts.renewed(certificate(role), NOW));
+    let removed = changed(manager(), |facts| facts.membership = Membership::Removed);
+    let failed = changed(manager(), |facts| facts.manager = ManagerState::Ended);
     for (facts, expected) in [
         (renewed(worker(), NodeRole::Manager), true),
         (renewed(manager(), NodeRole::Worker), true),

@@ -30,8 +30,8 @@ use socket::Socket;
 /// Name of the socket in the directory for runtime state.
 const SOCKET: &str = "docker.sock";
 
-/// Creates the sockets and serves them and the listener until `stop`. `extra_socket` is an additional socket,
-/// such as `/var/run/docker.sock`.
+/// Creates the sockets, and serves them and the listener until `stop`. `extra_socket` is served
+/// besides the one in the run directory, for example at `/var/run/docker.sock`.
 pub(crate) fn serve(
     membership: &Arc<Membership>,
     extra_socket: Option<PathBuf>,

@@ -22,8 +22,8 @@ pub fn endpoint_id(task: TaskId, network: NetworkId) -> String {
 pub(crate) fn container_event(task: &Task, image: &ImageConfig, action: &str) -> Event {
     let id = container_id(task.id);
     let event = Event::local(Timestamp::now(), EventKind::Container, action, id);
-    // These labels mark the events of tasks, which more users may read, so an image must not add
-    // them.
+    // More users may read the events of tasks than those of local containers. Labels with this
+    // prefix mark an event as a task's, so an image must not be able to add them.
     let mut attributes = image.labels.clone();
     attributes.retain(|name, _| !name.starts_with(TASK_LABEL_PREFIX));
     attributes.extend(plan::labels(task));

@@ -150,8 +150,8 @@ impl ContainerExecutor {
         types::LogDriver::of_task(spec.log_driver.as_ref(), &self.shared.log_driver)
     }
 
-    /// Describes the container of a task, without its ID and name. `image` is that of a container
-    /// without a service.
+    /// Describes the container of a task, without its ID and name. `image` is the image of a local
+    /// container; for a task of a service, it is read from the record.
     pub async fn inspect(
         &self,
         task: Task,
@@ -184,7 +184,7 @@ impl ContainerExecutor {
         self.shared.events.report(event);
     }
 
-    /// Configures DNS in running containers again, as the agent does with [`Executor::retain`].
+    /// Configures DNS in running containers again, by calling [`Executor::retain`] for all tasks.
     pub async fn resume_networks(&self) -> Result<(), executor::Error> {
         let known = self.shared.records.tasks().into_iter().collect();
         self.retain(&known).await
@@ -206,8 +206,8 @@ impl ContainerExecutor {
 #[boxed::future]
 impl Executor for ContainerExecutor {
     async fn describe(&self) -> Result<NodeDescription, executor::Error> {
-        // The changes are marked as seen first, so that an error below does not cause an immediate
-        // retry.
+        // The changes are marked as seen first. Otherwise, after an error below,
+        // `description_changed` would return at once, and the agent would retry without a pause.
         drop(self.shared.described_images.lock().borrow_and_update());
         drop(self.shared.described_volumes.lock().borrow_and_update());
         let shared = Arc::clone(&self.shared);
@@ -271,7 +271,7 @@ impl Executor for ContainerExecutor {
             }
             for conflict in shared.networks.port_conflicts() {
                 let port = conflict.port;
-let container = &conflict.container;
+                let container = &conflict.container;
                 findings.push(Finding::warning(
                     "ports",
                     format!(
@@ -351,15 +351,16 @@ let container = &conflict.container;
         if !unknown.is_empty() {
             tracing::info!(containers = unknown.len(), "removing containers of unknown tasks");
         }
-        let mut removals =
-            stream::iter(unknown).map(|id| remove(runtime, id)).buffer_unordered(REMOVALS_MAX);
+        let mut removals = stream::iter(unknown)
+            .map(|id| remove_container(runtime, id))
+            .buffer_unordered(REMOVALS_MAX);
         let mut result = Ok(());
         while let Some(removed) = removals.next().await {
             result = result.and(removed.map_err(failed));
         }
-        let of_record = |task| self.shared.records.get(task).map(|record| record.dns);
-        let dns = |task| of_record(task).unwrap_or_default();
-        // The other containers need DNS also if one cannot be removed.
+        let dns = |task| self.shared.records.get(task).unwrap_or_default().dns;
+        // DNS is configured even after a failed removal. Any recorded container may then still
+        // exist, so all of them keep their networks.
         let mut existing = known.clone();
         if result.is_err() {
             existing.extend(self.shared.records.tasks());
@@ -384,7 +385,8 @@ let container = &conflict.container;
     }
 }
 
-/// The images for the managers. If there are too many, kept ones come first, and then the newest.
+/// The images to report to the managers. If there are too many, the images that the managers want
+/// on this node come first, and then the newest.
 fn node_images(store: &ImageStore) -> Vec<NodeImage> {
     let mut images = store.list();
     if images.len() > NODE_IMAGES_MAX {
@@ -395,7 +397,7 @@ fn node_images(store: &ImageStore) -> Vec<NodeImage> {
     images.map(|image| node_image(&image)).collect()
 }
 
-async fn remove(runtime: &Runtime, id: String) -> Result<(), runtime::Error> {
+async fn remove_container(runtime: &Runtime, id: String) -> Result<(), runtime::Error> {
     match runtime.attach(&id).await? {
         Some(container) => container.remove().await,
         None => Ok(()),

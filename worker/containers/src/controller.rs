@@ -48,12 +48,12 @@ use crate::shared::Shared;
 const OOM_EXIT_CODE: i32 = 137;
 
 /// Delay between attempts to attach a running container to another network.
-const ADJUST_PAUSE: Duration = Duration::from_secs(1);
+const ATTACH_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Time after which `prepare` reports that the container is still being created. The creation
 /// continues.
 const CREATION_REPORTED_AFTER: Duration = Duration::from_secs(30);
-/// How long stopping a task waits for the creation of its container before it kills it.
+/// How long stopping a task waits for a running creation before it interrupts the creation.
 const CREATION_END_MAX: Duration = Duration::from_secs(5);
 
 /// Controller of a task.
@@ -71,7 +71,7 @@ struct Inner {
     /// `None` for the task of a service.
     local: Option<Arc<LocalOptions>>,
     /// The creation of the container, which continues if `prepare` is dropped. Stopping the
-    /// container must wait for it.
+    /// container must wait until the creation has ended.
     creation: tokio::sync::Mutex<Option<JoinHandle<Result<(), Error>>>>,
     /// Canceled when the task must stop, so that its creation no longer waits for volumes.
     stopping: CancellationToken,
@@ -107,8 +107,9 @@ impl ContainerController {
         local: Option<Arc<LocalOptions>>,
     ) -> Self {
         let node = Arc::clone(&shared);
-        let first = Arc::clone(&task);
-        let report = move |action: &str| node.events.report(node.event(&first, None, action));
+        let initial_task = Arc::clone(&task);
+        let report =
+            move |action: &str| node.events.report(node.event(&initial_task, None, action));
         let inner = Arc::new(Inner {
             health: shared.health.add(task.id, Box::new(report)),
             shared,
@@ -150,9 +151,9 @@ impl Controller for ContainerController {
 
     async fn start(&self) -> Result<(), Error> {
         let Some(container) = self.inner.find().await? else {
-            return Err(self.inner.gone());
+            return Err(self.inner.missing_error());
         };
-        // A repeated start is rejected, and the result of the first one counts.
+        // The runtime rejects a second start, so a repeated call only reports how the first went.
         if container.phase().await.map_err(temporary)? == Phase::Created {
             let shared = &self.inner.shared;
             let task = self.inner.task();
@@ -201,7 +202,7 @@ impl Controller for ContainerController {
 
     async fn wait(&self) -> Result<Exit, Error> {
         let Some(container) = self.inner.find().await? else {
-            return Err(self.inner.gone());
+            return Err(self.inner.missing_error());
         };
         // The task was reported as running, so its container counts as healthy until a check fails.
         let readiness = self.inner.readiness().await;
@@ -231,7 +232,7 @@ impl Controller for ContainerController {
     }
 
     async fn shutdown(&self) -> Result<(), Error> {
-        let Some(container) = self.inner.find_made().await? else {
+        let Some(container) = self.inner.find_after_creation().await? else {
             return Ok(());
         };
         let inner = Arc::clone(&self.inner);
@@ -255,16 +256,16 @@ impl Controller for ContainerController {
     }
 
     async fn terminate(&self) -> Result<(), Error> {
-        let Some(container) = self.inner.find_made().await? else {
+        let Some(container) = self.inner.find_after_creation().await? else {
             return Ok(());
         };
-        let exit = creation::end(&container).await?;
+        let exit = creation::kill_and_wait(&container).await?;
         self.inner.note_exit(&exit).await;
         Ok(())
     }
 
     async fn remove(&self) -> Result<(), Error> {
-        let container = self.inner.find_made().await?;
+        let container = self.inner.find_after_creation().await?;
         let turn = self.inner.shared.turns.change().await;
         turn.run(self.inner.remove(container)).await
     }
@@ -294,6 +295,7 @@ impl Controller for ContainerController {
         let found = stream::once(async move {
             match inner.find().await {
                 Ok(Some(container)) => {
+                    // The agent selects the tail itself.
                     let options = LogOptions { tail: None, ..options };
                     inner.shared.logs(inner.id, container, options).await
                 }
@@ -306,7 +308,7 @@ impl Controller for ContainerController {
 }
 
 impl ContainerController {
-    /// Stops an unhealthy container, and returns the task's error.
+    /// Stops an unhealthy container. `Ok` holds the task's error; `Err` means that the stop failed.
     async fn end_unhealthy(&self, why: &str) -> Result<Error, Error> {
         tracing::warn!(task = %self.inner.id, reason = why, "stopping unhealthy container");
         self.shutdown().await?;
@@ -368,7 +370,7 @@ impl Inner {
                     }
                 }
             }
-            tokio::time::sleep(ADJUST_PAUSE).await;
+            tokio::time::sleep(ATTACH_RETRY_DELAY).await;
         }
     }
 
@@ -381,6 +383,7 @@ impl Inner {
                 self.report("start", |event| event);
                 Ok(())
             }
+            // A fault is an error that the shim reports, such as a missing program.
             Err(error) if error.fault().is_some() => {
                 self.check_exit(container).await?;
                 let text = error.fault().map_or_else(String::new, ToString::to_string);
@@ -411,8 +414,9 @@ impl Inner {
         Ok(container)
     }
 
-    /// Returns the task's container after a running creation has ended.
-    async fn find_made(&self) -> Result<Option<Container>, Error> {
+    /// Returns the task's container for stopping it. A running creation is awaited first, and is
+    /// interrupted after [`CREATION_END_MAX`].
+    async fn find_after_creation(&self) -> Result<Option<Container>, Error> {
         self.stopping.cancel();
         let mut creation = self.creation.lock().await;
         if let Some(running) = creation.as_mut() {
@@ -439,13 +443,13 @@ impl Inner {
         Ok(exit)
     }
 
-    /// Notes the exit, and releases what others can use from now on. `remove` repeats this after
-    /// errors.
+    /// Records and reports the exit, and releases what other containers can use from now on, such
+    /// as ports. If the release fails, `remove` repeats it.
     async fn note_exit(&self, exit: &ExitStatus) {
         if self.observed.lock().exit.is_some() {
             return;
         }
-        // An earlier daemon has reported the end of a task that had already ended.
+        // If the task is already in a final state, an earlier daemon has reported these events.
         if !self.task().status.state.is_terminal() {
             if exit.oom_killed && !self.observed.lock().is_oom_reported {
                 self.report("oom", |event| event);
@@ -455,9 +459,9 @@ impl Inner {
             }
             let record = self.shared.records.get(self.id);
             let started = record.filter(|record| record.started_at.is_set());
-            let run =
+            let run_ns =
                 started.map_or(0, |record| exit.finished_at_ns.saturating_sub(record.started_at.0));
-            let seconds = Duration::from_nanos(run).as_secs();
+            let seconds = Duration::from_nanos(run_ns).as_secs();
             self.report("die", |event| {
                 event.with("exitCode", exit.code).with("execDuration", seconds)
             });
@@ -475,8 +479,8 @@ impl Inner {
             return std::future::pending().await;
         }
         let mut kills = container.oom_kills().await;
-        // Skips earlier kills, which an earlier call or daemon may have reported. Otherwise, the
-        // end of the container reports them.
+        // Skips kills before this call, because an earlier call or daemon may have reported them.
+        // If this controller reports no kill, `note_exit` does so when the container ends.
         kills.take_new();
         loop {
             kills.next().await;
@@ -485,17 +489,17 @@ impl Inner {
         }
     }
 
-    /// Reports an event of the container of a service; `worker/local` reports those of others.
-    fn report(&self, action: &str, complete: impl FnOnce(Event) -> Event) {
+    /// Reports an event, unless the container is local: `worker/local` reports its events.
+    fn report(&self, action: &str, add_attributes: impl FnOnce(Event) -> Event) {
         let task = self.task();
         if !task.is_local() {
             let event = self.shared.event(&task, None, action);
-            self.shared.events.report(complete(event));
+            self.shared.events.report(add_attributes(event));
         }
     }
 
     /// The error for a container that another program has removed.
-    fn gone(&self) -> Error {
+    fn missing_error(&self) -> Error {
         Error::Fatal(format!("{CONTAINER_MISSING}: {}", self.id))
     }
 }
@@ -518,8 +522,8 @@ fn task_result(exit: &ExitStatus) -> Result<Exit, Error> {
     }
 }
 
-/// Makes an error of the runtime temporary. The container may still run, and giving up the task
-/// would leave it running unnoticed.
+/// Converts an error of the runtime to a temporary one. The container may still run, and failing
+/// the task would leave it running unnoticed.
 fn temporary(error: runtime::Error) -> Error {
     Error::temporary(&error)
 }

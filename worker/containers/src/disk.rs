@@ -18,10 +18,10 @@ use crate::shared::Shared;
 /// services with them.
 const IMAGES_KEPT_FOR: Duration = Duration::from_secs(3600);
 
-/// Checks the file system of a directory.
+/// Checks that the file system of `dir` is not nearly full.
 ///
 /// # Errors
-/// Names the exhausted resource. An unknown state is no error.
+/// Names the exhausted resource. If the usage cannot be determined, the check succeeds.
 pub(crate) fn check(dir: &Path) -> Result<(), String> {
     host_check::disk::shortage(dir).map_or(Ok(()), |what| {
         Err(format!(

@@ -36,22 +36,22 @@ pub(crate) struct Probe {
 
 /// The check of the spec, with the values of the image's check for the fields that it does not set.
 pub(crate) fn merged(spec: Option<&Healthcheck>, image: &ImageConfig) -> Option<Healthcheck> {
-    let (Some(own), Some(other)) = (spec, &image.healthcheck) else {
+    let (Some(in_spec), Some(in_image)) = (spec, &image.healthcheck) else {
         return spec.or(image.healthcheck.as_ref()).cloned();
     };
     Some(Healthcheck {
-        test: either(own.test.clone(), other.test.clone()),
-        interval: either(own.interval, other.interval),
-        timeout: either(own.timeout, other.timeout),
-        start_period: either(own.start_period, other.start_period),
-        start_interval: either(own.start_interval, other.start_interval),
-        retries: either(own.retries, other.retries),
+        test: or_fallback(in_spec.test.clone(), in_image.test.clone()),
+        interval: or_fallback(in_spec.interval, in_image.interval),
+        timeout: or_fallback(in_spec.timeout, in_image.timeout),
+        start_period: or_fallback(in_spec.start_period, in_image.start_period),
+        start_interval: or_fallback(in_spec.start_interval, in_image.start_interval),
+        retries: or_fallback(in_spec.retries, in_image.retries),
     })
 }
 
-/// Returns `own`, unless it is zero or empty.
-fn either<T: Default + PartialEq>(own: T, other: T) -> T {
-    if own == T::default() { other } else { own }
+/// Returns `value`, or `fallback` if `value` is zero or empty.
+fn or_fallback<T: Default + PartialEq>(value: T, fallback: T) -> T {
+    if value == T::default() { fallback } else { value }
 }
 
 impl Probe {
@@ -69,17 +69,16 @@ impl Probe {
                 args.extend_from_slice(words);
                 args
             }
-            // An invalid check of an image does not prevent the container from running, as in
-            // Docker.
+            // `NONE` disables the check. An invalid check of an image is ignored, as in Docker.
             Some(_) | None => return None,
         };
         Some(Self {
             args,
-            interval: either(check.interval, INTERVAL_DEFAULT),
-            timeout: either(check.timeout, TIMEOUT_DEFAULT),
+            interval: or_fallback(check.interval, INTERVAL_DEFAULT),
+            timeout: or_fallback(check.timeout, TIMEOUT_DEFAULT),
             start_period: check.start_period,
-            start_interval: either(check.start_interval, START_INTERVAL_DEFAULT),
-            retries: either(check.retries, RETRIES_DEFAULT),
+            start_interval: or_fallback(check.start_interval, START_INTERVAL_DEFAULT),
+            retries: or_fallback(check.retries, RETRIES_DEFAULT),
         })
     }
 
@@ -90,9 +89,9 @@ impl Probe {
         log: &HealthLog,
         problem: &Problem,
     ) -> Result<(), String> {
-        let mut record = Record::default();
+        let mut history = CheckHistory::default();
         loop {
-            match self.check(&mut record, container, log, problem).await {
+            match self.check(&mut history, container, log, problem).await {
                 HealthState::Healthy => return Ok(()),
                 HealthState::Unhealthy(why) => return Err(why),
                 HealthState::Unknown => {}
@@ -107,39 +106,40 @@ impl Probe {
         log: &HealthLog,
         problem: &Problem,
     ) -> String {
-        let mut record = Record { was_healthy: true, ..Record::default() };
+        let mut history = CheckHistory { was_healthy: true, ..CheckHistory::default() };
         log.resume();
         loop {
-            let state = self.check(&mut record, container, log, problem).await;
+            let state = self.check(&mut history, container, log, problem).await;
             if let HealthState::Unhealthy(why) = state {
                 return why;
             }
         }
     }
 
-    /// Checks a container that continues if it is unhealthy.
+    /// Checks forever and only logs the results, for a container that may stay unhealthy.
     pub(crate) async fn watch(
         &self,
         container: &Container,
         log: &HealthLog,
         problem: &Problem,
     ) -> Infallible {
-        let mut record = Record::default();
+        let mut history = CheckHistory::default();
         loop {
-            self.check(&mut record, container, log, problem).await;
+            self.check(&mut history, container, log, problem).await;
         }
     }
 
     /// Waits for the time of the next check, and runs it.
     async fn check(
         &self,
-        record: &mut Record,
+        history: &mut CheckHistory,
         container: &Container,
         log: &HealthLog,
         problem: &Problem,
     ) -> HealthState {
-        tokio::time::sleep(self.pause(record, record.started.elapsed())).await;
-        // A container cannot respond while the daemon has paused it.
+        tokio::time::sleep(self.next_delay(history, history.started.elapsed())).await;
+        // A container cannot respond while the daemon has paused it, such as for a volume export. A
+        // check during which the pause began does not count either.
         if container.is_held() {
             return HealthState::Unknown;
         }
@@ -147,19 +147,19 @@ impl Probe {
         if container.is_held() {
             return HealthState::Unknown;
         }
-        let state = record.take(self, record.started.elapsed(), result);
+        let state = history.add(self, history.started.elapsed(), result);
         let status = match &state {
             HealthState::Healthy => Some(HealthStatus::Healthy),
             HealthState::Unhealthy(_) => Some(HealthStatus::Unhealthy),
             HealthState::Unknown => None,
         };
-        log.set(status, record.failures_in_row);
+        log.set(status, history.failures_in_row);
         state
     }
 
     /// Delay until the next check.
-    fn pause(&self, record: &Record, since_start: Duration) -> Duration {
-        if !record.was_healthy && since_start < self.start_period {
+    fn next_delay(&self, history: &CheckHistory, since_start: Duration) -> Duration {
+        if !history.was_healthy && since_start < self.start_period {
             self.start_interval
         } else {
             self.interval
@@ -176,10 +176,11 @@ impl Probe {
         let start = Timestamp::now();
         let ended =
             container.exec(&self.args, self.timeout).await.map_err(|error| error.to_string());
-        let result = self.judge(&ended);
+        let result = self.evaluate(&ended);
+        // As in Docker, a check that timed out or could not be executed has the exit code -1.
         let (exit_code, output) = match (ended, &result) {
             (Ok(ended), _) if !ended.timed_out => (ended.code, ended.output),
-            (Ok(ended), _) => (-1, late_output(self.timeout, &ended.output)),
+            (Ok(ended), _) => (-1, timeout_output(self.timeout, &ended.output)),
             (_, ProbeResult::Failed(why)) => (-1, why.clone()),
             (_, ProbeResult::Good) => (0, String::new()),
         };
@@ -191,7 +192,7 @@ impl Probe {
         result
     }
 
-    fn judge(&self, ended: &Result<ExecResult, String>) -> ProbeResult {
+    fn evaluate(&self, ended: &Result<ExecResult, String>) -> ProbeResult {
         match ended {
             Ok(ended) if ended.timed_out => {
                 ProbeResult::Failed(format!("no response within {:?}", self.timeout))
@@ -207,7 +208,7 @@ impl Probe {
 }
 
 /// Docker's text for a check that was too slow.
-fn late_output(timeout: Duration, output: &str) -> String {
+fn timeout_output(timeout: Duration, output: &str) -> String {
     let separator = if output.is_empty() { "" } else { ": " };
     format!("Health check exceeded timeout ({timeout:?}){separator}{output}")
 }
@@ -227,7 +228,7 @@ enum ProbeResult {
     Failed(String),
 }
 
-/// Resulting state of the container.
+/// The verdict after a check. `Unknown` means that the status of the container stays as it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum HealthState {
     Unknown,
@@ -236,20 +237,20 @@ enum HealthState {
 }
 
 #[derive(Debug)]
-struct Record {
+struct CheckHistory {
     started: Instant,
     was_healthy: bool,
     failures_in_row: u32,
 }
 
-impl Default for Record {
+impl Default for CheckHistory {
     fn default() -> Self {
         Self { started: Instant::now(), was_healthy: false, failures_in_row: 0 }
     }
 }
 
-impl Record {
-    fn take(&mut self, probe: &Probe, since_start: Duration, response: ProbeResult) -> HealthState {
+impl CheckHistory {
+    fn add(&mut self, probe: &Probe, since_start: Duration, response: ProbeResult) -> HealthState {
         match response {
             ProbeResult::Good => {
                 self.was_healthy = true;
@@ -325,6 +326,7 @@ mod tests {
         };
         let bad = || ProbeResult::Failed("bad".into());
         let at = Duration::from_secs;
+        // Each response has its time in seconds since the start of the container.
         for (responses, verdict) in [
             (vec![(1, bad()), (2, bad()), (3, bad())], HealthState::Unknown),
             (vec![(11, bad())], HealthState::Unknown),
@@ -336,10 +338,10 @@ mod tests {
             ),
             (vec![(11, bad()), (12, ProbeResult::Good), (13, bad())], HealthState::Unknown),
         ] {
-            let mut record = Record::default();
+            let mut history = CheckHistory::default();
             let mut last = HealthState::Unknown;
             for (seconds, response) in responses.clone() {
-                last = record.take(&probe, at(seconds), response);
+                last = history.add(&probe, at(seconds), response);
             }
             assert_eq!(last, verdict, "{responses:?}");
         }
@@ -347,7 +349,7 @@ mod tests {
 
     #[test]
     fn slow_check_keeps_its_output() {
-        let text = |output| late_output(Duration::from_millis(1500), output);
+        let text = |output| timeout_output(Duration::from_millis(1500), output);
         assert_eq!(text(""), "Health check exceeded timeout (1.5s)");
         assert_eq!(text("a\n"), "Health check exceeded timeout (1.5s): a\n");
     }

@@ -7,7 +7,7 @@ use docker_wire::health::{Health, HealthResult, HealthStatus};
 use parking_lot::Mutex;
 use types::TaskId;
 
-/// Number of results, as in Docker.
+/// Number of results that are kept for each container, as in Docker.
 const RESULTS_MAX: usize = 5;
 
 /// Reports an event of a container with this action.
@@ -28,7 +28,7 @@ impl HealthLog {
         log.push_back(result);
     }
 
-    /// Sets the number of failures, and the status if it is known. Reports a change.
+    /// Sets the number of failures in a row, and the status if given. A new status emits an event.
     pub(crate) fn set(&self, status: Option<HealthStatus>, failing_streak: u32) {
         let mut health = self.health.lock();
         let before = health.status;
@@ -39,7 +39,7 @@ impl HealthLog {
         }
     }
 
-    /// Continues with a container that was healthy.
+    /// Marks a container as healthy without an event, because its task is already running.
     pub(crate) fn resume(&self) {
         self.health.lock().status = HealthStatus::Healthy;
     }

@@ -39,8 +39,7 @@ struct Facts {
 }
 
 impl Shared {
-    /// Describes the container of a task, without its ID and name. `image` is that of a container
-    /// without a service.
+    /// See [`crate::ContainerExecutor::inspect`].
     pub(crate) async fn inspect(
         self: &Arc<Self>,
         task: Arc<Task>,
@@ -55,18 +54,18 @@ impl Shared {
             let mut document = facts.describe(&shared);
             if with_size {
                 let upper = facts.dir().join(UPPER_DIR);
-                let changed = volume::directory_size(&upper);
+                let writable_bytes = volume::directory_size(&upper);
                 let images = shared.images.list();
                 let image = images.iter().find(|image| image.id == facts.image_id);
-                document.size_rw = Some(changed);
-                document.size_root_fs = image.map(|image| image.size_bytes + changed);
+                document.size_rw = Some(writable_bytes);
+                document.size_root_fs = image.map(|image| image.size_bytes + writable_bytes);
             }
             Ok(document)
         })
         .await
     }
 
-    /// Blocks.
+    /// Reads the record, the exit and the image of a container, and plans it again. Blocks.
     fn facts(
         &self,
         task: Arc<Task>,
@@ -124,7 +123,7 @@ impl Facts {
     fn state(&self, shared: &Shared) -> State {
         let spec = &self.task.spec.container;
         let has_check = Probe::new(spec.healthcheck.as_ref(), &self.image).is_some();
-        let running = State {
+        let state = State {
             status: match (&self.exit, self.record.is_started) {
                 (Some(_), _) => Status::Exited,
                 (None, true) => Status::Running,
@@ -137,14 +136,14 @@ impl Facts {
             ..State::default()
         };
         let Some(exit) = &self.exit else {
-            return running;
+            return state;
         };
         State {
             oom_killed: exit.oom_killed,
             exit_code: exit.code,
             error: exit.error.as_ref().map_or_else(String::new, ToString::to_string),
             finished_at: Timestamp(exit.finished_at_ns),
-            ..running
+            ..state
         }
     }
 
@@ -163,21 +162,22 @@ impl Facts {
             user: self.plan.spec.user.clone(),
             exposed_ports: keys(&self.image.exposed_ports),
             env: self.plan.spec.env.clone(),
-            cmd: some(cmd),
+            cmd: non_empty(cmd),
             healthcheck: health::merged(spec.healthcheck.as_ref(), &self.image),
-            volumes: some(&self.image.volumes).map(|volumes| keys(&volumes)),
+            volumes: non_empty(&self.image.volumes).map(|volumes| keys(&volumes)),
             working_dir: match plain_path(&self.plan.spec.cwd) {
+                // `plain_path` turns `/` into the empty text, but Docker shows the slash.
                 root if root.is_empty() => self.plan.spec.cwd.clone(),
                 path => path,
             },
-            entrypoint: some(entrypoint),
+            entrypoint: non_empty(entrypoint),
             labels,
             stop_signal,
             ..Config::from(spec)
         }
     }
 
-    /// Blocks.
+    /// Bind and tmpfs mounts, then volumes, then mounted images. Blocks.
     fn mounts(&self, shared: &Shared) -> Vec<MountPoint> {
         let mounts = self.plan.spec.mounts.iter().map(|mount| {
             let (kind, source, propagation) = match &mount.source {
@@ -231,6 +231,6 @@ impl Facts {
 }
 
 /// `None` for an empty list.
-fn some<T: Clone>(list: &[T]) -> Option<Vec<T>> {
+fn non_empty<T: Clone>(list: &[T]) -> Option<Vec<T>> {
     (!list.is_empty()).then(|| list.to_vec())
 }

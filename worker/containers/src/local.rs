@@ -19,13 +19,13 @@ use crate::resources::RESOURCES;
 use crate::{ContainerExecutor, LocalOptions, names, plan};
 
 impl ContainerExecutor {
-    /// Keeps a container whose other resources are unknown.
+    /// Protects a container from [`Executor::retain`] when its stored definition cannot be loaded.
     pub fn keep_local(&self, task: TaskId) {
         self.shared.locals.lock().insert(task);
     }
 
-    /// Registers a container, also when its name has changed: [`Executor::retain`] keeps it, and
-    /// its images and volumes are in use. Blocks.
+    /// Registers a container, or updates its name after a rename. [`Executor::retain`] then keeps
+    /// the container, and its images and volumes count as used. Blocks.
     pub fn restore_local(&self, task: &Task, image: ImageId, has_run: HasRun) {
         let shared = &self.shared;
         shared.locals.lock().insert(task.id);
@@ -42,8 +42,8 @@ impl ContainerExecutor {
         shared.volumes.mark_local(task.id);
     }
 
-    /// Checks the signatures of the image of a new container and of those that it mounts, if the
-    /// swarm requires it.
+    /// Checks the signatures of a new container's image and of the images that it mounts, if the
+    /// swarm requires signatures.
     pub async fn verify_local(&self, spec: &ContainerSpec, image: ImageId) -> Result<(), Error> {
         let Some(puller) = &self.shared.puller else {
             return Ok(());
@@ -69,15 +69,15 @@ impl ContainerExecutor {
         // A cleanup that has already begun does not know the new container, and would remove it.
         let _cleanup = self.shared.cleanup.lock().await;
         let executor = self.clone();
-        let new = Arc::clone(&task);
-        let created = blocking(move || executor.make_local(&new, &options)).await;
+        let new_task = Arc::clone(&task);
+        let created = blocking(move || executor.make_local_files(&new_task, &options)).await;
         if created.is_err() {
             self.remove_local(&task).await?;
         }
         created
     }
 
-    fn make_local(&self, task: &Task, options: &LocalOptions) -> Result<(), Error> {
+    fn make_local_files(&self, task: &Task, options: &LocalOptions) -> Result<(), Error> {
         let shared = &self.shared;
         let image = options.image;
         let failed = |error: image::Error| Error::fatal(&error);
@@ -87,6 +87,7 @@ impl ContainerExecutor {
         }
         let config = shared.images.config(&image).map_err(failed)?;
         let layers = shared.images.layers(&image).map_err(failed)?;
+        // The plan is discarded: planning only validates the spec here.
         plan::plan(task, shared.node(), &config, layers.clone())?;
         let mut spec = RuntimeSpec { layers, ..RuntimeSpec::default() };
         options.apply_to_files(&mut spec);
@@ -106,11 +107,11 @@ impl ContainerExecutor {
         let cpu_period_us = options.cpu_period_us;
         blocking(move || {
             spec.resources = Resources {
-                // As in Docker, a device must only exist when the container starts.
+                // As in Docker, a device only has to exist when the container starts.
                 io_limits: plan::io_limits(&task).unwrap_or_default(),
                 ..plan::local_resources(&task.spec.resources, cpu_period_us)
             };
-            if !depend_on_the_node(&spec.resources) {
+            if !may_be_unsupported(&spec.resources) {
                 return Ok(BTreeSet::new());
             }
             let tried = runtime.try_limits(task.id.as_str(), &spec);
@@ -171,13 +172,14 @@ impl ContainerExecutor {
     }
 }
 
-/// Whether some nodes cannot apply these limits. Only then is a trial with a cgroup worth its time.
-fn depend_on_the_node(limits: &Resources) -> bool {
-    let mut of_devices = limits.io_limits.iter();
+/// Whether any of these limits needs a kernel feature that some nodes lack. Only such limits are
+/// tested on a temporary cgroup, which takes time.
+fn may_be_unsupported(limits: &Resources) -> bool {
+    let mut device_limits = limits.io_limits.iter();
     !(limits.cpuset_cpus.is_empty() && limits.cpuset_mems.is_empty())
         || limits.memory_and_swap_bytes.is_some()
         || limits.memory_reservation_bytes.is_some()
         || limits.memory_swappiness.is_some()
         || limits.io_weight.is_some()
-        || of_devices.any(|limit| limit.kind == IoKind::Weight)
+        || device_limits.any(|limit| limit.kind == IoKind::Weight)
 }

@@ -1,7 +1,7 @@
 //! The volumes and bind mounts of a container without a service while it does not run.
 //!
-//! A copy attaches the volumes as a separate user, so that plugins count it apart from a run. The
-//! mounts exist only in the process that copies.
+//! A copy (`docker cp`) attaches the volumes under its own task ID, so that plugins count it apart
+//! from a run of the container. The mounts exist only in the process that copies.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::plan::{self, ImageMount, Plan};
 use crate::resources::{image_volumes, unavailable};
 use crate::shared::Shared;
 
-/// A container for requests for its files. Its volumes are available until this is dropped.
+/// A container whose files can be read and written. Its volumes stay attached until the drop.
 pub struct ContainerFiles {
     container: Container,
     _volumes: Option<VolumeUser>,
@@ -32,7 +32,7 @@ impl ContainerFiles {
     }
 }
 
-/// A container that has its mounts because it runs, or that never gets them again.
+/// For a container that needs no volumes attached: it is running, or it will never run again.
 impl From<Container> for ContainerFiles {
     fn from(container: Container) -> Self {
         Self { container, _volumes: None }
@@ -49,7 +49,7 @@ struct VolumeUser {
 impl VolumeUser {
     async fn new(shared: &Arc<Shared>) -> Self {
         let id = TaskId::generate(&mut OsRandom);
-        // A cleanup that has already begun would release its volumes.
+        // A running cleanup does not know this ID, and would release its volumes, so wait for it.
         let _cleanup = shared.cleanup.lock().await;
         shared.locals.lock().insert(id);
         Self { shared: Arc::clone(shared), id }
@@ -57,7 +57,7 @@ impl VolumeUser {
 }
 
 impl Drop for VolumeUser {
-    /// Not in the background, because the client may remove the volumes next.
+    /// Releases the volumes synchronously, because the client may remove them right after the copy.
     fn drop(&mut self) {
         if let Err(error) = self.shared.volumes.release(self.id) {
             tracing::warn!(%error, "failed to release the volumes of a copy");
@@ -71,9 +71,9 @@ impl ContainerExecutor {
     /// on a plugin, a server or an existing subpath wait for the first copy or start.
     pub async fn fill_local_volumes(&self, task: &Arc<Task>, image: ImageId) -> Result<(), Error> {
         let shared = Arc::clone(&self.shared);
-        let new = Arc::clone(task);
+        let new_task = Arc::clone(task);
         let planned = blocking(move || {
-            let mut plan = plan_files(&shared, &new, image)?;
+            let mut plan = plan_files(&shared, &new_task, image)?;
             plan.spec.mounts.clear();
             plan.spec.volumes.clear();
             plan.volumes.retain(|request| is_filled_early(&shared, request));
@@ -95,10 +95,10 @@ impl ContainerExecutor {
         is_new: bool,
     ) -> Result<ContainerFiles, Error> {
         let shared = Arc::clone(&self.shared);
-        let stopped = Arc::clone(task);
+        let stopped_task = Arc::clone(task);
         let planned = blocking(move || {
-            let plan = plan_files(&shared, &stopped, image)?;
-            plan::resolve_binds(&plan.spec, &stopped, shared.runtime.ids())?;
+            let plan = plan_files(&shared, &stopped_task, image)?;
+            plan::resolve_binds(&plan.spec, &stopped_task, shared.runtime.ids())?;
             Ok::<_, Error>(plan)
         });
         let mut plan = planned.await?;
@@ -121,8 +121,8 @@ impl ContainerExecutor {
         let spec = plan.spec;
         let found = shared.runtime.attach(task.id.as_str()).await;
         let container = found.map_err(|error| Error::fatal(&error))?;
-        let lost = || Error::Fatal(format!("container {} has no files: start it", task.name()));
-        let container = container.ok_or_else(lost)?;
+        let no_files = || Error::Fatal(format!("container {} has no files: start it", task.name()));
+        let container = container.ok_or_else(no_files)?;
         let user = VolumeUser::new(shared).await;
         let name = task.name();
         let attached = shared.volumes.attach(user.id, &name, &plan.volumes).await;
@@ -155,11 +155,12 @@ impl ContainerExecutor {
     }
 }
 
-/// The condition for preparing the files, which takes a process.
+/// When a helper process prepares the files of the container.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Preparing {
+    /// Creates the directories of a first start, and fills empty volumes.
     Always,
-    /// A volume is empty, and receives the files of the image.
+    /// Only if an empty volume must receive the files of the image.
     IfFilling,
 }
 
@@ -173,6 +174,7 @@ fn plan_files(shared: &Shared, task: &Task, image: ImageId) -> Result<Plan, Erro
     Ok(plan)
 }
 
+/// Whether a volume is filled at creation: a local directory that is mounted without a subpath.
 fn is_filled_early(shared: &Shared, request: &VolumeRequest) -> bool {
     let found = shared.volumes.get(&request.name);
     let is_whole = request.options.subpath.is_empty();

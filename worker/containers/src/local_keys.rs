@@ -1,5 +1,5 @@
-//! The trusted keys for containers without a service and for builds. They are stored, because both
-//! also work while no manager is reachable.
+//! The keys that are trusted to sign the images of local containers and builds. They are stored on
+//! disk, because local containers and builds also work while no manager is reachable.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use image_transfer::ImagePuller;
 use parking_lot::Mutex;
 use types::trust::TrustedKey;
 
-/// Only exists while there are keys.
+/// File with the keys in the state directory. It is absent if there are no keys.
 const FILE: &str = "trusted-keys.json";
 
 pub(crate) struct LocalKeys {
@@ -19,7 +19,7 @@ pub(crate) struct LocalKeys {
 }
 
 impl LocalKeys {
-    /// Gives the stored keys to the puller.
+    /// Reads the stored keys, and passes them to the puller.
     pub(crate) fn open(state_dir: &Path, puller: Option<&ImagePuller>) -> Result<Self, FileError> {
         let path = state_dir.join(FILE);
         let read = std::fs::read(&path).and_then(|json| Ok(serde_json::from_slice(&json)?));
@@ -33,7 +33,7 @@ impl LocalKeys {
         Ok(Self { path, stored: Mutex::new(keys) })
     }
 
-    /// Blocks for one small file, and only if the keys have changed.
+    /// Passes the keys to the puller. If they have changed, also blocks to write the file.
     pub(crate) fn set(&self, puller: &ImagePuller, keys: Vec<TrustedKey>) {
         let mut stored = self.stored.lock();
         let written = match &keys {

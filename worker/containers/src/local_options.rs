@@ -18,13 +18,13 @@ const CGROUPS: &str = "/sys/fs/cgroup";
 /// Properties of a local container that a service cannot have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalOptions {
-    /// Its image, even if the name in its spec means another one now.
+    /// The image from which it was created, even if the name in its spec now refers to another.
     pub image: ImageId,
     /// Whether its files survive a crash of the machine.
     pub keeps_files: bool,
     /// Maximum size of the files that it writes.
     pub storage_bytes: Option<u64>,
-    /// Parent cgroup; empty for that of the runtime.
+    /// Parent cgroup; empty for the default of the runtime.
     pub cgroup_parent: String,
     /// Annotations for the hooks that prepare the container.
     pub annotations: Labels,
@@ -45,14 +45,15 @@ pub struct LocalOptions {
     pub stdin_once: Option<bool>,
     /// Whether it has no `/dev/shm`.
     pub without_shm: bool,
+    /// Replaces the default masked and read-only paths.
     pub system_paths: Option<SystemPaths>,
     pub cpu_period_us: Option<u64>,
-    /// Shell for its health check; empty for that of the image.
+    /// Shell for its health check; empty for the shell of the image.
     pub shell: Vec<String>,
     pub terminal_size: Option<TerminalSize>,
 }
 
-/// The network of a running container, for another one.
+/// The network stack of a running container, which another container joins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedNetwork {
     pub namespace: PathBuf,
@@ -60,7 +61,7 @@ pub struct SharedNetwork {
     pub etc: PathBuf,
 }
 
-/// The facts that a container learns about those to which it is linked.
+/// Host entries and variables that a container gets from its legacy links (`--link`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkSettings {
     pub hosts: Vec<HostEntry>,
@@ -106,7 +107,7 @@ impl LocalOptions {
         }
     }
 
-    /// Sets what also concerns the files of a container that does not run.
+    /// Sets the options that the runtime also needs to create the files of a container.
     pub(crate) fn apply_to_files(&self, spec: &mut RuntimeSpec) {
         spec.keeps_files = self.keeps_files;
         spec.storage_bytes = self.storage_bytes;
@@ -114,8 +115,8 @@ impl LocalOptions {
         spec.without_user_namespace = self.without_user_namespace;
     }
 
-    /// With cgroup version 2, a container sees the cgroups of its namespace: here, all of them.
-    /// Blocks.
+    /// Gives the container the node's cgroup namespace. With cgroup v2, this also bind-mounts the
+    /// node's `/sys/fs/cgroup`, unless the spec has its own mount there or on `/sys`. Blocks.
     fn share_cgroups(&self, spec: &mut RuntimeSpec, task: &Task) {
         spec.shares_cgroups = true;
         let mounts = task.spec.container.mounts.iter();
@@ -164,7 +165,7 @@ impl LocalOptions {
         }
         if let Some(network) = &self.network {
             spec.network = Namespace::Join(network.namespace.clone());
-            // Defaults would replace the settings of the other container.
+            // Default sysctls would overwrite the settings of the container that owns the network.
             let requested = &task.spec.container.sysctls;
             let is_requested = |name: &str| requested.keys().any(|key| &**key == name);
             spec.sysctls.retain(|name, _| is_requested(name));

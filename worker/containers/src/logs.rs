@@ -31,11 +31,11 @@ pub use formatted::LineFormat;
 const BATCH_LINES_MAX: usize = 256;
 /// Maximum size of a batch in bytes, except for a single longer line.
 const BATCH_BYTES_MAX: usize = 32 << 10;
-/// Number of batches that are read at once: switching to a blocking thread costs as much as reading
-/// one.
+/// Number of batches that are read at once, because switching to a blocking thread costs as much as
+/// reading a batch.
 const BATCHES_READ_MAX: usize = 16;
 /// Maximum length of a line. Longer ones are sent in parts, because a program may never end its
-/// line. Must be below half the credit of a log reader.
+/// line. Must be below half of the log broker's flow-control window (`CREDIT`).
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 impl Shared {
@@ -50,11 +50,11 @@ impl Shared {
         let log = blocking(move || shared.log_record(task)).await;
         match log.unreadable {
             None => stream(container, options, log.details),
-            Some(driver) => Box::pin(stream::iter([Ok(vec![unreadable(&driver)])])),
+            Some(driver) => Box::pin(stream::iter([Ok(vec![unreadable_notice(&driver)])])),
         }
     }
 
-    /// Blocks.
+    /// The log settings with which the container was created. Blocks.
     fn log_record(&self, task: TaskId) -> LogRecord {
         let record = self.records.get(task);
         record.map(|record| record.log).unwrap_or_default()
@@ -84,7 +84,7 @@ pub(crate) fn stream(container: Container, options: LogOptions, details: Labels)
 }
 
 /// A line that explains why the logs cannot be read. An error would not reach readers that follow.
-fn unreadable(driver: &str) -> LogLine {
+fn unreadable_notice(driver: &str) -> LogLine {
     let text = format!("the log driver {driver} of this node does not support reading");
     LogLine {
         timestamp: Timestamp::now(),
@@ -149,7 +149,8 @@ impl StreamState {
 impl Reading {
     fn open(container: Container, options: LogOptions, details: Labels) -> Result<Self, Error> {
         let has_ended = has_ended(&container)?;
-        // A container can write faster than its log is read.
+        // Without `follow`, reading stops at the present time. Otherwise it might never end,
+        // because a container can write faster than its log is read. An `until` of zero is unset.
         let now = Timestamp::now();
         let start = options.tail.map_or(Start::Oldest, |lines| {
             Start::Tail(usize::try_from(lines).unwrap_or(usize::MAX))
@@ -197,7 +198,7 @@ impl Reading {
 
     fn next(&mut self) -> Result<Option<LogLine>, Error> {
         while let Some(record) = unless_removed(self.reader.next())? {
-            if let Some(line) = self.lines.take(record) {
+            if let Some(line) = self.lines.push(record) {
                 return Ok(Some(line));
             }
         }
@@ -227,7 +228,7 @@ impl Reading {
 }
 
 impl Following {
-    /// Waits for output and returns everything available. At the end continues with reading.
+    /// Waits for output and returns a batch of it. At the exit, changes to `Reading` for the rest.
     async fn step(mut self: Box<Self>) -> Result<(StreamState, Vec<LogLine>), Error> {
         let mut batch = Vec::new();
         let mut bytes = 0;
@@ -240,7 +241,7 @@ impl Following {
             return Ok((self.at_end(), batch));
         }
         while let Some(record) = next {
-            if let Some(line) = self.lines.take(record) {
+            if let Some(line) = self.lines.push(record) {
                 bytes += line.text.len();
                 batch.push(line);
             }
@@ -283,13 +284,13 @@ fn has_ended(container: &Container) -> Result<bool, Error> {
 struct Lines {
     options: LogOptions,
     details: Labels,
-    stdout: Option<Begun>,
-    stderr: Option<Begun>,
+    stdout: Option<PartialLine>,
+    stderr: Option<PartialLine>,
 }
 
-/// First part of a line.
+/// The parts of a line that were read so far, with the time of the first.
 #[derive(Debug)]
-struct Begun {
+struct PartialLine {
     timestamp: Timestamp,
     text: Vec<u8>,
 }
@@ -305,28 +306,28 @@ impl Lines {
     }
 
     /// Returns the line that `record` completes, if it is selected.
-    fn take(&mut self, record: Record) -> Option<LogLine> {
-        let (stream, begun) = match record.stream {
+    fn push(&mut self, record: Record) -> Option<LogLine> {
+        let (stream, partial) = match record.stream {
             Stream::Stdout if self.options.stdout => (LogStreamName::Stdout, &mut self.stdout),
             Stream::Stderr if self.options.stderr => (LogStreamName::Stderr, &mut self.stderr),
-            // A complete line, which can occur between the parts of another one.
+            // A notice of lost output is a complete line, even between the parts of another line.
             Stream::Notice if self.options.stderr => (LogStreamName::Stderr, &mut None),
             Stream::Stdout | Stream::Stderr | Stream::Notice => return None,
         };
         let Record { timestamp_ns, end, text, .. } = record;
-        let line = match begun.take() {
+        let line = match partial.take() {
             Some(mut line) => {
                 line.text.extend_from_slice(&text);
                 line
             }
-            None => Begun { timestamp: Timestamp(timestamp_ns), text },
+            None => PartialLine { timestamp: Timestamp(timestamp_ns), text },
         };
         if end == LineEnd::Continued && line.text.len() < LINE_BYTES_MAX {
-            *begun = Some(line);
+            *partial = Some(line);
             return None;
         }
         let line = line.into_line(stream, end, &self.details);
-        // The output can end exactly after a part.
+        // If the output ends exactly after a part that was sent, the empty rest is no line.
         (!line.is_partial || !line.text.is_empty()).then_some(line)
     }
 
@@ -345,7 +346,7 @@ impl Lines {
     }
 }
 
-impl Begun {
+impl PartialLine {
     fn into_line(self, stream: LogStreamName, end: LineEnd, details: &Labels) -> LogLine {
         LogLine {
             timestamp: self.timestamp,

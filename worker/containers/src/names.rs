@@ -12,34 +12,35 @@ use types::container_spec::{DOMAIN_NAME, HostAddress};
 use types::network::NetworkTarget;
 use types::{Task, Text};
 
-/// Lines of `/etc/hosts`: those of the spec, then the container's hostname with its `own`
-/// addresses.
+/// Lines of `/etc/hosts`: those of the spec, then the container's hostname with
+/// `own_addresses`.
 pub(crate) fn hosts(
     task: &Task,
     hostname: &str,
-    own: Vec<IpAddr>,
+    own_addresses: Vec<IpAddr>,
     sandbox: Option<&Sandbox>,
 ) -> Vec<HostEntry> {
     let aliases = task.spec.container.hosts.iter().filter_map(|alias| {
         let address = match alias.address {
             HostAddress::Ip(address) => address,
-            // Without a way to the node, the name is unknown.
+            // If the container has no route to its node, the entry is left out.
             HostAddress::HostGateway => host_gateway(task, sandbox)?,
         };
         let names = vec![alias.name.clone()];
         Some(HostEntry { address, names })
     });
-    aliases.chain(own_hosts(task, hostname, own)).collect()
+    aliases.chain(own_hosts(task, hostname, own_addresses)).collect()
 }
 
 /// The lines for the container's hostname.
-pub(crate) fn own_hosts(task: &Task, hostname: &str, own: Vec<IpAddr>) -> Vec<HostEntry> {
+pub(crate) fn own_hosts(task: &Task, hostname: &str, own_addresses: Vec<IpAddr>) -> Vec<HostEntry> {
     let names = with_variants(own_name(task, hostname), task);
     let entry = |address| HostEntry { address, names: names.clone() };
-    own.into_iter().map(entry).collect()
+    own_addresses.into_iter().map(entry).collect()
 }
 
-/// The hostname with its domain, as given, and without any domain. `hostname -f` prints the first.
+/// The names for a hostname: with the container's domain appended, as given, and cut at its first
+/// dot. `hostname -f` prints the first of them.
 fn with_variants(hostname: String, task: &Task) -> Vec<String> {
     let domain = task.spec.container.sysctls.get(&Text::from(DOMAIN_NAME));
     let domain = domain.filter(|domain| !domain.is_empty());
@@ -48,7 +49,7 @@ fn with_variants(hostname: String, task: &Task) -> Vec<String> {
     full.into_iter().chain([hostname]).chain(short).collect()
 }
 
-/// The hostname of the container; `hostname` is that of its plan.
+/// The hostname of the container: `hostname` from its plan, or its short ID if that is empty.
 pub(crate) fn own_name(task: &Task, hostname: &str) -> String {
     match hostname {
         "" => image::Digest::of_task(task.id).short(),
@@ -70,16 +71,17 @@ fn is_on_host_network(task: &Task) -> bool {
 }
 
 /// Content of `/etc/resolv.conf`: the embedded DNS server on user-defined networks, otherwise the
-/// user's servers or those of the node. `None` is the node's own file, with the host network.
+/// user's servers or the node's. `None` means that a container on the host network uses the node's
+/// file. `machine` is that file, and `reachable` its variant for use outside of the host network.
 pub(crate) fn resolver(
     task: &Task,
     sandbox: Option<&Sandbox>,
     machine: &ResolvConf,
     reachable: &ResolvConf,
 ) -> Option<Dns> {
-    let has_dns = sandbox.is_some_and(|sandbox| !sandbox.named_networks().is_empty());
+    let has_embedded_dns = sandbox.is_some_and(|sandbox| !sandbox.named_networks().is_empty());
     let user = user_resolv_conf(&task.spec.container.dns);
-    let conf = if has_dns {
+    let conf = if has_embedded_dns {
         ResolvConf::for_sandbox(machine, &user)
     } else if !is_on_host_network(task) {
         ResolvConf::without_us(reachable, &user)
@@ -107,12 +109,12 @@ pub(crate) fn update_resolver(
     let Some(dns) = resolver(task, sandbox, &machine, &reachable) else {
         return Ok(());
     };
-    let present = ResolvConf::parse(&std::fs::read_to_string(path)?).servers;
-    // The file is unchanged if it has the servers that the daemon writes with or without
+    let current_servers = ResolvConf::parse(&std::fs::read_to_string(path)?).servers;
+    // No program has edited the file if it has the servers that the daemon writes with or without
     // user-defined networks.
-    let is_generated =
-        present == [IpAddr::from(DNS_ADDRESS)] || Some(&present) == servers(None).as_ref();
-    if is_generated && present != dns.nameservers {
+    let is_generated = current_servers == [IpAddr::from(DNS_ADDRESS)]
+        || Some(&current_servers) == servers(None).as_ref();
+    if is_generated && current_servers != dns.nameservers {
         // The container has mounted this file, so it must be changed in place.
         std::fs::write(path, dns.to_string())
     } else {

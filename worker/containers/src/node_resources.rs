@@ -30,8 +30,10 @@ impl NodeResources {
                 value.parse().map_or(Amount::Names(vec![value.to_owned()]), Amount::Number);
             match (kinds.get_mut(kind), amount) {
                 (None, amount) => drop(kinds.insert(kind.to_owned(), amount)),
-                (Some(Amount::Names(names)), Amount::Names(more)) if !names.contains(&more[0]) => {
-                    names.extend(more);
+                (Some(Amount::Names(names)), Amount::Names(new_names))
+                    if !names.contains(&new_names[0]) =>
+                {
+                    names.extend(new_names);
                 }
                 _ => return Err(format!("{text:?}: {kind} is specified twice")),
             }
@@ -49,7 +51,8 @@ impl NodeResources {
         GenericResources(kinds.map(|(kind, amount)| (kind.clone(), number(amount))).collect())
     }
 
-    /// Selects names that no other container uses. Resources without names have none.
+    /// Selects requested resources whose names are not in `used`. Kinds that are only counted
+    /// (`KIND=NUMBER`) have no names, and are left out.
     pub(crate) fn select<'r>(
         &self,
         requested: &GenericResources,
@@ -78,10 +81,10 @@ impl NodeResources {
 /// Variables that name the resources of a container, as in Docker.
 pub(crate) fn environment(requested: &GenericResources, names: &ReservedNames) -> Vec<String> {
     let variable = |(kind, number): (&String, &u64)| {
-        let plain = |c: char| {
+        let to_variable_char = |c: char| {
             if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' }
         };
-        let name: String = kind.chars().map(plain).collect();
+        let name: String = kind.chars().map(to_variable_char).collect();
         let value = names.get(kind).map_or_else(|| number.to_string(), |names| names.join(","));
         format!("DOCKER_RESOURCE_{name}={value}")
     };

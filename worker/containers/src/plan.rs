@@ -55,7 +55,8 @@ pub(crate) enum Error {
     Template { field: &'static str, source: task::Error },
     #[error("no command specified")]
     NoCommand,
-    /// The value is from an image, or from managers of another version.
+    /// An invalid value, which validation has missed because it is from an image, or from managers
+    /// of another version.
     #[error("{field}: {reason}")]
     Value { field: String, reason: String },
     #[error("invalid mount config for type \"{kind}\": {reason}")]
@@ -74,7 +75,7 @@ pub(crate) enum Error {
     Networks,
 }
 
-fn valid<T>(field: impl Display, value: Result<T, impl Display>) -> Result<T, Error> {
+fn check_field<T>(field: impl Display, value: Result<T, impl Display>) -> Result<T, Error> {
     value.map_err(|reason| Error::Value { field: field.to_string(), reason: reason.to_string() })
 }
 
@@ -139,11 +140,10 @@ fn runtime_spec(
     Ok(RuntimeSpec {
         args: self::args(command, args, image)?,
         env: self::env(env, &image.env, task, node)?,
-        cwd: cwd(either(dir, &image.working_dir))?,
-        user: either(user, &image.user).to_owned(),
+        cwd: cwd(requested_or_image(dir, &image.working_dir))?,
+        user: requested_or_image(user, &image.user).to_owned(),
         additional_groups: groups.clone(),
-        // The runtime's default is the start of the container's ID, or the node's name on its
-        // network.
+        // If this is empty, the runtime uses the short ID, or the node's name on the host network.
         hostname: task::hostname(task, node)?,
         docker_id: crate::container_id(task.id),
         readonly_rootfs: *read_only,
@@ -158,12 +158,12 @@ fn runtime_spec(
         init: *init,
         tty: *tty,
         open_stdin: *open_stdin,
-        ..confined(privileges)?
+        ..spec_with_privileges(privileges)?
     })
 }
 
 /// The defaults of the runtime, with these privileges.
-fn confined(privileges: &Privileges) -> Result<RuntimeSpec, Error> {
+fn spec_with_privileges(privileges: &Privileges) -> Result<RuntimeSpec, Error> {
     let Privileges { no_new_privileges, seccomp, apparmor, selinux, writable_cgroups } = privileges;
     Ok(RuntimeSpec {
         no_new_privileges: *no_new_privileges,
@@ -196,8 +196,8 @@ pub fn whole_command(spec: &ContainerSpec, image: &ImageConfig) -> Vec<String> {
 fn args(command: &[String], args: &[String], image: &ImageConfig) -> Result<Vec<String>, Error> {
     let (program, arguments) = self::command(command, args, image);
     let whole = [program, arguments].concat();
-    // An empty program only fails at the start: `docker create IMAGE ""` is common for copying
-    // files.
+    // A program that is an empty text is accepted, and only fails at the start, because `docker
+    // create IMAGE ""` is a common way to copy files out of an image.
     if whole.is_empty() {
         return Err(Error::NoCommand);
     }
@@ -211,8 +211,8 @@ pub(crate) fn command<'a>(
     args: &'a [String],
     image: &'a ImageConfig,
 ) -> (&'a [String], &'a [String]) {
-    // A single empty string is how an image resets the entrypoint of its parent, and a container
-    // that of its image.
+    // An entrypoint of a single empty string means none. This is how an image resets the entrypoint
+    // of its parent, and a container the entrypoint of its image.
     let reset = |entrypoint: &'a [String]| match entrypoint {
         [only] if only.is_empty() => &[],
         entrypoint => entrypoint,
@@ -234,7 +234,7 @@ fn env(
 ) -> Result<Vec<String>, Error> {
     let mut env: Vec<String> = of_image.to_vec();
     for entry in requested {
-        let Variable { name, value } = valid("Env", Variable::parse(entry))?;
+        let Variable { name, value } = check_field("Env", Variable::parse(entry))?;
         let entry = match value {
             Some(value) => {
                 let value = expand(value, task, node)
@@ -258,7 +258,7 @@ fn cwd(dir: &str) -> Result<String, Error> {
     if dir.is_empty() {
         return Ok(String::new());
     }
-    valid("Dir", dir.parse::<WorkingDirectory>()).map(Into::into)
+    check_field("Dir", dir.parse::<WorkingDirectory>()).map(Into::into)
 }
 
 fn capability_changes(
@@ -270,17 +270,17 @@ fn capability_changes(
 
 fn capabilities(names: &BTreeSet<Text<Capability>>) -> Result<Vec<String>, Error> {
     let names = names.iter();
-    names.map(|name| valid("Capability", name.value()).map(|_| name.to_string())).collect()
+    names.map(|name| check_field("Capability", name.value()).map(|_| name.to_string())).collect()
 }
 
 fn rlimit(ulimit: &Ulimit) -> Result<Rlimit, Error> {
-    valid("Ulimits", ulimit.name.value())?;
-    let (soft, hard) = valid("Ulimits", ulimit.limits())?;
+    check_field("Ulimits", ulimit.name.value())?;
+    let (soft, hard) = check_field("Ulimits", ulimit.limits())?;
     Ok(Rlimit { name: ulimit.name.to_string(), soft, hard })
 }
 
-/// The limits of a container without a service. Its reservation is for the kernel, not for a
-/// scheduler.
+/// The limits of a local container. Its memory reservation becomes a soft limit of the kernel,
+/// whereas the reservation of a service only affects the scheduler.
 pub(crate) fn local_resources(
     requested: &ResourceRequirements,
     cpu_period_us: Option<u64>,
@@ -302,7 +302,7 @@ pub(crate) fn local_resources(
 }
 
 fn resources(requested: &ResourceRequirements) -> Resources {
-    let some = |amount: u64| (amount > 0).then_some(amount);
+    let non_zero = |amount: u64| (amount > 0).then_some(amount);
     let limits = requested.limits;
     // A negative amount means unlimited.
     let with_swap = |swap| match u64::try_from(swap) {
@@ -310,21 +310,21 @@ fn resources(requested: &ResourceRequirements) -> Resources {
         Err(_) => u64::MAX,
     };
     Resources {
-        cpu: some(limits.nano_cpus).map(CpuQuota::from_nano_cpus),
-        cpu_shares: some(requested.cpu.shares),
+        cpu: non_zero(limits.nano_cpus).map(CpuQuota::from_nano_cpus),
+        cpu_shares: non_zero(requested.cpu.shares),
         cpuset_cpus: requested.cpu.cpuset_cpus.clone(),
         cpuset_mems: requested.cpu.cpuset_mems.clone(),
-        memory_bytes: some(limits.memory_bytes),
+        memory_bytes: non_zero(limits.memory_bytes),
         memory_and_swap_bytes: requested.swap_bytes.map(with_swap),
         memory_swappiness: requested.memory_swappiness,
-        pids_max: some(limits.pids),
+        pids_max: non_zero(limits.pids),
         io_weight: (requested.block_io.weight > 0).then_some(requested.block_io.weight),
         ..Resources::default()
     }
 }
 
 fn seccomp(options: &SeccompOptions) -> Result<Seccomp, Error> {
-    let profile = valid("Seccomp.Profile", options.parse())?;
+    let profile = check_field("Seccomp.Profile", options.parse())?;
     Ok(match profile {
         Some(profile) => Seccomp::Custom(profile),
         None if options.mode == SeccompMode::Unconfined => Seccomp::Unconfined,
@@ -332,7 +332,7 @@ fn seccomp(options: &SeccompOptions) -> Result<Seccomp, Error> {
     })
 }
 
-/// Adds the defaults of a network namespace.
+/// The requested sysctls, on top of the defaults for a container with its own network namespace.
 fn sysctls(
     requested: &BTreeMap<Text<Sysctl>, String>,
     network: &Namespace,
@@ -344,8 +344,8 @@ fn sysctls(
     }
     for (name, value) in requested {
         let field = format!("Sysctls[{name:?}]");
-        if *valid(&field, name.value())? == Sysctl::Network && !has_own_network {
-            return valid(field, Err("it belongs to the network of the node"));
+        if *check_field(&field, name.value())? == Sysctl::Network && !has_own_network {
+            return check_field(field, Err("it belongs to the network of the node"));
         }
         sysctls.insert(name.to_string(), value.clone());
     }
@@ -354,11 +354,11 @@ fn sysctls(
 
 /// Returns the network namespace of the container. Requires an attachment for each network.
 fn network(task: &Task) -> Result<Namespace, Error> {
-    let given = attachments(task);
+    let allocated = attachments(task);
     for NetworkAttachmentSpec { target, .. } in &task.spec.networks {
         let is_available = match target {
             NetworkTarget::Host | NetworkTarget::None | NetworkTarget::Bridge => true,
-            NetworkTarget::Id(id) => given.iter().any(|attachment| attachment.network == *id),
+            NetworkTarget::Id(id) => allocated.iter().any(|attachment| attachment.network == *id),
             NetworkTarget::Unresolved(_) => false,
         };
         if !is_available {
@@ -376,7 +376,7 @@ fn network(task: &Task) -> Result<Namespace, Error> {
 }
 
 fn stop_signal(requested: &Text<Signal>, of_image: &str) -> Result<i32, Error> {
-    let signal = match valid("StopSignal", requested.optional())? {
+    let signal = match check_field("StopSignal", requested.optional())? {
         Some(signal) => *signal,
         // An invalid signal of an image does not prevent the container from running, as in Docker.
         None => of_image.parse().unwrap_or(Signal::TERM),
@@ -409,7 +409,7 @@ pub fn labels(task: &Task) -> Labels {
     labels
 }
 
-fn either<'a>(requested: &'a str, of_image: &'a str) -> &'a str {
+fn requested_or_image<'a>(requested: &'a str, of_image: &'a str) -> &'a str {
     if requested.is_empty() { of_image } else { requested }
 }
 

@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Minimum time between two different problems. Each is stored by the managers, and the output of a
-/// health check can contain the time.
+/// Minimum time between two different problems. The managers store every change, and a health check
+/// that prints the time would cause a change with each run.
 const CHANGE_PAUSE: Duration = Duration::from_secs(10);
 
 /// The present problem of a container. Its text is empty if there is none.
@@ -22,7 +22,8 @@ impl Problem {
         self.text.subscribe()
     }
 
-    /// Sets the problem, unless another one was set a short time ago. The caller repeats it.
+    /// Sets the problem, unless the last change was less than [`CHANGE_PAUSE`] ago. Callers set a
+    /// lasting problem repeatedly, so it appears later.
     pub(crate) fn set(&self, text: String) {
         let mut changed_at = self.changed_at.lock();
         if *self.text.borrow() != text && changed_at.is_none_or(|at| at.elapsed() >= CHANGE_PAUSE) {
@@ -31,7 +32,7 @@ impl Problem {
         }
     }
 
-    /// The container has no problem.
+    /// Clears the problem at once. Subscribers are only notified if there was one.
     pub(crate) fn clear(&self) {
         let clear = |text: &mut String| !std::mem::take(text).is_empty();
         self.text.send_if_modified(clear);
@@ -53,7 +54,7 @@ mod tests {
             seen.mark_unchanged();
             tokio::time::advance(Duration::from_secs(1)).await;
         }
-        assert_eq!(changes, 6);
+        assert_eq!(changes, 6, "one change in each CHANGE_PAUSE");
         problem.clear();
         assert_eq!(*seen.borrow_and_update(), "");
         problem.clear();

@@ -1,7 +1,7 @@
 //! Readiness of containers without a health check: they are ready once they listen on a port.
 //! Containers with routes must listen even if they have a health check.
 //!
-//! Otherwise, clients would reach tasks whose program has not opened its sockets yet.
+//! Without this wait, clients would reach tasks whose program has not opened its sockets yet.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -22,16 +22,17 @@ use crate::sockets;
 /// port can be exposed without being used.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Maximum time between the first and the last port on which it listens.
+/// How long a container that listens on one of its ports is given to open the others.
 const OTHER_PORTS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time after which users see for which ports a task waits. Most programs are faster.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
 
-/// Time between two checks: a part of the time since the start, within these limits.
+/// The time between two checks is the time since the start divided by `INTERVAL_DIVISOR`, within
+/// these limits. Fast programs are thus noticed early, and slow ones cost few checks.
 const INTERVAL_MIN: Duration = Duration::from_millis(4);
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
-const INTERVALS: u32 = 16;
+const INTERVAL_DIVISOR: u32 = 16;
 
 /// Time between two checks of a running container that listens on no published port.
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
@@ -43,13 +44,14 @@ const SOCKETS_READ_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of ports in a message.
 const PORTS_SHOWN_MAX: usize = 5;
 
-/// Protocols whose sockets are known.
+/// Protocols whose listening sockets can be read from `/proc`.
 const PROTOCOLS: [Protocol; 2] = [Protocol::Tcp, Protocol::Udp];
 
 /// Ports on which clients reach a container.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Ports {
     ports: BTreeSet<(Protocol, u16)>,
+    /// Whether `ports` are published or routed, and not only exposed by the image.
     are_published: bool,
     /// The ports of the routes that the task has recorded.
     routed: BTreeSet<(Protocol, u16)>,
@@ -76,16 +78,16 @@ impl Ports {
         let mut ports = if are_published || task.attachments.is_empty() {
             published
         } else {
-            exposed.iter().filter_map(|port| parse(port)).collect()
+            exposed.iter().filter_map(|port| parse_exposed(port)).collect()
         };
-        // The state of other sockets is unknown.
+        // SCTP ports cannot be checked, so the task does not wait for them.
         ports.retain(|(protocol, _)| PROTOCOLS.contains(protocol));
         Self { ports, are_published, routed, listen_timeout: task.listen_timeout }
     }
 
-    /// Waits until a container with routes listens. A new version needs all of their ports, and
-    /// fails when its listen timeout has passed. Otherwise one port is enough, so that a wrong
-    /// route does not take down the others.
+    /// Waits until a container with routes listens. A task that a deployment starts has a listen
+    /// timeout: it needs the ports of all routes, and fails when the timeout has passed. For other
+    /// tasks one port is enough, so that a wrong route does not take down the other routes.
     pub(crate) async fn until_routed(&self, pid: i32, problem: &Problem) -> Result<(), String> {
         let started = Instant::now();
         let mut sockets = Sockets::of(pid);
@@ -106,7 +108,8 @@ impl Ports {
             if elapsed >= REPORTED_AFTER {
                 problem.set(reason);
             }
-            tokio::time::sleep((elapsed / INTERVALS).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
+            tokio::time::sleep((elapsed / INTERVAL_DIVISOR).clamp(INTERVAL_MIN, INTERVAL_MAX))
+                .await;
         }
         Ok(())
     }
@@ -117,7 +120,7 @@ impl Ports {
         let mut sockets = Sockets::of(pid);
         let mut deadline = started + LISTEN_TIMEOUT;
         while !self.ports.is_empty() {
-            let closed = self.closed(&mut sockets).await;
+            let closed = self.closed_count(&mut sockets).await;
             if closed < self.ports.len() {
                 deadline = deadline.min(Instant::now() + OTHER_PORTS_TIMEOUT);
             } else if started.elapsed() >= REPORTED_AFTER {
@@ -126,10 +129,10 @@ impl Ports {
             if closed == 0 || Instant::now() >= deadline {
                 break;
             }
-            let interval = started.elapsed() / INTERVALS;
+            let interval = started.elapsed() / INTERVAL_DIVISOR;
             tokio::time::sleep(interval.clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
         }
-        if !self.must_listen(&mut sockets).await {
+        if !self.ignores_published_ports(&mut sockets).await {
             problem.clear();
         }
     }
@@ -139,7 +142,7 @@ impl Ports {
         let mut sockets = Sockets::of(pid);
         loop {
             tokio::time::sleep(WATCH_INTERVAL).await;
-            if !self.must_listen(&mut sockets).await {
+            if !self.ignores_published_ports(&mut sockets).await {
                 problem.clear();
                 return std::future::pending().await;
             }
@@ -147,15 +150,15 @@ impl Ports {
         }
     }
 
-    /// Whether ports are published, but the container listens on none. Some programs only open a
-    /// part of them, and others on request.
-    async fn must_listen(&self, sockets: &mut Sockets) -> bool {
+    /// Whether ports are published, but the container listens on none. One open port is enough,
+    /// because some programs use only a part of their ports, or open the rest on demand.
+    async fn ignores_published_ports(&self, sockets: &mut Sockets) -> bool {
         let count = self.ports.len();
-        self.are_published && count > 0 && self.closed(sockets).await == count
+        self.are_published && count > 0 && self.closed_count(sockets).await == count
     }
 
     /// Number of ports on which the container does not listen.
-    async fn closed(&self, sockets: &mut Sockets) -> usize {
+    async fn closed_count(&self, sockets: &mut Sockets) -> usize {
         self.ports.difference(sockets.listening().await).count()
     }
 }
@@ -177,8 +180,8 @@ fn describe(closed: &BTreeSet<(Protocol, u16)>) -> String {
 struct Sockets {
     /// `/proc/PID/net`
     net: PathBuf,
-    /// Numbers of sockets when `open` was read, with the time.
-    read: Option<(String, Instant)>,
+    /// The result of [`socket_counts`] when `open` was last read, and the time of that read.
+    last_read: Option<(String, Instant)>,
     open: BTreeSet<(Protocol, u16)>,
 }
 
@@ -186,7 +189,7 @@ impl Sockets {
     fn of(pid: i32) -> Self {
         Self {
             net: Path::new("/proc").join(pid.to_string()).join("net"),
-            read: None,
+            last_read: None,
             open: BTreeSet::new(),
         }
     }
@@ -195,31 +198,31 @@ impl Sockets {
     /// the node for them, which takes milliseconds. This is only repeated if the number of sockets
     /// differs.
     async fn listening(&mut self) -> &BTreeSet<(Protocol, u16)> {
-        let numbers = numbers_of_sockets(&self.net);
+        let counts = socket_counts(&self.net);
         let is_current = |(known, at): &(String, Instant)| {
-            *known == numbers && at.elapsed() < SOCKETS_READ_AGAIN_AFTER
+            *known == counts && at.elapsed() < SOCKETS_READ_AGAIN_AFTER
         };
-        if !self.read.as_ref().is_some_and(is_current) {
+        if !self.last_read.as_ref().is_some_and(is_current) {
             let net = self.net.clone();
             self.open = blocking(move || listening(&net)).await;
-            self.read = Some((numbers, Instant::now()));
+            self.last_read = Some((counts, Instant::now()));
         }
         &self.open
     }
 }
 
-/// Numbers of TCP and UDP sockets in a network namespace.
-fn numbers_of_sockets(net: &Path) -> String {
+/// The counts of sockets in a network namespace by protocol, as a text that is only compared.
+fn socket_counts(net: &Path) -> String {
     let read = |file| std::fs::read_to_string(net.join(file)).unwrap_or_default();
     let all = read("sockstat") + &read("sockstat6");
     // `TCP: inuse 1 orphan 0 …`: the other numbers are those of the whole node.
     let lines = all.lines().filter(|line| !line.starts_with("sockets:"));
-    let numbers = lines.filter_map(|line| line.split(' ').nth(2));
-    numbers.collect::<Vec<_>>().join(" ")
+    let counts = lines.filter_map(|line| line.split(' ').nth(2));
+    counts.collect::<Vec<_>>().join(" ")
 }
 
 /// Parses an exposed port of an image, such as `80/tcp`.
-fn parse(exposed: &str) -> Option<(Protocol, u16)> {
+fn parse_exposed(exposed: &str) -> Option<(Protocol, u16)> {
     let (port, protocol) = exposed.split_once('/').unwrap_or((exposed, "tcp"));
     let protocol = match protocol {
         "tcp" => Protocol::Tcp,
@@ -233,8 +236,8 @@ fn parse(exposed: &str) -> Option<(Protocol, u16)> {
 fn listening(net: &Path) -> BTreeSet<(Protocol, u16)> {
     let addresses = |protocol| sockets::listening(net, protocol).into_iter();
     let of_protocol = |protocol| {
-        let others = addresses(protocol).filter(|address| !address.ip().is_loopback());
-        others.map(move |address| (protocol, address.port()))
+        let reachable = addresses(protocol).filter(|address| !address.ip().is_loopback());
+        reachable.map(move |address| (protocol, address.port()))
     };
     PROTOCOLS.into_iter().flat_map(of_protocol).collect()
 }
@@ -251,7 +254,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn published_ports_without_a_program_are_reported() {
-        let own = i32::try_from(std::process::id()).unwrap();
+        let own_pid = i32::try_from(std::process::id()).unwrap();
         for (are_published, expected) in
             [(true, "no program in the container listens on port 1/tcp, 2/tcp"), (false, "")]
         {
@@ -263,7 +266,7 @@ mod tests {
             };
             let problem = Problem::default();
             let mut seen = problem.subscribe();
-            ports.until_ready(own, &problem).await;
+            ports.until_ready(own_pid, &problem).await;
             assert!(seen.has_changed().unwrap(), "it is visible while the task waits");
             assert_eq!(*seen.borrow_and_update(), expected);
         }
@@ -271,11 +274,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn new_version_must_listen_on_the_ports_of_all_routes() {
-        let own = i32::try_from(std::process::id()).unwrap();
+        let own_pid = i32::try_from(std::process::id()).unwrap();
         let listener = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
         let open = listener.local_addr().unwrap().port();
         let limit = Some(Duration::from_secs(300));
         let failure = "no program in the container listens on port 1/tcp after 300s (--update-listen-timeout)";
+        // No program listens on port 1. An expected `None` means that the task keeps waiting.
         for (ports, listen_timeout, expected) in [
             (vec![open], limit, Some(Ok(()))),
             (vec![open, 1], limit, Some(Err(failure.to_owned()))),
@@ -291,7 +295,7 @@ mod tests {
             };
             let ports = Ports::new(&task, &EndpointTable::default(), &[]);
             let problem = Problem::default();
-            let waiting = ports.until_routed(own, &problem);
+            let waiting = ports.until_routed(own_pid, &problem);
             let result = tokio::time::timeout(Duration::from_secs(400), waiting).await;
             assert_eq!(result.ok(), expected, "{ports:?}");
         }

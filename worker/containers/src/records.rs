@@ -34,12 +34,12 @@ pub(crate) struct Record {
     pub(crate) labels: Labels,
     /// Whether the program may have started. A container lost before that can be created again.
     pub(crate) is_started: bool,
-    /// Zero if an earlier version has created it.
+    /// Zero if an earlier version of the daemon has created the container.
     #[serde(default)]
     pub(crate) created_at: Timestamp,
     #[serde(default)]
     pub(crate) started_at: Timestamp,
-    /// DNS settings, for the next daemon.
+    /// DNS settings, from which a restarted daemon configures the embedded DNS again.
     #[serde(default)]
     pub(crate) dns: DnsConfig,
     /// Names of its generic resources.
@@ -49,7 +49,7 @@ pub(crate) struct Record {
     pub(crate) log: LogRecord,
 }
 
-/// The logs of a container.
+/// The settings that readers of a container's logs need.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LogRecord {
     /// Name of the log driver, if it keeps no files that can be read.
@@ -82,7 +82,7 @@ pub(crate) struct Records {
     reserved: Mutex<BTreeMap<TaskId, ReservedNames>>,
 }
 
-/// The images of a container and its mounts, and its place in a service.
+/// The images that a container protects from removal, its own one first, and its slot.
 #[derive(Debug)]
 struct Claim {
     images: Vec<ImageId>,
@@ -193,8 +193,8 @@ impl Records {
         let record = self.get(task);
         if let Some(record) = record.filter(|record| !record.resources.is_empty()) {
             // Otherwise the next daemon would reserve them again.
-            let without = Record { resources: ReservedNames::new(), ..record };
-            self.put(task, &without)?;
+            let released = Record { resources: ReservedNames::new(), ..record };
+            self.put(task, &released)?;
         }
         Ok(())
     }
@@ -207,8 +207,8 @@ impl Records {
         files::replace_volatile(&self.path(task), &serde_json::to_vec(record)?)
     }
 
-    /// Reads a record. Blocks. An invalid record counts as missing, because all its fields have
-    /// defaults.
+    /// Reads a record. Blocks. An unreadable record is logged and counts as missing, because
+    /// callers can continue with defaults.
     pub(crate) fn get(&self, task: TaskId) -> Option<Record> {
         let path = self.path(task);
         let read = match std::fs::read(&path) {
@@ -315,7 +315,7 @@ mod tests {
 
     #[test]
     fn slots_are_read_from_labels() {
-        // An ID can consist of digits.
+        // A node ID can consist of digits only, and must not be mistaken for a slot.
         let node = TaskId::from_number(9).to_string();
         let labels = |service: &str, task: &str| {
             let labels = [

@@ -1,4 +1,4 @@
-//! Everything that a container needs, on one page.
+//! The resources that a container needs, and the order in which it gets them.
 //!
 //! The controller acquires the resources in the order of [`RESOURCES`] and creates the container.
 //! Everything afterwards happens in the opposite order: connecting the container, and releasing the
@@ -37,10 +37,10 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     // Begins the plan, to which the others add their part.
     &image::Image,
     &devices::Devices,
-    // After the devices, whose variables can be part of the logs.
+    // After the devices, because the log driver can add their environment variables to the logs.
     &log::Log,
     &networks::Networks,
-    // Last, because it can take minutes, and must not be repeated for any of the others.
+    // Last, because attaching can take minutes, and a failure of a later resource would repeat it.
     &volumes::Volumes,
 ];
 
@@ -59,7 +59,7 @@ pub(crate) trait Resource: Sync {
         Ok(())
     }
 
-    /// Releases what others can use as soon as the program has exited.
+    /// Releases what other containers can use as soon as the program has exited, such as ports.
     async fn disconnect(&self, _shared: &Arc<Shared>, _task: TaskId) -> Result<(), Error> {
         Ok(())
     }
@@ -78,7 +78,7 @@ pub(crate) struct Preparation {
     pub(crate) local: Option<Arc<LocalOptions>>,
     /// Canceled when the task must stop.
     stopping: CancellationToken,
-    /// The turn of the task on the CPUs of the node.
+    /// The permit to create a container now; see [`crate::turns`].
     pub(crate) turn: Turn,
     pub(crate) plan: Plan,
     pub(crate) secrets: ContainerSecrets,
@@ -109,7 +109,7 @@ impl Preparation {
         }
     }
 
-    /// Waits for a turn.
+    /// Waits for a turn to create the container, unless the task must stop.
     pub(crate) async fn begin_turn(&mut self) -> Result<(), Error> {
         self.turn = self.unless_stopped(self.shared.turns.change()).await?;
         Ok(())
@@ -127,7 +127,7 @@ impl Preparation {
     }
 }
 
-/// The spec cannot be fulfilled on this node.
+/// An error of the plan is fatal, because the spec cannot be fulfilled on this node.
 impl From<plan::Error> for Error {
     fn from(error: plan::Error) -> Self {
         Self::Fatal(error.to_string())

@@ -56,7 +56,7 @@ pub(crate) struct Shared {
     pub(crate) events: Journal,
     /// Secrets and configs from the managers.
     pub(crate) contents: Mutex<Contents>,
-    /// Containers without a service.
+    /// Local containers and running copies, which a cleanup keeps although no agent knows them.
     pub(crate) locals: Mutex<BTreeSet<TaskId>>,
     /// The networks of running containers, as their events have reported them.
     pub(crate) reported_networks: Mutex<BTreeMap<TaskId, BTreeSet<NetworkId>>>,

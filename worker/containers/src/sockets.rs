@@ -5,37 +5,40 @@ use std::path::Path;
 
 use types::network::Protocol;
 
-/// Local addresses of the waiting sockets in a network namespace, according to a directory
+/// Local addresses of the listening sockets in a network namespace, read from its directory
 /// `/proc/PID/net`. The kernel searches all sockets of the node for them, which takes milliseconds.
 #[must_use]
 pub fn listening(net: &Path, protocol: Protocol) -> Vec<SocketAddr> {
-    // LISTEN, and UNCONN for UDP.
+    // The kernel's codes for a listening TCP socket and an unconnected UDP socket.
     let state = match protocol {
         Protocol::Tcp => "0A",
         Protocol::Udp => "07",
-        // Its state is unknown.
+        // SCTP has no table in this format.
         Protocol::Sctp => return vec![],
     };
     let tables = [protocol.to_string(), format!("{protocol}6")];
-    // Without IPv6, its tables are missing.
+    // On a node without IPv6, `tcp6` and `udp6` are missing.
     let tables = tables.map(|table| std::fs::read_to_string(net.join(table)).unwrap_or_default());
     let addresses = tables.iter().flat_map(|table| local_addresses(table, state));
     addresses.collect()
 }
 
-/// Local addresses of the sockets in this state.
-fn local_addresses<'a>(sockets: &'a str, wanted: &'a str) -> impl Iterator<Item = SocketAddr> + 'a {
-    sockets.lines().skip(1).filter_map(move |line| {
+/// Local addresses of the sockets with `wanted_state` in a table such as `/proc/net/tcp`.
+fn local_addresses<'a>(
+    table: &'a str,
+    wanted_state: &'a str,
+) -> impl Iterator<Item = SocketAddr> + 'a {
+    table.lines().skip(1).filter_map(move |line| {
         let mut fields = line.split_whitespace().skip(1);
         let (address, port) = fields.next()?.split_once(':')?;
         let state = fields.nth(1)?;
         let port = u16::from_str_radix(port, 16).ok()?;
         let address = SocketAddr::new(parse_address(address)?, port);
-        (state == wanted).then_some(address)
+        (state == wanted_state).then_some(address)
     })
 }
 
-/// Each group of eight digits is a number in the byte order of the host.
+/// Parses a hexadecimal address, in which each group of eight digits is in host byte order.
 fn parse_address(digits: &str) -> Option<IpAddr> {
     let group = |index: usize| {
         let digits = digits.get(8 * index..8 * (index + 1))?;
@@ -58,7 +61,7 @@ mod tests {
 
     #[test]
     fn addresses_of_waiting_sockets_are_read() {
-        let sockets = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt
+        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt
    0: 00000000:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 1 1
    1: 0100007F:0050 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 2 1
    2: 0201000A:0051 0301000A:C350 01 00000000:00000000 00:00000000 00000000     0        0 3 1
@@ -66,8 +69,9 @@ mod tests {
    4: 0000000000000000FFFF00000201000A:0053 00000000000000000000000000000000:0000 0A 0:0 0:0 0 0 0 5
    5: 000000:0054 00000000:0000 0A 0:0 0:0 0 0 0 5
    broken";
+        // Socket 2 is connected, and socket 5 has an invalid address.
         let found: Vec<String> =
-            local_addresses(sockets, "0A").map(|address| address.to_string()).collect();
+            local_addresses(table, "0A").map(|address| address.to_string()).collect();
         let expected = ["0.0.0.0:8080", "127.0.0.1:80", "[::1]:82", "10.0.1.2:83"];
         assert_eq!(found, expected);
     }

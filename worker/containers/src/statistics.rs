@@ -56,12 +56,12 @@ fn by_slot(
         sum.read_bytes += usage.read_bytes;
         sum.written_bytes += usage.written_bytes;
     }
-    let named = |(slot, sum): (&ServiceSlot, ContainerStatistics)| ContainerStatistics {
+    let with_slot = |(slot, sum): (&ServiceSlot, ContainerStatistics)| ContainerStatistics {
         service: slot.service.clone(),
         slot: slot.slot,
         ..sum
     };
-    sums.into_iter().map(named).collect()
+    sums.into_iter().map(with_slot).collect()
 }
 
 #[cfg(test)]
@@ -72,6 +72,7 @@ mod tests {
     fn containers_of_a_slot_are_added() {
         let slot = |service: &str, slot| ServiceSlot { service: service.to_owned(), slot };
         let tasks = [1, 2, 3, 4, 5].map(TaskId::from_number);
+        // Task 4 has no service, task 5 has no record, and `other` is no task: none of them counts.
         let slots = [slot("web", 1), slot("web", 1), slot("db", 1), slot("", 0)];
         let slots = tasks.into_iter().zip(slots).collect();
         let usage = Usage { cpu: Duration::from_secs(2), memory_bytes: 10, ..Usage::default() };

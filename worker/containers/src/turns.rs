@@ -1,7 +1,7 @@
 //! Limits the number of containers that the node creates, starts and removes at the same time.
 //!
-//! Only work of the node itself counts. A task that waits for a registry, a volume, a port or a
-//! health check has no turn, so that others can start and restart meanwhile.
+//! A turn is a permit for such work. Only work of the node itself counts: a task that waits for a
+//! registry, a volume, a port or a health check has no turn, so other tasks can start meanwhile.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,12 +19,12 @@ const TURN_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) struct Turns {
     turns: Arc<Semaphore>,
-    /// Creations and removals that may ask for a turn. A start waits only for these, so the first
-    /// of many tasks runs before the last is created.
+    /// Limits the creations and removals that wait for or hold a turn. Starts bypass this queue and
+    /// so overtake the rest: the first of many tasks runs before the last is created.
     queue: Arc<Semaphore>,
 }
 
-/// A turn, which ends when it is dropped. The default is none.
+/// A turn, which ends when it is dropped. The default value holds no permit.
 #[derive(Default)]
 pub(crate) struct Turn {
     _turn: Option<OwnedSemaphorePermit>,
@@ -53,7 +53,7 @@ impl Turns {
 }
 
 impl Turn {
-    /// Completes `work`. The turn ends earlier if that takes too long.
+    /// Runs `work` to its end, but gives up the turn after [`TURN_MAX`].
     pub(crate) async fn run<T>(self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         match tokio::time::timeout(TURN_MAX, &mut work).await {

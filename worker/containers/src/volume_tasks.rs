@@ -13,14 +13,15 @@ use types::{Task, TaskId, TaskState};
 
 /// How long the start of a task waits for the previous task of its slot before it fails with a
 /// temporary error.
-const PREDECESSOR_TURN_MAX: Duration = Duration::from_secs(5);
+const PREDECESSOR_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Tasks with named volumes.
 #[derive(Default)]
 pub(crate) struct VolumeTasks(Mutex<BTreeMap<TaskId, watch::Receiver<Arc<Task>>>>);
 
 impl VolumeTasks {
-    /// Adds a task if it has named volumes. It is removed with its sender.
+    /// Adds a task if it has named volumes. The entry expires when the sender is dropped, which
+    /// `has_changed` reports as an error.
     pub(crate) fn add(&self, task: &watch::Sender<Arc<Task>>) {
         let id = task.borrow().id;
         if has_named_volumes(&task.borrow()) {
@@ -50,10 +51,10 @@ impl VolumeTasks {
             let earlier = Arc::clone(&other.borrow());
             let is_same_slot = earlier.id != task.id
                 && (earlier.service_id, earlier.slot) == (task.service_id, task.slot);
-            // A new task that replaces a running one on purpose uses the volume together with it.
+            // A predecessor that should still run, as in a start-first update, shares the volume.
             if is_same_slot && earlier.desired_state > TaskState::Running {
                 let stopped =
-                    tokio::time::timeout(PREDECESSOR_TURN_MAX, stopped(runtime, earlier.id));
+                    tokio::time::timeout(PREDECESSOR_WAIT_MAX, until_exited(runtime, earlier.id));
                 if stopped.await.is_err() {
                     return Err(Error::Temporary(format!(
                         "waiting for task {} to stop, which uses the same volumes",
@@ -72,8 +73,8 @@ fn has_named_volumes(task: &Task) -> bool {
 }
 
 /// Waits until the container of a task has exited, if there is one.
-async fn stopped(runtime: &Runtime, task: TaskId) {
-    // The next attempt finds out about errors.
+async fn until_exited(runtime: &Runtime, task: TaskId) {
+    // Errors are ignored: a container that cannot be reached counts as stopped.
     if let Ok(Some(container)) = runtime.attach(&task.to_string()).await {
         drop(container.wait().await);
     }

@@ -1,4 +1,4 @@
-//! The containers that use volumes: which of them have ended, and pauses of the others.
+//! The containers that use volumes: finds the idle ones, and pauses running ones for an export.
 
 use executor::Error;
 use types::TaskId;
@@ -6,14 +6,14 @@ use types::TaskId;
 use crate::ContainerExecutor;
 
 impl ContainerExecutor {
-    /// Notes in the store of volumes which containers do not run, of those that this daemon has not
-    /// started.
+    /// Checks the containers that this daemon has not started, and reports to the volume store
+    /// which of them are not running.
     pub async fn note_idle_volume_users(&self) -> Result<(), Error> {
         let failed = |error: runtime::Error| Error::temporary(&error);
         for task in self.volumes().unchecked_users() {
             let found = self.runtime().attach(task.as_str()).await;
             let is_idle = match found.map_err(failed)? {
-                // A local container has its files before its first start.
+                // A local container that was never started has neither an exit nor processes.
                 Some(container) => {
                     container.exit_status().map_err(failed)?.is_some()
                         || container.processes().map_err(failed)?.is_empty()
@@ -27,7 +27,8 @@ impl ContainerExecutor {
         Ok(())
     }
 
-    /// Pauses a container, and returns it unless it has ended. The caller must release it.
+    /// Pauses a container, and returns it unless it has ended. The caller must unpause it with
+    /// [`runtime::Container::release`].
     pub async fn hold(&self, task: TaskId) -> Result<Option<runtime::Container>, Error> {
         let failed = |error: runtime::Error| Error::temporary(&error);
         let found = self.runtime().attach(task.as_str()).await;

@@ -16,7 +16,7 @@ use types::{SecretBytes, TaskId};
 #[derive(Clone, Debug)]
 pub struct Contents {
     key: Arc<OpenKey>,
-    held: Arc<Mutex<BTreeMap<ContentKey, Content>>>,
+    versions: Arc<Mutex<BTreeMap<ContentKey, Content>>>,
 }
 
 /// A version of a secret or config.
@@ -79,7 +79,7 @@ impl Contents {
     #[must_use]
     pub fn new() -> Self {
         let key = OpenKey::generate().expect("the system has randomness");
-        Self { key: Arc::new(key), held: Arc::default() }
+        Self { key: Arc::new(key), versions: Arc::default() }
     }
 
     /// Public key with which managers encrypt contents for this node.
@@ -89,24 +89,24 @@ impl Contents {
 
     /// Adds or replaces a version.
     pub fn put(&self, key: ContentKey, content: Content) {
-        self.held.lock().insert(key, content);
+        self.versions.lock().insert(key, content);
     }
 
     pub fn remove(&self, key: &ContentKey) {
-        self.held.lock().remove(key);
+        self.versions.lock().remove(key);
     }
 
-    /// Removes all other versions.
+    /// Removes all versions that are not in `known`.
     pub fn retain(&self, known: &BTreeSet<ContentKey>) {
-        self.held.lock().retain(|key, _| known.contains(key));
+        self.versions.lock().retain(|key, _| known.contains(key));
     }
 
     pub fn keys(&self) -> Vec<ContentKey> {
-        self.held.lock().keys().copied().collect()
+        self.versions.lock().keys().copied().collect()
     }
 
-    /// Returns a content that `task` uses: its own version if there is one, otherwise the shared
-    /// one.
+    /// Decrypts a content that `task` uses. A value that the managers have sent for this task alone
+    /// takes precedence over the value that all tasks share.
     pub fn open(&self, task: TaskId, used: &ContentUse<'_>) -> Result<Opened, ContentError> {
         let shared = used.key();
         let own = ContentKey { task: Some(task), ..shared };
@@ -114,9 +114,9 @@ impl Contents {
         let name = used.name.to_owned();
         let version = used.version;
         let found = {
-            let held = self.held.lock();
-            let own = held.get(&own).map(|content| (own, content.clone()));
-            own.or_else(|| held.get(&shared).map(|content| (shared, content.clone())))
+            let versions = self.versions.lock();
+            let own = versions.get(&own).map(|content| (own, content.clone()));
+            own.or_else(|| versions.get(&shared).map(|content| (shared, content.clone())))
         };
         let waiting = |reason: &str| ContentError::Waiting {
             kind,
@@ -148,7 +148,7 @@ impl Contents {
         self.key.open(&RegistryLogin::task_context(task), sealed)
     }
 
-    /// Decrypts the certificate chain and the key of a host.
+    /// Decrypts the certificate chain and the private key for the host name of a route.
     pub fn open_route_key(&self, host: &str, sealed: &[u8]) -> Result<Plain, seal::Error> {
         self.key.open(&types::certificate::key_context(host), sealed)
     }

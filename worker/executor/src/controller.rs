@@ -54,11 +54,11 @@ pub trait Controller: Send + Sync + 'static {
     /// Current status of the container.
     fn status(&self) -> Option<ContainerStatus>;
 
-    /// The problem for which the current request waits, or of the running container, such as a
-    /// failing health check. Empty without one.
+    /// The reason why the current request waits, or a problem of the running container, such as a
+    /// failing health check. The text is empty if there is none.
     fn problem(&self) -> watch::Receiver<String>;
 
-    /// Logs of the container; the caller selects the tail. Empty for a task without a container.
-    /// With `follow`, an empty batch follows the existing lines.
+    /// Logs of the container, ignoring `tail`, which the caller applies. Empty for a task without a
+    /// container. With `follow`, an empty batch marks the end of the existing lines.
     fn logs(&self, options: LogOptions) -> LogStream;
 }

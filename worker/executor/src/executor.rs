@@ -41,8 +41,8 @@ pub trait Executor: Send + Sync + 'static {
     /// Sets the images that the node must keep, and downloads the missing ones in the background.
     fn keep_images(&self, copies: Vec<ImageCopy>);
 
-    /// Sets the keys of which the images of containers without a service and of builds need a
-    /// signature. They also apply after a restart without managers.
+    /// Sets the keys that must have signed the images of local containers and builds. The keys are
+    /// stored, so they also apply after a restart while no manager is reachable.
     fn set_local_keys(&self, keys: Vec<TrustedKey>);
 
     /// Resource usage of the containers, with one entry for each slot.
@@ -51,15 +51,15 @@ pub trait Executor: Send + Sync + 'static {
     /// The processor time that the container of each task has used.
     async fn cpu_times(&self) -> BTreeMap<TaskId, Duration>;
 
-    /// Pauses or continues all containers.
+    /// Pauses or unpauses all containers.
     fn pause(&self, is_paused: bool);
 
     /// Creates the controller of a task. Performs no I/O: its first request finds existing
     /// resources.
     fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller>;
 
-    /// Removes the resources of all other tasks. Called once before any controller is created, and
-    /// with an empty set when the node leaves the cluster.
+    /// Removes the resources of all tasks that are not in `known`. Called once before any
+    /// controller is created, and with an empty set when the node leaves the cluster.
     ///
     /// # Errors
     /// If a resource cannot be removed. All others are removed.

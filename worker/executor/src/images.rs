@@ -37,8 +37,8 @@ pub trait ImageSources: Send + Sync + 'static {
     /// Returns a source for the image of a task. `failed` nodes could not provide it.
     async fn select(&self, task: TaskId, failed: &BTreeSet<NodeId>) -> ImageSource;
 
-    /// Positions in `images` of those that the node can remove to make room for a task, because the
-    /// cluster does not need them here. Empty if the managers do not respond.
+    /// Indexes of the `images` that the node can remove to make room for a task, because the
+    /// cluster does not need them on this node. Empty if the managers do not respond.
     async fn removable(&self, task: TaskId, images: &[NodeImage]) -> Vec<usize>;
 
     /// Reports that a download has failed, so that no other node waits for it.

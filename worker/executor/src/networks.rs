@@ -18,8 +18,8 @@ use crate::{Error, NetworkStatistics, ProxyStatistics};
 /// Peers that no gossip member can reach; `None` while the node does not run gossip.
 pub type DeadPeers = Option<Arc<BTreeSet<NodeId>>>;
 
-/// Containers without a service on networks of the swarm. `None` until all of an earlier daemon are
-/// known.
+/// Local containers on networks of the swarm. `None` until the daemon has restored all containers
+/// of its previous run.
 pub type ConnectedContainers = Option<Arc<BTreeMap<TaskId, ConnectedContainer>>>;
 
 /// Networks of a node, to which its executor attaches tasks.
@@ -36,8 +36,8 @@ pub trait NodeNetworks: Send + Sync + 'static {
     /// changes.
     fn set_node_addresses(&self, node: NodeId, data_path: Vec<IpAddr>, manager_port: u16);
 
-    /// Sets the WireGuard keys of this node that the managers know. Other nodes use a new key only
-    /// then.
+    /// Sets the public WireGuard keys of this node that the managers have stored. Other nodes use a
+    /// new key only once the managers have it.
     fn set_known_keys(&self, keys: Vec<[u8; 32]>);
 
     /// Sets the endpoint table, before the tasks that need it and on changes. The default table
@@ -57,7 +57,7 @@ pub trait NodeNetworks: Send + Sync + 'static {
     /// The containers without a service for which the managers must allocate addresses.
     fn connected_containers(&self) -> watch::Receiver<ConnectedContainers>;
 
-    /// Sets the response of the managers to these containers.
+    /// Sets the addresses that the managers have allocated in response to `containers`.
     fn set_attachments(
         &self,
         containers: &ConnectedContainers,
@@ -76,7 +76,7 @@ pub trait NodeNetworks: Send + Sync + 'static {
     /// Compares the networks of this machine with the endpoint table and repairs differences.
     async fn check(&self) -> Result<NetworkCheck, Error>;
 
-    /// Checks the firewall, and on which ports packets of the other nodes do not arrive. They check
-    /// theirs at the same time.
+    /// Checks the firewall, and finds the ports on which packets from other nodes do not arrive.
+    /// The other nodes run the same check at the same time.
     async fn check_connections(&self, order: HostCheckOrder) -> HostCheck;
 }

@@ -50,13 +50,16 @@ pub struct RouteStatistics {
     pub service: types::ServiceId,
     /// Host and path.
     pub route: String,
+    /// Whether the side is the new version of a trial.
     pub is_candidate: bool,
     /// By status class, from 1xx to 5xx.
     pub responses: [u64; 5],
-    /// Those of the requests below 5xx that were left unanswered, were interrupted or ended with a
-    /// gRPC error.
+    /// Requests that failed without a 5xx status: they were left unanswered, were interrupted or
+    /// ended with a gRPC error.
     pub other_errors: u64,
-    /// Upper bounds in seconds, each with the number of requests above the previous one.
+    /// Histogram of durations: the upper bound of each bucket in seconds, and the number of
+    /// requests in that bucket alone.
     pub durations: Vec<(f64, u64)>,
+    /// Sum of the durations of all requests.
     pub seconds: f64,
 }

@@ -90,18 +90,19 @@ pub async fn step(task: &Task, controller: &dyn Controller) -> Outcome {
         Action::Accept => moved(TaskState::Accepted, "accepted"),
         Action::BeginPrepare => moved(TaskState::Preparing, "preparing"),
         Action::Prepare => {
-            settle(state, "preparing", controller.prepare().await, TaskState::Ready, "prepared")
+            outcome_of(state, "preparing", controller.prepare().await, TaskState::Ready, "prepared")
         }
         Action::BeginStart => moved(TaskState::Starting, "starting"),
         Action::Start => match controller.start().await {
             // The container has already exited. Reporting it as running, however briefly, would
             // attract connections and let an update stop the previous task.
             Ok(()) if has_exited(controller) => wait(state, controller).await,
-            result => settle(state, "starting", result, TaskState::Running, "started"),
+            result => outcome_of(state, "starting", result, TaskState::Running, "started"),
         },
         Action::Wait => wait(state, controller).await,
         Action::Shutdown => {
-            settle(state, "shutdown", controller.shutdown().await, TaskState::Shutdown, "shutdown")
+            let result = controller.shutdown().await;
+            outcome_of(state, "shutdown", result, TaskState::Shutdown, "shutdown")
         }
     }
 }
@@ -121,28 +122,27 @@ fn moved(state: TaskState, message: &'static str) -> Outcome {
     Outcome::Moved { state, message, err: String::new() }
 }
 
-/// Converts the result of a request: the state `to` with the message `done`, or a failure with the
-/// message `doing`.
-fn settle(
+/// Converts the result of a request in state `from`: a move to the state `to`, or a failure.
+fn outcome_of(
     from: TaskState,
-    doing: &'static str,
+    failure_message: &'static str,
     result: Result<(), Error>,
     to: TaskState,
-    done: &'static str,
+    success_message: &'static str,
 ) -> Outcome {
     match result {
-        Ok(()) => moved(to, done),
-        Err(error) => failed(from, doing, error),
+        Ok(()) => moved(to, success_message),
+        Err(error) => failed(from, failure_message, error),
     }
 }
 
-fn failed(from: TaskState, doing: &'static str, error: Error) -> Outcome {
+fn failed(from: TaskState, failure_message: &'static str, error: Error) -> Outcome {
     match error {
         Error::Temporary(err) => Outcome::Retry { err },
         Error::Fatal(err) => {
             let state =
                 if from < TaskState::Starting { TaskState::Rejected } else { TaskState::Failed };
-            Outcome::Moved { state, message: doing, err }
+            Outcome::Moved { state, message: failure_message, err }
         }
     }
 }

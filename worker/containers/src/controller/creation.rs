@@ -20,7 +20,7 @@ impl Inner {
         let running = creation.get_or_insert_with(|| {
             let inner = Arc::clone(self);
             let tracker = &self.shared.tracker;
-            tracker.spawn(trace::inherit(async move { inner.make().await }))
+            tracker.spawn(trace::inherit(async move { inner.create_or_resume().await }))
         });
         let created = running.await;
         *creation = None;
@@ -31,10 +31,10 @@ impl Inner {
     }
 
     /// Creates the container unless it exists, and connects it. Nothing remains after an error.
-    async fn make(&self) -> Result<(), Error> {
+    async fn create_or_resume(&self) -> Result<(), Error> {
         let shared = Arc::clone(&self.shared);
         let stopping = self.stopping.clone();
-        let mut new = Preparation::new(shared, self.task(), self.local.clone(), stopping);
+        let mut preparation = Preparation::new(shared, self.task(), self.local.clone(), stopping);
         let existing = match self.find().await? {
             None => None,
             Some(container) => match container.phase().await.map_err(temporary)? {
@@ -51,72 +51,77 @@ impl Inner {
                 }
             },
         };
-        let made = match existing {
-            None => self.make_new(&mut new).await,
-            Some(container) => self.connect(&mut new, container).await,
+        let created = match existing {
+            None => self.acquire_and_create(&mut preparation).await,
+            Some(container) => self.connect(&mut preparation, container).await,
         };
-        if made.is_err()
-            && let Err(error) = self.undo().await
+        if created.is_err()
+            && let Err(error) = self.undo_creation().await
         {
             tracing::warn!(task = %self.id, %error, "failed to clean up a container that was not created");
         }
-        made
+        created
     }
 
     /// Cleans up after an error. The files of a local container remain.
-    async fn undo(&self) -> Result<(), Error> {
+    async fn undo_creation(&self) -> Result<(), Error> {
         let container = self.find().await?;
         if self.local.is_none() {
             return self.remove(container).await;
         }
         if let Some(container) = container {
-            end(&container).await?;
+            kill_and_wait(&container).await?;
         }
         self.disconnect().await
     }
 
     /// Acquires everything that the container needs, and creates and connects it.
-    async fn make_new(&self, new: &mut Preparation) -> Result<(), Error> {
+    async fn acquire_and_create(&self, preparation: &mut Preparation) -> Result<(), Error> {
         let has_room = self.shared.make_room(self.id).await;
-        // Another node may have enough space.
+        // The error is fatal, so that the task is replaced: another node may have enough space.
         has_room.map_err(Error::Fatal)?;
-        new.begin_turn().await?;
+        preparation.begin_turn().await?;
         for resource in self.resources {
-            resource.acquire(new).await?;
+            resource.acquire(preparation).await?;
         }
-        let turn = std::mem::take(&mut new.turn);
-        turn.run(self.create_container(new)).await
+        let turn = std::mem::take(&mut preparation.turn);
+        turn.run(self.create_container(preparation)).await
     }
 
-    async fn create_container(&self, new: &mut Preparation) -> Result<(), Error> {
+    async fn create_container(&self, preparation: &mut Preparation) -> Result<(), Error> {
         let shared = Arc::clone(&self.shared);
         let id = self.id;
-        let record = Record { created_at: Timestamp::now(), ..std::mem::take(&mut new.record) };
+        let record =
+            Record { created_at: Timestamp::now(), ..std::mem::take(&mut preparation.record) };
         let written = blocking(move || shared.records.put(id, &record)).await;
         written
             .map_err(|error| Error::Fatal(format!("failed to record the container: {error}")))?;
         let id = id.to_string();
-        let secrets = std::mem::take(&mut new.secrets);
+        let secrets = std::mem::take(&mut preparation.secrets);
         let runtime = &self.shared.runtime;
-        let spec = &new.plan.spec;
+        let spec = &preparation.plan.spec;
         let created = async {
             match self.local {
                 Some(_) => runtime.restart(&id, spec, secrets).await,
                 None => runtime.create_with(&id, spec, secrets).await,
             }
         };
-        let created = Span::child("create container").run(created).await.map_err(refused)?;
+        let created = Span::child("create container").run(created).await.map_err(creation_error)?;
         self.report("create", |event| event);
-        self.connect(new, created).await
+        self.connect(preparation, created).await
     }
 
-    /// Connects the created container. Its volumes are connected first: until they are known to be
-    /// in use, another container could replace their files.
-    async fn connect(&self, new: &mut Preparation, container: Container) -> Result<(), Error> {
+    /// Connects the created container to its resources. Volumes come first: until their copy from
+    /// the image is marked as complete, another container could replace their files.
+    async fn connect(
+        &self,
+        preparation: &mut Preparation,
+        container: Container,
+    ) -> Result<(), Error> {
         for resource in self.resources.iter().rev() {
-            resource.connect(new, &container).await?;
+            resource.connect(preparation, &container).await?;
         }
-        let sandbox = new.sandbox.take();
+        let sandbox = preparation.sandbox.take();
         *self.observed.lock() = Observed {
             container: Some(container),
             exit: None,
@@ -140,7 +145,7 @@ impl Inner {
         Ok(record.is_none_or(|record| !record.is_started))
     }
 
-    /// Releases what others can use as soon as the program has exited.
+    /// Releases what other containers can use as soon as the program has exited, such as ports.
     pub(super) async fn disconnect(&self) -> Result<(), Error> {
         let mut released = Ok(());
         for resource in self.resources.iter().rev() {
@@ -165,8 +170,7 @@ impl Inner {
     }
 }
 
-/// Kills a container, and waits for its end.
-pub(super) async fn end(container: &Container) -> Result<ExitStatus, Error> {
+pub(super) async fn kill_and_wait(container: &Container) -> Result<ExitStatus, Error> {
     match container.kill().await {
         Ok(()) | Err(runtime::Error::Ended(_)) => {}
         // A failed signal can mean that the container is exiting right now.
@@ -176,8 +180,8 @@ pub(super) async fn end(container: &Container) -> Result<ExitStatus, Error> {
     container.wait().await.map_err(temporary)
 }
 
-/// The container could not be created, but another node may succeed.
-fn refused(error: runtime::Error) -> Error {
+/// Converts a failed creation to a fatal error, because another node may succeed.
+fn creation_error(error: runtime::Error) -> Error {
     match error.fault() {
         Some(fault) => Error::Fatal(format!("creating container failed: {fault}")),
         None => Error::fatal(&error),

@@ -10,20 +10,21 @@ use crate::shared::Shared;
 impl Facts {
     /// The requested settings, with the defaults of this node.
     pub(super) fn host_config(&self, shared: &Shared) -> HostConfig {
-        let task = &self.task.spec;
-        let runtime = &self.plan.spec;
-        let mut config = HostConfig::of_task(task, &self.task.host_ports);
+        let spec = &self.task.spec;
+        let planned = &self.plan.spec;
+        let mut config = HostConfig::of_task(spec, &self.task.host_ports);
         if !self.task.is_local() {
-            config.add_service(&task.container);
+            config.add_service(&spec.container);
         }
-        config.log_config = LogDriver::of_task(task.log_driver.as_ref(), &shared.log_driver).into();
+        config.log_config = LogDriver::of_task(spec.log_driver.as_ref(), &shared.log_driver).into();
         config.network_mode = self.network_mode();
-        config.shm_size = runtime.shm_size_bytes;
-        config.masked_paths = Some(runtime.masked_paths.clone());
-        config.readonly_paths = Some(runtime.readonly_paths.clone());
+        config.shm_size = planned.shm_size_bytes;
+        config.masked_paths = Some(planned.masked_paths.clone());
+        config.readonly_paths = Some(planned.readonly_paths.clone());
         config
     }
 
+    /// Docker's `NetworkMode`, which the first network determines.
     fn network_mode(&self) -> String {
         let first = self.task.spec.networks.first();
         match first.map(|network| &network.target) {

@@ -7,7 +7,7 @@ use docker_wire::inspect::{Addresses, EndpointSettings, NetworkSettings};
 use network::{DEFAULT_BRIDGE, Interface};
 use network_services::attachments;
 
-use super::{Facts, some};
+use super::{Facts, non_empty};
 use crate::endpoint_id;
 use crate::shared::Shared;
 
@@ -36,7 +36,7 @@ impl Facts {
             }
             let attachment = attachments.iter().find(|attachment| attachment.network == id);
             let endpoint = EndpointSettings {
-                aliases: attachment.and_then(|attachment| some(&attachment.aliases)),
+                aliases: attachment.and_then(|attachment| non_empty(&attachment.aliases)),
                 network_id: id.to_string(),
                 addresses,
                 ..EndpointSettings::default()
@@ -52,8 +52,8 @@ impl Facts {
         let exposed = self.image.exposed_ports.iter();
         let mut ports: PortMap = exposed.map(|port| (port.clone(), None)).collect();
         for port in self.sandbox.iter().flat_map(|sandbox| &sandbox.host_ports) {
-            let all = || vec!["0.0.0.0".to_owned(), "::".to_owned()];
-            let ips = port.host_ip.map_or_else(all, |ip| vec![ip.to_string()]);
+            let wildcards = || vec!["0.0.0.0".to_owned(), "::".to_owned()];
+            let ips = port.host_ip.map_or_else(wildcards, |ip| vec![ip.to_string()]);
             let bindings = ips
                 .into_iter()
                 .map(|host_ip| PortBinding { host_ip, host_port: port.published_port.to_string() });
@@ -77,6 +77,7 @@ fn addresses(interface: &Interface, gateways: &[IpAddr], endpoint_id: String) ->
         found.map_or(0, |address| address.prefix_len())
     };
     let mac = interface.mac.map(|byte| format!("{byte:02x}"));
+    // The boolean arguments below are `is_ipv4`.
     Addresses {
         endpoint_id,
         gateway: gateway(true),

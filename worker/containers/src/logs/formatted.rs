@@ -1,5 +1,5 @@
-//! Reads existing logs directly into the format of a client. Batches of lines would cost an
-//! allocation for each line, which another thread frees.
+//! Reads existing logs directly into the format of a client. This avoids the cost of batches of
+//! lines: an allocation for each line, which another thread frees.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use runtime::Container;
 use types::TaskId;
 use types::logs::{LogLine, LogOptions};
 
-use super::{Reading, unreadable};
+use super::{Reading, unreadable_notice};
 use crate::shared::Shared;
 
 /// Size in bytes at which a chunk is complete. Each one costs two switches between threads.
@@ -40,7 +40,7 @@ impl Shared {
         chunks(Box::new(move |chunk| {
             let log = shared.log_record(task);
             if let Some(driver) = log.unreadable {
-                format(chunk, &unreadable(&driver));
+                format(chunk, &unreadable_notice(&driver));
                 return Ok(Rest(None));
             }
             fill(Reading::open(container, options, log.details)?, format, chunk)
@@ -48,7 +48,8 @@ impl Shared {
     }
 }
 
-fn chunks(first: Fill) -> BoxStream<'static, Result<Vec<u8>, Error>> {
+/// Runs `first_fill` and each following `Fill` on blocking threads, and yields their chunks.
+fn chunks(first_fill: Fill) -> BoxStream<'static, Result<Vec<u8>, Error>> {
     let start = |fill: Fill| {
         tokio::task::spawn_blocking(move || {
             let mut chunk = Vec::new();
@@ -56,7 +57,7 @@ fn chunks(first: Fill) -> BoxStream<'static, Result<Vec<u8>, Error>> {
             (chunk, filled)
         })
     };
-    let steps = stream::unfold(Some(start(first)), move |filling| async move {
+    let steps = stream::unfold(Some(start(first_fill)), move |filling| async move {
         let failed = |error| (Vec::new(), Err(Error::fatal(&error)));
         let (chunk, filled) = filling?.await.unwrap_or_else(failed);
         // The next chunk is filled while this one is sent.
@@ -81,7 +82,7 @@ fn fill(mut reading: Reading, format: LineFormat, chunk: &mut Vec<u8>) -> Result
         format(chunk, &line);
         reading.reader.recycle(line.text);
     }
-    // The next chunk is probably as large, and growing would copy it.
+    // Reserves this size plus a margin for the next chunk, because growing would copy it.
     let bytes = chunk.len() + chunk.len() / 8;
     Ok(Rest(Some(Box::new(move |chunk| {
         chunk.reserve(bytes);

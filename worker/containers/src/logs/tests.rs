@@ -6,11 +6,12 @@ fn record(timestamp_ns: u64, stream: Stream, end: LineEnd, text: &[u8]) -> Recor
     Record { timestamp_ns, stream, end, text: text.to_vec() }
 }
 
-fn selected(options: LogOptions, records: &[Record]) -> Vec<(u64, LogStreamName, String)> {
+/// The timestamp, stream and text of each line that `options` select from the records.
+fn selected_lines(options: LogOptions, records: &[Record]) -> Vec<(u64, LogStreamName, String)> {
     let mut lines = Lines::new(options, Labels::new());
     let mut selected: Vec<LogLine> = Vec::new();
     for record in records {
-        selected.extend(lines.take(record.clone()));
+        selected.extend(lines.push(record.clone()));
     }
     selected.extend(lines.finish());
     let shown = selected.into_iter().map(|line| {
@@ -28,7 +29,8 @@ fn parts_of_a_line_are_joined_per_stream() {
         record(2, Stream::Stderr, LineEnd::Newline, b"x"),
         record(3, Stream::Stdout, LineEnd::Continued, b"b"),
         record(4, Stream::Notice, LineEnd::Newline, b"lost"),
-        // The start of a log file, which a daemon of an earlier version must ignore.
+        // The header of a log file: a continued notice with the size of earlier files. It is no
+        // line.
         record(0, Stream::Notice, LineEnd::Continued, &[0; 8]),
         record(5, Stream::Stdout, LineEnd::Newline, b"c"),
         record(6, Stream::Stderr, LineEnd::Continued, b"cut"),
@@ -40,11 +42,12 @@ fn parts_of_a_line_are_joined_per_stream() {
         line(1, Stdout, "abc"),
         line(6, Stderr, "cut"),
     ];
-    assert_eq!(selected(LogOptions::default(), &records), expected);
-    let only = |stdout| LogOptions { stdout, stderr: !stdout, ..LogOptions::default() };
-    assert_eq!(selected(only(true), &records), [line(1, Stdout, "abc")]);
+    assert_eq!(selected_lines(LogOptions::default(), &records), expected);
+    let only_stdout = LogOptions { stderr: false, ..LogOptions::default() };
+    let only_stderr = LogOptions { stdout: false, ..LogOptions::default() };
+    assert_eq!(selected_lines(only_stdout, &records), [line(1, Stdout, "abc")]);
     let expected = [line(2, Stderr, "x"), line(4, Stderr, "lost"), line(6, Stderr, "cut")];
-    assert_eq!(selected(only(false), &records), expected);
+    assert_eq!(selected_lines(only_stderr, &records), expected);
 }
 
 #[test]
@@ -52,8 +55,10 @@ fn endless_line_is_split() {
     let piece = vec![b'x'; 16 << 10];
     let records: Vec<Record> =
         (0..10).map(|at| record(at, Stream::Stdout, LineEnd::Continued, &piece)).collect();
-    let lengths: Vec<usize> =
-        selected(LogOptions::default(), &records).iter().map(|(_, _, text)| text.len()).collect();
+    let lengths: Vec<usize> = selected_lines(LogOptions::default(), &records)
+        .iter()
+        .map(|(_, _, text)| text.len())
+        .collect();
     assert_eq!(lengths, [LINE_BYTES_MAX, LINE_BYTES_MAX, 2 * piece.len()]);
 }
 
@@ -62,6 +67,7 @@ fn only_written_line_breaks_end_lines() {
     let piece = vec![b'x'; 16 << 10];
     let part = record(1, Stream::Stdout, LineEnd::Continued, &piece);
     let last = |end, text: &[u8]| record(2, Stream::Stdout, end, text);
+    // Four parts reach `LINE_BYTES_MAX`, and are sent as a partial line.
     let mut records = vec![part.clone(); 5];
     records.push(last(LineEnd::Newline, b"y"));
     records.push(last(LineEnd::Missing, b"token"));
@@ -71,14 +77,14 @@ fn only_written_line_breaks_end_lines() {
     let mut lines = Lines::new(LogOptions::default(), Labels::new());
     let found: Vec<(usize, bool)> = records
         .into_iter()
-        .filter_map(|record| lines.take(record))
+        .filter_map(|record| lines.push(record))
         .map(|line| (line.text.len(), line.is_partial))
         .collect();
     let expected = [
         (LINE_BYTES_MAX, true),
         (piece.len() + 1, false),
-        (5, true),
-        (8, false),
+        ("token".len(), true),
+        ("next run".len(), false),
         (LINE_BYTES_MAX, true),
     ];
     assert_eq!(found, expected);

@@ -36,7 +36,7 @@ fn embedded_dns_is_used_on_user_defined_networks_only() {
     let web = NetworkId::from_number(7);
     let addresses = ["10.0.1.5/24", "fd00:1::5/64"];
     let id = crate::container_id(task.id);
-    for (network, hostname, own, is_answered) in [
+    for (network, hostname, name, has_embedded_dns) in [
         (Some(web), "", &id[..12], true),
         (Some(web), "me", "me", true),
         (Some(DEFAULT_BRIDGE), "me", "me", false),
@@ -47,10 +47,10 @@ fn embedded_dns_is_used_on_user_defined_networks_only() {
         let hosts = hosts(&task, hostname, sandbox.own_addresses(), Some(&sandbox));
         let hosts: Vec<_> =
             hosts.iter().map(|host| format!("{} {}", host.address, host.names[0])).collect();
-        assert_eq!(hosts, [format!("10.0.1.5 {own}"), format!("fd00:1::5 {own}")]);
+        assert_eq!(hosts, [format!("10.0.1.5 {name}"), format!("fd00:1::5 {name}")]);
         let node = ResolvConf::parse("nameserver 10.9.9.9");
         let dns = resolver(&task, Some(&sandbox), &node, &node).unwrap();
-        let server = if is_answered { "127.0.0.11" } else { "10.9.9.9" };
+        let server = if has_embedded_dns { "127.0.0.11" } else { "10.9.9.9" };
         assert_eq!(dns.nameservers[0].to_string(), server, "{network:?}");
     }
 }
@@ -77,7 +77,7 @@ fn host_gateway_is_the_address_of_the_node() {
     assert_eq!(text(&task, Some(&connected)), expected);
     let internal = sandbox(&[&overlay]);
     assert_eq!(text(&task, Some(&internal)), ["10.0.0.5 db"]);
-    // The gateway of a network of the machine is another device.
+    // The gateway of a macvlan network is a router outside, and not this node.
     overlay.gateways.clone_from(&outbound.gateways);
     overlay.base = InterfaceKind::Device {
         parent: LinkName::outbound(),
@@ -101,6 +101,7 @@ fn containers_use_nameservers_of_their_spec() {
     let mut task = crate::plan::tests::task();
     let web = interface(Some(NetworkId::from_number(7)), &["10.0.1.5/24"]);
     let sandbox = Sandbox::new(task.id, vec![web]);
+    // Returns the nameservers, the search domains and the options.
     let resolv_conf = |task: &Task, sandbox| {
         let dns = resolver(task, sandbox, &machine, &reachable)?;
         let servers: Vec<_> = dns.nameservers.iter().map(ToString::to_string).collect();
@@ -124,9 +125,10 @@ fn resolver_follows_the_networks_unless_a_program_has_replaced_it() {
     let dir = tempfile::tempdir().unwrap();
     let task = crate::plan::tests::task();
     let path = dir.path().join("resolv.conf");
-    let on = |network| Sandbox::new(task.id, vec![interface(Some(network), &["10.0.1.5/24"])]);
-    let bridge = on(DEFAULT_BRIDGE);
-    let web = on(NetworkId::from_number(7));
+    let sandbox_on =
+        |network| Sandbox::new(task.id, vec![interface(Some(network), &["10.0.1.5/24"])]);
+    let bridge = sandbox_on(DEFAULT_BRIDGE);
+    let web = sandbox_on(NetworkId::from_number(7));
     let text = |sandbox| {
         let dns = resolver(&task, Some(sandbox), &host_resolv_conf(), &reachable_resolv_conf());
         dns.unwrap().to_string()
@@ -136,18 +138,18 @@ fn resolver_follows_the_networks_unless_a_program_has_replaced_it() {
         update_resolver(&path, &task, Some(sandbox)).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), text(sandbox));
     }
-    let own = "nameserver 192.0.2.53\n";
-    std::fs::write(&path, own).unwrap();
+    let edited = "nameserver 192.0.2.53\n";
+    std::fs::write(&path, edited).unwrap();
     update_resolver(&path, &task, Some(&bridge)).unwrap();
-    assert_eq!(std::fs::read_to_string(&path).unwrap(), own);
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), edited);
 }
 
 #[test]
 fn hostname_resolves_with_and_without_its_domain() {
     let mut task = crate::plan::tests::task();
-    let short = with_variants("web.example.test".to_owned(), &task);
-    assert_eq!(short, ["web.example.test", "web"]);
+    let names = with_variants("web.example.test".to_owned(), &task);
+    assert_eq!(names, ["web.example.test", "web"]);
     let sysctls = &mut Arc::make_mut(&mut task.spec).container.sysctls;
     sysctls.insert(DOMAIN_NAME.into(), "example.test".to_owned());
-    assert_eq!(with_variants("web".to_owned(), &task), short);
+    assert_eq!(with_variants("web".to_owned(), &task), names);
 }

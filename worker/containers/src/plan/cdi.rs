@@ -47,7 +47,7 @@ pub(super) fn inject(
         return Ok(());
     }
     let descriptions = read(directories)?;
-    let mut used = BTreeSet::new();
+    let mut applied_files = BTreeSet::new();
     let names: BTreeSet<&str> = names.iter().copied().collect();
     for name in names {
         let (kind, device) = name.split_once('=').unwrap_or((name, ""));
@@ -61,7 +61,8 @@ pub(super) fn inject(
             let reason = format!("no file in {directories} describes this CDI device");
             return Err(device_error(name, reason));
         };
-        if used.insert(index) {
+        // The edits that a file has for all of its devices are applied only once.
+        if applied_files.insert(index) {
             apply(spec, &description.container_edits)?;
         }
         apply(spec, &device.container_edits)?;
@@ -69,7 +70,7 @@ pub(super) fn inject(
     Ok(())
 }
 
-/// Reads all descriptions, the most important one last.
+/// Reads all descriptions in order of precedence: a later one overrides an earlier one.
 fn read(directories: &[&Path]) -> Result<Vec<Description>, Error> {
     let mut descriptions = Vec::new();
     for directory in directories {
@@ -101,6 +102,7 @@ fn apply(spec: &mut RuntimeSpec, edits: &Edits) -> Result<(), Error> {
         let (kind, major, minor) = match (node.kind.as_str(), node.major, node.minor) {
             ("c" | "u", Some(major), Some(minor)) => (DeviceKind::Character, major, minor),
             ("b", Some(major), Some(minor)) => (DeviceKind::Block, major, minor),
+            // Without a type and both numbers, they are read from the device on the node.
             _ => {
                 let found = device_node(source, &node.path)?;
                 (found.kind, found.major, found.minor)
@@ -122,19 +124,20 @@ fn apply(spec: &mut RuntimeSpec, edits: &Edits) -> Result<(), Error> {
         add_node(spec, device, access);
     }
     for mount in &edits.mounts {
-        let has = |option: &str| mount.options.iter().any(|given| given == option);
-        // Several devices of a vendor use the same libraries.
+        let has_option = |option: &str| mount.options.iter().any(|given| given == option);
+        // Several devices of a vendor mount the same libraries, so a later mount replaces the
+        // earlier.
         spec.mounts.retain(|known| known.target != mount.container_path);
         spec.mounts.push(RuntimeMount {
             target: mount.container_path.clone(),
             source: MountSource::Bind {
                 path: mount.host_path.clone().into(),
                 propagation: Propagation::Private,
-                recursive: has("rbind"),
+                recursive: has_option("rbind"),
                 writable_below: false,
                 relabel: Default::default(),
             },
-            readonly: has("ro"),
+            readonly: has_option("ro"),
         });
     }
     for hook in &edits.hooks {
@@ -186,9 +189,9 @@ devices:
     fn described_devices_are_added() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("gpus.yaml"), GPUS).unwrap();
-        let other = r#"{"cdiVersion": "0.6.0", "kind": "example.com/nic", "devices": [
+        let nics = r#"{"cdiVersion": "0.6.0", "kind": "example.com/nic", "devices": [
             {"name": "a", "containerEdits": {"env": ["NIC=a"], "additionalGids": [7]}}]}"#;
-        std::fs::write(dir.path().join("nics.json"), other).unwrap();
+        std::fs::write(dir.path().join("nics.json"), nics).unwrap();
         std::fs::write(dir.path().join("README"), "no description").unwrap();
         let directories = [Path::new("/nonexistent"), dir.path()];
         let mut spec = RuntimeSpec::default();
@@ -197,7 +200,9 @@ devices:
         inject(&mut spec, &names, &directories).unwrap();
         assert_eq!(spec.env, ["DRIVER=1", "NIC=a"]);
         assert_eq!(spec.additional_groups, ["7"]);
-        let devices = spec.devices.iter().map(|one| (&*one.path, one.major, one.minor, one.gid));
+        // `/dev/gpu0` has the numbers of its host path: `/dev/null` is device 1:3.
+        let devices =
+            spec.devices.iter().map(|node| (&*node.path, node.major, node.minor, node.gid));
         assert_eq!(
             devices.collect::<Vec<_>>(),
             [("/dev/gpu0", 1, 3, 0), ("/dev/gpu1", 195, 1, 44)]

@@ -17,7 +17,7 @@ use types::resources::BlockIoKind;
 use super::mounts::check_sources;
 use super::{Error, Plan, cdi};
 
-/// Directories below a directory of devices that are searched.
+/// Maximum depth to which a directory of devices is searched.
 const DEPTH_MAX: usize = 4;
 
 /// Completes the plan of a task. `reserved` contains the names of its generic resources, and `ids`
@@ -31,17 +31,17 @@ pub(crate) fn resolve(
     let spec = &mut plan.spec;
     let container = &task.spec.container;
     resolve_binds(spec, task, ids)?;
-    let mut names: Vec<&str> = Vec::new();
+    let mut cdi_names: Vec<&str> = Vec::new();
     for device in &container.devices {
         if device.is_cdi() {
-            names.push(&device.path_on_host);
+            cdi_names.push(&device.path_on_host);
         } else {
             add_device(spec, device)?;
         }
     }
-    // A node can announce CDI devices as generic resources. The reserved ones are available.
-    names.extend(reserved.iter().map(String::as_str).filter(|name| cdi::is_name(name)));
-    cdi::inject(spec, &names, &cdi::DIRECTORIES.map(Path::new))?;
+    // A node can announce CDI devices as generic resources. The container gets the reserved ones.
+    cdi_names.extend(reserved.iter().map(String::as_str).filter(|name| cdi::is_name(name)));
+    cdi::inject(spec, &cdi_names, &cdi::DIRECTORIES.map(Path::new))?;
     for rule in &container.device_cgroup_rules {
         let rule = rule.value().map_err(|error| device_error(rule, error))?;
         let permission = |kind: &DeviceKind| DeviceRule {
@@ -63,7 +63,7 @@ pub(crate) fn resolve_binds(
     task: &Task,
     ids: Option<IdRange>,
 ) -> Result<(), Error> {
-    // Volumes and images are planned separately.
+    // `spec.mounts` starts with the bind and tmpfs mounts of the task, in the same order.
     let is_planned = |mount: &&Mount| matches!(mount.kind, MountKind::Bind | MountKind::Tmpfs);
     let mounts = task.spec.container.mounts.iter().filter(is_planned);
     for (mount, planned) in mounts.zip(&spec.mounts) {
@@ -107,7 +107,8 @@ fn create_source(
     if !options.create_mountpoint || path.exists() {
         return Ok(());
     }
-    // The directory is made for the container, whose root has no rights of the host's root.
+    // With a user namespace, the container's root is another user on the host, and must own the
+    // directory to write to it.
     let root = ids.map(IdRange::root);
     create_readable(path, root).map_err(|error| Error::Mount {
         kind: MountKind::Bind,
@@ -136,7 +137,7 @@ pub(super) fn device_error(name: &str, reason: impl ToString) -> Error {
     Error::Device { name: name.to_owned(), reason: reason.to_string() }
 }
 
-/// Gives a container that is no task a device of the node, or all devices in a directory. Blocks.
+/// Adds a device of the node, or all devices in a directory, to a spec without a task. Blocks.
 pub fn share_device(spec: &mut RuntimeSpec, path: &str) -> Result<(), String> {
     add_devices(spec, path, path, "rwm", 0).map_err(|error| error.to_string())
 }
@@ -149,9 +150,9 @@ fn add_device(spec: &mut RuntimeSpec, device: &Device) -> Result<(), Error> {
         target => target,
     };
     let access = device.access().map_err(|error| device_error(source, error))?;
-    let before = spec.devices.len();
+    let count_before = spec.devices.len();
     add_devices(spec, source, target, access, 0)?;
-    if spec.devices.len() == before {
+    if spec.devices.len() == count_before {
         return Err(device_error(source, "the directory contains no devices"));
     }
     Ok(())
@@ -176,7 +177,7 @@ fn add_devices(
         let entry = entry.map_err(failed)?;
         let kind = file_type(&entry).map_err(failed)?;
         let name = entry.file_name();
-        // Links are other names of devices in the same directory.
+        // Symbolic links are skipped: they are other names of devices in the same directory.
         if (kind.is_dir() || kind.is_char_device() || kind.is_block_device())
             && let Some(name) = name.to_str()
         {
@@ -190,15 +191,15 @@ fn add_devices(
 
 /// Adds all devices of the node, and the permission to use any other. Blocks.
 pub(crate) fn add_all_devices(spec: &mut RuntimeSpec) -> Result<(), Error> {
-    /// Terminals, and links to file systems, of which each container has its own.
-    const OWN: [&str; 6] = ["console", "fd", "mqueue", "ptmx", "pts", "shm"];
+    /// Entries of `/dev` that are skipped, because each container has its own.
+    const PER_CONTAINER: [&str; 6] = ["console", "fd", "mqueue", "ptmx", "pts", "shm"];
     let failed = |error: std::io::Error| device_error("/dev", error);
     for entry in std::fs::read_dir("/dev").map_err(failed)? {
         let entry = entry.map_err(failed)?;
         let name = entry.file_name();
         let kind = file_type(&entry).map_err(failed)?;
         if let Some(name) = name.to_str()
-            && !OWN.contains(&name)
+            && !PER_CONTAINER.contains(&name)
             // LXC mounts a procfs and a sysfs in `.lxc`.
             && !name.starts_with('.')
             && (kind.is_dir() || kind.is_char_device() || kind.is_block_device())

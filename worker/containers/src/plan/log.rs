@@ -20,16 +20,16 @@ const JOURNALD: &str = "/run/systemd/journal/socket";
 /// Default name of a container in journald and syslog.
 const TAG_DEFAULT: &str = "{{.ID}}";
 
-/// Adds the destinations of the output to a plan. Returns what readers need to know. Blocks,
-/// because it resolves the name of a syslog server.
+/// Adds the destinations of the output to a plan. Returns the settings that readers of the log
+/// need. Blocks, because it resolves the name of a syslog server.
 pub(crate) fn log(
     plan: &mut Plan,
     task: &Task,
     node: TaskNode<'_>,
     image: &ImageConfig,
-    of_node: &LogDriver,
+    node_driver: &LogDriver,
 ) -> Result<LogRecord, Error> {
-    let driver = LogDriver::of_task(task.spec.log_driver.as_ref(), of_node);
+    let driver = LogDriver::of_task(task.spec.log_driver.as_ref(), node_driver);
     let settings = driver.parse().map_err(|error| Error::Log(error.to_string()))?;
     let mut details = details(plan, image, &settings);
     let tag = settings.tag.as_deref();
@@ -116,8 +116,8 @@ fn plan_receiver(
                 SyslogAddress::Udp(host, port) => LogAddress::Udp(resolve(host, *port)?),
                 SyslogAddress::Tcp(host, port) => LogAddress::Tcp(resolve(host, *port)?),
                 SyslogAddress::Tls(host, port, options) => {
-                    // The shim reads the files too, but can report no error.
-                    check_tls(host, options).map_err(|reason| of_server(host, reason))?;
+                    // The shim reads the TLS files too, but cannot report an error to the user.
+                    check_tls(host, options).map_err(|reason| syslog_error(host, reason))?;
                     LogAddress::Tls {
                         address: resolve(host, *port)?,
                         host: host.clone(),
@@ -148,11 +148,11 @@ fn journald_name(name: &str) -> Option<String> {
 
 fn resolve(host: &str, port: u16) -> Result<SocketAddr, Error> {
     let mut found =
-        (host, port).to_socket_addrs().map_err(|error| of_server(host, error.to_string()))?;
-    found.next().ok_or_else(|| of_server(host, "it has no address".to_owned()))
+        (host, port).to_socket_addrs().map_err(|error| syslog_error(host, error.to_string()))?;
+    found.next().ok_or_else(|| syslog_error(host, "it has no address".to_owned()))
 }
 
-fn of_server(host: &str, reason: String) -> Error {
+fn syslog_error(host: &str, reason: String) -> Error {
     Error::Log(format!("syslog server {host}: {reason}"))
 }
 
@@ -224,6 +224,7 @@ mod tests {
             address: LogAddress::Udp("127.0.0.1:5514".parse().unwrap()),
             format: LogFormat::Syslog {
                 version: SyslogFormat::Rfc5424,
+                // `daemon`, the default.
                 facility: 3,
                 hostname: "m1".to_owned(),
                 tag: "web:1".to_owned(),

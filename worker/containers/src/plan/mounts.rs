@@ -22,15 +22,15 @@ pub(super) fn plan(
     let mut targets = BTreeSet::new();
     let mut mounts = Vec::with_capacity(spec.len());
     for mount in spec {
-        let filled = |text: &str| {
+        let expanded = |text: &str| {
             expand(text, task, node).map_err(|source| Error::Template { field: "mounts", source })
         };
-        let source = filled(&mount.source)?;
-        let target = filled(&mount.target)?;
+        let source = expanded(&mount.source)?;
+        let target = expanded(&mount.target)?;
         // Placeholders can make a path invalid.
         let invalid =
             |error: PathError| Error::Mount { kind: mount.kind, reason: error.to_string() };
-        let place: MountTarget = target.parse().map_err(invalid)?;
+        let parsed_target: MountTarget = target.parse().map_err(invalid)?;
         let source = match mount.kind {
             MountKind::Bind => {
                 check_bind_source(&source).map_err(invalid)?;
@@ -40,7 +40,7 @@ pub(super) fn plan(
             // The node mounts them as volumes.
             MountKind::Volume | MountKind::Image => None,
         };
-        if !targets.insert(place) {
+        if !targets.insert(parsed_target) {
             return Err(Error::DuplicateMount(target));
         }
         if let Some(source) = source {
@@ -69,9 +69,9 @@ pub(super) fn check_sources(mounts: &[RuntimeMount]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Lets bind mounts that contain the directory of the daemon, or lie in it, follow the node, as in
-/// Docker. Otherwise they would keep the mounts of other containers, which could then not be
-/// removed. `mounts` are those that [`plan`] has made of `spec`.
+/// Changes private bind mounts that contain the daemon's directory, or lie in it, to slave
+/// propagation, as in Docker. Otherwise they would keep copies of other containers' mounts, and
+/// those containers could not be removed. `mounts` is the result of [`plan`] for `spec`.
 pub(crate) fn follow_node(
     mounts: &mut [RuntimeMount],
     spec: &[container_spec::Mount],
@@ -80,14 +80,12 @@ pub(crate) fn follow_node(
     let planned =
         spec.iter().filter(|mount| matches!(mount.kind, MountKind::Bind | MountKind::Tmpfs));
     for (mount, requested) in mounts.iter_mut().zip(planned) {
-        if let MountSource::Bind {
-            path, propagation, ..
-        } = &mut mount.source
-            && *propagation == Propagation::Private
-            && (state_dir.starts_with(&*path) || state_dir.parent().is_some_and(|all| path.starts_with(all)))
-            // Later mounts of the node would be writable below a recursively read-only mount.
-            && requested.bind.recursive != BindRecursive::Readonly
-        {
+        let MountSource::Bind { path, propagation, .. } = &mut mount.source else { continue };
+        let overlaps_daemon_dir = state_dir.starts_with(&*path)
+            || state_dir.parent().is_some_and(|daemon_dir| path.starts_with(daemon_dir));
+        // Later mounts of the node would be writable below a recursively read-only mount.
+        let may_propagate = requested.bind.recursive != BindRecursive::Readonly;
+        if *propagation == Propagation::Private && overlaps_daemon_dir && may_propagate {
             *propagation = Propagation::Slave;
         }
     }
@@ -109,14 +107,15 @@ fn bind(source: String, options: &BindOptions) -> MountSource {
 
 fn tmpfs(mount: &container_spec::Mount) -> MountSource {
     if mount.tmpfs_exec || !mount.tmpfs_options.is_empty() {
-        // Unlike a tmpfs with default options, other file systems are executable.
+        // `MountSource::Tmpfs` is always `noexec` and takes no further options, so this uses the
+        // general kind of mount, which is executable unless `noexec` is given.
         let mode = if mount.tmpfs_mode > 0 { mount.tmpfs_mode } else { 0o1777 };
         let mut options = vec![format!("mode={mode:o}")];
         options.extend(
             (mount.tmpfs_size_bytes > 0).then(|| format!("size={}", mount.tmpfs_size_bytes)),
         );
         options.extend((!mount.tmpfs_exec).then(|| "noexec".to_owned()));
-        // The last size applies.
+        // The user's options come last, so that they override the ones above.
         options.extend_from_slice(&mount.tmpfs_options);
         return MountSource::Filesystem {
             fs_type: "tmpfs".to_owned(),
@@ -142,6 +141,7 @@ mod tests {
             source: bind(source.to_owned(), &BindOptions { propagation, ..BindOptions::default() }),
             readonly: true,
         };
+        // `/var/li` is a prefix of the text of the state directory, but not of its path.
         for (source, recursive, requested, expected) in [
             ("/", Enabled, Requested::Rprivate, Requested::Rslave),
             ("/", Readonly, Requested::Rprivate, Requested::Rprivate),

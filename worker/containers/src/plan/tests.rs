@@ -40,7 +40,8 @@ fn planned(image: &ImageConfig, change: impl FnOnce(&mut TaskSpec)) -> Result<Pl
 
 #[test]
 fn command_and_arguments_override_the_image() {
-    // Entrypoint and command of the image, command and arguments of the spec.
+    // Entrypoint and command of the image, command and arguments of the spec, and the expected
+    // command line (`None` for an error).
     type Case = (
         &'static [&'static str],
         &'static [&'static str],
@@ -124,7 +125,7 @@ fn image_provides_missing_settings() {
     let plan = planned(&image, |_| {}).unwrap();
     assert_eq!(plan.spec.layers, [PathBuf::from("/layer")]);
     assert_eq!((plan.spec.user.as_str(), plan.spec.cwd.as_str()), ("www", "/srv"));
-    assert_eq!(plan.stop_signal, 3);
+    assert_eq!(plan.stop_signal, 3, "SIGQUIT");
     let plan = planned(&image, |spec| {
         spec.container.user = "7:8".to_owned();
         spec.container.groups = texts(&["9", "adm"]);
@@ -139,7 +140,7 @@ fn image_provides_missing_settings() {
     .unwrap();
     assert_eq!((plan.spec.user.as_str(), plan.spec.cwd.as_str()), ("7:8", "/tmp"));
     assert_eq!(plan.spec.additional_groups, ["9", "adm"]);
-    assert_eq!(plan.stop_signal, 10);
+    assert_eq!(plan.stop_signal, 10, "SIGUSR1");
     assert_eq!(plan.spec.hostname, "h4");
     assert!(plan.spec.readonly_rootfs);
     assert!(plan.spec.no_new_privileges);
@@ -163,9 +164,9 @@ fn defaults_apply_without_settings() {
         ..RuntimeSpec::default()
     };
     assert_eq!(plan.spec, default);
-    assert_eq!(plan.stop_signal, 15);
+    assert_eq!(plan.stop_signal, 15, "SIGTERM");
     let image = ImageConfig { stop_signal: "NONSENSE".to_owned(), ..image() };
-    assert_eq!(planned(&image, |_| {}).unwrap().stop_signal, 15);
+    assert_eq!(planned(&image, |_| {}).unwrap().stop_signal, 15, "SIGTERM");
 }
 
 #[test]
@@ -316,7 +317,7 @@ fn invalid_specs_are_rejected_with_reason() {
 #[test]
 fn bind_sources_must_exist() {
     let dir = tempfile::tempdir().unwrap();
-    let bound = |path: PathBuf| RuntimeMount {
+    let bind_mount = |path: PathBuf| RuntimeMount {
         target: "/a".to_owned(),
         source: MountSource::Bind {
             path,
@@ -327,8 +328,8 @@ fn bind_sources_must_exist() {
         },
         readonly: false,
     };
-    assert_eq!(check_sources(&[bound(dir.path().to_owned())]), Ok(()));
-    let error = check_sources(&[bound("/nonexistent/a".into())]).unwrap_err();
+    assert_eq!(check_sources(&[bind_mount(dir.path().to_owned())]), Ok(()));
+    let error = check_sources(&[bind_mount("/nonexistent/a".into())]).unwrap_err();
     assert_eq!(
         error.to_string(),
         "invalid mount config for type \"bind\": bind source path does not exist: /nonexistent/a"
@@ -371,6 +372,7 @@ fn volumes_of_spec_replace_those_of_image() {
         name: name.to_owned(),
         ..VolumeRequest::default()
     };
+    // `/data` and `/tmp` have mounts, so only `cache` gets an anonymous volume.
     let expected = [request("/data", "db-4"), request("/cache", "")];
     assert_eq!(plan.unwrap().volumes, expected);
     for volume in ["/..", "/", ""] {

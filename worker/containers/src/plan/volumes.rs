@@ -23,25 +23,26 @@ pub(crate) struct ImageMount {
     pub(crate) subpath: String,
 }
 
-/// Returns the volumes of the spec, and a new one for each path in `declared` without a mount.
+/// Returns the volumes of the spec, and an anonymous volume for each path that the image has
+/// `declared` and that has no mount.
 pub(super) fn plan(
     task: &Task,
     node: TaskNode<'_>,
     declared: &[String],
 ) -> Result<Vec<VolumeRequest>, Error> {
-    let filled = |text: &str| {
+    let expanded = |text: &str| {
         expand(text, task, node).map_err(|source| Error::Template { field: "mounts", source })
     };
     let mounts = &task.spec.container.mounts;
     let mut volumes = vec![];
     let mut targets = BTreeSet::new();
     for mount in mounts {
-        let target = filled(&mount.target)?;
+        let target = expanded(&mount.target)?;
         targets.insert(plain_path(&target));
         if mount.kind == MountKind::Volume {
             volumes.push(VolumeRequest {
                 target,
-                name: filled(&mount.source)?,
+                name: expanded(&mount.source)?,
                 readonly: mount.read_only,
                 options: mount.volume.clone(),
             });
@@ -55,18 +56,19 @@ pub(super) fn plan(
     }
     for target in declared {
         // Dockerfiles can have relative paths.
-        let place = clean_path(target);
-        if place == "/" {
+        let absolute = clean_path(target);
+        if absolute == "/" {
             let problem = "cannot be the root directory";
             return Err(invalid(format!("the volume {target:?} of the image {problem}")));
         }
-        if targets.insert(place.clone()) {
+        if targets.insert(absolute.clone()) {
             volumes.push(VolumeRequest {
-                // The name of the volume is derived from this text, so `/data/` keeps its slash.
-                target: if target.starts_with('/') && plain_path(target) == place {
+                // The name of an anonymous volume is derived from its target, so the target keeps
+                // its spelling where possible: `/data/` keeps its slash.
+                target: if target.starts_with('/') && plain_path(target) == absolute {
                     target.clone()
                 } else {
-                    place
+                    absolute
                 },
                 ..VolumeRequest::default()
             });

@@ -20,15 +20,16 @@ impl Resource for Devices {
         let task = Arc::clone(&new.task);
         let requested = &task.spec.resources.reservations.generic;
         let reserved = shared.records.reserve(task.id, &shared.resources, requested);
-        // A task that is about to exit may still use them.
+        // The error is temporary, because a task that is about to exit may still hold the
+        // resources.
         let reserved = reserved.map_err(Error::Temporary)?;
         let variables = environment(requested, &reserved);
         let names: Vec<String> = reserved.values().flatten().cloned().collect();
         new.record.resources = reserved;
         let plan = std::mem::take(&mut new.plan);
         let has_host_users = new.local.as_ref().is_some_and(|local| local.without_user_namespace);
-        let ids = shared.runtime.ids().filter(|_| !has_host_users);
-        let resolved = blocking(move || plan::resolve(plan, &task, &names, ids));
+        let user_ids = shared.runtime.ids().filter(|_| !has_host_users);
+        let resolved = blocking(move || plan::resolve(plan, &task, &names, user_ids));
         new.plan = resolved.await?;
         new.plan.spec.env.extend(variables);
         Ok(())

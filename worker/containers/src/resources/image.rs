@@ -22,12 +22,12 @@ impl Resource for Image {
         let shared = Arc::clone(&new.shared);
         let task = Arc::clone(&new.task);
         let local = new.local.clone();
-        let claimed = blocking(move || claim(&shared, &task, local.as_deref())).await;
+        let claimed = blocking(move || claim_and_plan(&shared, &task, local.as_deref())).await;
         (new.image, new.plan, new.record) = claimed?;
         if let (Some(puller), None) = (&new.shared.puller, &new.local) {
-            // The names can refer to other images than during the download.
+            // Trust is checked again, because a tag may have moved to another image since the pull.
             let ids = new.record.image.iter().chain(&new.record.mounted_images);
-            for (name, id) in names(&new.task).iter().zip(ids) {
+            for (name, id) in image_names(&new.task).iter().zip(ids) {
                 let checked = puller.check_trust(name, *id).await;
                 checked.map_err(|error| Error::fatal(&error))?;
             }
@@ -47,7 +47,7 @@ pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(),
     let Some(puller) = &shared.puller else {
         return Ok(());
     };
-    // Images use most of the disk.
+    // Images use most of the disk, so space is checked before the download too.
     let has_room = shared.make_room(task.id).await;
     has_room.map_err(Error::Fatal)?;
     let pulled = puller.prepare(task).await;
@@ -56,13 +56,14 @@ pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(),
         let pulled = puller.prepare_mount(&mount.image).await;
         pulled.map_err(|error| Error::fatal(&error))?;
     }
-    // A container of the previous daemon has been verified, and must not wait for the managers.
+    // If a record exists, the previous daemon has verified the images and created the container,
+    // which must not wait for the managers again.
     let node = Arc::clone(shared);
     let id = task.id;
     if blocking(move || node.records.get(id).is_some()).await {
         return Ok(());
     }
-    for name in names(task) {
+    for name in image_names(task) {
         let signed = puller.prepare_signature(task, &name).await;
         signed.map_err(|error| Error::fatal(&error))?;
     }
@@ -70,14 +71,14 @@ pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(),
 }
 
 /// The image of a task, and then those that it mounts.
-fn names(task: &Task) -> Vec<String> {
+fn image_names(task: &Task) -> Vec<String> {
     let container = &task.spec.container;
     let mounted = plan::images(&container.mounts).map(|mount| mount.image);
     std::iter::once(container.image.to_string()).chain(mounted).collect()
 }
 
-/// Prevents the removal of the images, and plans the container from its own one. Blocks.
-fn claim(
+/// Protects the images from removal, and plans the container from its own image. Blocks.
+fn claim_and_plan(
     shared: &Shared,
     task: &Task,
     local: Option<&LocalOptions>,

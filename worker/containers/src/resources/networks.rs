@@ -19,15 +19,15 @@ use crate::shared::Shared;
 pub(super) struct Networks;
 
 impl Shared {
-    /// Attaches a running container to the current networks of its task, and resolves their names
-    /// in it.
+    /// Attaches a running container to the current networks of its task, and updates its
+    /// `resolv.conf` to match.
     pub(crate) async fn adjust_networks(
         &self,
         task: &Task,
         container: &Container,
     ) -> Result<(), Error> {
-        let present = networks_of(self.networks.sandbox(task.id).as_ref());
-        self.reported_networks.lock().entry(task.id).or_insert(present);
+        let initial = networks_of(self.networks.sandbox(task.id).as_ref());
+        self.reported_networks.lock().entry(task.id).or_insert(initial);
         self.networks.adjust(task, container.pid()).await?;
         self.report_changes(task.id);
         let sandbox = self.networks.sandbox(task.id);
@@ -37,14 +37,14 @@ impl Shared {
         updated.await.map_err(|error| Error::temporary(&error))
     }
 
-    /// Reports each change once, although a user and the controller can adjust a container at the
-    /// same time.
+    /// Reports the networks that were connected or disconnected since the last report. Each change
+    /// is reported once, even if a user and the controller adjust a container at the same time.
     fn report_changes(&self, task: TaskId) {
-        if let Some(before) = self.reported_networks.lock().get_mut(&task) {
-            let after = networks_of(self.networks.sandbox(task).as_ref());
-            report(self, task, &(&*before - &after), "disconnect");
-            report(self, task, &(&after - &*before), "connect");
-            *before = after;
+        if let Some(reported) = self.reported_networks.lock().get_mut(&task) {
+            let current = networks_of(self.networks.sandbox(task).as_ref());
+            report(self, task, &(&*reported - &current), "disconnect");
+            report(self, task, &(&current - &*reported), "connect");
+            *reported = current;
         }
     }
 }
@@ -57,8 +57,9 @@ impl Resource for Networks {
         let task = &new.task;
         let sandbox = new.sandbox.as_ref();
         let spec = &mut new.plan.spec;
-        let own = sandbox.map(|sandbox| new.shared.networks.hostname_addresses(sandbox));
-        spec.extra_hosts = names::hosts(task, &spec.hostname, own.unwrap_or_default(), sandbox);
+        let own_addresses = sandbox.map(|sandbox| new.shared.networks.hostname_addresses(sandbox));
+        spec.extra_hosts =
+            names::hosts(task, &spec.hostname, own_addresses.unwrap_or_default(), sandbox);
         if let Some(local) = &new.local {
             spec.extra_hosts.extend_from_slice(&local.links.hosts);
         }

@@ -59,7 +59,7 @@ enum FillError {
     Placeholder(#[from] task::Error),
     /// The template, or a secret or config in it, is not UTF-8.
     #[error("it is not valid UTF-8")]
-    NoText,
+    NotUtf8,
     /// A referenced secret, config or variable is not available.
     #[error("{0}")]
     Missing(String),
@@ -97,13 +97,15 @@ fn gather(
             (ReferenceTarget::File(_), None) => {}
         }
     }
-    let below = format!("{SECRETS_DIR}/");
-    let mut in_dir = vec![];
+    // Files below `SECRETS_DIR` are mounted as one directory. All other files get numbers as names
+    // in a second mount, and are mounted one by one on their targets.
+    let secrets_prefix = format!("{SECRETS_DIR}/");
+    let mut in_secrets_dir = vec![];
     let mut elsewhere = vec![];
     let mut elsewhere_targets = vec![];
     for (path, (data, target, used)) in &files {
-        let (list, path) = match path.strip_prefix(&below) {
-            Some(rest) => (&mut in_dir, rest.to_owned()),
+        let (list, path) = match path.strip_prefix(&secrets_prefix) {
+            Some(rest) => (&mut in_secrets_dir, rest.to_owned()),
             None => {
                 let number = elsewhere_targets.len().to_string();
                 elsewhere_targets.push((number.clone(), path.clone()));
@@ -112,15 +114,15 @@ fn gather(
         };
         list.push(ContentFile {
             path,
-            uid: number(used, "uid", &target.uid)?,
-            gid: number(used, "gid", &target.gid)?,
+            uid: parse_owner(used, "uid", &target.uid)?,
+            gid: parse_owner(used, "gid", &target.gid)?,
             mode: target.mode,
             data,
         });
     }
     let mut mounts = vec![];
-    if !in_dir.is_empty() {
-        let mount = runtime.content_mount(&in_dir).map_err(Error::Mount)?;
+    if !in_secrets_dir.is_empty() {
+        let mount = runtime.content_mount(&in_secrets_dir).map_err(Error::Mount)?;
         let target = MountTarget::Directory(SECRETS_DIR.to_owned());
         mounts.push(SecretMount { mount, target });
     }
@@ -145,23 +147,23 @@ fn expanded(
     }
     let failed =
         |source| Error::Template { kind: used.id.kind(), name: used.name.to_owned(), source };
-    let text = std::str::from_utf8(&opened.data).map_err(|_| failed(FillError::NoText))?;
-    let found = |kind: &str, target: &str| -> Result<Zeroizing<String>, FillError> {
+    let text = std::str::from_utf8(&opened.data).map_err(|_| failed(FillError::NotUtf8))?;
+    let find_content = |kind: &str, target: &str| -> Result<Zeroizing<String>, FillError> {
         let mut uses = task.spec.container.contents();
-        let wanted = uses.find(|used| used.id.kind() == kind && is_target(used, target));
+        let referenced = uses.find(|used| used.id.kind() == kind && is_target(used, target));
         let opened = contents
-            .open(task.id, &wanted.ok_or_else(|| unknown(kind, target))?)
+            .open(task.id, &referenced.ok_or_else(|| unknown(kind, target))?)
             .map_err(|error| FillError::Missing(error.to_string()))?;
-        let text = std::str::from_utf8(&opened.data).map_err(|_| FillError::NoText)?;
+        let text = std::str::from_utf8(&opened.data).map_err(|_| FillError::NotUtf8)?;
         Ok(Zeroizing::new(text.to_owned()))
     };
-    let mut filled = fill(text, task, node, &found).map_err(failed)?;
+    let mut filled = render(text, task, node, &find_content).map_err(failed)?;
     Ok(Zeroizing::new(std::mem::take(&mut *filled).into_bytes()))
 }
 
 /// Renders a secret or config. In addition to fields supports `secret "TARGET"`, `config "TARGET"`
 /// and `env "NAME"` of the same task.
-fn fill(
+fn render(
     text: &str,
     task: &Task,
     node: TaskNode<'_>,
@@ -192,6 +194,7 @@ fn is_target(used: &ContentUse<'_>, target: &str) -> bool {
     }
 }
 
+/// Returns `NAME=value` for a content that is passed as an environment variable.
 fn variable(
     name: &str,
     used: &ContentUse<'_>,
@@ -219,7 +222,7 @@ fn variable(
     Ok(pair)
 }
 
-fn number(used: &ContentUse<'_>, part: &'static str, value: &str) -> Result<u32, Error> {
+fn parse_owner(used: &ContentUse<'_>, part: &'static str, value: &str) -> Result<u32, Error> {
     value.parse().map_err(|_| Error::Owner {
         kind: used.id.kind(),
         name: used.name.to_owned(),
@@ -249,7 +252,7 @@ mod tests {
             other => Err(FillError::Missing(format!("no {other}"))),
         };
         let expand = |text: &str| {
-            let whole = fill(text, &task, node(&platform), &find)?;
+            let whole = render(text, &task, node(&platform), &find)?;
             Ok::<_, FillError>(whole.to_string())
         };
         for (text, expected) in [

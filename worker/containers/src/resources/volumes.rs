@@ -22,8 +22,8 @@ impl Resource for Volumes {
         }
         let names = requests.iter().map(|volume| volume.name.clone());
         new.record.volumes = names.filter(|name| !name.is_empty()).collect();
-        // The task gives up its turn, because a plugin or the server of a file system may respond
-        // late.
+        // The task gives up its turn while it waits, because a plugin or the server of a file
+        // system may respond late, and other tasks should be created meanwhile.
         new.turn = Turn::default();
         let store = &new.shared.volumes;
         let name = new.task.name();
@@ -42,8 +42,8 @@ impl Resource for Volumes {
         new.begin_turn().await
     }
 
-    /// Notes that the files of the image are complete. From now on they are never copied again,
-    /// because the program may have changed them.
+    /// Marks the files that were copied from the image into the volumes as complete. From now on
+    /// they are never copied again, because the program may have changed them.
     async fn connect(&self, new: &mut Preparation, _container: &Container) -> Result<(), Error> {
         let store = new.shared.volumes.clone();
         let task = new.task.id;

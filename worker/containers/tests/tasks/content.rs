@@ -39,7 +39,7 @@ fn config(number: u128, target: ReferenceTarget) -> ConfigReference {
 }
 
 /// Sends a secret, a config, and a template that reads both, as managers would.
-fn sent(contents: &Contents) {
+fn send_contents(contents: &Contents) {
     let key = |id| ContentKey { id, version: 1, task: None };
     let id = key(ContentId::Secret(SecretId::from_number(1)));
     let plain = Plain::new(b"hunter2".to_vec());
@@ -54,7 +54,7 @@ fn sent(contents: &Contents) {
     }
 }
 
-fn reading(script: &str) -> Task {
+fn task_with_contents(script: &str) -> Task {
     with(sh(1, script), |spec| {
         let container = &mut spec.container;
         container.secrets = vec![
@@ -75,8 +75,10 @@ async fn secrets_and_configs_are_files_in_memory() {
         return;
     };
     let contents = Contents::new();
-    sent(&contents);
+    send_contents(&contents);
     machine.executor().set_contents(contents.clone());
+    // The script prints the contents, their modes and owners, two refused writes, the numbers of
+    // read-only mounts for the directory (1) and for single files (3), and the directory.
     let script = "cat /run/secrets/db; echo; cat /etc/app/pw; echo; cat /plain; echo
         cat /etc/app/app.conf; echo; echo $DB_PASSWORD
         stat -c '%a %u %g' /run/secrets/db /etc/app/pw /plain /etc/app/app.conf
@@ -87,14 +89,14 @@ async fn secrets_and_configs_are_files_in_memory() {
     let expected = "hunter2\nhunter2\nport=80\nweb:hunter2:port=80\nhunter2\n\
                     444 0 33\n400 1000 33\n444 0 33\n440 0 33\n\
                     refused\nrefused\n1\n3\ndb";
-    assert_eq!(output(&machine, reading(script)).await, expected);
+    assert_eq!(output(&machine, task_with_contents(script)).await, expected);
     machine.remap_users();
     machine.executor().set_contents(contents);
-    let with_user_namespace = output(&machine, reading(script)).await;
+    let with_user_namespace = output(&machine, task_with_contents(script)).await;
     assert_eq!(with_user_namespace, expected);
     let mut found = vec![];
-    holding(machine.dir.path(), b"hunter2", &mut found);
-    // The container's own output may contain them.
+    find_in_files(machine.dir.path(), b"hunter2", &mut found);
+    // The secret is nowhere on disk, except in the logs, to which the script has printed it.
     found.retain(|path| !path.to_string_lossy().contains("/log/"));
     assert_eq!(found, Vec::<std::path::PathBuf>::new());
 }
@@ -106,12 +108,12 @@ async fn task_waits_for_secrets_and_invalid_template_is_reported() {
     };
     let contents = Contents::new();
     machine.executor().set_contents(contents.clone());
-    let controller = machine.executor().controller(Arc::new(reading("true")));
+    let controller = machine.executor().controller(Arc::new(task_with_contents("true")));
     let waiting = controller.prepare().await.unwrap_err();
     let text = "waiting for secret db version 1 from the managers".to_owned();
     assert_eq!(waiting, Error::Temporary(text));
-    sent(&contents);
-    let wrong = with(reading("true"), |spec| {
+    send_contents(&contents);
+    let wrong = with(task_with_contents("true"), |spec| {
         // Without the config that the template reads.
         spec.container.configs.remove(0);
     });
@@ -121,12 +123,12 @@ async fn task_waits_for_secrets_and_invalid_template_is_reported() {
     assert_eq!(refused, expected);
 }
 
-/// All files below a directory that contain the bytes.
-fn holding(dir: &std::path::Path, needle: &[u8], found: &mut Vec<std::path::PathBuf>) {
+/// Adds all files below `dir` that contain `needle` to `found`.
+fn find_in_files(dir: &std::path::Path, needle: &[u8], found: &mut Vec<std::path::PathBuf>) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         match entry.file_type() {
-            Ok(kind) if kind.is_dir() => holding(&path, needle, found),
+            Ok(kind) if kind.is_dir() => find_in_files(&path, needle, found),
             Ok(kind) if kind.is_file() => {
                 let bytes = std::fs::read(&path).unwrap_or_default();
                 if bytes.windows(needle.len()).any(|window| window == needle) {

@@ -10,8 +10,14 @@ use types::{Task, TaskState};
 
 use crate::machine::{Machine, drive, lines, sh, with};
 
-/// A running task that has installed its signal handler.
-async fn ready(machine: &Machine, task: &mut Task) -> std::sync::Arc<dyn Controller> {
+/// The exit code after SIGKILL.
+const KILLED: i32 = 137;
+
+/// Just below the default grace period of 10 seconds.
+const BEFORE_GRACE_ENDS: Duration = Duration::from_secs(9);
+
+/// Starts a task, waits until it has installed its signal handler, and requests its shutdown.
+async fn start_for_shutdown(machine: &Machine, task: &mut Task) -> std::sync::Arc<dyn Controller> {
     let controller = machine.controller(task);
     drive(&*controller, task, TaskState::Running).await;
     let log = machine.container_dir(task).join("log/0000000001");
@@ -21,10 +27,10 @@ async fn ready(machine: &Machine, task: &mut Task) -> std::sync::Arc<dyn Control
     controller
 }
 
-/// Handles a signal. The shell only runs traps between commands or during `wait`.
-fn trapping(number: u128, signal: &str, what: &str) -> Task {
+/// A task that runs `handler` on a signal. Shells only run traps between commands or in `wait`.
+fn trapping(number: u128, signal: &str, handler: &str) -> Task {
     let script =
-        format!("trap '{what}' {signal}; echo ready; while true; do sleep 1000 & wait $!; done");
+        format!("trap '{handler}' {signal}; echo ready; while true; do sleep 1000 & wait $!; done");
     sh(number, &script)
 }
 
@@ -33,15 +39,15 @@ async fn stop_signal_is_sent_first() {
     let Some(machine) = Machine::new() else {
         return;
     };
-    let mut quick = trapping(1, "TERM", "exit 4");
-    let mut custom = with(trapping(2, "USR1", "exit 5"), |spec| {
+    let mut default_signal = trapping(1, "TERM", "exit 4");
+    let mut custom_signal = with(trapping(2, "USR1", "exit 5"), |spec| {
         spec.container.stop_signal = "SIGUSR1".into();
     });
-    for (task, code) in [(&mut quick, 4), (&mut custom, 5)] {
-        let controller = ready(&machine, task).await;
+    for (task, code) in [(&mut default_signal, 4), (&mut custom_signal, 5)] {
+        let controller = start_for_shutdown(&machine, task).await;
         let start = Instant::now();
         drive(&*controller, task, TaskState::Shutdown).await;
-        assert!(start.elapsed() < Duration::from_secs(9), "the grace period expired");
+        assert!(start.elapsed() < BEFORE_GRACE_ENDS, "the grace period expired");
         assert_eq!((task.status.state, task.status.err.as_str()), (TaskState::Shutdown, ""));
         let status = task.status.container_status.as_ref().unwrap();
         assert_eq!((status.exit_code, status.pid), (Some(code), 0));
@@ -57,12 +63,12 @@ async fn unresponsive_container_is_killed_after_grace_period() {
     let mut task = with(trapping(1, "TERM", ""), |spec| {
         spec.container.stop_grace_period = Some(grace);
     });
-    let controller = ready(&machine, &mut task).await;
+    let controller = start_for_shutdown(&machine, &mut task).await;
     let start = Instant::now();
     drive(&*controller, &mut task, TaskState::Shutdown).await;
     let took = start.elapsed();
     assert!(grace <= took && took < grace + Duration::from_secs(5), "{took:?}");
-    assert_eq!(task.status.container_status.unwrap().exit_code, Some(137));
+    assert_eq!(task.status.container_status.unwrap().exit_code, Some(KILLED));
 }
 
 #[tokio::test]
@@ -73,10 +79,10 @@ async fn canceled_stop_still_kills_after_grace_period() {
     let mut task = with(trapping(1, "TERM", ""), |spec| {
         spec.container.stop_grace_period = Some(Duration::from_millis(300));
     });
-    let controller = ready(&machine, &mut task).await;
+    let controller = start_for_shutdown(&machine, &mut task).await;
     let canceled = tokio::time::timeout(Duration::from_millis(100), controller.shutdown());
     assert!(canceled.await.is_err());
-    assert_eq!(with_timeout(controller.wait()).await.unwrap().code, 137);
+    assert_eq!(with_timeout(controller.wait()).await.unwrap().code, KILLED);
 }
 
 #[tokio::test]
@@ -90,7 +96,7 @@ async fn prepared_container_stops_immediately() {
     task.desired_state = TaskState::Shutdown;
     let start = Instant::now();
     drive(&*controller, &mut task, TaskState::Shutdown).await;
-    assert!(start.elapsed() < Duration::from_secs(9));
+    assert!(start.elapsed() < BEFORE_GRACE_ENDS);
     assert_eq!(task.status.state, TaskState::Shutdown);
     with_timeout(controller.remove()).await.unwrap();
     assert!(!machine.container_dir(&task).exists());
@@ -102,7 +108,7 @@ async fn removal_stops_running_container() {
         return;
     };
     let mut task = trapping(1, "TERM", "");
-    let controller = ready(&machine, &mut task).await;
+    let controller = start_for_shutdown(&machine, &mut task).await;
     with_timeout(controller.remove()).await.unwrap();
     assert!(!machine.container_dir(&task).exists());
     assert!(machine.files("records").is_empty());

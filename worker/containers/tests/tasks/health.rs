@@ -11,7 +11,7 @@ use types::{Task, TaskState};
 use crate::machine::{Machine, drive, output, sh, with};
 
 /// A task that is healthy while the file `/ok` exists.
-fn checked(number: u128, script: &str) -> Task {
+fn task_with_check(number: u128, script: &str) -> Task {
     with(sh(number, script), |spec| {
         spec.container.healthcheck = Some(Healthcheck {
             test: vec!["CMD-SHELL".into(), "test -e /ok || { echo none there; exit 1; }".into()],
@@ -28,7 +28,7 @@ async fn task_is_running_after_first_successful_check() {
         return;
     };
     // The file is created after the first check.
-    let mut task = checked(1, "sleep 0.12; touch /ok; sleep 1000");
+    let mut task = task_with_check(1, "sleep 0.12; touch /ok; sleep 1000");
     let controller = machine.controller(&task);
     drive(&*controller, &mut task, TaskState::Starting).await;
     assert!(!machine.container_dir(&task).join("upper/ok").exists());
@@ -48,7 +48,7 @@ async fn task_that_exits_before_it_is_ready_is_never_running() {
         (1, "exit 3", TaskState::Failed, "task: non-zero exit (3)"),
         (2, "sleep 0.1", TaskState::Complete, ""),
     ] {
-        let mut task = with(checked(number, script), |spec| {
+        let mut task = with(task_with_check(number, script), |spec| {
             spec.container.healthcheck.as_mut().unwrap().retries = u32::MAX;
         });
         let controller = machine.controller(&task);
@@ -72,10 +72,11 @@ async fn tasks_wait_for_a_later_one_to_become_healthy() {
         ..Mount::default()
     };
     let check = "test -e /data/ready || { echo no database; exit 1; }";
+    // The node starts two containers per CPU at a time, so these would use up all turns.
     let cpus = std::thread::available_parallelism().unwrap().get();
     let mut applications: Vec<_> = (0..cpus * 3)
         .map(|number| {
-            with(checked(10 + number as u128, "sleep 1000"), |spec| {
+            with(task_with_check(10 + number as u128, "sleep 1000"), |spec| {
                 let check = ["CMD-SHELL", check].map(str::to_owned);
                 let healthcheck = spec.container.healthcheck.as_mut().unwrap();
                 healthcheck.test = check.to_vec();
@@ -85,7 +86,8 @@ async fn tasks_wait_for_a_later_one_to_become_healthy() {
         })
         .map(|task| (machine.controller(&task), task))
         .collect();
-    let mut problem = applications[0].0.problem();
+    let (first_controller, _) = &applications[0];
+    let mut problem = first_controller.problem();
     let starting = applications
         .iter_mut()
         .map(async |(controller, task)| drive(&**controller, task, TaskState::Running).await);
@@ -111,7 +113,7 @@ async fn task_that_never_becomes_healthy_fails() {
     let Some(machine) = Machine::new() else {
         return;
     };
-    let mut task = checked(1, "trap 'exit 0' TERM; while :; do sleep 0.05; done");
+    let mut task = task_with_check(1, "trap 'exit 0' TERM; while :; do sleep 0.05; done");
     let controller = machine.controller(&task);
     drive(&*controller, &mut task, TaskState::Running).await;
     assert_eq!(task.status.state, TaskState::Failed);
@@ -127,7 +129,7 @@ async fn unhealthy_task_fails() {
         return;
     };
     let script = "trap 'exit 0' TERM; touch /ok; sleep 0.3; rm /ok; while :; do sleep 0.05; done";
-    let mut task = checked(1, script);
+    let mut task = task_with_check(1, script);
     let controller = machine.controller(&task);
     drive(&*controller, &mut task, TaskState::Running).await;
     assert_eq!(task.status.state, TaskState::Running, "{:?}", task.status);

@@ -29,6 +29,7 @@ async fn environment_user_and_directory_match_the_spec() {
             container.dir = "/srv/app".into();
         },
     );
+    // In the test image, the user `web` has the IDs 1000:1001, and the group `www` is 33.
     let expected = "1 hello web/4@m1\nweb4\n1000\n1001 33\n/srv/app\n\
                     /usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
     assert_eq!(output(&machine, task).await, expected);
@@ -96,7 +97,7 @@ async fn network_mode_is_none_or_host() {
     let Some(machine) = Machine::new() else {
         return;
     };
-    let own = std::fs::read_link("/proc/self/ns/net").unwrap();
+    let host_namespace = std::fs::read_link("/proc/self/ns/net").unwrap();
     let script = "ls -l /proc/self/ns/net | grep -o 'net:.*'; ls /sys/class/net";
     let host = with(sh(1, script), |spec| {
         spec.networks = vec![NetworkAttachmentSpec {
@@ -106,9 +107,9 @@ async fn network_mode_is_none_or_host() {
         }];
     });
     let seen = output(&machine, host).await;
-    assert_eq!(seen.lines().next(), own.to_str());
+    assert_eq!(seen.lines().next(), host_namespace.to_str());
     let seen = output(&machine, sh(2, script)).await;
-    assert_ne!(seen.lines().next(), own.to_str());
+    assert_ne!(seen.lines().next(), host_namespace.to_str());
     assert_eq!(seen.lines().skip(1).collect::<Vec<_>>(), ["lo"]);
 }
 
@@ -152,6 +153,8 @@ async fn runtime_options_match_the_spec() {
         let generic = &mut spec.resources.reservations.generic;
         generic.0.insert("ssd".to_owned(), 2);
     });
+    // The PID below init, the default sysctls (three numbers), somaxconn, the OOM score, the
+    // terminal, the numbers of /dev/null, 1 MiB of shm in blocks, no seccomp, and the SSDs.
     let expected = "2 0 0 2147483647 99 77 terminal 1:3 256:4096 Seccomp: 0 2";
     let seen = output(&machine, task).await;
     assert_eq!(seen.split_whitespace().collect::<Vec<_>>().join(" "), expected);
@@ -206,7 +209,7 @@ async fn described_and_permitted_devices_are_available() {
         }],
     });
     std::fs::create_dir_all("/var/run/cdi").unwrap();
-    // Complete before another test can read it, and removed at the end.
+    // The file is renamed into place, so that a parallel test never reads half of it.
     let unfinished = tempfile::NamedTempFile::new_in("/var/run/cdi").unwrap();
     std::fs::write(unfinished.path(), description.to_string()).unwrap();
     let path = unfinished.path().with_extension("json");
@@ -228,6 +231,8 @@ async fn described_and_permitted_devices_are_available() {
             rate: 1 << 20,
         }];
     });
+    // The variable and the device from CDI, the disk that the rule lets it read but not write, the
+    // open standard input, and one read limit for device 7:0 (/dev/loop0).
     let expected = "yes\n1:3\nread\nprotected\nopen\n1";
     assert_eq!(output(&machine, task).await, expected);
 }

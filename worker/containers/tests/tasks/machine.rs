@@ -23,21 +23,21 @@ use types::network::NetworkAttachmentSpec;
 use types::{Labels, NodeId, ServiceId, Task, TaskSpec, TaskState, TaskStatus};
 use volume::{PluginOptions, VolumeStore};
 
-static NEXT: AtomicU32 = AtomicU32::new(0);
+static NEXT_MACHINE: AtomicU32 = AtomicU32::new(0);
 
 /// A node with an image `busybox`.
 pub(crate) struct Machine {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) image: ImageId,
-    start: Start,
+    options: DaemonOptions,
     daemon: Option<Daemon>,
     /// The node's network namespace, if it has one.
     network: Option<Namespace>,
 }
 
-/// How a daemon starts on the node.
+/// The settings and stores with which each daemon of the node starts.
 #[derive(Clone)]
-struct Start {
+struct DaemonOptions {
     state_dir: PathBuf,
     cgroup_parent: String,
     userns_remap: Option<IdRange>,
@@ -51,7 +51,7 @@ struct Daemon {
     networks: Arc<Networks>,
 }
 
-impl Start {
+impl DaemonOptions {
     fn open(self) -> Daemon {
         let networks = network_services::Options {
             state_dir: self.state_dir.join("network"),
@@ -104,20 +104,20 @@ impl Machine {
         let name = Some("busybox".parse().unwrap());
         let image =
             images.import(&*busybox::archive(&[]).unwrap(), name, changes, &mut |_| {}).unwrap();
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let start = Start {
+        let number = NEXT_MACHINE.fetch_add(1, Ordering::Relaxed);
+        let options = DaemonOptions {
             state_dir: dir.path().join("worker"),
             cgroup_parent: format!("swarm-worker-test-{}-{number}", std::process::id()),
             userns_remap: None,
             images,
             volumes: open_volumes(dir.path()),
         };
-        let daemon = Some(start.clone().open());
-        Some(Self { dir, image, start, daemon, network: None })
+        let daemon = Some(options.clone().open());
+        Some(Self { dir, image, options, daemon, network: None })
     }
 
     pub(crate) fn volumes(&self) -> &VolumeStore {
-        &self.start.volumes
+        &self.options.volumes
     }
 
     pub(crate) fn executor(&self) -> &ContainerExecutor {
@@ -131,14 +131,14 @@ impl Machine {
     /// Simulates a restart of the daemon.
     pub(crate) fn reopen(&mut self) {
         self.daemon = None;
-        self.start.volumes = open_volumes(self.dir.path());
-        let start = self.start.clone();
-        self.daemon = Some(self.in_network(move || start.open()));
+        self.options.volumes = open_volumes(self.dir.path());
+        let options = self.options.clone();
+        self.daemon = Some(self.in_network(move || options.open()));
     }
 
     /// Restarts the daemon with a user namespace for each new container.
     pub(crate) fn remap_users(&mut self) {
-        self.start.userns_remap = Some(IdRange::default());
+        self.options.userns_remap = Some(IdRange::default());
         self.reopen();
     }
 
@@ -167,13 +167,13 @@ impl Machine {
 
     /// Directory of a task's container.
     pub(crate) fn container_dir(&self, task: &Task) -> PathBuf {
-        let containers = self.start.state_dir.join("containers");
+        let containers = self.options.state_dir.join("containers");
         containers.join(task.id.to_string())
     }
 
     /// Names in a directory of the executor.
-    pub(crate) fn files(&self, below: &str) -> Vec<String> {
-        let entries = std::fs::read_dir(self.start.state_dir.join(below)).unwrap();
+    pub(crate) fn files(&self, subdirectory: &str) -> Vec<String> {
+        let entries = std::fs::read_dir(self.options.state_dir.join(subdirectory)).unwrap();
         let name = |entry: std::fs::DirEntry| entry.file_name().into_string().unwrap();
         entries.map(|entry| name(entry.unwrap())).collect()
     }
@@ -201,6 +201,7 @@ impl Machine {
                 stream.read_line(&mut request).unwrap();
                 let mut line = String::new();
                 let mut length = 0;
+                // The headers end with an empty line, which has two bytes.
                 while stream.read_line(&mut line).unwrap() > 2 {
                     if let Some(value) = line.to_lowercase().strip_prefix("content-length:") {
                         length = value.trim().parse().unwrap();
@@ -235,7 +236,7 @@ impl Drop for Machine {
         if !std::thread::panicking() {
             cleared.expect("no panic").expect("all resources are removed");
             assert!(self.containers().is_empty() && self.files("records").is_empty());
-            let cgroups = leftovers::cgroups(&self.start.cgroup_parent);
+            let cgroups = leftovers::cgroups(&self.options.cgroup_parent);
             assert_eq!(cgroups, Vec::<PathBuf>::new(), "cgroups are left");
             assert!(!leftovers::has_mounts(self.dir.path()), "mounts remain");
         }
@@ -248,12 +249,12 @@ fn open_volumes(dir: &Path) -> VolumeStore {
     VolumeStore::open(&dir.join("state/volumes"), plugins).unwrap()
 }
 
-/// A task of the service `web` that runs a shell script.
+/// A task in slot 4 of the service `web` that runs a shell script. `number` makes its ID.
 pub(crate) fn sh(number: u128, script: &str) -> Task {
     let mut spec = TaskSpec::default();
     spec.container.image = "busybox".into();
     spec.container.command = ["sh", "-c", script].map(str::to_owned).to_vec();
-    // The default bridge would be created on this machine.
+    // Without the network `none`, the task would create the default bridge on the test host.
     spec.networks =
         vec![NetworkAttachmentSpec { target: "none".into(), ..NetworkAttachmentSpec::default() }];
     Task {
@@ -301,7 +302,7 @@ pub(crate) async fn run(machine: &Machine, mut task: Task) -> (TaskStatus, Vec<L
     (task.status, lines)
 }
 
-/// Standard output of a task that must complete.
+/// Runs a task that must complete, and returns its output.
 pub(crate) async fn output(machine: &Machine, task: Task) -> String {
     let (status, lines) = run(machine, task).await;
     assert_eq!(status.state, TaskState::Complete, "{status:?} {lines:?}");
@@ -326,8 +327,8 @@ fn shim() -> &'static Path {
         if let Some(programs) = std::env::var_os("SWARM_BIN_DIR") {
             return Path::new(&programs).join("swarm-shim");
         }
-        let own = std::env::current_exe().unwrap();
-        let directory = own.parent().and_then(Path::parent).unwrap();
+        let test_program = std::env::current_exe().unwrap();
+        let directory = test_program.parent().and_then(Path::parent).unwrap();
         let mut build = Command::new(env!("CARGO"));
         build.args(["build", "--quiet", "--package", "swarm-shim"]);
         // With the environment of this test, cargo would rebuild dependencies such as ring.

@@ -16,6 +16,8 @@ use types::{Meta, NetworkId, NodeId, Task, TaskState};
 
 use crate::machine::{Machine, drive, output, sh, with};
 
+const MANAGER_PORT: u16 = 2377;
+
 fn web() -> Network {
     let subnet = |subnet: &str, gateway: &str| Subnet {
         subnet: subnet.parse().unwrap(),
@@ -41,7 +43,7 @@ fn machine() -> Option<Machine> {
 fn update_networks(machine: &Machine) {
     let settings =
         NetworkSettings { index: 1, data_path_port: 4789, proxy: None, gossip_keys: vec![] };
-    let reach = EndpointTable {
+    let endpoints = EndpointTable {
         settings: Some(settings),
         networks: [(web().id, Arc::new(web()))].into(),
         ..EndpointTable::default()
@@ -49,9 +51,9 @@ fn update_networks(machine: &Machine) {
     machine.networks().set_node_addresses(
         NodeId::from_number(3),
         vec!["192.0.2.1".parse().unwrap()],
-        2377,
+        MANAGER_PORT,
     );
-    machine.networks().set_endpoints(Arc::new(reach));
+    machine.networks().set_endpoints(Arc::new(endpoints));
 }
 
 fn on_web(task: Task, addresses: &[&str]) -> Task {
@@ -87,7 +89,8 @@ async fn restarted_daemon_keeps_networks_until_update() {
     assert!(added.unwrap().success());
     let executor = machine.executor();
     let networks = machine.networks();
-    networks.set_node_addresses(NodeId::from_number(3), vec!["192.0.2.1".parse().unwrap()], 2377);
+    let addresses = vec!["192.0.2.1".parse().unwrap()];
+    networks.set_node_addresses(NodeId::from_number(3), addresses, MANAGER_PORT);
     with_timeout(executor.retain(&[].into())).await.unwrap();
     assert_eq!(links(&machine), ["sw-in"]);
     networks.set_endpoints(Arc::default());
@@ -107,6 +110,7 @@ async fn task_has_addresses_and_dns() {
         container.hosts =
             vec![HostAlias { address: "10.9.9.9".parse().unwrap(), name: "not-me".to_owned() }];
     });
+    // The number of addresses, lines of `hosts`, `resolv.conf`, and the number of default routes.
     let expected = "2\n10.9.9.9\tnot-me\n10.0.1.5\tm1-me\nfd00:1::5\tm1-me\n\
                     nameserver 127.0.0.11\nsearch corp.example\noptions timeout:1 ndots:0\n1";
     assert_eq!(output(&machine, task).await, expected);
@@ -134,6 +138,7 @@ async fn task_reaches_its_node_by_name() {
 #[tokio::test]
 async fn task_without_network_is_on_the_default_bridge() {
     let Some(machine) = machine() else { return };
+    // Counts addresses in 172.*, default routes, and loopback nameservers of the node.
     let script = "ip -o -4 addr show eth0 | grep -c 172.; ip route | grep -c default
         grep nameserver.127. /etc/resolv.conf | grep -vc 127.0.0.11 || true";
     for (number, networks) in [(1, &[][..]), (2, &["bridge"])] {
@@ -146,7 +151,7 @@ async fn task_without_network_is_on_the_default_bridge() {
         });
         assert_eq!(output(&machine, task).await, "1\n1\n0", "{networks:?}");
     }
-    // A running container keeps it when its task is connected to another network.
+    // A running container stays on the default bridge when its task joins another network.
     let mut task = with(
         sh(
             3,
@@ -174,7 +179,7 @@ async fn connections_between_tasks_survive_daemon_restart() {
     let mut server = on_web(sh(1, "echo hello | nc -l -p 80"), &["10.0.1.5/24", "fd00:1::5/64"]);
     let controller = machine.controller(&server);
     drive(&*controller, &mut server, TaskState::Running).await;
-    // Otherwise the networks of the first daemon continue, and remove the interfaces of new tasks.
+    // The controller keeps the first daemon's networks alive, which would remove new interfaces.
     drop(controller);
     machine.reopen();
     update_networks(&machine);
@@ -220,21 +225,21 @@ async fn host_port_is_used_once() {
     let controller = machine.controller(&first);
     drive(&*controller, &mut first, TaskState::Running).await;
     let second = publish(on_web(sh(2, "true"), &["10.0.1.6/24"]));
-    let other = machine.controller(&second);
-    let error = with_timeout(other.prepare()).await.unwrap_err();
+    let second_controller = machine.controller(&second);
+    let error = with_timeout(second_controller.prepare()).await.unwrap_err();
     let expected = format!("8080/tcp of this node is in use by container {}", first.name());
     assert!(error.to_string().contains(&expected), "{error}");
     with_timeout(controller.remove()).await.unwrap();
     // A port that a program on the node uses is rejected with the program's name.
     let listener = machine.in_network(|| std::net::TcpListener::bind("0.0.0.0:8080").unwrap());
-    let error = with_timeout(other.prepare()).await.unwrap_err();
+    let error = with_timeout(second_controller.prepare()).await.unwrap_err();
     assert!(matches!(error, executor::Error::Fatal(_)), "{error}");
     let program = format!("(pid {}): publish another port", std::process::id());
     assert!(error.to_string().contains(&program), "{error}");
     drop(listener);
     // A child of another test has a copy of the socket until it calls `exec`.
-    until("port 8080", async || other.prepare().await.is_ok()).await;
-    with_timeout(other.remove()).await.unwrap();
+    until("port 8080", async || second_controller.prepare().await.is_ok()).await;
+    with_timeout(second_controller.remove()).await.unwrap();
 }
 
 #[tokio::test]
@@ -246,12 +251,14 @@ async fn allocated_host_port_is_reported() {
         mode: PublishMode::Host,
         ..PublishedPort::default()
     }];
-    let first_free = 32_768;
-    let listener = machine.in_network(move || std::net::TcpListener::bind(("0.0.0.0", first_free)));
+    // The test occupies the first ephemeral port, so the node must allocate the next one.
+    let first_ephemeral = 32_768;
+    let listener =
+        machine.in_network(move || std::net::TcpListener::bind(("0.0.0.0", first_ephemeral)));
     let controller = machine.controller(&task);
     drive(&*controller, &mut task, TaskState::Running).await;
     let [port] = &controller.status().unwrap().ports[..] else { panic!("one port was requested") };
-    assert_eq!((port.target_port, port.published_port), (80, first_free + 1));
+    assert_eq!((port.target_port, port.published_port), (80, first_ephemeral + 1));
     drop(listener);
     with_timeout(controller.remove()).await.unwrap();
 }

@@ -23,17 +23,17 @@ async fn log_options_select_output() {
     assert_eq!(texts(&all)[..2], ["1", "2"]);
     assert!(all.iter().all(|line| line.timestamp.is_set()));
 
-    let out = LogOptions { stderr: false, ..LogOptions::default() };
+    let only_stdout = LogOptions { stderr: false, ..LogOptions::default() };
     let read = |options| lines(&*controller, options);
-    let read_out = read(out).await;
-    assert_eq!(texts(&read_out)[998..], ["999", "1000", "late"]);
+    let stdout_lines = read(only_stdout).await;
+    assert_eq!(texts(&stdout_lines)[998..], ["999", "1000", "late"]);
     let late = all.iter().find(|line| line.text == b"late").unwrap();
-    let since = LogOptions { since: late.timestamp, ..out };
+    let since = LogOptions { since: late.timestamp, ..only_stdout };
     assert_eq!(texts(&read(since).await), ["late"]);
-    let none = LogOptions { since: Timestamp(u64::MAX), ..LogOptions::default() };
-    assert_eq!(read(none).await.len(), 0);
-    let errors = LogOptions { stdout: false, ..LogOptions::default() };
-    let errors = read(errors).await;
+    let after_the_end = LogOptions { since: Timestamp(u64::MAX), ..LogOptions::default() };
+    assert_eq!(read(after_the_end).await.len(), 0);
+    let only_stderr = LogOptions { stdout: false, ..LogOptions::default() };
+    let errors = read(only_stderr).await;
     assert_eq!(texts(&errors), ["err"]);
     assert_eq!(errors[0].stream, LogStreamName::Stderr);
     // Following the logs of an ended container ends, too.
@@ -69,6 +69,7 @@ async fn output_is_followed_to_the_end() {
         seen.extend(batch);
     }
     assert_eq!(texts(&seen), ["old", "first"]);
+    // The stream stays open and silent until the script may continue.
     assert!(tokio::time::timeout(Duration::from_millis(50), stream.next()).await.is_err());
     std::fs::write(gate.join("open"), "").unwrap();
     let mut seen = Vec::new();

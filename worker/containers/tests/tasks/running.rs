@@ -1,4 +1,4 @@
-//! The states of a task.
+//! The states of a task from creation to removal, its errors, and repeated or canceled requests.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -51,7 +51,7 @@ async fn errors_contain_the_reason() {
         return;
     };
     let missing = machine.dir.path().join("missing");
-    let no_bind = format!(
+    let missing_source_error = format!(
         "invalid mount config for type \"bind\": bind source path does not exist: {}",
         missing.display()
     );
@@ -79,7 +79,7 @@ async fn errors_contain_the_reason() {
             with(sh(5, ""), |spec| spec.container.mounts = vec![bind]),
             TaskState::Rejected,
             None,
-            &no_bind,
+            &missing_source_error,
         ),
         (
             with(sh(6, ""), |spec| spec.container.user = "unknown".to_owned()),
@@ -116,13 +116,14 @@ async fn image_in_use_is_not_removed() {
     let images = machine.executor().images().clone();
     let executor = machine.executor().clone();
     let in_use = move |image: &image::ImageId| executor.image_in_use(image);
-    let refused = images.remove("busybox", false, &in_use).unwrap_err();
+    let force = false;
+    let refused = images.remove("busybox", force, &in_use).unwrap_err();
     assert!(matches!(refused, image::Error::InUse { .. }), "{refused}");
     with_timeout(controller.terminate()).await.unwrap();
     // Until the container is removed, it uses the files of the image.
-    assert!(images.remove("busybox", false, &in_use).is_err());
+    assert!(images.remove("busybox", force, &in_use).is_err());
     with_timeout(controller.remove()).await.unwrap();
-    images.remove("busybox", false, &in_use).unwrap();
+    images.remove("busybox", force, &in_use).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

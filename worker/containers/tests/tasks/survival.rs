@@ -142,8 +142,8 @@ async fn containers_of_unknown_tasks_are_removed() {
     let [known, unknown, ended] = tasks;
     with_timeout(machine.controller(&ended).terminate()).await.unwrap();
     machine.reopen();
-    let set = BTreeSet::from([known.id]);
-    with_timeout(machine.executor().retain(&set)).await.unwrap();
+    let known_ids = BTreeSet::from([known.id]);
+    with_timeout(machine.executor().retain(&known_ids)).await.unwrap();
     assert_eq!(machine.containers(), [known.id.to_string()]);
     assert_eq!(machine.files("records"), [format!("{}.json", known.id)]);
     assert_eq!(machine.controller(&unknown).status(), None);
@@ -159,6 +159,7 @@ async fn incomplete_container_is_replaced() {
     let mut task = sh(1, "true");
     let dir = machine.container_dir(&task);
     std::fs::create_dir(&dir).unwrap();
+    // The temporary file of a daemon that crashed while it wrote the configuration.
     std::fs::write(dir.join(".config.json.1"), "{").unwrap();
     machine.reopen();
     drive(&*machine.controller(&task), &mut task, TaskState::Complete).await;

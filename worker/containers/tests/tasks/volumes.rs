@@ -54,6 +54,7 @@ async fn data_survives_tasks_and_restarts() {
     let db = || vec![volume("db", "/data", VolumeOptions::default())];
     let script = "cat /data/seed; stat -c ' %u %a' /data; echo new > /data/seed; echo x > /data/x";
     let first = output(&machine, application(1, script, db())).await;
+    // The volume gets the owner (999) and the mode (750) of the directory in the image.
     assert_eq!(first, "from the image 999 750");
     machine.reopen();
     let second = output(&machine, application(2, "cat /data/seed /data/x", db())).await;
@@ -79,6 +80,7 @@ async fn declared_volume_is_writable_and_removed_with_its_task() {
     drive(&*controller, &mut task, TaskState::Ready).await;
     let volumes = machine.volumes().list();
     let [summary] = volumes.as_slice() else { panic!("{volumes:?}") };
+    // An anonymous volume has a name of 64 hexadecimal digits.
     assert_eq!((summary.volume.name.len(), &summary.tasks[..]), (64, &["web.4".to_owned()][..]));
     let refused = machine.volumes().remove(&summary.volume.name).await.unwrap_err();
     assert!(refused.to_string().contains("in use by task web.4"), "{refused}");
@@ -96,18 +98,18 @@ async fn options_of_volumes_are_applied() {
     };
     import_application(&machine);
     let empty = VolumeOptions { no_copy: true, ..VolumeOptions::default() };
-    let part = VolumeOptions { subpath: "a/b".to_owned(), ..VolumeOptions::default() };
+    let subpath = VolumeOptions { subpath: "a/b".to_owned(), ..VolumeOptions::default() };
     let mut memory = VolumeOptions::default();
     let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=1m,mode=750")]
         .map(|(key, value)| (key.to_owned(), value.to_owned()));
     memory.driver_config.options = options.into();
-    let fixed = Mount { read_only: true, ..volume("db", "/fixed", VolumeOptions::default()) };
+    let read_only = Mount { read_only: true, ..volume("db", "/fixed", VolumeOptions::default()) };
     let script = "ls /data; mkdir -p /data/a/b; echo x > /data/a/b/c
         stat -f -c %T /memory; stat -c %a /memory; touch /fixed/x 2>/dev/null || echo refused";
-    let mounts = vec![volume("db", "/data", empty), volume("memory", "/memory", memory), fixed];
+    let mounts = vec![volume("db", "/data", empty), volume("memory", "/memory", memory), read_only];
     let seen = output(&machine, application(1, script, mounts)).await;
     assert_eq!(seen, "tmpfs\n750\nrefused");
-    let mounts = vec![volume("db", "/part", part)];
+    let mounts = vec![volume("db", "/part", subpath)];
     assert_eq!(output(&machine, application(2, "cat /part/c", mounts)).await, "x");
     let missing = VolumeOptions { subpath: "nowhere".to_owned(), ..VolumeOptions::default() };
     let mounts = vec![volume("db", "/part", missing)];
@@ -186,7 +188,7 @@ async fn task_waits_until_its_predecessor_has_stopped() {
     assert_eq!(new.status.state, TaskState::Complete, "{:?}", new.status);
 }
 
-fn of_plugin(name: &str, plugin: &str) -> Vec<Mount> {
+fn plugin_mounts(name: &str, plugin: &str) -> Vec<Mount> {
     let mut options = VolumeOptions::default();
     options.driver_config.name = plugin.to_owned();
     vec![volume(name, "/data", options)]
@@ -201,13 +203,13 @@ async fn plugins_provide_volumes() {
     std::fs::create_dir(&remote).unwrap();
     machine.start_plugin("remote", &remote);
     let write = with(sh(1, "echo hi > /data/file"), |spec| {
-        spec.container.mounts = of_plugin("media", "remote");
+        spec.container.mounts = plugin_mounts("media", "remote");
     });
     output(&machine, write).await;
     assert_eq!(std::fs::read_to_string(remote.join("file")).unwrap(), "hi\n");
 
     let missing = with(sh(2, "true"), |spec| {
-        spec.container.mounts = of_plugin("other", "absent");
+        spec.container.mounts = plugin_mounts("other", "absent");
     });
     let (status, _) = run(&machine, missing).await;
     assert_eq!(status.state, TaskState::Rejected);
@@ -215,10 +217,11 @@ async fn plugins_provide_volumes() {
 }
 
 /// A file system whose server never responds.
-struct Hanging(
-    std::path::PathBuf,
-    #[expect(dead_code, reason = "aborts when closed")] std::fs::File,
-);
+struct Hanging {
+    dir: std::path::PathBuf,
+    /// Closing the FUSE device aborts the waiting requests.
+    _device: std::fs::File,
+}
 
 impl Hanging {
     fn mount(dir: &Path) -> Option<Self> {
@@ -230,35 +233,36 @@ impl Hanging {
         let flags = rustix::mount::MountFlags::empty();
         let mounted = rustix::mount::mount("hanging", dir, "fuse", flags, options.as_c_str());
         mounted.ok()?;
-        Some(Self(dir.to_owned(), device))
+        Some(Self { dir: dir.to_owned(), _device: device })
     }
 }
 
 impl Drop for Hanging {
     fn drop(&mut self) {
-        rustix::mount::unmount(&self.0, rustix::mount::UnmountFlags::DETACH).unwrap();
+        rustix::mount::unmount(&self.dir, rustix::mount::UnmountFlags::DETACH).unwrap();
     }
 }
 
-/// More tasks than a node starts at the same time wait for volumes of a plugin.
+/// Checks that other tasks still run while more tasks than the node starts at a time wait for a
+/// plugin, and that the waiting tasks can be removed.
 async fn check_waiting_tasks(machine: &Machine, plugin: &str) {
     let cpus = std::thread::available_parallelism().unwrap().get();
     let stuck: Vec<_> = (0..cpus * 3)
         .map(|number| {
             let task = with(sh(10 + number as u128, "true"), |spec| {
-                spec.container.mounts = of_plugin(&format!("media{number}"), plugin);
+                spec.container.mounts = plugin_mounts(&format!("media{number}"), plugin);
             });
             machine.controller(&task)
         })
         .collect();
     let preparing = join_all(stuck.iter().map(|controller| controller.prepare()));
-    let others = async {
+    let other_tasks = async {
         assert_eq!(output(machine, sh(1, "echo fine")).await, "fine");
         assert_eq!(output(machine, sh(2, "echo fine")).await, "fine");
     };
     tokio::select! {
         prepared = preparing => panic!("{plugin} does not respond: {prepared:?}"),
-        () = others => {}
+        () = other_tasks => {}
     }
     let removed = stuck.iter().map(async |controller| {
         controller.shutdown().await.unwrap();
@@ -283,6 +287,6 @@ async fn volumes_that_do_not_respond_block_only_their_tasks() {
         println!("skipped: FUSE is not available");
         return;
     };
-    machine.start_plugin("hanging", &hanging.0);
+    machine.start_plugin("hanging", &hanging.dir);
     check_waiting_tasks(&machine, "hanging").await;
 }

@@ -11,7 +11,7 @@ use types::task::ContainerStatus;
 use super::*;
 use crate::LogStream;
 
-/// Returns the same result for each request and records the requests.
+/// Records the requests and returns `answer` for each. A successful `wait` returns `exit`.
 struct Scripted {
     answer: Result<(), Error>,
     exit: Result<Exit, Error>,
@@ -100,7 +100,7 @@ async fn run(
 type History<'a> = Vec<(TaskState, &'static str, &'a str)>;
 
 fn history<'a>(steps: &'a [(TaskState, &'static str, String)]) -> History<'a> {
-    steps.iter().map(|(s, m, e)| (*s, *m, e.as_str())).collect()
+    steps.iter().map(|(state, message, err)| (*state, *message, err.as_str())).collect()
 }
 
 #[tokio::test]
@@ -126,14 +126,15 @@ async fn successful_task_passes_all_states() {
 async fn task_with_desired_state_ready_is_not_started() {
     let controller = Scripted::new(Ok(()), Ok(Exit::default()));
     let steps = run(TaskState::Assigned, TaskState::Ready, &controller).await;
-    assert_eq!(steps.last().unwrap().0, TaskState::Ready);
+    let (last_state, ..) = steps.last().unwrap();
+    assert_eq!(*last_state, TaskState::Ready);
     assert_eq!(*controller.requests.lock(), ["prepare"]);
 }
 
 #[tokio::test]
 async fn errors_reject_task_before_start_and_fail_it_afterwards() {
     use TaskState::*;
-    let no = || Err(Error::Fatal("no such image: x".to_owned()));
+    let fatal = || Err(Error::Fatal("no such image: x".to_owned()));
     let table = [
         (Preparing, Running, Rejected, "preparing"),
         (Starting, Running, Failed, "starting"),
@@ -142,7 +143,7 @@ async fn errors_reject_task_before_start_and_fail_it_afterwards() {
         (Accepted, Remove, Rejected, "shutdown"),
     ];
     for (from, desired, to, message) in table {
-        let controller = Scripted::new(no(), Ok(Exit::default()));
+        let controller = Scripted::new(fatal(), Ok(Exit::default()));
         assert_eq!(
             history(&run(from, desired, &controller).await),
             [(to, message, "no such image: x")],
@@ -175,7 +176,8 @@ async fn exit_code_determines_final_state() {
         let exit = Exit { code, reason: reason.to_owned() };
         let controller = Scripted::new(Ok(()), Ok(exit));
         let steps = run(TaskState::Running, TaskState::Running, &controller).await;
-        assert_eq!((steps[0].0, steps[0].2.as_str()), (state, err));
+        let (new_state, _, new_err) = history(&steps)[0];
+        assert_eq!((new_state, new_err), (state, err));
     }
 }
 

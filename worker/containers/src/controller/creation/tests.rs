@@ -29,36 +29,37 @@ mod machine;
 
 /// Observes the requests to all resources, and interferes with one of them.
 struct Requests {
+    /// The method and the resource index of each request so far.
     seen: Mutex<Vec<(&'static str, usize)>>,
     fault: Fault,
     has_crashed: Notify,
 }
 
-/// The event at a request with this number.
+/// The fault to inject at the request with this index, counted over all resources.
 #[derive(Clone, Copy)]
 enum Fault {
-    /// It returns an error, although the resource was acquired.
+    /// The request takes effect, but returns an error.
     Error(usize),
-    /// The daemon crashes before it.
+    /// The daemon crashes before the request takes effect.
     Crash(usize),
 }
 
-/// A resource with its place in [`RESOURCES`].
-struct Observed {
-    place: usize,
+/// A resource with its index in [`RESOURCES`].
+struct ObservedResource {
+    index: usize,
     resource: &'static dyn Resource,
     requests: &'static Requests,
 }
 
-impl Observed {
-    async fn pass(
+impl ObservedResource {
+    async fn intercept(
         &self,
         name: &'static str,
         request: impl Future<Output = Result<(), Error>>,
     ) -> Result<(), Error> {
         let number = {
             let mut seen = self.requests.seen.lock();
-            seen.push((name, self.place));
+            seen.push((name, self.index));
             seen.len() - 1
         };
         match self.requests.fault {
@@ -76,24 +77,24 @@ impl Observed {
 }
 
 #[boxed::future]
-impl Resource for Observed {
+impl Resource for ObservedResource {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
-        self.pass("acquire", self.resource.acquire(new)).await
+        self.intercept("acquire", self.resource.acquire(new)).await
     }
 
     async fn connect(&self, new: &mut Preparation, container: &Container) -> Result<(), Error> {
         let connected = self.resource.connect(new, container);
-        self.pass("connect", connected).await
+        self.intercept("connect", connected).await
     }
 
     async fn disconnect(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
         let disconnected = self.resource.disconnect(shared, task);
-        self.pass("disconnect", disconnected).await
+        self.intercept("disconnect", disconnected).await
     }
 
     async fn release(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
         let released = self.resource.release(shared, task);
-        self.pass("release", released).await
+        self.intercept("release", released).await
     }
 }
 
@@ -117,12 +118,12 @@ impl Node {
         std::fs::create_dir(&remote).unwrap();
         let plugin = machine.start_plugin("remote", &remote);
         let node = Self { machine, plugin };
-        node.inform();
+        node.send_cluster_state();
         Some(node)
     }
 
     /// Sends the daemon what it needs from the managers.
-    fn inform(&self) {
+    fn send_cluster_state(&self) {
         let networks = self.machine.networks();
         let address = "192.0.2.1".parse().unwrap();
         networks.set_node_addresses(NodeId::from_number(3), vec![address], 2377);
@@ -140,18 +141,18 @@ impl Node {
 
     fn restart(&mut self) {
         self.machine.reopen();
-        self.inform();
+        self.send_cluster_state();
     }
 
-    fn observed(&self, task: &Task, fault: Fault) -> (Arc<Inner>, &'static Requests) {
+    fn observed_controller(&self, task: &Task, fault: Fault) -> (Arc<Inner>, &'static Requests) {
         let requests: &Requests = Box::leak(Box::new(Requests {
             seen: Mutex::default(),
             fault,
             has_crashed: Notify::new(),
         }));
-        let observe = |(place, resource): (usize, &&'static dyn Resource)| {
+        let observe = |(index, resource): (usize, &&'static dyn Resource)| {
             let observed: &dyn Resource =
-                Box::leak(Box::new(Observed { place, resource: *resource, requests }));
+                Box::leak(Box::new(ObservedResource { index, resource: *resource, requests }));
             observed
         };
         let resources: Vec<_> = RESOURCES.iter().enumerate().map(observe).collect();
@@ -184,7 +185,8 @@ impl Node {
     }
 }
 
-/// A task that uses each resource. The node has only one such device and port.
+/// A task that uses each resource. The node has one GPU and one port 8080, so a leak fails the next
+/// task.
 fn task(number: u128) -> Task {
     let volume = |source: &str, target: &str| Mount {
         kind: MountKind::Volume,
@@ -192,9 +194,9 @@ fn task(number: u128) -> Task {
         target: target.into(),
         ..Mount::default()
     };
-    let mut of_plugin = volume("media", "/media");
-    of_plugin.volume.driver_config.name = "remote".to_owned();
-    let of_image = Mount { kind: MountKind::Image, ..volume("busybox", "/other") };
+    let mut plugin_volume = volume("media", "/media");
+    plugin_volume.volume.driver_config.name = "remote".to_owned();
+    let image_mount = Mount { kind: MountKind::Image, ..volume("busybox", "/other") };
     let file = FileTarget {
         name: "/config".to_owned(),
         uid: "0".to_owned(),
@@ -209,13 +211,13 @@ fn task(number: u128) -> Task {
     };
     let script = "cat /config /data/seed; echo; echo $DOCKER_RESOURCE_GPU; ls /other/bin/sh";
     let mut task = with(sh(number, script), |spec| {
-        // The default bridge.
+        // Without networks, the task is attached to the default bridge.
         spec.networks = vec![];
         spec.resources.reservations.generic = GenericResources([("gpu".to_owned(), 1)].into());
         spec.container.image = "application".into();
         spec.container.configs = vec![config];
-        let own = volume("", "/own");
-        spec.container.mounts = vec![volume("db", "/data"), of_plugin, own, of_image];
+        let anonymous = volume("", "/own");
+        spec.container.mounts = vec![volume("db", "/data"), plugin_volume, anonymous, image_mount];
     });
     task.host_ports = vec![PublishedPort {
         target_port: 80,
@@ -228,9 +230,9 @@ fn task(number: u128) -> Task {
 
 const OUTPUT: [&str; 3] = ["configuredfrom the image", "gpu0", "/other/bin/sh"];
 
-/// Names of a request to each resource, the last one first.
+/// The request `name` to each resource in reverse order, as entries of [`Requests::seen`].
 fn backward(name: &'static str) -> impl Iterator<Item = (&'static str, usize)> {
-    (0..RESOURCES.len()).rev().map(move |place| (name, place))
+    (0..RESOURCES.len()).rev().map(move |index| (name, index))
 }
 
 #[tokio::test]
@@ -238,11 +240,11 @@ async fn errors_release_everything_in_reverse_order() {
     let Some(node) = Node::new() else { return };
     for number in 0.. {
         let task = task(1 + number as u128);
-        let (inner, requests) = node.observed(&task, Fault::Error(number));
-        let made = inner.make().await;
+        let (inner, requests) = node.observed_controller(&task, Fault::Error(number));
+        let made = inner.create_or_resume().await;
         let seen = requests.seen.lock().clone();
         if made.is_ok() {
-            let acquired = (0..RESOURCES.len()).map(|place| ("acquire", place));
+            let acquired = (0..RESOURCES.len()).map(|index| ("acquire", index));
             assert!(seen.into_iter().eq(acquired.chain(backward("connect"))));
             node.machine.controller(&task).remove().await.unwrap();
             break;
@@ -255,9 +257,9 @@ async fn errors_release_everything_in_reverse_order() {
     node.check_released("the container").await;
 }
 
-/// The life of a container. Everything that the daemon does ends when this is dropped.
-async fn live(inner: &Arc<Inner>) {
-    inner.make().await.unwrap();
+/// Creates, runs and removes a container. Dropping the future simulates a crash of the daemon.
+async fn run_lifecycle(inner: &Arc<Inner>) {
+    inner.create_or_resume().await.unwrap();
     let container = inner.find().await.unwrap().unwrap();
     inner.start(&container).await.unwrap();
     let exit = container.wait().await.unwrap();
@@ -270,9 +272,9 @@ async fn next_daemon_continues_after_a_crash_at_each_request() {
     let Some(mut node) = Node::new() else { return };
     for number in 0.. {
         let mut task = task(1 + number as u128);
-        let (inner, requests) = node.observed(&task, Fault::Crash(number));
+        let (inner, requests) = node.observed_controller(&task, Fault::Crash(number));
         tokio::select! {
-            () = live(&inner) => break,
+            () = run_lifecycle(&inner) => break,
             () = requests.has_crashed.notified() => {}
         }
         let seen = requests.seen.lock().clone();
@@ -281,10 +283,12 @@ async fn next_daemon_continues_after_a_crash_at_each_request() {
         node.restart();
         let machine = &node.machine;
         let controller = machine.controller(&task);
-        let has_exited = seen.iter().filter(|call| **call == ("disconnect", 0)).count() > 0;
+        // Resource 0 is the last to be disconnected after the exit.
+        let has_exited = seen.contains(&("disconnect", 0));
         if has_exited {
             controller.remove().await.unwrap();
         } else if number % 2 == 0 {
+            // After every second crash the task is still assigned, and runs to its end.
             drive(&*controller, &mut task, TaskState::Complete).await;
             assert_eq!(task.status.state, TaskState::Complete, "{what}: {:?}", task.status);
             assert_eq!(machine.containers(), [task.id.to_string()], "{what}");
@@ -334,7 +338,7 @@ async fn requests_to_resources_can_be_repeated() {
     node.check_released("a repeated release").await;
 }
 
-/// Otherwise its port, its devices and its volumes would be in use until its task is removed.
+/// The second task needs the port and the GPU of the first, which has not been removed.
 #[tokio::test]
 async fn container_that_does_not_start_is_disconnected() {
     let Some(node) = Node::new() else { return };

@@ -25,9 +25,12 @@ pub(super) struct Edits {
     pub(super) groups: Vec<u32>,
 }
 
+/// A device node.
 pub(super) struct Node {
     pub(super) path: String,
+    /// Empty if it equals `path`.
     pub(super) host_path: String,
+    /// `b` for a block device, `c` or `u` for a character device; empty if it is not given.
     pub(super) kind: String,
     pub(super) major: Option<u32>,
     pub(super) minor: Option<u32>,
@@ -48,6 +51,7 @@ pub(super) struct Hook {
     pub(super) path: String,
     pub(super) args: Vec<String>,
     pub(super) env: Vec<String>,
+    /// In seconds.
     pub(super) timeout: Option<u32>,
 }
 

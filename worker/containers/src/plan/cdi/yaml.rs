@@ -4,13 +4,13 @@ use std::collections::HashMap;
 
 use granit_parser::{Event, Parser, ScalarStyle, Tag, options};
 
-/// Maximum depth of nested maps and lists. Descriptions need seven.
+/// Maximum depth of nested maps and lists. CDI descriptions need seven levels.
 const DEPTH_MAX: usize = 64;
 
 /// Maximum number of values, including those that anchors keep and aliases repeat.
 const VALUES_MAX: usize = 1_000_000;
 
-/// A text counts as one more value for each of these bytes.
+/// A text counts as one more value toward [`VALUES_MAX`] per this number of bytes.
 const TEXT_BYTES_PER_VALUE: usize = 64;
 
 /// A value of a document. Scalars stay text until their reader knows the type: `name: 0` is a text.
@@ -39,9 +39,9 @@ pub(super) fn parse(text: &str) -> Result<Value, String> {
     for event in Parser::new_from_str_with_options(text, options! { emit_comments: false }) {
         let (event, span) = event.map_err(|error| error.to_string())?;
         let line = span.start.line();
-        let complete =
+        let finished_document =
             reader.event(event, line).map_err(|problem| format!("line {line}: {problem}"))?;
-        if let Some(value) = complete.filter(Value::is_present)
+        if let Some(value) = finished_document.filter(Value::is_present)
             && document.replace(value).is_some()
         {
             return Err(format!("line {line}: a file can only have one document"));
@@ -135,11 +135,13 @@ struct Reader {
     /// Maps and lists that are not complete yet.
     open: Vec<Collection>,
     anchors: HashMap<usize, Value>,
+    /// The number of values so far, for [`VALUES_MAX`].
     count: usize,
 }
 
 struct Collection {
     line: usize,
+    /// The parser's ID of its anchor; 0 if it has none.
     anchor: usize,
     /// In a map, keys and values alternate.
     items: Vec<Value>,
@@ -151,13 +153,13 @@ impl Reader {
         let (value, anchor) = match event {
             Event::SequenceStart { anchor_id, .. } | Event::MappingStart { anchor_id, .. } => {
                 self.open.push(Collection { line, anchor: anchor_id, items: Vec::new() });
-                return self.admit(1, 0).map(|()| None);
+                return self.add_to_limits(1, 0).map(|()| None);
             }
             Event::SequenceEnd { .. } => self.close(|items| Ok(Content::List(items)))?,
             Event::MappingEnd { .. } => self.close(map)?,
             Event::Scalar { value, style, anchor_id, tag, .. } => {
                 let scalar = scalar(value.into_owned(), style, tag.as_deref(), line);
-                self.admit(scalar.count, 0)?;
+                self.add_to_limits(scalar.count, 0)?;
                 (scalar, anchor_id)
             }
             Event::Alias { anchor_id, .. } => {
@@ -166,14 +168,14 @@ impl Reader {
                     .get(&anchor_id)
                     .cloned()
                     .ok_or("the alias is part of its own anchor")?;
-                self.admit(target.count, target.height)?;
+                self.add_to_limits(target.count, target.height)?;
                 (target, 0)
             }
-            // The others have no values.
+            // The other events, such as the start of a document, carry no value.
             _ => return Ok(None),
         };
         if anchor != 0 {
-            self.admit(value.count, 0)?;
+            self.add_to_limits(value.count, 0)?;
             self.anchors.insert(anchor, value.clone());
         }
         let Some(parent) = self.open.last_mut() else {
@@ -183,8 +185,8 @@ impl Reader {
         Ok(None)
     }
 
-    /// Checks the limits for more values at the current depth.
-    fn admit(&mut self, count: usize, height: usize) -> Result<(), String> {
+    /// Counts `count` more values that reach `height` levels deeper, and checks both limits.
+    fn add_to_limits(&mut self, count: usize, height: usize) -> Result<(), String> {
         self.count += count;
         if self.count > VALUES_MAX {
             return Err(format!(
@@ -308,6 +310,7 @@ mod tests {
 
     #[test]
     fn invalid_and_excessive_documents_are_refused() {
+        // A "billion laughs" document: each level repeats an alias of the previous level.
         let chain = |levels: usize, repetitions: usize| {
             let level = |level: usize| {
                 let aliases = format!("*a{level},").repeat(repetitions);

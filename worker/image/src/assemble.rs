@@ -1,7 +1,7 @@
 //! Images from layers that this node has created.
 //!
-//! A layer of a build takes the files over as they are. Its archive only exists as a digest until
-//! another node or a registry needs it, so a build writes each file once.
+//! The files of a build's layer are moved into the store unchanged. Only the digest of its archive
+//! is computed; the archive is written when another node or a registry first needs it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -37,7 +37,7 @@ pub struct ImageParts {
     pub history: Vec<History>,
 }
 
-/// Protects a layer from removal, whether an image has it or not, until the last clone is dropped.
+/// Protects a layer from removal, even if no image uses it, until the last clone is dropped.
 #[derive(Clone)]
 pub struct LayerPin {
     digest: Digest,
@@ -57,21 +57,21 @@ impl std::fmt::Debug for LayerPin {
 }
 
 impl ImageStore {
-    /// Keeps a layer; `None` if it does not exist.
+    /// Protects a layer from removal. Returns `None` if the store does not have the layer.
     pub fn pin_layer(&self, digest: Digest) -> Option<LayerPin> {
         let mut pins = Pins::new(Arc::clone(&self.dir));
         let is_here = pins.pin(digest);
         is_here.then(|| LayerPin { digest, _pins: Arc::new(pins) })
     }
 
-    /// Adds a layer. Its files are in the format of overlayfs, on the file system of the store, and
-    /// moved to it. The same files always have the same digest.
+    /// Moves the directory `files` into the store as a layer. It must be in the format of overlayfs
+    /// and on the store's file system. The same files always have the same digest.
     ///
     /// # Errors
     /// If the file system returns an error. The directory may be incomplete then.
     pub fn add_layer(&self, files: &Path) -> Result<LayerPin, Error> {
         let failed = |error| Error::store("read", files, error);
-        let (record, digest) = describe(files).map_err(failed)?;
+        let (record, digest) = compute_record(files).map_err(failed)?;
         let staging = Staging::new(&self.dir.tmp())?;
         let path = staging.spool();
         let moved = path.join(FILES);
@@ -154,7 +154,7 @@ impl ImageStore {
         Ok(directories)
     }
 
-    /// The configuration of an image, as a start for another one.
+    /// The configuration of an image, as the base of an image that is built on it.
     pub fn parts(&self, id: ImageId) -> Result<ImageParts, Error> {
         let document = self.dir.document(id)?;
         Ok(ImageParts {
@@ -181,7 +181,7 @@ impl ImageStore {
                 limit: format!("{layers_max} layers: join RUN and COPY instructions"),
             });
         }
-        // Other operations can remove images in the meantime.
+        // The pins keep the layers even if their other images are removed before the commit.
         let mut pins = Pins::new(Arc::clone(&self.dir));
         for &layer in &parts.layers {
             if !pins.pin(layer) {
@@ -228,13 +228,14 @@ impl StoreDir {
         let files = self.layer(layer).join(FILES);
         let create = || -> io::Result<Digest> {
             let file = tempfile::NamedTempFile::new_in(self.tmp())?;
-            let (digest, ..) = pack(&files, false, file.as_file())?;
+            let is_opaque = false;
+            let (digest, ..) = pack(&files, is_opaque, file.as_file())?;
             file.persist(&path)?;
             Ok(digest)
         };
         let got = create().map_err(|e| Error::store("create", &path, e))?;
         if got != record.digest {
-            // The layer was changed by another program.
+            // Another program has changed the layer's files since its digest was computed.
             drop(std::fs::remove_file(&path));
             return Err(Error::DigestMismatch {
                 what: "the layer".to_owned(),
@@ -246,16 +247,17 @@ impl StoreDir {
     }
 }
 
-/// Determines everything about a layer without writing its archive.
-fn describe(files: &Path) -> io::Result<(LayerRecord, Digest)> {
+/// Computes the record and the digest of a layer without writing its archive.
+fn compute_record(files: &Path) -> io::Result<(LayerRecord, Digest)> {
+    let is_opaque = false;
     let (digest, archive_bytes, archive::Packed { bytes, entries }) =
-        pack(files, false, io::sink())?;
+        pack(files, is_opaque, io::sink())?;
     let archive = ArchiveRecord {
         digest,
         bytes: archive_bytes,
         compression: Compression::None,
         is_on_demand: true,
     };
-    let record = LayerRecord { archive: Some(archive), bytes, entries, is_opaque: false };
+    let record = LayerRecord { archive: Some(archive), bytes, entries, is_opaque };
     Ok((record, digest))
 }

@@ -7,16 +7,16 @@ use crate::Error;
 use crate::config::ImageConfig;
 
 impl ImageConfig {
-    /// Applies instructions in this order. `ENTRYPOINT` without `CMD` clears the command, which
-    /// contains arguments for the previous entrypoint.
+    /// Applies instructions in the given order. `ENTRYPOINT` without `CMD` clears the command,
+    /// because it contains arguments for the previous entrypoint.
     pub fn apply_all(&mut self, changes: &[String]) -> Result<(), Error> {
         changes.iter().try_for_each(|change| self.apply(change))?;
-        let has = |wanted: &str| {
+        let has_instruction = |wanted: &str| {
             let mut instructions =
                 changes.iter().filter_map(|change| change.split_whitespace().next());
             instructions.any(|instruction| instruction.eq_ignore_ascii_case(wanted))
         };
-        if has("ENTRYPOINT") && !has("CMD") {
+        if has_instruction("ENTRYPOINT") && !has_instruction("CMD") {
             self.cmd.clear();
         }
         Ok(())
@@ -26,8 +26,8 @@ impl ImageConfig {
     /// `HEALTHCHECK`, `LABEL`, `ONBUILD`, `STOPSIGNAL`, `USER`, `VOLUME` or `WORKDIR`.
     ///
     /// Commands are JSON lists or text for `/bin/sh -c`. Pairs are `NAME=value`, separated by
-    /// spaces, a value with spaces in double quotes. Variables of the image are replaced where a
-    /// Dockerfile has them replaced.
+    /// spaces, a value with spaces in double quotes. As in a Dockerfile, the image's environment
+    /// variables are expanded, except in commands and in `ONBUILD`.
     pub fn apply(&mut self, change: &str) -> Result<(), Error> {
         self.try_apply(change).map_err(|reason| Error::InvalidChange {
             change: oci::printable(change.as_bytes()),
@@ -53,7 +53,7 @@ impl ImageConfig {
             }
             "EXPOSE" => {
                 for port in self.expand(value)?.split_whitespace() {
-                    insert(&mut self.exposed_ports, exposed_port(port)?);
+                    insert_sorted(&mut self.exposed_ports, exposed_port(port)?);
                 }
             }
             "HEALTHCHECK" => self.healthcheck = Some(healthcheck(value)?),
@@ -74,11 +74,11 @@ impl ImageConfig {
             "STOPSIGNAL" => self.stop_signal = self.expand(value)?,
             "USER" => self.user = self.expand(value)?,
             "VOLUME" => {
-                let paths = list(value)?
+                let paths = json_list(value)?
                     .unwrap_or_else(|| value.split_whitespace().map(str::to_owned).collect());
                 for path in paths {
                     let path = self.expand(&path)?;
-                    insert(&mut self.volumes, path);
+                    insert_sorted(&mut self.volumes, path);
                 }
             }
             "WORKDIR" => {
@@ -108,7 +108,8 @@ impl ImageConfig {
         expanded.map_err(|problem| oci::printable(problem.as_bytes()))
     }
 
-    /// All pairs of an instruction see the variables from before it.
+    /// Parses and expands the pairs of `ENV` or `LABEL`. A pair does not see variables that the
+    /// same instruction sets.
     fn expand_pairs(&self, text: &str) -> Result<Vec<(String, String)>, String> {
         let mut expanded = Vec::new();
         for (name, value) in pairs(text)? {
@@ -122,8 +123,9 @@ impl ImageConfig {
     }
 }
 
+/// Parses the exec form (a JSON list) or the shell form of a command.
 fn command(value: &str) -> Result<Vec<String>, &'static str> {
-    Ok(list(value)?
+    Ok(json_list(value)?
         .unwrap_or_else(|| vec!["/bin/sh".to_owned(), "-c".to_owned(), value.to_owned()]))
 }
 
@@ -154,17 +156,19 @@ fn healthcheck(value: &str) -> Result<Healthcheck, &'static str> {
     }
     check.test = match rest.split_once(char::is_whitespace) {
         None if rest.eq_ignore_ascii_case("NONE") => vec!["NONE".to_owned()],
-        Some((kind, command)) if kind.eq_ignore_ascii_case("CMD") => match list(command.trim())? {
-            Some(args) => [vec!["CMD".to_owned()], args].concat(),
-            None => vec!["CMD-SHELL".to_owned(), command.trim().to_owned()],
-        },
+        Some((kind, command)) if kind.eq_ignore_ascii_case("CMD") => {
+            match json_list(command.trim())? {
+                Some(args) => [vec!["CMD".to_owned()], args].concat(),
+                None => vec!["CMD-SHELL".to_owned(), command.trim().to_owned()],
+            }
+        }
         _ => return Err(FORM),
     };
     Ok(check)
 }
 
 /// Parses a JSON list, if the value starts like one.
-fn list(value: &str) -> Result<Option<Vec<String>>, &'static str> {
+fn json_list(value: &str) -> Result<Option<Vec<String>>, &'static str> {
     if !value.starts_with('[') {
         return Ok(None);
     }
@@ -184,7 +188,7 @@ fn exposed_port(text: &str) -> Result<String, &'static str> {
 }
 
 /// Adds a value to a sorted list without duplicates.
-fn insert(set: &mut Vec<String>, value: String) {
+fn insert_sorted(set: &mut Vec<String>, value: String) {
     if let Err(at) = set.binary_search(&value) {
         set.insert(at, value);
     }
@@ -202,7 +206,8 @@ fn pairs(value: &str) -> Result<Vec<(&str, &str)>, &'static str> {
     words.into_iter().map(|word| word.split_once('=').ok_or(FORM)).collect()
 }
 
-/// Splits at spaces outside quotes. A backslash escapes the next character. The words keep both.
+/// Splits at spaces outside quotes. A backslash escapes the next character. Quotes and backslashes
+/// remain in the words.
 fn words(text: &str) -> Result<Vec<&str>, &'static str> {
     let mut words = Vec::new();
     let mut start = 0;
@@ -275,6 +280,7 @@ mod tests {
         let mut config = ImageConfig::default();
         for change in [
             "ENV A=1",
+            // `B` gets the value that `A` had before this instruction.
             "ENV A=2:$A B=$A C=${UNSET:-d} D='$A'",
             "LABEL l=$A",
             "WORKDIR /$B",

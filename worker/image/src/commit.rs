@@ -47,7 +47,7 @@ impl ImageStore {
             return Err(Error::UnknownImage { name: parent.to_string() });
         }
         let mut document = self.dir.document(parent)?;
-        // The image can be removed in the meantime.
+        // The pins keep the layers even if the parent image is removed during the commit.
         let mut pins = Pins::new(self.dir.clone());
         for &layer in &document.rootfs.diff_ids {
             if !pins.contains(layer) && !pins.pin(layer) {
@@ -58,7 +58,8 @@ impl ImageStore {
         let what = "the archive of the changed files";
         let layer = staging.unpack_new(layer, what, &self.options.limits, &mut |_| {})?;
         let layer = Some(layer).filter(|layer| layer.record.entries > 0);
-        // The history of an image is optional, but each layer needs an entry before the new one.
+        // History entries are matched to layers by position. If the parent's history is incomplete,
+        // blank entries fill it, so that the new entry describes the new layer.
         let described = document.history.iter().filter(|step| !step.empty_layer);
         let missing = document.rootfs.diff_ids.len().saturating_sub(described.count());
         document.history.extend(vec![History::default(); missing]);

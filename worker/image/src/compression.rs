@@ -2,7 +2,7 @@
 //!
 //! The decoders of gzip, xz and bzip2 are written in Rust, because the daemon runs as root and
 //! layers are untrusted. zstd uses libzstd: a Rust decoder needs more than three times as long,
-//! which is longer than writing the files.
+//! so that decoding would be slower than writing the files.
 
 mod gzip;
 mod input;
@@ -17,7 +17,7 @@ use gzip::GzipReader;
 use input::Input;
 use zstd::ZstdReader;
 
-/// Number of bytes that identify all formats.
+/// Length of the longest magic number, which is that of xz.
 const MAGIC_BYTES: usize = 6;
 /// Memory limit of the xz decoder in KiB. The highest preset, `xz -9`, needs 65 MiB.
 const XZ_MEMORY_KIB_MAX: u32 = 128 * 1024;
@@ -31,7 +31,7 @@ enum Decoder<R: Read> {
     Gzip(Box<GzipReader<R>>),
     Zstd(Box<ZstdReader<R>>),
     Xz(Box<XzReader<Input<R>>>),
-    /// The format limits memory to 4 MB.
+    /// Needs no memory limit, because decoding bzip2 takes at most 4 MB.
     Bzip2(Box<MultiBzDecoder<Input<R>>>),
 }
 
@@ -43,7 +43,8 @@ pub fn decompress<R: Read>(reader: R) -> io::Result<Decompressed<R>> {
         Format::Gzip => Decoder::Gzip(Box::new(GzipReader::new(input))),
         Format::Zstd => Decoder::Zstd(Box::new(ZstdReader::new(input)?)),
         Format::Xz => {
-            let reader = XzReader::new_mem_limit(input, true, XZ_MEMORY_KIB_MAX);
+            let allow_multiple_streams = true;
+            let reader = XzReader::new_mem_limit(input, allow_multiple_streams, XZ_MEMORY_KIB_MAX);
             Decoder::Xz(Box::new(reader))
         }
         Format::Bzip2 => Decoder::Bzip2(Box::new(MultiBzDecoder::new(input))),
@@ -106,14 +107,16 @@ impl<R: Read> Read for Decoder<R> {
 
 impl<R: Read> Read for Decompressed<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        match self.0.read(buf) {
-            Err(error) if !self.0.input().has_failed() => Err(damaged(error)),
+        let Self(decoder) = self;
+        match decoder.read(buf) {
+            // If the source has not failed, the error comes from the decoder.
+            Err(error) if !decoder.input().has_failed() => Err(damaged(error)),
             read => read,
         }
     }
 }
 
-/// Decoders use various kinds for errors in the data.
+/// Converts the error of a decoder to `InvalidData`, because each decoder uses other kinds.
 fn damaged(error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::OutOfMemory {
         let reason = "decoding it needs more than 128 MiB of memory";

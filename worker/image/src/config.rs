@@ -58,7 +58,7 @@ pub struct ImageConfig {
 }
 
 impl ImageConfig {
-    /// The labels of a container: those of its image, unless it has its `own` with the same name.
+    /// The labels of a container: the image's labels, overridden by the container's `own` labels.
     #[must_use]
     pub fn labels_with(&self, own: Labels) -> Labels {
         let mut labels = self.labels.clone();
@@ -108,6 +108,7 @@ pub struct History {
     pub created_by: String,
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
     pub comment: String,
+    /// Whether the step only changed the configuration and added no layer.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub empty_layer: bool,
 }
@@ -115,11 +116,11 @@ pub struct History {
 impl History {
     /// Time of the step, or zero if it is invalid.
     pub(crate) fn created_at(&self) -> Timestamp {
-        time(self.created.as_deref())
+        parse_time(self.created.as_deref())
     }
 }
 
-fn time(text: Option<&str>) -> Timestamp {
+fn parse_time(text: Option<&str>) -> Timestamp {
     text.and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
@@ -132,9 +133,9 @@ impl ConfigDocument {
         }
     }
 
-    /// Creation time of the image, or "never" if it is invalid, because only listings use it.
+    /// Creation time, or zero if it is invalid. Only listings use it, so that is no error.
     pub(crate) fn created_at(&self) -> Timestamp {
-        time(self.created.as_deref())
+        parse_time(self.created.as_deref())
     }
 }
 
@@ -153,11 +154,12 @@ fn keys<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<String>, D::Error> {
     Ok(map.into_keys().collect())
 }
 
+/// Writes a list as Go's encoding of a set.
 fn as_keys<S: serde::Serializer>(keys: &[String], s: S) -> Result<S::Ok, S::Error> {
     s.collect_map(keys.iter().map(|key| (key, BTreeMap::<(), ()>::new())))
 }
 
-/// As in Docker, a health check has only the fields that its author has set.
+/// Serializes a health check without the fields that are zero (unset), as Docker does.
 fn without_zeros<S: serde::Serializer>(
     check: impl Serialize,
     serializer: S,

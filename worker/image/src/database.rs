@@ -1,7 +1,7 @@
 //! The database of names, images and layers, in one file that is replaced atomically.
 //!
-//! Only listed files exist. Opening the store removes other layers and configurations, which
-//! interrupted operations left behind.
+//! The database decides what the store contains. Layers and configurations that it does not list
+//! are leftovers of interrupted operations, and opening the store removes them.
 
 mod remove;
 
@@ -28,7 +28,7 @@ const VERSION: u32 = 1;
 #[serde(deny_unknown_fields)]
 pub(crate) struct Database {
     version: u32,
-    #[serde(with = "long_names")]
+    #[serde(with = "canonical_names")]
     pub(crate) names: BTreeMap<Reference, ImageId>,
     pub(crate) images: BTreeMap<ImageId, ImageRecord>,
     pub(crate) layers: BTreeMap<Digest, LayerRecord>,
@@ -86,8 +86,8 @@ impl Database {
         Ok(database)
     }
 
-    /// Completes the images of versions that did not record their repositories: any of their names
-    /// may have been pulled.
+    /// Fills in the repo digests, which earlier versions did not record. An image may have been
+    /// pulled under any of its names, so each name is combined with each of its digests.
     fn assume_repo_digests(&mut self) {
         for (id, image) in &mut self.images {
             if image.repo_digests.is_some() {
@@ -110,7 +110,7 @@ impl Database {
         files::replace(&path, &bytes).map_err(|e| Error::store("replace", &path, e))
     }
 
-    /// Searches for an ID, a name, or the prefix of an ID, in this order.
+    /// Interprets `text` as an ID, a name, or the prefix of an ID, in this order.
     pub(crate) fn find(&self, text: &str) -> Result<Found, Error> {
         let unknown = || Error::UnknownImage { name: oci::printable(text.as_bytes()) };
         let digits = text.strip_prefix("sha256:").unwrap_or(text);
@@ -120,8 +120,8 @@ impl Database {
         }
         let reference = text.parse::<Reference>();
         if let Ok(reference) = &reference {
-            let pushed = || self.find_repo_digest(reference).map(Found::Id);
-            if let Some(found) = self.find_reference(reference).or_else(pushed) {
+            let find_pushed = || self.find_repo_digest(reference).map(Found::Id);
+            if let Some(found) = self.find_reference(reference).or_else(find_pushed) {
                 return Ok(found);
             }
         }
@@ -142,8 +142,8 @@ impl Database {
         }
     }
 
-    /// Searches for a reference. If it has a digest, the tag is ignored, and the image can have
-    /// been loaded under another name.
+    /// Finds the image of a reference. If the reference has a digest, only the digest is compared,
+    /// so the image is found whatever its repository and tag are.
     pub(crate) fn find_reference(&self, reference: &Reference) -> Option<Found> {
         if let Some(digest) = reference.digest() {
             let digest: Digest = digest.parse().ok()?;
@@ -156,7 +156,8 @@ impl Database {
         Some(Found::Name(reference, id))
     }
 
-    /// Searches for a digest that only a registry has, because the manifest was written for a push.
+    /// Finds an image by the `REPOSITORY@DIGEST` of a pull or push. A push can generate a manifest
+    /// that only the registry keeps, and whose digest [`Self::find_reference`] does not know.
     fn find_repo_digest(&self, reference: &Reference) -> Option<ImageId> {
         let mut images = self.images.iter();
         let found = images.find(|(_, image)| image.repo_digests().any(|known| known == reference));
@@ -229,20 +230,20 @@ impl Database {
         }
     }
 
-    /// Removes and returns layers that neither an image nor `kept` uses.
-    pub(crate) fn take_unreferenced(&mut self, kept: impl Fn(&Digest) -> bool) -> Vec<Digest> {
+    /// Removes and returns the layers that belong to no image and are not pinned.
+    pub(crate) fn take_unreferenced(&mut self, is_pinned: impl Fn(&Digest) -> bool) -> Vec<Digest> {
         let needed: BTreeSet<Digest> =
             self.images.values().flat_map(|image| image.layers.iter().copied()).collect();
-        let gone: Vec<Digest> = self
+        let unreferenced: Vec<Digest> = self
             .layers
             .keys()
-            .filter(|layer| !needed.contains(layer) && !kept(layer))
+            .filter(|layer| !needed.contains(layer) && !is_pinned(layer))
             .copied()
             .collect();
-        for layer in &gone {
+        for layer in &unreferenced {
             self.layers.remove(layer);
         }
-        gone
+        unreferenced
     }
 
     /// Removes images whose layers were lost in a power failure. Returns whether there were any.
@@ -265,8 +266,8 @@ impl Database {
     }
 }
 
-/// Serializes references in canonical form, which does not depend on defaults.
-mod long_names {
+/// Serializes references in canonical form, with the default registry written out.
+mod canonical_names {
     use std::collections::BTreeMap;
 
     use serde::{Deserialize, Deserializer, Serializer, de};
@@ -308,7 +309,7 @@ mod tests {
             Database::read(&dir).unwrap().write(&dir).unwrap();
             let lost = stored::lost_fields(&old, &read(), &[]);
             assert!(lost.is_empty(), "{version}: {lost:?}");
-            // Only records without this list derive it from their names.
+            // The rest checks `assume_repo_digests`, which only applies to files without the field.
             if old.to_string().contains("repo_digests") {
                 continue;
             }

@@ -55,10 +55,10 @@ pub struct ImageDetails {
     pub layers: LayerDigests,
 }
 
-/// How an image came to its store.
+/// The parent of an image, and when it was last tagged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
-    /// The image of the container from which it was committed.
+    /// For an image that was committed from a container, the image of that container.
     pub parent: Option<ImageId>,
     /// Time at which it last received a name; zero if unknown.
     pub tagged_at: Timestamp,

@@ -9,13 +9,13 @@ use crate::config::ConfigDocument;
 /// The JSON documents of an image, unparsed, because their digests depend on each byte.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Documents {
-    /// The manifest, after the indexes that refer to it.
+    /// The indexes, outermost first, and then the manifest. Each document refers to the next.
     pub manifests: Vec<Vec<u8>>,
     pub config: Vec<u8>,
 }
 
 impl Documents {
-    /// Whether the image has a layer with this uncompressed archive.
+    /// Whether the image has a layer whose uncompressed archive has this digest.
     pub fn has_layer(&self, diff_id: Digest) -> bool {
         serde_json::from_slice::<ConfigDocument>(&self.config)
             .is_ok_and(|config| config.rootfs.diff_ids.contains(&diff_id))
@@ -44,8 +44,8 @@ pub(crate) fn manifest(documents: &Documents) -> Result<Manifest, Error> {
                 expected = Some(index.manifests.iter().map(|entry| entry.digest).collect());
             }
             Document::Manifest(manifest) => {
-                // The image would get the digests of further documents, and with them their
-                // signatures.
+                // The manifest must be last. Otherwise the image would be stored under the digests
+                // of unrelated documents, and their signatures would count for it.
                 if position + 1 < documents.manifests.len() {
                     return Err(unrelated("the last document"));
                 }

@@ -8,88 +8,62 @@ use oci::{Digest, ImageId};
 use types::image::{Reference, ReferenceError};
 
 /// Error of an image operation. Failed operations leave no partial changes.
+///
+/// A field `what` names an object for the message ("the archive"), and `doing` is a verb ("read").
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A name given by the user or found in an archive is not an image reference.
     #[error("`{name}` is not an image name")]
     InvalidName {
-        /// The text as given.
         name: String,
         #[source]
         source: ReferenceError,
     },
-    /// A new name could be taken for an ID.
+    /// A new name has the repository `sha256`, so it could be mistaken for an image ID.
     #[error("the name `{name}` looks like an image ID: use another repository than `sha256`")]
-    AmbiguousName {
-        /// The name as given.
-        name: Reference,
-    },
+    AmbiguousName { name: Reference },
     /// A new name contains a digest.
     #[error("the name `{name}` has a digest: give a tag instead")]
-    DigestInName {
-        /// The name as given.
-        name: Reference,
-    },
+    DigestInName { name: Reference },
     /// A digest is malformed or of another algorithm.
     #[error(transparent)]
     InvalidDigest(#[from] oci::InvalidDigest),
     /// An instruction for an imported image is invalid.
     #[error("invalid change `{change}`: {reason}")]
-    InvalidChange {
-        /// The change as given.
-        change: String,
-        reason: String,
-    },
+    InvalidChange { change: String, reason: String },
     /// The stream being read failed.
     #[error("could not read {what}")]
     Read {
-        /// The object that was read.
         what: String,
-        /// The error of the reader.
         #[source]
         source: io::Error,
     },
     /// Writing an archive failed.
     #[error("could not write the archive")]
     Write {
-        /// The error of the writer.
         #[source]
         source: io::Error,
     },
     /// The input ends too early.
     #[error("{what} is truncated")]
-    Truncated {
-        /// The object that was read.
-        what: String,
-    },
+    Truncated { what: String },
     /// Compressed data is damaged.
     #[error("{what} is damaged: decompression failed")]
     Damaged {
-        /// The object that was read.
         what: String,
-        /// The error of the decompressor.
         #[source]
         source: io::Error,
     },
     /// The input is not a tar archive.
     #[error("{what} is not a tar archive, plain or compressed with gzip, zstd, xz or bzip2")]
-    NotTar {
-        /// The object that was read.
-        what: String,
-    },
+    NotTar { what: String },
     /// A tar header is damaged.
     #[error("{what} has a damaged tar header: {reason}")]
-    BadHeader {
-        /// The object that was read.
-        what: String,
-        /// The problem with the header.
-        reason: String,
-    },
+    BadHeader { what: String, reason: String },
     /// A limit of [`crate::Limits`] is exceeded.
     #[error("{what} is too large: more than {limit}")]
     TooLarge {
-        /// The object that was read.
         what: String,
         /// The limit, with its unit.
         limit: String,
@@ -97,7 +71,6 @@ pub enum Error {
     /// The path of an entry leads outside the archive.
     #[error("{what} is unsafe: its entry `{entry}` {reason}")]
     Escapes {
-        /// The object that was read.
         what: String,
         /// Path of the entry.
         entry: String,
@@ -106,7 +79,6 @@ pub enum Error {
     /// An entry cannot be created.
     #[error("the entry `{entry}` of {what} {reason}")]
     BadEntry {
-        /// The object that was read.
         what: String,
         /// Path of the entry.
         entry: String,
@@ -118,7 +90,7 @@ pub enum Error {
          (use `image import` for a root file system)"
     )]
     NotAnImage,
-    /// The content of a directory that skopeo has written. Its manifest.json has another format.
+    /// The archive contains a directory written by skopeo, whose manifest.json is not Docker's.
     #[error(
         "the archive has the format `dir:` of skopeo: use `docker-archive:` or `oci-archive:` \
          instead"
@@ -129,14 +101,10 @@ pub enum Error {
     NoImages,
     /// A blob that the archive refers to is missing.
     #[error("the archive refers to {what} but does not contain it")]
-    Missing {
-        /// The missing object.
-        what: String,
-    },
+    Missing { what: String },
     /// The content does not match its digest.
     #[error("{what} has the wrong digest: expected {expected}, got {got}")]
     DigestMismatch {
-        /// The object that was read.
         what: String,
         expected: Digest,
         /// The digest of the content.
@@ -145,7 +113,6 @@ pub enum Error {
     /// The content does not match its size.
     #[error("{what} has the wrong size: expected {expected} bytes, got {got}")]
     SizeMismatch {
-        /// The object that was read.
         what: String,
         /// The size in the descriptor, in bytes.
         expected: u64,
@@ -159,7 +126,6 @@ pub enum Error {
     #[error("{what} is not a valid JSON document")]
     BadJson {
         what: String,
-        /// The error of the parser.
         #[source]
         source: serde_json::Error,
     },
@@ -171,7 +137,6 @@ pub enum Error {
     NoSpace {
         doing: &'static str,
         path: PathBuf,
-        /// The error of the system call.
         #[source]
         source: io::Error,
     },
@@ -180,21 +145,19 @@ pub enum Error {
     Store {
         doing: &'static str,
         path: PathBuf,
-        /// The error of the system call.
         #[source]
         source: io::Error,
     },
     /// Another process has the store open.
     #[error("the image store {} is in use by another process", dir.display())]
     Locked { dir: PathBuf },
-    /// The directory contains other files. They are not changed.
+    /// The directory is not empty and has no lock file of a store. Its files are left alone.
     #[error("the directory {} is not empty and not an image store", dir.display())]
     NotAStore { dir: PathBuf },
     /// The database is damaged. It is not changed.
     #[error("the image database {} is damaged", path.display())]
     Database {
         path: PathBuf,
-        /// The error of the parser.
         #[source]
         source: serde_json::Error,
     },
@@ -231,11 +194,7 @@ pub enum Error {
     },
     /// A layer that the database lists is not on disk.
     #[error("the layer {layer} of image {image} is missing from the store: load the image again")]
-    LayerMissing {
-        image: ImageId,
-        /// Its missing layer.
-        layer: Digest,
-    },
+    LayerMissing { image: ImageId, layer: Digest },
     /// A layer of a build was removed.
     #[error("the layer {layer} is missing from the store: build the image again")]
     LostLayer { layer: Digest },
@@ -259,7 +218,8 @@ impl Error {
         }
     }
 
-    /// Creates the error of a failed read of `what`.
+    /// Creates the error of a failed read of `what`. `FileTooLarge` comes from a `LimitedReader`,
+    /// whose message is the limit, and `InvalidData` from a decompressor.
     pub(crate) fn read(what: &str, source: io::Error) -> Self {
         let what = what.to_owned();
         if ends_early(&source) {

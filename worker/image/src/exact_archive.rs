@@ -1,7 +1,8 @@
 //! Archives that restore images with their digests and signatures, for backups.
 //!
-//! An OCI layout cannot do this: its manifests must list the archives of the layers, and a node can
-//! have a layer in another archive than the manifest to which a service is pinned.
+//! An OCI layout cannot do this: it must contain exactly the archives that a manifest lists. A node
+//! may have the same layer compressed differently, and a new manifest for that archive would not
+//! have the digest to which a service is pinned.
 
 use oci::{Digest, ImageId};
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,7 @@ const MANIFESTS_MAX: usize = 8;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) name: RepoDigest,
-    /// The manifest, after the indexes that refer to it.
+    /// The indexes, outermost first, and then the manifest.
     pub(crate) manifests: Vec<Digest>,
     pub(crate) config: Digest,
     /// Digests of the archives, starting with the lowest layer.
@@ -38,7 +39,7 @@ pub(crate) struct Content {
     pub(crate) signatures: Vec<(ImageId, Vec<Signature>)>,
 }
 
-/// Finds the images of an archive in this or any other format.
+/// Finds the images of an archive. Without [`LIST`], it is an OCI layout or from `docker save`.
 pub(crate) fn content(
     spool: &Spool,
     options: &Options,
@@ -50,7 +51,7 @@ pub(crate) fn content(
         return Ok(content);
     };
     for entry in spool.json::<Vec<Entry>>(list, LIST)? {
-        match image(&entry, spool, options) {
+        match verify_image(&entry, spool, options) {
             Ok(archived) => {
                 content.signatures.push((archived.image.id, entry.signatures));
                 content.images.push(archived);
@@ -65,9 +66,10 @@ pub(crate) fn content(
     Ok(content)
 }
 
-/// Checks an image like one from another node.
-fn image(entry: &Entry, spool: &Spool, options: &Options) -> Result<ArchivedImage, Error> {
-    let what = format!("the image {}", entry.name.0);
+/// Verifies the documents of an entry, as a pull does, and finds the archives of its layers.
+fn verify_image(entry: &Entry, spool: &Spool, options: &Options) -> Result<ArchivedImage, Error> {
+    let RepoDigest(name) = &entry.name;
+    let what = format!("the image {name}");
     if entry.manifests.len() > MANIFESTS_MAX {
         let limit = format!("{MANIFESTS_MAX} indexes and manifests");
         return Err(Error::TooLarge { what, limit });
@@ -86,7 +88,7 @@ fn image(entry: &Entry, spool: &Spool, options: &Options) -> Result<ArchivedImag
         return Err(Error::Inconsistent { what, reason });
     }
     image.manifests = documents.manifests;
-    image.pulled_as = Some(entry.name.0.clone());
+    image.pulled_as = Some(name.clone());
     let mut layers = Vec::new();
     for (&diff_id, &archive) in image.diff_ids().iter().zip(&entry.layers) {
         let blob = spool.by_digest(archive, "the layer")?.clone();

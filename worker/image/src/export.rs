@@ -1,4 +1,4 @@
-//! Passes images on: to archives and to registries.
+//! Exports images to archives and registries, and describes their layers and history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -21,11 +21,11 @@ pub struct Upload {
     /// Media type of the manifest.
     pub media_type: String,
     pub manifest: Vec<u8>,
-    /// The configuration and the layers, with their files.
+    /// The layers and, last, the configuration, each with the path of its file.
     pub blobs: Vec<(Descriptor, PathBuf)>,
 }
 
-/// The names in an archive of an image that is given by its ID.
+/// Selects the names that an image gets in an archive if the user specified it by ID.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum NamesOfId {
     None,
@@ -44,8 +44,8 @@ pub struct HistoryEntry {
 }
 
 impl ImageStore {
-    /// Prepares the upload of an image. It has the manifest of the registry it came from, as long
-    /// as the node has the layers in the same archives.
+    /// Prepares the upload of an image. Its original manifest is used if the node has exactly the
+    /// archives that it lists. Otherwise a new manifest is generated.
     pub fn upload(&self, name_or_id: &str) -> Result<Upload, Error> {
         let id = self.resolve(name_or_id)?;
         let (layers, digests) = {
@@ -68,16 +68,16 @@ impl ImageStore {
             let archive = record.archive.ok_or(Error::LayerMissing { image: id, layer })?;
             archives.push((archive.descriptor(), self.dir.archive(layer, &archive)?));
         }
-        let is_same = |manifest: &Manifest| {
+        let lists_stored_archives = |manifest: &Manifest| {
             let listed = manifest.layers.iter().map(|layer| layer.digest);
             listed.eq(archives.iter().map(|(descriptor, _)| descriptor.digest))
         };
         let mut original = None;
-        // The first versions did not store manifests.
+        // A manifest's file can be missing, because early releases only stored its digest.
         for digest in digests.into_iter().filter(|digest| self.dir.blob(*digest).is_file()) {
             let bytes = self.dir.read_blob(digest)?;
             if let Document::Manifest(manifest) = Document::parse(&bytes, "", "the manifest")?
-                && is_same(&manifest)
+                && lists_stored_archives(&manifest)
             {
                 original = Some((bytes, manifest));
                 break;
@@ -123,7 +123,8 @@ impl ImageStore {
     /// Writes an archive from which [`ImageStore::load`] restores images with the digests in their
     /// names, and with their signatures. They have no tags there.
     pub fn save_exact(&self, pinned: &[Reference], writer: impl Write) -> Result<(), Error> {
-        let mut archive = Archive { tar: tar::Builder::new(writer), written: BTreeSet::new() };
+        let mut archive =
+            Archive { tar: tar::Builder::new(writer), written_blobs: BTreeSet::new() };
         let mut entries = Vec::new();
         for name in pinned {
             let digest: Digest = name.digest().unwrap_or_default().parse()?;
@@ -131,24 +132,24 @@ impl ImageStore {
             // The last blob is the configuration.
             blobs.pop();
             for (descriptor, path) in &blobs {
-                archive.file(descriptor.digest, path)?;
+                archive.add_blob(descriptor.digest, path)?;
             }
             let documents = self.stored_documents(digest)?;
             let manifests: Vec<Digest> = documents
                 .manifests
                 .iter()
-                .map(|bytes| archive.document(bytes))
+                .map(|bytes| archive.add_document(bytes))
                 .collect::<Result<_, _>>()?;
             entries.push(Entry {
                 name: RepoDigest(name.clone()),
                 manifests,
-                config: archive.document(&documents.config)?,
+                config: archive.add_document(&documents.config)?,
                 layers: blobs.iter().map(|(layer, _)| layer.digest).collect(),
                 signatures: self.signatures_of_manifest(digest),
             });
         }
         let list = serde_json::to_vec(&entries).expect("texts and lists become JSON");
-        archive.bytes(exact_archive::LIST, &list)?;
+        archive.add_file(exact_archive::LIST, &list)?;
         archive.finish()
     }
 
@@ -158,7 +159,8 @@ impl ImageStore {
         names_of_id: NamesOfId,
         writer: impl Write,
     ) -> Result<(), Error> {
-        let mut archive = Archive { tar: tar::Builder::new(writer), written: BTreeSet::new() };
+        let mut archive =
+            Archive { tar: tar::Builder::new(writer), written_blobs: BTreeSet::new() };
         let mut index = Vec::new();
         let mut saved = Vec::new();
         for key in names_or_ids {
@@ -166,12 +168,13 @@ impl ImageStore {
             let names = self.names_to_save(key, names_of_id)?;
             let mut layers = Vec::new();
             for (descriptor, path) in &upload.blobs {
-                archive.file(descriptor.digest, path)?;
+                archive.add_blob(descriptor.digest, path)?;
                 layers.push(blob_path(descriptor.digest));
             }
+            // The last blob is the configuration.
             let config = layers.pop();
             let digest = Digest::of(&upload.manifest);
-            archive.bytes(&blob_path(digest), &upload.manifest)?;
+            archive.add_file(&blob_path(digest), &upload.manifest)?;
             let descriptor = json!({
                 "mediaType": upload.media_type,
                 "digest": digest,
@@ -186,9 +189,9 @@ impl ImageStore {
             "mediaType": manifest::OCI_INDEX,
             "manifests": index,
         });
-        archive.bytes("index.json", index.to_string().as_bytes())?;
-        archive.bytes("manifest.json", Value::from(saved).to_string().as_bytes())?;
-        archive.bytes("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#)?;
+        archive.add_file("index.json", index.to_string().as_bytes())?;
+        archive.add_file("manifest.json", Value::from(saved).to_string().as_bytes())?;
+        archive.add_file("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#)?;
         archive.finish()?;
         for id in names_or_ids.iter().filter_map(|key| self.resolve(key).ok()) {
             self.report("save", id, id);
@@ -236,13 +239,13 @@ impl ImageStore {
 /// The archive that is being written.
 struct Archive<W: Write> {
     tar: tar::Builder<W>,
-    written: BTreeSet<Digest>,
+    written_blobs: BTreeSet<Digest>,
 }
 
 impl<W: Write> Archive<W> {
-    /// Adds a blob, unless another image has it too.
-    fn file(&mut self, digest: Digest, path: &std::path::Path) -> Result<(), Error> {
-        if !self.written.insert(digest) {
+    /// Adds a blob from a file, unless it was already added for another image.
+    fn add_blob(&mut self, digest: Digest, path: &std::path::Path) -> Result<(), Error> {
+        if !self.written_blobs.insert(digest) {
             return Ok(());
         }
         let file = File::open(path).map_err(|e| Error::store("open", path, e))?;
@@ -253,9 +256,9 @@ impl<W: Write> Archive<W> {
     }
 
     /// Adds a document as a blob, and returns its digest.
-    fn document(&mut self, bytes: &[u8]) -> Result<Digest, Error> {
+    fn add_document(&mut self, bytes: &[u8]) -> Result<Digest, Error> {
         let digest = Digest::of(bytes);
-        self.bytes(&blob_path(digest), bytes)?;
+        self.add_file(&blob_path(digest), bytes)?;
         Ok(digest)
     }
 
@@ -264,7 +267,7 @@ impl<W: Write> Archive<W> {
         finished.map_err(write_error)
     }
 
-    fn bytes(&mut self, path: &str, bytes: &[u8]) -> Result<(), Error> {
+    fn add_file(&mut self, path: &str, bytes: &[u8]) -> Result<(), Error> {
         let mut header = header(bytes.len() as u64);
         let appended = self.tar.append_data(&mut header, path, bytes);
         appended.map_err(write_error)

@@ -11,8 +11,8 @@ use types::image::Reference;
 use crate::{Error, ImageStore};
 
 impl ImageStore {
-    /// Replaces the list of kept images, which are given by the digest of a manifest or index. They
-    /// can arrive later.
+    /// Replaces the list of kept images, which are given by the digest of a manifest or index. The
+    /// list may contain images that the store does not have yet.
     pub fn keep(&self, digests: &BTreeSet<Digest>) -> Result<(), Error> {
         if self.kept_digests().is_ok_and(|kept| kept == *digests) {
             return Ok(());
@@ -45,9 +45,9 @@ impl ImageStore {
         Ok(text.lines().filter_map(|line| line.parse().ok()).collect())
     }
 
-    /// Gives an image that has arrived as a copy the tag in `name`, as the download for a task
-    /// would. An image that has had a tag before is not changed, because it has lost that tag to a
-    /// newer image.
+    /// Gives a kept image the tag in `name`, as a pull for a task does. Kept images are copied from
+    /// other nodes by digest, without a tag. An image that was tagged before is not changed: it
+    /// may have lost the tag to a newer image, and must not take it back.
     pub fn tag_copy(&self, name: &Reference) -> Result<(), Error> {
         let Some(id) = self.find(name).filter(|_| name.tag().is_some()) else {
             return Ok(());
@@ -55,8 +55,9 @@ impl ImageStore {
         let is_copy = {
             let state = self.dir.state();
             let image = state.database.images.get(&id);
-            image.is_some_and(|image| image.tagged_at.is_none() && image.repo_digests().count() > 0)
-                && state.database.names_of(id).is_empty()
+            let was_pulled_untagged = image
+                .is_some_and(|image| image.tagged_at.is_none() && image.repo_digests().count() > 0);
+            was_pulled_untagged && state.database.names_of(id).is_empty()
         };
         if !is_copy {
             return Ok(());

@@ -28,7 +28,7 @@ pub(crate) struct NewImage {
     pub(crate) names: Vec<Reference>,
     /// The reference under which a registry or another node has provided it.
     pub(crate) pulled_as: Option<Reference>,
-    /// The image of the container from which it is committed.
+    /// If it is committed from a container, the image of that container.
     pub(crate) parent: Option<ImageId>,
 }
 
@@ -80,10 +80,10 @@ struct Unusable {
     reason: Error,
 }
 
-/// The images of an archive for this platform. Reports others by name or digest.
+/// The images of an archive for this platform. Unusable images are reported as skipped.
 ///
-/// Archives of `docker save` since release 25 contain an OCI layout, whose manifests give an image
-/// its digest, and manifest.json, which alone lists all images.
+/// Archives of `docker save` since release 25 contain both an OCI layout and manifest.json. Both
+/// are read: only the layout has the manifests, and only manifest.json lists all images.
 pub(crate) fn images(
     spool: &Spool,
     options: &Options,
@@ -100,8 +100,8 @@ pub(crate) fn images(
     }
     if let Some(saved) = saved {
         let saved = saved_images(spool, saved)?;
-        // manifest.json also lists the images that have no name in the layout, so they would be
-        // reported twice.
+        // The loop below finds the layout's unusable images again. Without their digests, the
+        // nameless entries from the layout are not reported, so no image is reported twice.
         for listed in &mut found.unusable {
             listed.digest = None;
         }
@@ -109,7 +109,7 @@ pub(crate) fn images(
             match saved_image(entry, spool, options) {
                 Ok(image) => found.add_saved(image),
                 Err(reason) if reason.is_other_platform() => {
-                    let names = entry.repo_tags.iter().flat_map(|name| tagged(name));
+                    let names = entry.repo_tags.iter().flat_map(|name| as_tag(name));
                     found.unusable.push(Unusable {
                         names: names.collect(),
                         digest: spool.by_path(&entry.config).map(|blob| blob.digest),
@@ -123,7 +123,7 @@ pub(crate) fn images(
     found.finish(progress)
 }
 
-/// The entries of a manifest.json.
+/// The entries of a manifest.json. If it has a `schemaVersion` instead, skopeo has written it.
 fn saved_images(spool: &Spool, blob: &Blob) -> Result<Vec<SavedImage>, Error> {
     let what = "manifest.json";
     spool.json(blob, what).map_err(|error| {
@@ -137,7 +137,7 @@ fn saved_images(spool: &Spool, blob: &Blob) -> Result<Vec<SavedImage>, Error> {
 }
 
 impl Found {
-    /// Adds an image of manifest.json, or its names to the same image of the layout.
+    /// Adds an image of manifest.json. If the layout has the image too, only adds its names.
     fn add_saved(&mut self, saved: ArchivedImage) {
         let ArchivedImage { image, layers } = saved;
         let is_known = self.images.iter().any(|entry| entry.image.id == image.id);
@@ -146,7 +146,8 @@ impl Found {
             return;
         }
         for same in self.images.iter_mut().filter(|entry| entry.image.id == image.id) {
-            // Docker 25.0.0 wrote manifests with the layers in another order.
+            // Docker 25.0.0 wrote manifests with the layers in the wrong order. Such a manifest is
+            // dropped, and the order of manifest.json applies.
             if is_reordered(&same.layers, &layers) {
                 same.layers.clone_from(&layers);
                 same.image.manifests.clear();
@@ -159,6 +160,7 @@ impl Found {
         }
     }
 
+    /// Reports the skipped images and returns the usable ones. Fails if none is usable.
     fn finish(mut self, progress: &mut dyn FnMut(Progress)) -> Result<Vec<ArchivedImage>, Error> {
         if self.images.is_empty() {
             let unusable = self.unusable.pop();
@@ -215,7 +217,7 @@ impl Layout<'_> {
             match self.image(descriptor, 0) {
                 Ok(image) => found.images.push(image),
                 Err(reason) if !is_image || reason.is_other_platform() => {
-                    let name = described_name(descriptor).and_then(tagged);
+                    let name = annotated_name(descriptor).and_then(as_tag);
                     found.unusable.push(Unusable {
                         names: name.into_iter().collect(),
                         digest: is_image.then_some(descriptor.digest),
@@ -247,7 +249,7 @@ impl Layout<'_> {
             Document::Index(index) => self.image(index.best(&self.options.platform)?, depth + 1)?,
         };
         image.image.manifests.insert(0, bytes);
-        if let Some(name) = described_name(descriptor) {
+        if let Some(name) = annotated_name(descriptor) {
             add_name(&mut image.image, name)?;
         }
         Ok(image)
@@ -304,7 +306,7 @@ pub(crate) fn image_of_manifest(
 
 /// The image name in an index. containerd's annotation is complete; OCI's often contains only a
 /// tag, which is not sufficient.
-fn described_name(descriptor: &Descriptor) -> Option<&str> {
+fn annotated_name(descriptor: &Descriptor) -> Option<&str> {
     let annotation = |key: &str| descriptor.annotations.get(key).map(String::as_str);
     annotation("io.containerd.image.name").or_else(|| {
         annotation("org.opencontainers.image.ref.name")
@@ -364,7 +366,7 @@ fn digest_in_name(path: &str) -> Option<Digest> {
     Digest::from_hex(name.strip_suffix(".json").unwrap_or(name))
 }
 
-// === both ===
+// === Checks and names for both formats ===
 
 fn check_config(config: &[u8], digest: Digest, options: &Options) -> Result<ConfigDocument, Error> {
     let document: ConfigDocument = spool::parse(config, &format!("the configuration {digest}"))?;
@@ -381,6 +383,7 @@ fn other_platform(options: &Options, found: &Platform) -> Error {
     })
 }
 
+/// Checks that a manifest lists as many layers as the configuration has, and not too many.
 fn check_layer_count(
     config: Digest,
     configured: usize,
@@ -404,8 +407,8 @@ fn check_layer_count(
     Ok(())
 }
 
-/// The name in an archive as that of a loaded image.
-fn tagged(name: &str) -> Option<Reference> {
+/// Converts a name in an archive to the `REPOSITORY:TAG` that a loaded image would get.
+fn as_tag(name: &str) -> Option<Reference> {
     let reference: Reference = name.parse().ok()?;
     Some(reference.without_digest().with_default_tag())
 }
@@ -418,10 +421,10 @@ fn add_name(image: &mut NewImage, name: &str) -> Result<(), Error> {
     let reference: Reference = name
         .parse()
         .map_err(|source| Error::InvalidName { name: printable(name.as_bytes()), source })?;
-    // Digests are stored with the image; only tags are names.
-    let named = reference.tag().is_some() || reference.digest().is_none();
+    // `REPOSITORY@DIGEST` without a tag gives the image no name, not even the default tag.
+    let is_tag = reference.tag().is_some() || reference.digest().is_none();
     let reference = reference.without_digest().with_default_tag();
-    if named && !image.names.contains(&reference) {
+    if is_tag && !image.names.contains(&reference) {
         image.names.push(reference);
     }
     Ok(())

@@ -20,8 +20,8 @@ pub struct Limits {
     pub layer_bytes_max: u64,
     /// Maximum number of entries in an archive or layer.
     pub entries_max: u64,
-    /// Maximum number of layers of an image. The default is Docker's and leaves room for the
-    /// container's own layers, because overlayfs supports 500.
+    /// Maximum number of layers of an image. The default is Docker's. It is far below the 500 that
+    /// overlayfs supports, which leaves room for the container's own layers.
     pub layers_max: usize,
     /// Maximum size of an index, manifest or configuration in bytes.
     pub document_bytes_max: u64,

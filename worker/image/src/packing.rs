@@ -6,8 +6,8 @@ use std::path::Path;
 use archive::{Descriptors, Ids, Node, Packed, Packer};
 use oci::{Digest, Hasher};
 
-/// Writes the archive of a layer, which hides those below it if it is opaque. Returns its digest
-/// and size, which only depend on the files.
+/// Writes the archive of a layer. An opaque layer hides all layers below it. Returns the archive's
+/// digest and size, which are reproducible, and the number and size of the packed files.
 pub(crate) fn pack(
     files: &Path,
     is_opaque: bool,

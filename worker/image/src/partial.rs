@@ -14,12 +14,13 @@ use crate::unsynced::boot_id;
 
 /// Time after which unused layers are removed.
 const KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
-/// Describes the layer. Written last.
+/// The file with the [`PartialRecord`]. It is written last, so only complete layers have it.
 const RECORD: &str = "layer.json";
 
 #[derive(Serialize, Deserialize)]
 struct PartialRecord {
-    /// Files that were not synced are only complete until the next boot.
+    /// The boot during which the layer was written. Its files are not synced, so they can be
+    /// incomplete after a reboot.
     boot_id: String,
     layer: LayerRecord,
 }
@@ -40,7 +41,7 @@ pub(crate) fn keep(dir: &Path, layer: &StagedLayer) -> Result<(), Error> {
 /// Finds a layer in `dir`.
 pub(crate) fn find(dir: &Path, digest: Digest) -> Option<StagedLayer> {
     let path = dir.join(digest.hex());
-    let record = read(&path)?;
+    let record = read_record(&path)?;
     Some(StagedLayer { digest, path, record: record.layer })
 }
 
@@ -54,7 +55,7 @@ pub(crate) fn sweep(dir: &Path) {
         // A time in the future counts as new.
         let age = modified.map(|at| at.elapsed().unwrap_or_default());
         let is_new = age.is_ok_and(|age| age < KEPT_FOR);
-        if !is_new || read(&path).is_none() {
+        if !is_new || read_record(&path).is_none() {
             remove(&path);
         }
     }
@@ -66,7 +67,8 @@ pub(crate) fn remove(path: &Path) {
     }
 }
 
-fn read(path: &Path) -> Option<PartialRecord> {
+/// Reads the record of a layer. `None` if it is missing, damaged or from an earlier boot.
+fn read_record(path: &Path) -> Option<PartialRecord> {
     let json = std::fs::read(path.join(RECORD)).ok()?;
     let record: PartialRecord = serde_json::from_slice(&json).ok()?;
     (record.boot_id == boot_id()).then_some(record)

@@ -78,9 +78,10 @@ impl ImageStore {
         )?;
         image.manifests.clone_from(&documents.manifests);
         image.pulled_as = name.cloned();
-        let name = name.filter(|name| name.tag().is_some() || name.digest().is_none());
+        // `REPOSITORY@DIGEST` without a tag gives the image no name, not even the default tag.
+        let tag = name.filter(|name| name.tag().is_some() || name.digest().is_none());
         image.names =
-            name.map(|name| name.clone().without_digest().with_default_tag()).into_iter().collect();
+            tag.map(|name| name.clone().without_digest().with_default_tag()).into_iter().collect();
         let documents = Arc::new(documents);
         self.dir.receiving.start_image(&documents);
         Ok(Pull {
@@ -125,7 +126,7 @@ impl ImageStore {
         })
     }
 
-    /// Whether an image is being received. Its layers can be missing until this ends.
+    /// Whether an image is being received. Until that ends, a missing layer may still arrive.
     pub fn is_receiving(&self, image: Digest) -> bool {
         self.dir.receiving.has_image(image)
     }
@@ -139,6 +140,7 @@ impl ImageStore {
     ) -> Result<Option<LayerReader>, Error> {
         let record = self.dir.state().database.layers.get(&diff_id).copied();
         if let Some(archive) = record.and_then(|record| record.archive) {
+            // The archive of a built layer is only written when it is first needed.
             self.dir.archive(diff_id, &archive)?;
         }
         self.dir.receiving.open(diff_id, timeout, || {
@@ -175,7 +177,7 @@ impl ImageStore {
 }
 
 impl Pull {
-    /// The layers to receive. The others are on this node already.
+    /// The layers to receive. Pins the image's other layers that are in the store.
     pub fn missing(&self) -> Vec<MissingLayer> {
         let mut pins = self.pins.lock();
         let mut missing: Vec<MissingLayer> = Vec::new();
@@ -206,13 +208,14 @@ impl Pull {
             (source == LayerSource::Registry).then_some(&layer.descriptor),
             reader,
             &self.store.options.limits,
-            &|path| Some(receiving.start(diff_id, path)),
+            &|path| Some(receiving.start_layer(diff_id, path)),
             progress,
         );
         let kept = received.and_then(|layer| partial::keep(&self.store.dir.partial(), &layer));
-        receiving.end(diff_id, kept.is_ok());
+        receiving.end_layer(diff_id, kept.is_ok());
         match &kept {
             Ok(()) => self.received.lock().push(diff_id),
+            // A new attempt needs to create the layer's staging directory again.
             Err(_) => {
                 if let Some(dir) = archive.parent().filter(|dir| dir.exists()) {
                     partial::remove(dir);

@@ -17,7 +17,8 @@ impl<R> HashingReader<R> {
 
     /// Digest of the data read so far.
     pub(crate) fn digest(self) -> Digest {
-        self.hasher.finish().0
+        let (digest, _bytes) = self.hasher.finish();
+        digest
     }
 }
 
@@ -32,20 +33,20 @@ impl<R: Read> Read for HashingReader<R> {
 /// Fails with [`io::ErrorKind::FileTooLarge`] if the input exceeds the limit.
 pub(crate) struct LimitedReader<R> {
     inner: R,
-    left: u64,
+    bytes_left: u64,
     bytes_max: u64,
 }
 
 impl<R> LimitedReader<R> {
     pub(crate) fn new(inner: R, bytes_max: u64) -> Self {
-        Self { inner, left: bytes_max, bytes_max }
+        Self { inner, bytes_left: bytes_max, bytes_max }
     }
 }
 
 impl<R: Read> Read for LimitedReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let n = self.inner.read(buf)?;
-        self.left = self.left.checked_sub(n as u64).ok_or_else(|| {
+        self.bytes_left = self.bytes_left.checked_sub(n as u64).ok_or_else(|| {
             let limit = format!("{} bytes", self.bytes_max);
             io::Error::new(io::ErrorKind::FileTooLarge, limit)
         })?;

@@ -1,5 +1,5 @@
-//! Archives for layers that the first versions stored without them. Other nodes and registries need
-//! them.
+//! Rebuilds the archives of layers. Early releases only kept the unpacked files, but other nodes
+//! and registries need archives.
 //!
 //! The original archive of such a layer is lost, and a new one has another digest. The image keeps
 //! its ID on this node, and has a manifest with a second configuration that contains the new
@@ -20,8 +20,9 @@ use crate::store_dir::{Pins, manifest_of};
 use crate::{Error, ImageStore};
 
 impl LayerRecord {
-    /// The digest of the uncompressed archive if it is not the one of the original archive.
-    fn rebuilt(&self, layer: Digest) -> Option<Digest> {
+    /// If the archive was rebuilt, its new digest. A rebuilt archive is uncompressed, yet its
+    /// digest differs from `layer`, the digest of the original uncompressed archive.
+    fn rebuilt_digest(&self, layer: Digest) -> Option<Digest> {
         let archive = self.archive?;
         let is_rebuilt = archive.compression == Compression::None && archive.digest != layer;
         is_rebuilt.then_some(archive.digest)
@@ -29,25 +30,28 @@ impl LayerRecord {
 }
 
 impl Database {
-    /// The stored layer with this uncompressed archive.
+    /// The digest under which a layer is stored. This is `diff_id` itself, unless only a rebuilt
+    /// archive has that digest.
     pub(crate) fn layer_of_archive(&self, diff_id: Digest) -> Digest {
         let mut layers = self.layers.iter();
-        let rebuilt = layers.find(|(layer, record)| record.rebuilt(**layer) == Some(diff_id));
+        let rebuilt =
+            layers.find(|(layer, record)| record.rebuilt_digest(**layer) == Some(diff_id));
         match rebuilt {
             Some((layer, _)) if !self.layers.contains_key(&diff_id) => *layer,
             Some(_) | None => diff_id,
         }
     }
 
-    /// Whether other nodes could not receive the image, because an archive or its description is
-    /// missing.
+    /// Whether other nodes could not receive the image, because a layer has no archive, or no
+    /// manifest lists its rebuilt archive.
     fn is_incomplete(&self, image: &ImageRecord) -> bool {
         let mut layers = image.layers.iter();
         layers.any(|layer| match self.layers.get(layer) {
             Some(record) if record.archive.is_some() => {
-                record.rebuilt(*layer).is_some() && image.rebuilt_config.is_none()
+                record.rebuilt_digest(*layer).is_some() && image.rebuilt_config.is_none()
             }
             Some(_) => true,
+            // Rebuilding cannot restore a layer that the store does not have.
             None => false,
         })
     }
@@ -95,7 +99,7 @@ impl ImageStore {
                 self.dir.write(&mut state, database)?;
             }
         }
-        self.describe(id)
+        self.add_rebuilt_manifest(id)
     }
 
     /// Creates the archive of a layer from its files.
@@ -113,8 +117,8 @@ impl ImageStore {
         create().map_err(|e| Error::store("create", &path, e))
     }
 
-    /// Adds the manifest that lists the new archives.
-    fn describe(&self, id: ImageId) -> Result<(), Error> {
+    /// Adds the configuration and the manifest that list the new archives.
+    fn add_rebuilt_manifest(&self, id: ImageId) -> Result<(), Error> {
         let mut state = self.dir.state();
         let mut database = state.database.clone();
         let Some(image) = database.images.get(&id) else {
@@ -122,7 +126,7 @@ impl ImageStore {
         };
         let records = image.layers.iter().map(|layer| {
             let record = database.layers.get(layer)?;
-            let diff_id = record.rebuilt(*layer).unwrap_or(*layer);
+            let diff_id = record.rebuilt_digest(*layer).unwrap_or(*layer);
             Some((diff_id, record.archive?.descriptor()))
         });
         let Some((diff_ids, archives)) = records.collect::<Option<(Vec<_>, Vec<_>)>>() else {

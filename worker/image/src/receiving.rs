@@ -5,11 +5,11 @@
 //! Each [`LayerReader`] reads the same file, and waits whenever it has caught up:
 //!
 //! ```text
-//! pull                                 reader for another node
-//! Receiving::start                     Receiving::open returns
-//! Recorder writes 64 KiB               reads 64 KiB, then waits
-//! Recorder::finish                     reads to the end of the file
-//! moves the layer, Receiving::end      later readers open the stored archive
+//! pull                                    reader for another node
+//! Receiving::start_layer                  Receiving::open returns
+//! Recorder writes 64 KiB                  reads 64 KiB, then waits
+//! Recorder::finish                        reads to the end of the file
+//! moves the layer, Receiving::end_layer   later readers open the stored archive
 //! ```
 //!
 //! If the pull fails before the archive is complete, its readers return an error.
@@ -53,7 +53,7 @@ pub(crate) struct Arriving {
 #[derive(Clone, Copy, Default)]
 struct Arrived {
     bytes: u64,
-    /// Whether the archive is complete; `None` while it is being received.
+    /// `None` while the archive is being received, then whether the transfer succeeded.
     is_complete: Option<bool>,
 }
 
@@ -65,7 +65,7 @@ impl Receiving {
         self.changed.notify_all();
     }
 
-    /// Ends an image. Call it after a complete image is stored.
+    /// Unregisters an image. After a success, store the image first, so that readers still find it.
     pub(crate) fn end_image(&self, documents: &Documents) {
         let mut state = self.state.lock();
         for digest in documents.digests() {
@@ -75,7 +75,7 @@ impl Receiving {
         self.changed.notify_all();
     }
 
-    /// Finds the documents of an image. `stored` finds those of complete images. Waits up to
+    /// Finds the documents of an image. `stored` looks among the complete images. Waits up to
     /// `timeout` for an image whose transfer has not started.
     pub(crate) fn documents(
         &self,
@@ -95,7 +95,7 @@ impl Receiving {
     }
 
     /// Announces a layer whose archive is written to `path`.
-    pub(crate) fn start(&self, layer: Digest, path: &Path) -> Arc<Arriving> {
+    pub(crate) fn start_layer(&self, layer: Digest, path: &Path) -> Arc<Arriving> {
         let arriving = Arc::new(Arriving {
             path: path.to_owned(),
             progress: Mutex::default(),
@@ -106,8 +106,9 @@ impl Receiving {
         arriving
     }
 
-    /// Ends a layer. Call it after a complete layer has its final place.
-    pub(crate) fn end(&self, layer: Digest, is_complete: bool) {
+    /// Unregisters a layer and wakes its readers. After a success, move the layer first, so that
+    /// new readers still find it.
+    pub(crate) fn end_layer(&self, layer: Digest, is_complete: bool) {
         let ended = self.state.lock().layers.remove(&layer);
         if let Some(arriving) = ended {
             arriving.progress.lock().is_complete.get_or_insert(is_complete);
@@ -116,8 +117,8 @@ impl Receiving {
         self.changed.notify_all();
     }
 
-    /// Opens the archive of a layer. `stored` opens complete ones. Waits up to `timeout` for a
-    /// layer whose transfer has not started.
+    /// Opens the archive of a layer. `stored` opens it if the layer is complete. Waits up to
+    /// `timeout` for a layer whose transfer has not started.
     pub(crate) fn open(
         &self,
         layer: Digest,
@@ -163,6 +164,7 @@ impl Receiving {
 pub struct LayerReader {
     file: File,
     position: u64,
+    /// `None` if the archive was already stored when it was opened.
     arriving: Option<Arc<Arriving>>,
 }
 
@@ -180,7 +182,8 @@ impl LayerReader {
         Ok(self.available(timeout)?.is_some())
     }
 
-    /// Number of bytes that have arrived. `None` if there are no further ones after `timeout`.
+    /// Number of bytes that have arrived, or `u64::MAX` for a complete archive. `None` if nothing
+    /// beyond the current position arrives within `timeout`.
     fn available(&self, timeout: Duration) -> io::Result<Option<u64>> {
         match &self.arriving {
             Some(arriving) => arriving.wait_beyond(self.position, timeout),
@@ -211,13 +214,13 @@ impl Arriving {
         self.changed.notify_all();
     }
 
-    /// The archive is complete, although the layer is still being unpacked.
-    fn complete(&self) {
+    /// Lets readers reach the end of the archive before the layer is verified and moved.
+    fn mark_complete(&self) {
         self.progress.lock().is_complete = Some(true);
         self.changed.notify_all();
     }
 
-    /// Waits for bytes after `position`. Returns the number of bytes so far, which is unlimited if
+    /// Waits for bytes after `position`. Returns the number of bytes so far, or `u64::MAX` if
     /// the archive is complete. `None` after `timeout`.
     fn wait_beyond(&self, position: u64, timeout: Duration) -> io::Result<Option<u64>> {
         let is_waiting =
@@ -240,27 +243,27 @@ pub(crate) struct Recorder<R> {
     file: File,
     hasher: Hasher,
     arriving: Option<Arc<Arriving>>,
-    /// The error of the file. The caller of `read` cannot distinguish it from errors of `inner`.
-    failed: Option<io::Error>,
+    /// Kept here because the caller of `read` cannot distinguish it from an error of `inner`.
+    write_error: Option<io::Error>,
 }
 
 impl<R: Read> Recorder<R> {
     pub(crate) fn new(inner: R, file: File, arriving: Option<Arc<Arriving>>) -> Self {
-        Self { inner, file, hasher: Hasher::default(), arriving, failed: None }
+        Self { inner, file, hasher: Hasher::default(), arriving, write_error: None }
     }
 
     /// Reads the rest. Returns digest and size of the file.
     pub(crate) fn finish(&mut self) -> io::Result<(Digest, u64)> {
         io::copy(self, &mut io::sink())?;
         if let Some(arriving) = &self.arriving {
-            arriving.complete();
+            arriving.mark_complete();
         }
         Ok(std::mem::take(&mut self.hasher).finish())
     }
 
     /// The error of the file, if writing it failed.
     pub(crate) fn take_error(&mut self) -> Option<io::Error> {
-        self.failed.take()
+        self.write_error.take()
     }
 }
 
@@ -269,7 +272,7 @@ impl<R: Read> Read for Recorder<R> {
         let n = self.inner.read(buf)?;
         if let Err(error) = self.file.write_all(&buf[..n]) {
             let kind = error.kind();
-            self.failed = Some(error);
+            self.write_error = Some(error);
             return Err(kind.into());
         }
         self.hasher.update(&buf[..n]);
@@ -290,13 +293,13 @@ mod tests {
         let path = dir.path().join("archive");
         let receiving = Arc::new(Receiving::default());
         let layer = Digest::of(b"layer");
-        let (feed, source) = io::pipe().expect("a pipe");
+        let (pipe_reader, mut pipe_writer) = io::pipe().expect("a pipe");
         let (has_opened, opened) = std::sync::mpsc::sync_channel(1);
         let reader = {
             let receiving = receiving.clone();
             std::thread::spawn(move || {
-                let none = || Ok(None);
-                let opened = receiving.open(layer, Duration::from_secs(20), none);
+                let not_stored = || Ok(None);
+                let opened = receiving.open(layer, Duration::from_secs(20), not_stored);
                 let mut reader = opened.expect("readable").expect("announced");
                 has_opened.send(()).expect("the test waits");
                 let mut text = String::new();
@@ -304,17 +307,17 @@ mod tests {
             })
         };
         let file = File::create(&path).expect("a file");
-        let arriving = receiving.start(layer, &path);
-        let mut recorder = Recorder::new(feed, file, Some(arriving));
+        let arriving = receiving.start_layer(layer, &path);
+        let mut recorder = Recorder::new(pipe_reader, file, Some(arriving));
         let writer = std::thread::spawn(move || {
-            let mut source = source;
             for part in ["one ", "two ", "three"] {
-                source.write_all(part.as_bytes()).expect("writable");
+                pipe_writer.write_all(part.as_bytes()).expect("writable");
             }
         });
         let (digest, bytes) = recorder.finish().expect("complete");
         opened.recv().expect("the reader has opened the layer");
-        receiving.end(layer, true);
+        let is_complete = true;
+        receiving.end_layer(layer, is_complete);
         writer.join().expect("written");
         assert_eq!((digest, bytes), (Digest::of(b"one two three"), 13));
         let text = reader.join().expect("read").expect("complete");
@@ -328,13 +331,14 @@ mod tests {
         std::fs::write(&path, "").expect("a file");
         let receiving = Receiving::default();
         let layer = Digest::of(b"layer");
-        receiving.start(layer, &path);
-        let none = || Ok(None);
-        let opened = receiving.open(layer, Duration::ZERO, none);
+        receiving.start_layer(layer, &path);
+        let not_stored = || Ok(None);
+        let opened = receiving.open(layer, Duration::ZERO, not_stored);
         let mut reader = opened.expect("readable").expect("announced");
-        receiving.end(layer, false);
+        let is_complete = false;
+        receiving.end_layer(layer, is_complete);
         assert!(reader.read(&mut [0; 1]).is_err());
-        let opened = receiving.open(layer, Duration::ZERO, none);
+        let opened = receiving.open(layer, Duration::ZERO, not_stored);
         assert!(opened.expect("no error").is_none());
     }
 }

@@ -15,8 +15,8 @@ pub(crate) struct ImageRecord {
     /// The indexes and manifests that refer to the image, outermost first. Their content is in
     /// `blobs/`.
     pub(crate) digests: Vec<Digest>,
-    /// Configuration in the manifest of an image whose archives were created later, see
-    /// [`crate::rebuild`].
+    /// If the archives of its layers were rebuilt, the digest of a second configuration, which
+    /// lists their new digests. See [`crate::rebuild`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rebuilt_config: Option<Digest>,
     /// Signatures, starting with the oldest one.
@@ -26,7 +26,7 @@ pub(crate) struct ImageRecord {
     /// of versions that did not record them.
     #[serde(default)]
     pub(crate) repo_digests: Option<Vec<RepoDigest>>,
-    /// The image of the container from which it was committed.
+    /// If it was committed from a container, the image of that container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) parent: Option<ImageId>,
     /// Time at which it last received a name.
@@ -49,7 +49,7 @@ impl ImageRecord {
     }
 }
 
-/// `REPOSITORY@DIGEST`. It is stored in canonical form, which does not depend on defaults.
+/// `REPOSITORY@DIGEST`. It is stored in canonical form, with the default registry written out.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub(crate) struct RepoDigest(pub(crate) Reference);
@@ -76,13 +76,14 @@ pub(crate) struct LayerRecord {
     pub(crate) archive: Option<ArchiveRecord>,
     /// Total size of its files in bytes.
     pub(crate) bytes: u64,
+    /// Number of entries in its tar archive.
     pub(crate) entries: u64,
     /// Whether it hides all layers below it.
     pub(crate) is_opaque: bool,
 }
 
 impl LayerRecord {
-    /// Size of the files and the archive.
+    /// Size of the files and the archive. An archive that is created on demand is not counted.
     pub(crate) fn disk_bytes(&self) -> u64 {
         let archive = self.archive.filter(|archive| !archive.is_on_demand);
         self.bytes + archive.map_or(0, |archive| archive.bytes)

@@ -17,7 +17,7 @@ pub struct Signed {
 }
 
 impl ImageStore {
-    /// The signatures of an image. An unknown one has none.
+    /// The digests and signatures of an image. Both are empty if the store does not have it.
     pub fn signed(&self, id: &ImageId) -> Signed {
         let state = self.dir.state();
         let signed = state.database.images.get(id).map(|image| Signed {
@@ -35,8 +35,8 @@ impl ImageStore {
         image.map_or(vec![], |image| image.signatures.clone())
     }
 
-    /// Adds the signatures of another copy of an image. They can be invalid, so they never replace
-    /// existing signatures.
+    /// Adds signatures that came with a copy of the image. They can be invalid, so they are only
+    /// added while there is room, and never displace existing signatures.
     pub fn merge_signatures(&self, id: &ImageId, signatures: Vec<Signature>) -> Result<(), Error> {
         for signature in signatures {
             if self.signed(id).signatures.len() < SIGNATURES_MAX {

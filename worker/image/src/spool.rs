@@ -21,8 +21,8 @@ use oci::{Digest, Hasher, printable};
 
 /// Name of the archive in error messages.
 pub(crate) const ARCHIVE: &str = "the archive";
-/// Maximum number of symbolic links to follow. `docker save` before release 25 links shared layers
-/// once.
+/// Maximum number of symbolic links to follow. Real archives need one: before release 25,
+/// `docker save` wrote a shared layer as a link to its first copy.
 const LINKS_MAX: usize = 8;
 
 /// A file of the archive.
@@ -36,11 +36,13 @@ pub(crate) struct Blob {
 #[derive(Clone, Debug)]
 enum Item {
     Blob(Blob),
+    /// A symbolic or hard link, with the normalized path of its target.
     Link(Vec<u8>),
 }
 
 /// All files of an archive.
 pub(crate) struct Spool {
+    /// By normalized path.
     items: HashMap<Vec<u8>, Item>,
     document_bytes_max: u64,
 }
@@ -73,11 +75,11 @@ impl Spool {
                     limit: format!("{} entries", limits.entries_max),
                 });
             }
-            let path = key(&entry.path, &[])?;
+            let path = normalize(&entry.path, &[])?;
             let item = match &entry.kind {
-                Kind::File => Item::Blob(receiver.blob()?),
-                Kind::Symlink { target } => Item::Link(key(&entry.path, target)?),
-                Kind::Hardlink { target } => Item::Link(key(target, &[])?),
+                Kind::File => Item::Blob(receiver.store_entry()?),
+                Kind::Symlink { target } => Item::Link(normalize(&entry.path, target)?),
+                Kind::Hardlink { target } => Item::Link(normalize(target, &[])?),
                 Kind::Directory
                 | Kind::CharDevice { .. }
                 | Kind::BlockDevice { .. }
@@ -92,7 +94,7 @@ impl Spool {
 
     /// Finds a file by path and follows links.
     pub(crate) fn by_path(&self, path: &str) -> Option<&Blob> {
-        let mut path = key(path.as_bytes(), &[]).ok()?;
+        let mut path = normalize(path.as_bytes(), &[]).ok()?;
         for _link in 0..=LINKS_MAX {
             match self.items.get(&path)? {
                 Item::Blob(blob) => return Some(blob),
@@ -128,13 +130,11 @@ impl Spool {
         std::fs::read(&blob.file).map_err(|e| Error::store("read", &blob.file, e))
     }
 
-    /// Reads and parses a document.
     pub(crate) fn json<T: DeserializeOwned>(&self, blob: &Blob, what: &str) -> Result<T, Error> {
         parse(&self.read(blob, what)?, what)
     }
 }
 
-/// Parses a JSON document.
 pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T, Error> {
     serde_json::from_slice(bytes).map_err(|source| Error::BadJson { what: what.to_owned(), source })
 }
@@ -143,14 +143,16 @@ pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T, 
 struct Receiver<'a, R> {
     tar: TarReader<R>,
     dir: &'a Path,
+    /// Number of files so far, which is also the name of the next file.
     files: u64,
+    /// Total size of the files so far.
     bytes: u64,
     buffer: Vec<u8>,
     progress: &'a mut dyn FnMut(Progress),
 }
 
 impl<R: Read> Receiver<'_, R> {
-    fn blob(&mut self) -> Result<Blob, Error> {
+    fn store_entry(&mut self) -> Result<Blob, Error> {
         let path = self.dir.join(self.files.to_string());
         self.files += 1;
         let mut file = File::create_new(&path).map_err(|e| Error::store("create", &path, e))?;
@@ -162,9 +164,9 @@ impl<R: Read> Receiver<'_, R> {
             }
             hasher.update(&self.buffer[..n]);
             file.write_all(&self.buffer[..n]).map_err(|e| Error::store("write", &path, e))?;
-            let before = self.bytes / REPORT_EVERY_BYTES;
+            let earlier_reports = self.bytes / REPORT_EVERY_BYTES;
             self.bytes += n as u64;
-            if self.bytes / REPORT_EVERY_BYTES > before {
+            if self.bytes / REPORT_EVERY_BYTES > earlier_reports {
                 (self.progress)(Progress::Receiving { bytes: self.bytes });
             }
         }
@@ -173,8 +175,9 @@ impl<R: Read> Receiver<'_, R> {
     }
 }
 
-/// The normalized path of an entry or, with `target`, of its symbolic link's destination.
-fn key(path: &[u8], target: &[u8]) -> Result<Vec<u8>, Error> {
+/// The normalized `path` of an entry. If `target` is not empty, the entry is a symbolic link, and
+/// the result is the normalized path to which it leads.
+fn normalize(path: &[u8], target: &[u8]) -> Result<Vec<u8>, Error> {
     let escapes = |reason: &str| Error::Escapes {
         what: ARCHIVE.to_owned(),
         entry: printable(path),

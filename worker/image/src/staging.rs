@@ -26,11 +26,11 @@ use crate::unpack::{Unpacked, unpack};
 pub(crate) const FILES: &str = "diff";
 /// The archive of the layer, for registries and other nodes.
 pub(crate) const ARCHIVE: &str = "archive";
-/// Number of bytes that identify compressions.
+/// Length of the longest magic number of a compression, which is that of xz.
 const MAGIC_BYTES: u64 = 6;
 
-/// Called with the path of an archive as soon as the file exists. Returns the state to which its
-/// progress is reported.
+/// Called with the path of an archive as soon as the file exists. Returns the state through which
+/// readers for other nodes follow the growing file, or `None` if it is not shared.
 type Announce<'a> = &'a dyn Fn(&Path) -> Option<Arc<Arriving>>;
 
 /// A temporary directory on the same file system as the layers.
@@ -46,8 +46,9 @@ pub(crate) struct StagedLayer {
     pub(crate) record: LayerRecord,
 }
 
-/// The files of an unpacked layer.
+/// The result of unpacking a layer.
 struct Contents {
+    /// Digest of the uncompressed archive.
     digest: Digest,
     files: Unpacked,
     /// Whether the archive had an end marker.
@@ -76,8 +77,7 @@ impl Staging {
         self.dir.path().join("trash")
     }
 
-    /// Creates the directory of a layer.
-    fn layer(&self, name: &str) -> Result<PathBuf, Error> {
+    fn create_layer_dir(&self, name: &str) -> Result<PathBuf, Error> {
         let path = self.dir.path().join(name);
         create_directory(&path)?;
         create_directory(&path.join(FILES))?;
@@ -99,13 +99,14 @@ impl Staging {
         let ArchivedLayer { diff_id, blob } = layer;
         let file = File::open(&blob.file).map_err(|e| Error::store("open", &blob.file, e))?;
         let (reader, compression) =
-            detect(&file).map_err(|e| Error::store("read", &blob.file, e))?;
+            detect_compression(&file).map_err(|e| Error::store("read", &blob.file, e))?;
         let Some(compression) = compression else {
+            // No manifest can describe this file, so `receive` stores an uncompressed copy instead.
             return self.receive(*diff_id, None, reader, limits, &|_| None, progress);
         };
         let what = format!("the layer {diff_id}");
-        let path = self.layer(&diff_id.hex())?;
-        let mut report = unpacking(*diff_id, progress);
+        let path = self.create_layer_dir(&diff_id.hex())?;
+        let mut report = progress_reporter(*diff_id, progress);
         let contents = self.unpack(reader, &what, &path, limits, &mut report)?;
         contents.check(*diff_id)?;
         let archive = path.join(ARCHIVE);
@@ -131,10 +132,10 @@ impl Staging {
         progress: &mut dyn FnMut(Progress),
     ) -> Result<StagedLayer, Error> {
         let what = format!("the layer {diff_id}");
-        let path = self.layer(&diff_id.hex())?;
-        let mut report = unpacking(diff_id, progress);
+        let path = self.create_layer_dir(&diff_id.hex())?;
+        let mut report = progress_reporter(diff_id, progress);
         let (contents, archive) =
-            self.record(reader, &what, &path, limits, announce, &mut report)?;
+            self.unpack_and_keep(reader, &what, &path, limits, announce, &mut report)?;
         if let Some(expected) = expected {
             check_archive(&archive, expected, what)?;
         }
@@ -142,7 +143,7 @@ impl Staging {
         Ok(contents.staged(path, archive))
     }
 
-    /// Like [`Self::receive`], for a layer of which only the archive is known.
+    /// Like [`Self::receive`], for a layer whose uncompressed digest is not known in advance.
     pub(crate) fn receive_archive(
         &self,
         expected: &Descriptor,
@@ -150,15 +151,15 @@ impl Staging {
         limits: &Limits,
     ) -> Result<StagedLayer, Error> {
         let what = format!("the layer {}", expected.digest);
-        let path = self.layer("new")?;
+        let path = self.create_layer_dir("new")?;
         let (contents, archive) =
-            self.record(reader, &what, &path, limits, &|_| None, &mut |_| {})?;
+            self.unpack_and_keep(reader, &what, &path, limits, &|_| None, &mut |_| {})?;
         check_archive(&archive, expected, what)?;
         Ok(contents.staged(path, archive))
     }
 
     /// Unpacks the archive of a new layer, which error messages call `what`, and compresses it for
-    /// registries and other nodes. It has no digest, so it must have an end marker.
+    /// registries and other nodes. No digest can reveal truncation, so an end marker is required.
     pub(crate) fn unpack_new(
         &self,
         reader: impl Read,
@@ -166,12 +167,12 @@ impl Staging {
         limits: &Limits,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<StagedLayer, Error> {
-        let path = self.layer("new")?;
+        let path = self.create_layer_dir("new")?;
         let input = compressed(LimitedReader::new(reader, limits.layer_bytes_max))
             .map_err(|e| Error::read(what, e))?;
         let mut report = |bytes| progress(Progress::Receiving { bytes });
         let (contents, archive) =
-            self.record(input, what, &path, limits, &|_| None, &mut report)?;
+            self.unpack_and_keep(input, what, &path, limits, &|_| None, &mut report)?;
         if !contents.is_complete {
             return Err(Error::Truncated { what: what.to_owned() });
         }
@@ -180,7 +181,7 @@ impl Staging {
 
     /// Unpacks a layer and keeps its archive. Archives with a compression that manifests cannot
     /// describe are stored uncompressed.
-    fn record(
+    fn unpack_and_keep(
         &self,
         reader: impl Read,
         what: &str,
@@ -193,8 +194,8 @@ impl Staging {
         let archive = path.join(ARCHIVE);
         let file = File::create_new(&archive).map_err(|e| Error::store("create", &archive, e))?;
         let arriving = announce(&archive);
-        let (received, detected) =
-            detect(LimitedReader::new(reader, bytes_max)).map_err(|e| Error::read(what, e))?;
+        let (received, detected) = detect_compression(LimitedReader::new(reader, bytes_max))
+            .map_err(|e| Error::read(what, e))?;
         let (kept, compression): (Box<dyn Read + '_>, _) = match detected {
             Some(compression) => (Box::new(received), compression),
             None => {
@@ -281,15 +282,15 @@ fn check_archive(
     Ok(())
 }
 
-/// Reports the progress of a layer.
-fn unpacking(layer: Digest, progress: &mut dyn FnMut(Progress)) -> impl FnMut(u64) {
+/// Reports the start of unpacking a layer. Returns a function that reports the bytes so far.
+fn progress_reporter(layer: Digest, progress: &mut dyn FnMut(Progress)) -> impl FnMut(u64) {
     progress(Progress::Unpacking { layer, bytes: 0 });
     move |bytes| progress(Progress::Unpacking { layer, bytes })
 }
 
 /// Reads the first bytes of an archive. Returns its compression, or `None` if manifests cannot
 /// describe it, and the complete archive.
-fn detect<R: Read>(mut reader: R) -> io::Result<(impl Read, Option<Compression>)> {
+fn detect_compression<R: Read>(mut reader: R) -> io::Result<(impl Read, Option<Compression>)> {
     let mut magic = Vec::new();
     reader.by_ref().take(MAGIC_BYTES).read_to_end(&mut magic)?;
     let compression = match magic[..] {
@@ -298,6 +299,7 @@ fn detect<R: Read>(mut reader: R) -> io::Result<(impl Read, Option<Compression>)
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
             Some(Compression::Zstd)
         }
+        // xz, bzip2 and lz4.
         [0xfd, b'7', b'z', b'X', b'Z', 0]
         | [b'B', b'Z', b'h', ..]
         | [0x04, 0x22, 0x4d, 0x18, ..] => None,
@@ -308,7 +310,7 @@ fn detect<R: Read>(mut reader: R) -> io::Result<(impl Read, Option<Compression>)
 
 /// Compresses an archive, unless it has a compression that manifests can describe.
 fn compressed<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
-    let (reader, compression) = detect(reader)?;
+    let (reader, compression) = detect_compression(reader)?;
     Ok(match compression {
         Some(Compression::Gzip | Compression::Zstd) => Box::new(reader),
         Some(Compression::None) | None => {

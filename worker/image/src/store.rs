@@ -35,6 +35,7 @@ pub struct ImageStore {
     pub(crate) dir: Arc<StoreDir>,
     pub(crate) options: Arc<Options>,
     events: Journal,
+    /// Shrinks the build cache, see [`Self::set_cache`].
     pub(crate) cache: Arc<OnceLock<Box<ReclaimCache>>>,
 }
 
@@ -86,16 +87,17 @@ impl ImageStore {
         let name = name.to_string();
         let config = self.resolve(&id).and_then(|image| self.config(&image));
         let mut attributes = config.map(|config| config.labels).unwrap_or_default();
-        // These labels mark the events of tasks, which more users may read.
+        // Events with these labels count as events of tasks, which more users may read. An image
+        // must not be able to set them.
         attributes.retain(|label, _| !label.starts_with(TASK_LABEL_PREFIX));
         let event = Event::local(Timestamp::now(), EventKind::Image, action, id);
         self.events.report(Event { attributes, ..event }.with("name", name));
     }
 
-    /// Reports a removal. `before` contains the names that the images had.
-    fn report_removal(&self, removed: &Removed, before: &Database) {
+    /// Reports a removal. The IDs of the removed names are looked up in `old_database`.
+    fn report_removal(&self, removed: &Removed, old_database: &Database) {
         for name in &removed.untagged {
-            let found = before.find(&name.canonical());
+            let found = old_database.find(&name.canonical());
             let id = found.map_or_else(|_| String::new(), |found| found.id().to_string());
             self.report("untag", id, name);
         }
@@ -140,7 +142,7 @@ impl ImageStore {
         for (id, signatures) in signatures {
             self.merge_signatures(&id, signatures)?;
         }
-        let loaded = loaded(&self.dir.state().database, names);
+        let loaded = merge_loaded(&self.dir.state().database, names);
         for image in &loaded {
             let name =
                 image.names.first().map_or_else(|| image.id.to_string(), ToString::to_string);
@@ -166,7 +168,7 @@ impl ImageStore {
         let staging = Staging::new(&self.dir.tmp())?;
         let limits = &self.options.limits;
         let layer = staging.unpack_new(reader, IMPORTED, limits, progress)?;
-        let document = imported(&layer, changes, &self.options);
+        let document = imported_config(&layer, changes, &self.options);
         let config = serde_json::to_vec(&document).expect("texts, lists and maps become JSON");
         let id = ImageId(Digest::of(&config));
         let image = NewImage {
@@ -239,7 +241,7 @@ impl ImageStore {
         })
     }
 
-    /// How an image came to this store.
+    /// The parent of an image, and when it was last tagged. Both are unset for an unknown image.
     pub fn origin(&self, id: ImageId) -> Origin {
         let state = self.dir.state();
         let image = state.database.images.get(&id);
@@ -249,7 +251,7 @@ impl ImageStore {
         })
     }
 
-    /// The IDs and names of the images from which commits have led to an image.
+    /// The IDs and names of an image's parent, of the parent's parent, and so on.
     pub fn ancestors(&self, id: ImageId) -> Vec<String> {
         let state = self.dir.state();
         let database = &state.database;
@@ -320,7 +322,7 @@ impl ImageStore {
         Ok(self.dir.document(*id)?.config)
     }
 
-    /// Adds a name to an image, and removes it from the previous one.
+    /// Adds a name to an image. An image that had this name before loses it.
     ///
     /// # Errors
     /// See [`ImageStore::resolve`]. Also if `name` contains a digest, or the file system returns an
@@ -363,14 +365,14 @@ impl ImageStore {
     ) -> Result<Removed, Error> {
         let state = self.dir.state();
         let mut database = state.database.clone();
-        let before = state.database.clone();
+        let old_database = state.database.clone();
         let removed = database.remove(name_or_id, force, in_use)?;
         self.dir.shrink(state, database)?;
-        self.report_removal(&removed, &before);
+        self.report_removal(&removed, &old_database);
         Ok(removed)
     }
 
-    /// Removes images that are not in use: those without a name, or all of them. Returns them and
+    /// Removes unused images without a name or, with `all`, every unused image. Returns them and
     /// the number of bytes that became free.
     ///
     /// `in_use` is called as in [`ImageStore::remove`].
@@ -381,22 +383,23 @@ impl ImageStore {
     ) -> Result<(Removed, u64), Error> {
         let state = self.dir.state();
         let mut database = state.database.clone();
-        let before = state.database.clone();
+        let old_database = state.database.clone();
         let mut removed = Removed::default();
         let ids: Vec<ImageId> = database.images.keys().copied().collect();
         for id in ids {
             if (all || database.names_of(id).is_empty()) && !in_use(&id) {
-                let mut image = database.remove(&id.to_string(), true, in_use)?;
+                let force = true;
+                let mut image = database.remove(&id.to_string(), force, in_use)?;
                 removed.untagged.append(&mut image.untagged);
                 removed.deleted.append(&mut image.deleted);
             }
         }
         let reclaimed = self.dir.shrink(state, database)?;
-        self.report_removal(&removed, &before);
+        self.report_removal(&removed, &old_database);
         Ok((removed, reclaimed))
     }
 
-    /// Names of the images with this layer, as registries know it.
+    /// Names of the images with a layer whose archive, as registries store it, has this digest.
     pub fn names_with_layer(&self, archive: Digest) -> Vec<Reference> {
         let state = self.dir.state();
         let database = &state.database;
@@ -438,11 +441,12 @@ impl ImageStore {
         (all, reclaimable)
     }
 
-    /// Records that a container uses an image, for [`ImageStore::unused_for`].
+    /// Records that a container uses an image, for [`ImageStore::unused_for`]. The time of the last
+    /// use is stored as the modification time of the image's configuration file.
     pub fn touch(&self, id: &ImageId) {
         let configuration = std::fs::File::open(self.dir.blob(id.0));
-        let touched =
-            configuration.and_then(|file| file.set_modified(SystemTime::UNIX_EPOCH + now()));
+        let touched = configuration
+            .and_then(|file| file.set_modified(SystemTime::UNIX_EPOCH + since_epoch()));
         if let Err(error) = touched {
             tracing::warn!(image = %id, %error, "failed to record the use of an image");
         }
@@ -467,7 +471,7 @@ impl ImageStore {
         images.into_iter().map(|(_, image)| image).collect()
     }
 
-    /// Removes the cache of builds, and then images in this order, until there is enough space.
+    /// Shrinks the build cache, then removes `images` one by one, until `is_enough` returns true.
     ///
     /// `in_use` is called as in [`ImageStore::remove`].
     pub fn reclaim(
@@ -483,7 +487,8 @@ impl ImageStore {
             if is_enough() {
                 return Ok(());
             }
-            match self.remove(&id.to_string(), true, in_use) {
+            let force = true;
+            match self.remove(&id.to_string(), force, in_use) {
                 Ok(_) => tracing::info!(image = %id, "removed an unused image to free disk space"),
                 Err(Error::InUse { .. } | Error::UnknownImage { .. }) => {}
                 Err(error) => return Err(error),
@@ -493,11 +498,11 @@ impl ImageStore {
     }
 }
 
-/// The time since 1970.
-fn now() -> Duration {
+fn since_epoch() -> Duration {
     Duration::from_nanos(Timestamp::now().0)
 }
 
+/// Checks that `name` can be given to an image, and adds the default tag if it has none.
 pub(crate) fn taggable(name: Reference) -> Result<Reference, Error> {
     if name.digest().is_some() {
         return Err(Error::DigestInName { name });
@@ -508,8 +513,8 @@ pub(crate) fn taggable(name: Reference) -> Result<Reference, Error> {
     Ok(name.with_default_tag())
 }
 
-/// Returns each loaded image once, with its names.
-fn loaded(database: &Database, images: Vec<(ImageId, Vec<Reference>)>) -> Vec<Loaded> {
+/// Returns each loaded image once, without the names that a later image of the archive took over.
+fn merge_loaded(database: &Database, images: Vec<(ImageId, Vec<Reference>)>) -> Vec<Loaded> {
     let mut loaded: Vec<Loaded> = Vec::new();
     for (id, mut names) in images {
         names.retain(|name| database.names.get(name) == Some(&id));
@@ -524,7 +529,11 @@ fn loaded(database: &Database, images: Vec<(ImageId, Vec<Reference>)>) -> Vec<Lo
     loaded
 }
 
-fn imported(layer: &StagedLayer, changes: ImportChanges, options: &Options) -> ConfigDocument {
+fn imported_config(
+    layer: &StagedLayer,
+    changes: ImportChanges,
+    options: &Options,
+) -> ConfigDocument {
     let created = Some(changes.created.to_string());
     ConfigDocument {
         created: created.clone(),

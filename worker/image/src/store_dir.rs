@@ -22,7 +22,7 @@ use crate::staging::{StagedLayer, create_directory};
 use oci::manifest::{self, Descriptor, Manifest};
 use oci::{Digest, ImageId};
 
-/// The directory and its content.
+/// The locked directory of a store, with its database and the transfers in progress.
 pub(crate) struct StoreDir {
     dir: PathBuf,
     state: Mutex<StoreState>,
@@ -33,12 +33,12 @@ pub(crate) struct StoreDir {
     _lock: File,
 }
 
-/// Content of the directory, as in the database.
+/// The state that the lock of a [`StoreDir`] protects.
 pub(crate) struct StoreState {
     pub(crate) database: Database,
     /// Number of running operations that protect each layer from removal.
     pub(crate) pins: HashMap<Digest, usize>,
-    /// Number of operations that added images.
+    /// Number of commits so far, by which a sync notices that layers were added while it ran.
     pub(crate) commits: u64,
 }
 
@@ -52,8 +52,8 @@ const LOCK: &str = "images.lock";
 impl StoreDir {
     /// Locks the directory and removes files of interrupted operations.
     pub(crate) fn open(dir: &Path) -> Result<Self, Error> {
-        let lock = claim(dir)?;
-        create_parts(dir)?;
+        let lock = lock_directory(dir)?;
+        create_subdirectories(dir)?;
         let mut database = Database::read(dir)?;
         if database.remove_lost() {
             database.write(dir)?;
@@ -69,7 +69,6 @@ impl StoreDir {
         Ok(store)
     }
 
-    /// Layer of images without layers.
     pub(crate) fn empty(&self) -> PathBuf {
         self.dir.join(EMPTY)
     }
@@ -118,7 +117,7 @@ impl StoreDir {
         Ok(())
     }
 
-    /// Like [`Self::replace`], for changes that concern no user of the store.
+    /// Writes a new database to disk without notifying the watchers.
     pub(crate) fn write(&self, state: &mut StoreState, database: Database) -> Result<(), Error> {
         database.write(&self.dir)?;
         state.database = database;
@@ -134,7 +133,8 @@ impl StoreDir {
         let mut state = self.state();
         let mut database = state.database.clone();
         for layer in &layers {
-            // The files of an existing layer stay, and its record describes their archive.
+            // A layer that the store has already keeps its directory, so it must also keep its
+            // record, which describes the archive in that directory.
             if !self.layer(layer.digest).is_dir() || !database.layers.contains_key(&layer.digest) {
                 database.layers.insert(layer.digest, layer.record);
             }
@@ -143,7 +143,7 @@ impl StoreDir {
         state.commits += 1;
         for image in &mut images {
             if image.manifests.is_empty() {
-                image.manifests.extend(manifest(image, &database));
+                image.manifests.extend(generate_manifest(image, &database));
             }
             let digests = image.manifests.iter().map(|bytes| Digest::of(bytes));
             let record = ImageRecord {
@@ -225,7 +225,8 @@ impl StoreDir {
         Ok(bytes)
     }
 
-    /// Moves unlisted files to the trash, which is fast.
+    /// Renames `paths` into a new directory in `tmp/`, which is fast enough to do under the lock.
+    /// The caller passes the result to [`delete`] after it has released the lock.
     pub(crate) fn move_to_trash(
         &self,
         paths: impl Iterator<Item = PathBuf>,
@@ -239,8 +240,8 @@ impl StoreDir {
                 return None;
             }
         };
-        for (number, path) in paths.enumerate() {
-            let to = trash.path().join(number.to_string());
+        for (index, path) in paths.enumerate() {
+            let to = trash.path().join(index.to_string());
             if let Err(error) = std::fs::rename(&path, to) {
                 tracing::warn!(path = %path.display(), %error, "failed to delete layer");
             }
@@ -254,7 +255,7 @@ impl StoreDir {
         let state = self.state();
         let database = &state.database;
         let documents = database.documents();
-        let listed = |dir: &str, path: &Path| {
+        let is_listed = |dir: &str, path: &Path| {
             let name = path.file_name().and_then(|name| name.to_str());
             let digest = name.and_then(Digest::from_hex);
             digest.is_some_and(|digest| match dir {
@@ -265,10 +266,10 @@ impl StoreDir {
         partial::sweep(&self.partial());
         for dir in [TMP, "layers", "blobs"] {
             let dir_path = self.dir.join(dir);
-            let read = |e| Error::store("read", &dir_path, e);
-            for entry in std::fs::read_dir(&dir_path).map_err(read)? {
-                let path = entry.map_err(read)?.path();
-                if dir == TMP || !listed(dir, &path) {
+            let read_error = |e| Error::store("read", &dir_path, e);
+            for entry in std::fs::read_dir(&dir_path).map_err(read_error)? {
+                let path = entry.map_err(read_error)?.path();
+                if dir == TMP || !is_listed(dir, &path) {
                     match remove_tree(&path) {
                         Ok(()) => {
                             tracing::info!(path = %path.display(), "removed file of interrupted operation")
@@ -281,7 +282,7 @@ impl StoreDir {
         Ok(())
     }
 
-    /// Reports a path that cannot be removed and moves it to the trash.
+    /// Logs a path that cannot be removed, and moves it to `tmp/`, where no layer is looked for.
     fn quarantine(&self, path: &Path, error: &std::io::Error) -> Result<(), Error> {
         let tmp = self.tmp();
         let mut to = path.to_owned();
@@ -343,7 +344,8 @@ impl Drop for Pins {
                 }
             }
         }
-        // The images with these layers may have been removed in the meantime.
+        // If the images of these layers were removed while they were pinned, the layers are unused
+        // now, and must be deleted here.
         let database = state.database.clone();
         if let Err(error) = self.dir.shrink(state, database) {
             tracing::warn!(%error, "failed to delete unused layers, retrying at next image removal");
@@ -353,9 +355,9 @@ impl Drop for Pins {
 
 /// Locks the directory until the file is closed.
 ///
-/// Opening a store removes remains. A directory that is not a store is therefore rejected, so that
-/// a wrong setting never deletes other files.
-fn claim(dir: &Path) -> Result<File, Error> {
+/// Opening a store deletes unlisted files. A directory that is not a store is therefore rejected,
+/// so that a wrong setting never deletes other files.
+fn lock_directory(dir: &Path) -> Result<File, Error> {
     use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
     std::fs::DirBuilder::new()
         .recursive(true)
@@ -376,9 +378,9 @@ fn claim(dir: &Path) -> Result<File, Error> {
     Ok(file)
 }
 
-/// Creates the manifest of an image that was loaded without one. Fails if an older release has
-/// stored a layer without its archive.
-fn manifest(image: &NewImage, database: &Database) -> Option<Vec<u8>> {
+/// Creates the manifest of an image that was loaded without one. Returns `None` if an older release
+/// has stored a layer without its archive.
+fn generate_manifest(image: &NewImage, database: &Database) -> Option<Vec<u8>> {
     let layers = image.diff_ids().iter().map(|layer| {
         let archive = database.layers.get(layer)?.archive?;
         Some(archive.descriptor())
@@ -398,7 +400,7 @@ pub(crate) fn manifest_of(config: Descriptor, layers: Vec<Descriptor>) -> Vec<u8
     serde_json::to_vec(&manifest).expect("texts and numbers become JSON")
 }
 
-fn create_parts(dir: &Path) -> Result<(), Error> {
+fn create_subdirectories(dir: &Path) -> Result<(), Error> {
     use std::os::unix::fs::PermissionsExt as _;
     for part in [TMP, "layers", "blobs", "partial", EMPTY] {
         let part = dir.join(part);

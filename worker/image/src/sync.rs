@@ -1,4 +1,4 @@
-//! Writes new images to disk, see `unsynced`.
+//! Flushes the files of new images to disk. [`crate::unsynced`] explains why this is deferred.
 
 use std::fs::File;
 
@@ -25,8 +25,8 @@ impl ImageStore {
             .map_err(|e| Error::store("write", &path, e))?;
         let mut state = self.dir.state();
         if state.commits != commits_before {
-            // An image was added during the sync. It has notified the daemon, which calls this
-            // function again.
+            // The sync may have missed the files of an image that was added meanwhile. Its commit
+            // has notified the daemon, which calls this function again.
             return Ok(());
         }
         let mut database = state.database.clone();

@@ -21,7 +21,7 @@ const CONTENT_BYTES_MAX: u64 = 128 * 1024;
 /// Size in bytes from which the collected steps are sent to the writer. Small files are sent
 /// together, because waking the other thread takes as long as creating a file.
 const BATCH_BYTES: usize = 256 * 1024;
-/// Number of batches that wait for the writer.
+/// Maximum number of batches that wait for the writer.
 const BATCHES_MAX: usize = 8;
 
 /// Properties of an unpacked layer.
@@ -30,7 +30,8 @@ pub(crate) struct Unpacked {
     /// Total size of its files in bytes.
     pub(crate) bytes: u64,
     pub(crate) entries: u64,
-    /// Whether it hides all layers below it. overlayfs ignores this attribute on a root directory.
+    /// Whether its root is opaque, so that it hides all layers below it. overlayfs ignores the
+    /// attribute on a root directory, so the store must leave those layers out of the mount.
     pub(crate) is_opaque: bool,
 }
 
@@ -42,7 +43,7 @@ enum Step {
 }
 
 /// Unpacks all entries of `tar` into the empty directory `into`. The caller reads the rest of the
-/// stream. `progress` receives the number of bytes.
+/// stream. `progress` receives the number of bytes so far, and errors call the layer `what`.
 pub(crate) fn unpack<R: Read>(
     tar: &mut TarReader<R>,
     into: &Path,
@@ -62,7 +63,7 @@ pub(crate) fn unpack<R: Read>(
         let written = writing.join();
         Ok((read, written))
     })?;
-    // An error of the writer belongs to an earlier entry than one of the reader.
+    // If both threads failed, the writer's error is returned, because it concerns an earlier entry.
     let writer = written.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     let unpacked = read?;
     Ok(Unpacked { is_opaque: writer.finish()?, ..unpacked })
@@ -97,15 +98,15 @@ impl<'a> Reader<'a> {
                     limit: format!("{} entries", limits.entries_max),
                 });
             }
-            let mut is_writing = self.send(Step::Entry(entry));
-            while is_writing && tar.left() > 0 {
+            let mut is_writer_alive = self.send(Step::Entry(entry));
+            while is_writer_alive && tar.left() > 0 {
                 let bytes = tar.left().min(CONTENT_BYTES_MAX);
                 let mut content = vec![0; usize::try_from(bytes).unwrap_or_default()];
                 tar.read_contents(&mut content)?;
                 self.report(bytes);
-                is_writing = self.send(Step::Content(content));
+                is_writer_alive = self.send(Step::Content(content));
             }
-            if !is_writing {
+            if !is_writer_alive {
                 return Ok(self.unpacked);
             }
         }
@@ -114,9 +115,9 @@ impl<'a> Reader<'a> {
     }
 
     fn report(&mut self, bytes: u64) {
-        let before = self.unpacked.bytes / REPORT_EVERY_BYTES;
+        let earlier_reports = self.unpacked.bytes / REPORT_EVERY_BYTES;
         self.unpacked.bytes += bytes;
-        if self.unpacked.bytes / REPORT_EVERY_BYTES > before {
+        if self.unpacked.bytes / REPORT_EVERY_BYTES > earlier_reports {
             (self.progress)(self.unpacked.bytes);
         }
     }

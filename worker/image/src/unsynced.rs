@@ -1,18 +1,19 @@
 //! New layers, whose files may not be on disk yet.
 //!
-//! Writing them to disk takes about as long as unpacking them. New images are therefore available
-//! before, and the daemon writes them in the background (`sync`). If the power fails in between,
-//! opening the store removes these images, because their files can be incomplete.
+//! Writing them to disk takes about as long as unpacking them. New images can therefore be used at
+//! once, and the daemon syncs them in the background. If the power fails before the sync, opening
+//! the store removes these images, because their files can be incomplete.
 
 use std::collections::BTreeSet;
 
 use oci::Digest;
 use serde::{Deserialize, Serialize};
 
-/// The layers since the last [`ImageStore::sync`](crate::ImageStore::sync).
+/// The layers that were added since the last [`ImageStore::sync`](crate::ImageStore::sync).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Unsynced {
-    /// After a crash of the daemon, the kernel still writes the files. After a boot, they are lost.
+    /// The boot during which they were added. If only the daemon crashes, the kernel still writes
+    /// the files, so the layers only count as lost if the boot ID has changed.
     boot_id: String,
     layers: BTreeSet<Digest>,
 }
@@ -36,7 +37,7 @@ impl Unsynced {
     }
 }
 
-/// Identifies the time since the machine was started.
+/// The kernel's boot ID, which changes with each boot. Empty if it cannot be read.
 pub(crate) fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
 }

@@ -1,10 +1,13 @@
-//! Decodes gzip files of several members. Like gzip, it ignores other data after the last one.
+//! Decodes gzip files with one or more members. Like gzip, it ignores trailing garbage.
 
 use std::io::{self, Read};
 
 use flate2::bufread::GzDecoder;
 
 use super::input::Input;
+
+/// The first bytes of each member.
+const MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 pub(super) struct GzipReader<R> {
     member: GzDecoder<Input<R>>,
@@ -24,7 +27,7 @@ impl<R: Read> Read for GzipReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         loop {
             let n = self.member.read(buf)?;
-            if n > 0 || buf.is_empty() || self.member.get_mut().peek(2)? != [0x1f, 0x8b] {
+            if n > 0 || buf.is_empty() || self.member.get_mut().peek(MAGIC.len())? != MAGIC {
                 return Ok(n);
             }
             // Another member follows. The decoder can only be reset by replacing its input, so the

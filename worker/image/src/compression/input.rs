@@ -5,12 +5,12 @@ use std::io::{self, BufRead, Read};
 /// Size of the buffer in bytes.
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// The compressed data.
+/// Buffers the source of a decoder, and records whether reading it has failed.
 pub(super) struct Input<R> {
-    /// `None` for an empty input.
+    /// The source. `None` in the placeholder that [`Self::empty`] creates.
     inner: Option<R>,
     buffer: Vec<u8>,
-    /// Range of the data in the buffer.
+    /// `buffer[start..end]` has been read from the source, but not yet consumed.
     start: usize,
     end: usize,
     has_failed: bool,
@@ -38,14 +38,14 @@ impl<R: Read> Input<R> {
             self.buffer.copy_within(self.start..self.end, 0);
             self.end -= self.start;
             self.start = 0;
-            while self.end < bytes && self.receive()? {}
+            while self.end < bytes && self.read_more()? {}
         }
         let end = self.end.min(self.start + bytes);
         Ok(&self.buffer[self.start..end])
     }
 
     /// Reads more data into the buffer. Returns false at the end of the input.
-    fn receive(&mut self) -> io::Result<bool> {
+    fn read_more(&mut self) -> io::Result<bool> {
         let mut buffer = std::mem::take(&mut self.buffer);
         let read = self.read_source(&mut buffer[self.end..]);
         self.buffer = buffer;
@@ -75,7 +75,7 @@ impl<R: Read> BufRead for Input<R> {
         if self.start == self.end {
             self.start = 0;
             self.end = 0;
-            self.receive()?;
+            self.read_more()?;
         }
         Ok(&self.buffer[self.start..self.end])
     }
@@ -87,7 +87,7 @@ impl<R: Read> BufRead for Input<R> {
 
 impl<R: Read> Read for Input<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        // Uncompressed data is not copied twice.
+        // Large reads bypass the empty buffer, which saves a copy of uncompressed data.
         if self.start == self.end && buf.len() >= self.buffer.len() {
             return self.read_source(buf);
         }

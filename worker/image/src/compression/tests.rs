@@ -32,6 +32,7 @@ fn read(bytes: &[u8]) -> io::Result<Vec<u8>> {
 #[test]
 fn each_format_is_recognized_and_consecutive_streams_are_joined() {
     let text: Vec<u8> = (0..300_000_u32).flat_map(u32::to_le_bytes).collect();
+    // A skippable frame of zstd: its magic number, the length 3, and three bytes of content.
     let skippable = [0x51, 0x2a, 0x4d, 0x18, 3, 0, 0, 0, 1, 2, 3];
     let frames = [&skippable[..], &zstd(&text), &skippable, &zstd(&text)].concat();
     let twice = text.repeat(2);
@@ -85,11 +86,11 @@ fn damaged_streams_are_an_error_or_other_data() {
                 damaged[at] ^= bits;
                 if let Err(error) = read(&damaged) {
                     let error = crate::Error::read("it", error);
-                    let is_named = matches!(
+                    let is_data_error = matches!(
                         error,
                         crate::Error::Truncated { .. } | crate::Error::Damaged { .. }
                     );
-                    assert!(is_named, "{at}: {error:?}");
+                    assert!(is_data_error, "{at}: {error:?}");
                 }
             }
         }
@@ -98,7 +99,8 @@ fn damaged_streams_are_an_error_or_other_data() {
 
 #[test]
 fn unsupported_formats_are_reported() {
-    let error = read(b"\x04\x22\x4d\x18rest").expect_err("lz4 is not supported");
+    let lz4_frame = b"\x04\x22\x4d\x18rest";
+    let error = read(lz4_frame).expect_err("lz4 is not supported");
     assert!(error.to_string().contains("lz4"), "{error}");
 }
 
@@ -114,6 +116,7 @@ fn empty_files_shrink_without_limit() {
 #[test]
 fn errors_of_the_source_are_not_damaged_data() {
     let text = gzip(b"text");
+    // The source fails just after the gzip header, which has 10 bytes.
     let failing = io::Read::chain(&text[..12], Failing);
     let error = decompress(failing).and_then(|mut reader| reader.read_to_end(&mut Vec::new()));
     assert_eq!(error.expect_err("failed").to_string(), "disconnected");

@@ -12,6 +12,7 @@ const WINDOW_LOG_MAX: u32 = 27;
 pub(super) struct ZstdReader<R> {
     input: Input<R>,
     decoder: Decoder<'static>,
+    /// Whether a frame is unfinished, so that the end of the input means truncation.
     in_frame: bool,
 }
 

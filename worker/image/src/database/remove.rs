@@ -17,8 +17,8 @@ pub struct Removed {
 impl Database {
     /// Removes a name, the names of `REPOSITORY@DIGEST`, or an image by its ID.
     ///
-    /// `in_use` returns whether a container uses an image. Such an image keeps its layers, and
-    /// `force` only removes its name.
+    /// `in_use` returns whether a container uses an image. Such an image is never deleted:
+    /// removing its last name requires `force`, and only untags it.
     pub(crate) fn remove(
         &mut self,
         text: &str,
@@ -32,12 +32,14 @@ impl Database {
             Found::Id(_) => text.parse().ok().filter(|name: &Reference| name.digest().is_some()),
         };
         let Selection { mut untagged, repo_digests, is_last } = self.select(id, reference.as_ref());
+        // An image is found by its digest alone, so it may have no reference in this repository.
         if untagged.is_empty() && repo_digests.is_empty() && !is_last {
             let name = text.to_owned();
             return Err(Error::UnknownImage { name });
         }
         let is_used = is_last && in_use(&id);
-        if is_used && !(force && reference.is_some() && !untagged.is_empty()) {
+        let is_forced_untag = force && reference.is_some() && !untagged.is_empty();
+        if is_used && !is_forced_untag {
             let name = text.to_owned();
             return Err(Error::InUse { name });
         }
@@ -56,6 +58,7 @@ impl Database {
         if let Some(known) = image.and_then(|image| image.repo_digests.as_mut()) {
             known.retain(|RepoDigest(known)| !repo_digests.contains(known));
         }
+        // If no tag was removed, the result lists the removed repo digests instead.
         if untagged.is_empty() {
             untagged = repo_digests;
         }
@@ -73,10 +76,10 @@ impl Database {
         let (untagged, kept): (Vec<_>, Vec<_>) =
             self.names_of(id).into_iter().partition(is_selected);
         // As in Docker, the digests of a repository are removed with its last name.
-        let has_name = kept.iter().any(is_in_repository);
+        let keeps_name_in_repository = kept.iter().any(is_in_repository);
         let known = self.images[&id].repo_digests().cloned();
         let (repo_digests, kept_digests): (Vec<_>, Vec<_>) =
-            known.partition(|known| !has_name && is_in_repository(known));
+            known.partition(|known| !keeps_name_in_repository && is_in_repository(known));
         Selection { untagged, repo_digests, is_last: kept.is_empty() && kept_digests.is_empty() }
     }
 }

@@ -1,8 +1,8 @@
 //! Writes the entries of a layer.
 //!
 //! Whiteouts are converted: `.wh.name` to a character device 0:0 with this name, `.wh..wh..opq` to
-//! an attribute of the directory. Devices are created as in Docker. Only root can access the
-//! directory, and the device cgroup restricts containers.
+//! an attribute of the directory. Device nodes are created as in Docker. This is safe because only
+//! root can access the directory, and the device cgroup restricts containers.
 
 use std::fs::File;
 use std::io::Write;
@@ -27,10 +27,12 @@ const OPAQUE: &[u8] = b".wh..wh..opq";
 pub(super) struct Writer<'a> {
     tree: Tree,
     into: &'a Path,
+    /// Name of the layer in error messages.
     what: &'a str,
     /// The file whose content follows.
     file: Option<(File, Entry)>,
     is_opaque: bool,
+    /// Whether [`AUFS_LINKS`] was created, and must be removed at the end.
     has_aufs_links: bool,
 }
 
@@ -46,7 +48,7 @@ impl<'a> Writer<'a> {
                 Step::Entry(mut entry) => {
                     self.finish_file()?;
                     drop_foreign_attributes(&mut entry);
-                    self.file = self.entry(&entry)?.map(|file| (file, entry));
+                    self.file = self.write_entry(&entry)?.map(|file| (file, entry));
                 }
                 Step::Content(content) => {
                     if let Some((file, _)) = &mut self.file {
@@ -77,9 +79,9 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Creates an entry. Returns the file if it is one.
-    fn entry(&mut self, entry: &Entry) -> Result<Option<File>, Error> {
-        let names = confined(&entry.path).map_err(|e| self.bad(entry, e.reason()))?;
+    /// Writes an entry. For a regular file, returns the open file, to which the content is written.
+    fn write_entry(&mut self, entry: &Entry) -> Result<Option<File>, Error> {
+        let names = confined(&entry.path).map_err(|e| self.bad_entry(entry, e.reason()))?;
         let Some((&name, parents)) = names.split_last() else {
             return match entry.kind {
                 Kind::Directory => {
@@ -91,34 +93,37 @@ impl<'a> Writer<'a> {
                 | Kind::Hardlink { .. }
                 | Kind::CharDevice { .. }
                 | Kind::BlockDevice { .. }
-                | Kind::Fifo => Err(self.bad(entry, "is the root itself and not a directory")),
+                | Kind::Fifo => {
+                    Err(self.bad_entry(entry, "is the root itself and not a directory"))
+                }
             };
         };
+        // Later hard links can refer to these files, so they exist until the layer is complete.
         if parents == [AUFS_LINKS] && entry.kind == Kind::File {
             self.has_aufs_links = true;
-            return self.make(parents, name, entry);
+            return self.create_node(parents, name, entry);
         }
         if names.iter().any(|name| name.starts_with(AUFS)) {
-            return self.marker(name, parents).map(|()| None);
+            return self.apply_aufs_metadata(name, parents).map(|()| None);
         }
         if parents.iter().any(|name| name.starts_with(WHITEOUT)) {
-            return Err(self.bad(entry, "lies below a whiteout"));
+            return Err(self.bad_entry(entry, "lies below a whiteout"));
         }
         if let Some(hidden) = name.strip_prefix(WHITEOUT) {
             if matches!(hidden, b"" | b"." | b"..") {
-                return Err(self.bad(entry, "is a whiteout without a name"));
+                return Err(self.bad_entry(entry, "is a whiteout without a name"));
             }
             self.tree.enter(parents)?;
             self.tree.whiteout(hidden)?;
             return Ok(None);
         }
-        self.make(parents, name, entry)
+        self.create_node(parents, name, entry)
     }
 
-    /// Processes AUFS metadata. Only the opaque marker is relevant.
-    fn marker(&mut self, name: &[u8], parents: &[&[u8]]) -> Result<(), Error> {
-        let is_bookkeeping = parents.iter().any(|name| name.starts_with(AUFS));
-        if name != OPAQUE || is_bookkeeping {
+    /// Applies the opaque marker, and ignores all other AUFS metadata.
+    fn apply_aufs_metadata(&mut self, name: &[u8], parents: &[&[u8]]) -> Result<(), Error> {
+        let is_in_aufs_directory = parents.iter().any(|name| name.starts_with(AUFS));
+        if name != OPAQUE || is_in_aufs_directory {
             return Ok(());
         }
         self.tree.enter(parents)?;
@@ -129,7 +134,7 @@ impl<'a> Writer<'a> {
         Ok(self.tree.opaque()?)
     }
 
-    fn make(
+    fn create_node(
         &mut self,
         parents: &[&[u8]],
         name: &[u8],
@@ -151,7 +156,7 @@ impl<'a> Writer<'a> {
         Ok(None)
     }
 
-    fn bad(&self, entry: &Entry, reason: &str) -> Error {
+    fn bad_entry(&self, entry: &Entry, reason: &str) -> Error {
         Error::BadEntry {
             what: self.what.to_owned(),
             entry: printable(&entry.path),

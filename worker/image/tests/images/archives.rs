@@ -53,7 +53,7 @@ impl Tar {
         self
     }
 
-    /// Adds extended headers for the next entry.
+    /// Adds PAX records, which apply to the next entry.
     pub(crate) fn pax(mut self, records: &[(&str, &[u8])]) -> Self {
         self.0.append_pax_extensions(records.iter().copied()).unwrap();
         self
@@ -123,7 +123,8 @@ impl Layout {
         json!({"mediaType": media_type, "digest": digest, "size": size})
     }
 
-    /// Adds configuration, layers and manifest, and returns the manifest's descriptor.
+    /// Adds configuration, layers and manifest, and returns the manifest's descriptor. Each layer
+    /// comes with the suffix of its media type, such as `+gzip`.
     pub(crate) fn manifest(&mut self, config: &Value, layers: &[(&str, Vec<u8>)]) -> Value {
         let config = self.blob(CONFIG, config.to_string().into_bytes());
         let layers: Vec<Value> = layers
@@ -179,11 +180,11 @@ pub(crate) fn docker_save(names: &[&str], layers: &[&[u8]]) -> Vec<u8> {
     let config_path = format!("{}.json", Digest::of(config.as_bytes()).hex());
     let mut tar = Tar::new().file(&config_path, &config);
     let mut paths: Vec<String> = Vec::new();
-    for (number, layer) in layers.iter().enumerate() {
-        let path = format!("{number}/layer.tar");
-        tar = tar.dir(&format!("{number}/"));
+    for (index, layer) in layers.iter().enumerate() {
+        let path = format!("{index}/layer.tar");
+        tar = tar.dir(&format!("{index}/"));
         // `docker save` links identical layers.
-        tar = match layers[..number].iter().position(|other| other == layer) {
+        tar = match layers[..index].iter().position(|other| other == layer) {
             Some(first) => tar.symlink(&path, &format!("../{first}/layer.tar")),
             None => tar.with(&path, EntryType::Regular, layer, |_| {}),
         };

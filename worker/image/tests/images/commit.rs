@@ -3,8 +3,8 @@
 use image::{CommitChanges, Error, ImageId};
 use types::Timestamp;
 
-use crate::Fixture;
 use crate::archives::{Tar, layout};
+use crate::{FORCE, Fixture, UNUSED};
 
 fn commit(fixture: &Fixture, parent: ImageId, layer: &[u8], name: &str) -> Result<ImageId, Error> {
     let mut config = fixture.store.config(&parent).unwrap_or_default();
@@ -35,16 +35,19 @@ fn a_commit_adds_a_layer_to_the_image_of_a_container() {
     let history = fixture.store.history("web:2").unwrap();
     let last = history.last().unwrap();
     assert_eq!((&*last.created_by, &*last.comment, last.size_bytes), ("sh", "by hand", 1));
-    // Other nodes receive both layers.
+    // An upload contains both layers and the configuration.
     assert_eq!(fixture.store.upload("web:2").unwrap().blobs.len(), 3);
 
     let same = commit(&fixture, id, &Tar::new().build(), "web:3").unwrap();
     assert_eq!(fixture.store.layers(&same).unwrap().len(), 2, "nothing has changed");
-    fixture.store.remove("web", true, &|_| false).unwrap();
+    // The committed image keeps the layers of its removed parent.
+    fixture.store.remove("web", FORCE, UNUSED).unwrap();
     assert_eq!(fixture.store.layers(&id).unwrap().len(), 2);
 
     let before = fixture.paths();
-    for (layer, parent) in [(&changes[..700], id), (&changes, ImageId(image::Digest::of(b"")))] {
+    let truncated = &changes[..700];
+    let unknown_parent = ImageId(image::Digest::of(b""));
+    for (layer, parent) in [(truncated, id), (&changes, unknown_parent)] {
         commit(&fixture, parent, layer, "web:4").unwrap_err();
         assert_eq!(fixture.paths(), before);
     }

@@ -12,6 +12,7 @@ fn open(dir: &Path) -> Result<ImageStore, Error> {
     ImageStore::open(dir, Options::default())
 }
 
+/// Loads an image whose only file has the same name as the image.
 fn load(store: &ImageStore, name: &str) -> image::ImageId {
     let layer = Tar::new().file(name, "").build();
     let loaded = store.load(&layout(name, &[&layer])[..], &mut |_| {});
@@ -46,7 +47,7 @@ fn images_are_complete_or_gone_after_a_power_failure() {
     let store = open(dir.path()).unwrap();
     assert_eq!(store.list().len(), 2, "only the daemon has crashed");
     drop(store);
-    // As after a boot.
+    // Simulates a reboot: the unsynced layer now has the boot ID of another boot.
     let database = dir.path().join("repositories.json");
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
     let text = std::fs::read_to_string(&database).unwrap();
@@ -109,11 +110,11 @@ fn only_the_owner_can_enter() {
 
 #[test]
 fn unreadable_databases_are_not_changed() {
-    let later = r#"{"version": 9, "other": 1}"#;
+    let newer_version = r#"{"version": 9, "other": 1}"#;
     let table = [
         ("{", "is damaged"),
         (r#"{"version":1,"names":{"Bad Name":"x"},"images":{},"layers":{}}"#, "is damaged"),
-        (later, "has version 9, this release reads up to 1"),
+        (newer_version, "has version 9, this release reads up to 1"),
     ];
     for (text, expected) in table {
         let dir = tempfile::tempdir().unwrap();
@@ -165,7 +166,7 @@ fn foreign_directories_are_not_changed() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("tmp")).unwrap();
     std::fs::write(dir.path().join("tmp/letter"), "dear").unwrap();
-    // Like /var, including a link with the same name.
+    // A symbolic link with the name of the lock file does not make the directory a store.
     std::os::unix::fs::symlink("elsewhere", dir.path().join("images.lock")).unwrap();
     let error = open(dir.path()).map(drop).unwrap_err();
     assert!(error.to_string().ends_with("is not empty and not an image store"), "{error}");

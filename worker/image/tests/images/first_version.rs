@@ -1,4 +1,4 @@
-//! Images of the first versions, which stored neither archives nor manifests.
+//! Images of early releases, which stored neither archives nor manifests.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -12,7 +12,7 @@ use tar::EntryType;
 use crate::archives::{Tar, layout};
 use crate::{Fixture, is_root};
 
-/// The store as the first versions would have written it.
+/// Converts a store to the format of those releases.
 fn without_archives(fixture: Fixture) -> Fixture {
     let Fixture { store, dir } = fixture;
     drop(store);
@@ -36,11 +36,11 @@ fn without_archives(fixture: Fixture) -> Fixture {
     Fixture { store, dir }
 }
 
-/// Everything that a container sees of the files below `dir`.
+/// Describes each file below `dir` by its mode, owner, time, xattrs and content.
 fn files(dir: &Path) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
-    let mut left = vec![dir.to_owned()];
-    while let Some(path) = left.pop() {
+    let mut pending = vec![dir.to_owned()];
+    while let Some(path) = pending.pop() {
         let metadata = path.symlink_metadata().unwrap();
         let xattr = |name: &str| {
             let mut value = [0; 64];
@@ -50,7 +50,7 @@ fn files(dir: &Path) -> BTreeMap<String, String> {
         let content = match metadata.file_type() {
             kind if kind.is_dir() => {
                 let entries = std::fs::read_dir(&path).unwrap();
-                left.extend(entries.map(|entry| entry.unwrap().path()));
+                pending.extend(entries.map(|entry| entry.unwrap().path()));
                 format!("{:?}", xattr("trusted.overlay.opaque"))
             }
             kind if kind.is_file() => {
@@ -76,6 +76,7 @@ fn files(dir: &Path) -> BTreeMap<String, String> {
 
 /// Two layers with everything that an archive must preserve.
 fn layers() -> [Vec<u8>; 2] {
+    // The file capability `cap_net_raw=ep`.
     let capability = b"\x01\0\0\x02\0\x20\0\0\0\0\0\0\0\0\0\0\x0a\0\0\0";
     let long = format!("{0}/{0}", "d".repeat(80));
     let lower = Tar::new().dir("etc/").file("etc/base", "base").file("gone", "");
@@ -113,7 +114,7 @@ fn images_without_archives_reach_other_nodes() {
     fixture.store.rebuild_archives().unwrap();
 
     assert_eq!(fixture.store.resolve("web:1").unwrap(), id, "the ID has changed");
-    // After the digests of the first version, whose documents are lost.
+    // The rebuilt manifest is listed before the original digests, whose documents are lost.
     let digest: Digest = fixture.store.list()[0].digests[0];
     let before = fixture.paths();
     fixture.store.rebuild_archives().unwrap();
@@ -123,7 +124,7 @@ fn images_without_archives_reach_other_nodes() {
     let fixture = Fixture { store, dir };
     assert_eq!(fixture.paths(), before, "archives are created once");
 
-    // From node to node.
+    // Another node pulls the image.
     let documents = fixture.store.documents(digest, Duration::ZERO).unwrap().unwrap();
     let other = Fixture::new();
     let name = "web:1".parse().unwrap();
@@ -133,7 +134,7 @@ fn images_without_archives_reach_other_nodes() {
         pull.receive(&layer, LayerSource::Registry, archive.unwrap(), &mut |_| {}).unwrap();
     }
     let received = pull.finish().unwrap();
-    // As an archive.
+    // A third node loads it from a saved archive.
     let mut saved = Vec::new();
     fixture.store.save(&["web:1".to_owned()], &mut saved).unwrap();
     let third = Fixture::new();

@@ -29,11 +29,11 @@ fn app() -> Vec<u8> {
 
 /// Loads each layer as an image and expects the message next to it.
 pub(crate) fn refuse_layers(fixture: &Fixture, table: Vec<(Tar, &str)>) {
-    for (number, (layer, expected)) in table.into_iter().enumerate() {
+    for (row, (layer, expected)) in table.into_iter().enumerate() {
         let layer = layer.build();
         for archive in [layout("web", &[&layer]), docker_save(&["web"], &[&layer])] {
-            let sentence = refused(fixture, &archive);
-            assert!(sentence.contains(expected), "row {number}: {sentence}");
+            let message = refused(fixture, &archive);
+            assert!(message.contains(expected), "row {row}: {message}");
         }
     }
 }
@@ -47,9 +47,9 @@ fn truncated_layers_with_valid_digests_are_rejected() {
             let mut archive = Layout::default();
             let manifest = archive.manifest(&config(&[&whole]), &[("", layer[..cut].to_vec())]);
             archive.named("web", manifest);
-            let sentence = refused(&fixture, &archive.build());
-            let is_named = sentence.contains("truncated") || sentence.contains("wrong digest");
-            assert!(is_named, "cut at {cut}: {sentence}");
+            let message = refused(&fixture, &archive.build());
+            let names_cause = message.contains("truncated") || message.contains("wrong digest");
+            assert!(names_cause, "cut at {cut}: {message}");
         }
     }
 }
@@ -68,6 +68,7 @@ fn other_files_are_not_images() {
         archive.named("web", index);
         archive.build()
     };
+    // The rows with byte escapes start with the magic numbers of xz and lz4.
     let table = [
         (Vec::new(), "truncated"),
         (b"hello".to_vec(), "truncated"),
@@ -94,8 +95,8 @@ fn other_files_are_not_images() {
         (gzip(&gzip(&layout("web", &[&app()]))), "not a tar archive"),
     ];
     for (archive, expected) in table {
-        let sentence = refused(&fixture, &archive);
-        assert!(sentence.contains(expected), "{expected}: {sentence}");
+        let message = refused(&fixture, &archive);
+        assert!(message.contains(expected), "{expected}: {message}");
     }
 }
 
@@ -152,7 +153,6 @@ fn full_disks_are_reported_and_leave_no_files() {
     store.load(&layout("more", &[&app()])[..], &mut |_| {}).unwrap();
 }
 
-/// Flips single bits throughout an archive.
 #[test]
 fn flipped_bits_are_rejected_or_harmless() {
     let fixture = Fixture::new();
@@ -181,6 +181,7 @@ proptest! {
         let archive = match kind {
             0 => bytes,
             1 => gzip(&bytes),
+            // The bytes follow the magic number of zstd, or the headers of xz.
             2 => [&[0x28, 0xb5, 0x2f, 0xfd][..], &bytes].concat(),
             3 => [&XZ[..24], &bytes].concat(),
             _ => layout("web", &[&bytes]),
@@ -221,6 +222,7 @@ proptest! {
     }
 }
 
+/// Decodes a layer of the given `kind`: 0 is uncompressed, 1 is gzip, and 2 is zstd.
 fn decoder(layer: &[u8], kind: i32) -> Box<dyn std::io::Read + '_> {
     match kind {
         0 => Box::new(layer),
@@ -232,15 +234,16 @@ fn decoder(layer: &[u8], kind: i32) -> Box<dyn std::io::Read + '_> {
 #[test]
 fn unexpected_entries_are_rejected() {
     let fixture = Fixture::new();
-    let kind = |kind: u8| Tar::new().with("x", EntryType::new(kind), b"", |_| {}).build();
+    // The tar type flags `S` and `V` are GNU's sparse file and volume label.
+    let with_type = |flag: u8| Tar::new().with("x", EntryType::new(flag), b"", |_| {}).build();
     for (layer, expected) in [
-        (kind(b'S'), "sparse"),
-        (kind(b'V'), "unsupported type `V`"),
+        (with_type(b'S'), "sparse"),
+        (with_type(b'V'), "unsupported type `V`"),
         (Tar::new().pax(&[("GNU.sparse.major", b"1")]).file("x", "").build(), "sparse"),
         (Tar::new().pax(&[("uid", b"4294967295")]).file("x", "").build(), "uid 4294967295"),
         (Tar::new().pax(&[("size", b"18446744073709551615")]).file("x", "").build(), "truncated"),
     ] {
-        let sentence = refused(&fixture, &layout("web", &[&layer]));
-        assert!(sentence.contains(expected), "{expected}: {sentence}");
+        let message = refused(&fixture, &layout("web", &[&layer]));
+        assert!(message.contains(expected), "{expected}: {message}");
     }
 }

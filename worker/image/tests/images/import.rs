@@ -11,6 +11,7 @@ fn rootfs() -> Vec<u8> {
     Tar::new().dir("./").dir("./bin/").file("./bin/sh", "shell").symlink("./sh", "bin/sh").build()
 }
 
+/// Imports an archive, without a name if `name` is empty.
 fn import(fixture: &Fixture, archive: &[u8], name: &str) -> Result<image::ImageId, Error> {
     let name: Option<Reference> = (!name.is_empty()).then(|| name.parse().unwrap());
     let mut changes = ImportChanges {
@@ -29,7 +30,8 @@ fn a_root_file_system_becomes_an_image_of_one_layer() {
     let first = import(&fixture, &rootfs(), "base").unwrap();
     let (layer, archive) = &fixture.store.upload("base").unwrap().blobs[0];
     assert!(layer.media_type.ends_with("+gzip"), "{layer:?}");
-    assert!(std::fs::read(archive).unwrap().starts_with(&[0x1f, 0x8b]));
+    let gzip_magic = [0x1f, 0x8b];
+    assert!(std::fs::read(archive).unwrap().starts_with(&gzip_magic));
     for (archive, name) in [(gzip(&rootfs()), "base:gz"), (zstd(&rootfs()), "base:zst")] {
         // Identical content results in the same image.
         assert_eq!(import(&fixture, &archive, name).unwrap(), first);
@@ -74,7 +76,8 @@ fn incomplete_root_file_systems_are_rejected() {
     let table = [
         (Vec::new(), "truncated"),
         (vec![b'x'; 4096], "not a tar archive"),
-        // There is no digest, so only the missing end marker reveals the truncation.
+        // Tar blocks have 512 bytes, and the end marker is two of them. Without a digest, only the
+        // missing marker reveals a cut between entries.
         (whole[..512].to_vec(), "truncated"),
         (whole[..1024].to_vec(), "truncated"),
         (whole[..1024 + 700].to_vec(), "truncated"),

@@ -15,7 +15,7 @@ fn unpack(fixture: &Fixture, layer: &[u8]) -> PathBuf {
     unpack_stored(fixture, layer, layer)
 }
 
-/// Like [`unpack`]. The archive contains the layer as `stored`.
+/// Like [`unpack`], but the image archive contains `stored`, which decompresses to `layer`.
 fn unpack_stored(fixture: &Fixture, layer: &[u8], stored: &[u8]) -> PathBuf {
     let mut archive = Layout::default();
     let manifest = archive.manifest(&config(&[layer]), &[("", stored.to_vec())]);
@@ -48,20 +48,20 @@ fn modes_times_and_links_are_restored() {
         .file("short", "long name")
         .build();
     let dir = unpack(&fixture, &layer);
-    let at = |path: &str| std::fs::symlink_metadata(dir.join(path)).unwrap();
-    assert_eq!(at(".").mode() & 0o7777, 0o711);
-    assert_eq!(at("locked").mode() & 0o7777, 0o1555);
-    assert_eq!(at("locked").mtime(), 5);
-    assert_eq!(at("locked/program").mode() & 0o7777, 0o6755);
-    assert_eq!(at("locked/program").mtime(), 7);
-    assert_eq!(at("locked/program").ino(), at("program").ino());
-    assert_eq!(at("absolute").ino(), at("absolute-too").ino());
-    assert_eq!(at("absolute").mtime(), 1_000_000_000);
+    let metadata = |path: &str| std::fs::symlink_metadata(dir.join(path)).unwrap();
+    assert_eq!(metadata(".").mode() & 0o7777, 0o711);
+    assert_eq!(metadata("locked").mode() & 0o7777, 0o1555);
+    assert_eq!(metadata("locked").mtime(), 5);
+    assert_eq!(metadata("locked/program").mode() & 0o7777, 0o6755);
+    assert_eq!(metadata("locked/program").mtime(), 7);
+    assert_eq!(metadata("locked/program").ino(), metadata("program").ino());
+    assert_eq!(metadata("absolute").ino(), metadata("absolute-too").ino());
+    assert_eq!(metadata("absolute").mtime(), 1_000_000_000);
     let target = std::fs::read_link(dir.join("outside")).unwrap();
     assert_eq!(target, PathBuf::from("../../../../x"));
-    assert!(at("pipe").file_type().is_fifo());
-    assert_eq!((at(&long).mtime(), at(&long).mtime_nsec()), (12, 250_000_000));
-    assert_eq!(at(&deep).mode() & 0o7777, 0o755, "a directory the archive does not list");
+    assert!(metadata("pipe").file_type().is_fifo());
+    assert_eq!((metadata(&long).mtime(), metadata(&long).mtime_nsec()), (12, 250_000_000));
+    assert_eq!(metadata(&deep).mode() & 0o7777, 0o755, "a directory the archive does not list");
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn owners_devices_and_capabilities_are_restored() {
         return;
     }
     let fixture = Fixture::new();
-    // cap_net_raw=ep, with a byte 0x0a that must not end the record.
+    // `cap_net_raw=ep`. It contains a newline (0x0a), which must not end the PAX record.
     let capability = b"\x01\0\0\x02\0\x20\0\0\0\0\0\0\0\0\0\0\x0a\0\0\0";
     let layer = Tar::new()
         .pax(&[
@@ -94,14 +94,14 @@ fn owners_devices_and_capabilities_are_restored() {
         .with("home/", EntryType::Directory, b"", |h| h.set_uid(1000))
         .build();
     let dir = unpack(&fixture, &layer);
-    let at = |path: &str| std::fs::symlink_metadata(dir.join(path)).unwrap();
-    assert_eq!(at("ping").uid(), 3_000_001);
-    assert_eq!(at("ping").mode() & 0o7777, 0o4755);
-    assert_eq!((at("link").uid(), at("link").gid()), (42, 43));
-    assert_eq!(at("home").uid(), 1000);
-    assert!(at("zero").file_type().is_char_device());
-    assert_eq!(at("zero").rdev(), rustix::fs::makedev(1, 5));
-    assert_eq!(at("zero").mode() & 0o777, 0o666);
+    let metadata = |path: &str| std::fs::symlink_metadata(dir.join(path)).unwrap();
+    assert_eq!(metadata("ping").uid(), 3_000_001);
+    assert_eq!(metadata("ping").mode() & 0o7777, 0o4755);
+    assert_eq!((metadata("link").uid(), metadata("link").gid()), (42, 43));
+    assert_eq!(metadata("home").uid(), 1000);
+    assert!(metadata("zero").file_type().is_char_device());
+    assert_eq!(metadata("zero").rdev(), rustix::fs::makedev(1, 5));
+    assert_eq!(metadata("zero").mode() & 0o777, 0o666);
     let xattr = |name: &str| {
         let mut value = [0; 64];
         rustix::fs::lgetxattr(dir.join("ping"), name, &mut value[..])
@@ -203,6 +203,7 @@ fn archives_of_other_tools_are_unpacked_as_in_docker() {
 #[test]
 fn digests_cover_data_after_the_end_of_the_archive() {
     let tar = Tar::new().file("file", "data").build();
+    // A header block and a content block, without the end marker.
     let without_end = tar[..1024].to_vec();
     let with_junk = [&tar[..], b"junk"].concat();
     for plain in [&without_end, &with_junk, &tar.repeat(2), &Vec::new(), &vec![0; 1024]] {
@@ -220,7 +221,8 @@ fn digests_cover_data_after_the_end_of_the_archive() {
 #[test]
 fn layers_and_archives_may_be_compressed_with_xz_or_bzip2() {
     let mut tar = Vec::new();
-    lzma_rust2::XzReader::new(XZ, false).read_to_end(&mut tar).unwrap();
+    let allow_multiple_streams = false;
+    lzma_rust2::XzReader::new(XZ, allow_multiple_streams).read_to_end(&mut tar).unwrap();
     let fixture = Fixture::new();
     let dir = unpack_stored(&fixture, &tar, XZ);
     assert_eq!(std::fs::read_to_string(dir.join("bin/web")).unwrap(), "program");

@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use image::{Digest, Error, Loaded, Progress};
 use serde_json::json;
 
-use crate::Fixture;
 use crate::archives::{INDEX, Layout, MANIFEST, Tar, config, docker_save, gzip, layout, zstd};
+use crate::{Fixture, NO_FORCE, UNUSED};
 use failure::chain;
 
 fn base() -> Vec<u8> {
@@ -21,7 +21,7 @@ fn names(loaded: &[Loaded]) -> Vec<Vec<String>> {
     loaded.iter().map(|image| image.names.iter().map(ToString::to_string).collect()).collect()
 }
 
-/// The first file found under `path` in an image's layers, top-most first.
+/// Reads a file of the image `name` from the topmost layer that has it.
 fn read(fixture: &Fixture, name: &str, path: &str) -> String {
     let id = fixture.store.resolve(name).unwrap();
     let layers = fixture.store.layers(&id).unwrap();
@@ -53,7 +53,7 @@ fn a_layout_loads_with_layers_of_every_compression() {
 
     let details = fixture.store.inspect("web:1").unwrap();
     assert_eq!(details.config.cmd, ["/bin/web"]);
-    assert_eq!(details.size_bytes, 4 + 7 + 7);
+    assert_eq!(details.size_bytes, 4 + 7 + 7, "the sizes of the three files");
     let shown = serde_json::to_value(&details).unwrap();
     assert_eq!(shown["RepoTags"], json!(["web:1"]));
     assert_eq!(shown["RepoDigests"], json!([]), "no registry has it");
@@ -71,7 +71,7 @@ fn docker_save_archives_load_in_the_old_form_and_the_new() {
     let first = fixture.load(&old).unwrap();
     assert_eq!(names(&first), [["web:1", "team/web:2"]]);
     assert_eq!(read(&fixture, "web:1", "bin/web"), "program");
-    // The same layer above and below: overlayfs takes a directory only once.
+    // `base` is in the image twice but listed once, because overlayfs rejects duplicates.
     assert_eq!(fixture.store.layers(&first[0].id).unwrap().len(), 2);
 
     let mut new = Layout::default();
@@ -101,10 +101,10 @@ fn an_index_gives_the_image_of_this_platform() {
     own["platform"] = json!({
         "os": "linux", "architecture": image::Platform::current().architecture,
     });
-    let mut record = archive.blob(MANIFEST, b"{}".to_vec());
-    record["annotations"] = json!({"vnd.docker.reference.type": "attestation-manifest"});
-    record["platform"] = json!({"os": "unknown", "architecture": "unknown"});
-    let index = json!({"schemaVersion": 2, "manifests": [foreign, own, record]});
+    let mut attestation = archive.blob(MANIFEST, b"{}".to_vec());
+    attestation["annotations"] = json!({"vnd.docker.reference.type": "attestation-manifest"});
+    attestation["platform"] = json!({"os": "unknown", "architecture": "unknown"});
+    let index = json!({"schemaVersion": 2, "manifests": [foreign, own, attestation]});
     let index = archive.blob(INDEX, index.to_string().into_bytes());
     let index_digest = index["digest"].as_str().unwrap().to_owned();
     archive.named("web", index);
@@ -165,10 +165,10 @@ fn shared_layers_are_stored_once() {
     assert_eq!(present, [Digest::of(&base)]);
     let layers = || std::fs::read_dir(fixture.dir.path().join("store/layers")).unwrap().count();
     assert_eq!(layers(), 2);
-    fixture.store.remove("one", false, &|_| false).unwrap();
+    fixture.store.remove("one", NO_FORCE, UNUSED).unwrap();
     assert_eq!(read(&fixture, "two", "etc/base"), "base");
     assert_eq!(layers(), 2);
-    fixture.store.remove("two", false, &|_| false).unwrap();
+    fixture.store.remove("two", NO_FORCE, UNUSED).unwrap();
     assert_eq!(layers(), 0);
     let blobs = std::fs::read_dir(fixture.dir.path().join("store/blobs")).unwrap();
     assert_eq!(blobs.count(), 0);
@@ -180,28 +180,29 @@ fn layers_used_by_a_load_are_kept() {
     let base = base();
     let app = app();
     fixture.load(&layout("one", &[&base])).unwrap();
-    let remove = || fixture.store.remove("one", false, &|_| false);
+    let remove = || fixture.store.remove("one", NO_FORCE, UNUSED);
     let two = layout("two", &[&base, &app]);
-    let mut meanwhile = |progress| {
+    let mut remove_during_load = |progress| {
         if let Progress::Present { .. } = progress {
             remove().unwrap();
         }
     };
-    fixture.store.load(&two[..], &mut meanwhile).unwrap();
+    fixture.store.load(&two[..], &mut remove_during_load).unwrap();
     assert_eq!(read(&fixture, "two", "etc/base"), "base");
 
-    // When the load fails, the layer stays with the image that has it, and goes without one.
+    // After a failed load, `base` stays while image `one` has it. If that image was removed during
+    // the load, `base` is deleted.
     fixture.load(&layout("one", &[&base])).unwrap();
-    fixture.store.remove("two", false, &|_| false).unwrap();
+    fixture.store.remove("two", NO_FORCE, UNUSED).unwrap();
     let before = fixture.paths();
-    let mut lying = Layout::default();
-    let lie = config(&[&base, b"something else"]);
-    let manifest = lying.manifest(&lie, &[("", base.clone()), ("", app.clone())]);
-    lying.named("two", manifest);
-    let lying = lying.build();
-    assert!(fixture.load(&lying).is_err());
+    let mut invalid = Layout::default();
+    let wrong_config = config(&[&base, b"something else"]);
+    let manifest = invalid.manifest(&wrong_config, &[("", base.clone()), ("", app.clone())]);
+    invalid.named("two", manifest);
+    let invalid = invalid.build();
+    assert!(fixture.load(&invalid).is_err());
     assert_eq!(fixture.paths(), before);
-    assert!(fixture.store.load(&lying[..], &mut meanwhile).is_err());
+    assert!(fixture.store.load(&invalid[..], &mut remove_during_load).is_err());
     let layers = std::fs::read_dir(fixture.dir.path().join("store/layers")).unwrap();
     assert_eq!(layers.count(), 0);
 }
@@ -225,7 +226,7 @@ fn concurrent_loads_and_removals_leave_complete_images() {
         }
         scope.spawn(|| {
             for _round in 0..30 {
-                match fixture.store.remove("one", false, &|_| false) {
+                match fixture.store.remove("one", NO_FORCE, UNUSED) {
                     Ok(_) | Err(Error::UnknownImage { .. }) => {}
                     Err(error) => panic!("{}", chain(&error)),
                 }

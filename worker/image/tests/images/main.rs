@@ -1,8 +1,8 @@
-//! The image store as its callers see it, on archives made here.
+//! Tests of the image store's public API, with archives that the tests build.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on should stop")]
 
-// The name it has everywhere else; only its own tests have to ask for it.
+// Other crates import `swarm_image` as `image`. Its own tests must rename it themselves.
 extern crate swarm_image as image;
 
 mod archives;
@@ -21,9 +21,15 @@ mod tools;
 
 use std::path::{Path, PathBuf};
 
-use image::{Error, ImageStore, Loaded, Options};
+use image::{Error, ImageId, ImageStore, Loaded, Options};
 
-/// A store in a directory of its own, removed with it.
+// Values for the parameters `force` and `in_use` of `ImageStore::remove`.
+const FORCE: bool = true;
+const NO_FORCE: bool = false;
+const UNUSED: &dyn Fn(&ImageId) -> bool = &|_| false;
+const USED: &dyn Fn(&ImageId) -> bool = &|_| true;
+
+/// A store in a temporary directory.
 pub(crate) struct Fixture {
     pub(crate) store: ImageStore,
     pub(crate) dir: tempfile::TempDir,
@@ -40,7 +46,7 @@ impl Fixture {
         self.store.load(archive, &mut |_| {})
     }
 
-    /// Every path below the store, sorted: what a failed operation must leave as it was.
+    /// All paths in the store, sorted. Tests compare them before and after a failed operation.
     pub(crate) fn paths(&self) -> Vec<PathBuf> {
         let mut paths = Vec::new();
         collect(&self.dir.path().join("store"), &mut paths);
@@ -59,7 +65,7 @@ fn collect(dir: &Path, paths: &mut Vec<PathBuf>) {
     }
 }
 
-/// Whether the test can make devices, owners and trusted attributes; says so when it cannot.
+/// Whether the process runs as root. If not, prints that `test` is skipped.
 pub(crate) fn is_root(test: &str) -> bool {
     let is_root = rustix::process::geteuid().is_root();
     if !is_root {

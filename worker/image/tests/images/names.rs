@@ -3,11 +3,11 @@
 use image::{Error, ImageId, ImportChanges, Reference};
 use types::Timestamp;
 
-use crate::Fixture;
 use crate::archives::{Tar, layout};
+use crate::{FORCE, Fixture, NO_FORCE, UNUSED, USED};
 use failure::chain;
 
-/// Images that differ in nothing but their date.
+/// Imports nameless images that only differ in their creation time: 0, 1, 2… seconds.
 fn import_many(fixture: &Fixture, count: u64) -> Vec<ImageId> {
     let archive = Tar::new().file("x", "").build();
     (0..count)
@@ -24,9 +24,6 @@ fn reference(text: &str) -> Reference {
     text.parse().unwrap()
 }
 
-const UNUSED: &dyn Fn(&ImageId) -> bool = &|_| false;
-const USED: &dyn Fn(&ImageId) -> bool = &|_| true;
-
 #[test]
 fn ids_are_found_by_unique_prefixes() {
     let fixture = Fixture::new();
@@ -40,23 +37,23 @@ fn ids_are_found_by_unique_prefixes() {
         assert_eq!(fixture.store.resolve(&id.short()).unwrap(), *id);
         let short = fixture.store.resolve(&format!("sha256:{}", id.short()));
         assert_eq!(short.unwrap(), *id);
-        let same = ids.iter().filter(|other| other.0.hex()[..1] == hex[..1]).count();
+        let sharing_digit = ids.iter().filter(|other| other.0.hex()[..1] == hex[..1]).count();
         match fixture.store.resolve(&hex[..1]) {
-            Ok(found) => assert_eq!((found, same), (*id, 1)),
+            Ok(found) => assert_eq!((found, sharing_digit), (*id, 1)),
             Err(Error::AmbiguousPrefix { matches, .. }) => {
-                assert_eq!(matches.len(), same);
+                assert_eq!(matches.len(), sharing_digit);
                 ambiguous += 1;
             }
             Err(error) => panic!("{}", chain(&error)),
         }
     }
     assert!(ambiguous >= 2);
-    let shared = ids
+    let shared_digit = ids
         .iter()
         .map(|id| id.0.hex()[..1].to_owned())
         .find(|digit| fixture.store.resolve(digit).is_err())
         .unwrap();
-    let error = fixture.store.remove(&shared, true, UNUSED).unwrap_err();
+    let error = fixture.store.remove(&shared_digit, FORCE, UNUSED).unwrap_err();
     assert!(error.to_string().contains("is ambiguous"), "{error}");
     assert_eq!(fixture.store.list().len(), 17);
 }
@@ -93,15 +90,15 @@ fn removing_a_name_removes_the_image_with_the_last() {
     for name in ["web", "web:1", "team/web"] {
         fixture.store.tag(&id.short(), reference(name)).unwrap();
     }
-    // A name among several goes even when a container uses the image.
-    let removed = fixture.store.remove("web:1", false, USED).unwrap();
+    // One of several names can be removed even if a container uses the image.
+    let removed = fixture.store.remove("web:1", NO_FORCE, USED).unwrap();
     assert_eq!(removed.untagged, [reference("web:1")]);
     assert!(removed.deleted.is_empty());
-    let error = fixture.store.remove(&id.short(), false, UNUSED).unwrap_err();
+    let error = fixture.store.remove(&id.short(), NO_FORCE, UNUSED).unwrap_err();
     assert!(matches!(error, Error::SeveralNames { .. }), "{error:?}");
     assert!(error.to_string().contains("(web:latest, team/web:latest)"), "{error}");
-    fixture.store.remove("team/web", false, UNUSED).unwrap();
-    let removed = fixture.store.remove("web", false, UNUSED).unwrap();
+    fixture.store.remove("team/web", NO_FORCE, UNUSED).unwrap();
+    let removed = fixture.store.remove("web", NO_FORCE, UNUSED).unwrap();
     assert_eq!(removed.deleted, [id]);
     assert!(fixture.store.list().is_empty());
 }
@@ -111,15 +108,16 @@ fn an_image_in_use_keeps_its_layers() {
     let fixture = Fixture::new();
     let id = import_many(&fixture, 1)[0];
     fixture.store.tag(&id.short(), reference("web")).unwrap();
-    for (name, force) in [("web".to_owned(), false), (id.short(), false), (id.short(), true)] {
+    for (name, force) in [("web".to_owned(), NO_FORCE), (id.short(), NO_FORCE), (id.short(), FORCE)]
+    {
         let error = fixture.store.remove(&name, force, USED).unwrap_err();
         let expected = format!("the image {name} is in use by a container");
         assert_eq!(error.to_string(), expected);
     }
-    let removed = fixture.store.remove("web", true, USED).unwrap();
+    let removed = fixture.store.remove("web", FORCE, USED).unwrap();
     assert_eq!((removed.untagged.len(), removed.deleted.len()), (1, 0));
     assert!(fixture.store.layers(&id).unwrap()[0].join("x").exists());
-    let removed = fixture.store.remove(&id.short(), false, UNUSED).unwrap();
+    let removed = fixture.store.remove(&id.short(), NO_FORCE, UNUSED).unwrap();
     assert_eq!(removed.deleted, [id]);
 }
 
@@ -130,7 +128,7 @@ fn forced_removal_by_id_removes_all_names() {
     for name in ["a", "b"] {
         fixture.store.tag(&id.short(), reference(name)).unwrap();
     }
-    let removed = fixture.store.remove(&id.to_string(), true, UNUSED).unwrap();
+    let removed = fixture.store.remove(&id.to_string(), FORCE, UNUSED).unwrap();
     assert_eq!((removed.untagged.len(), removed.deleted), (2, vec![id]));
     assert!(fixture.store.resolve("a").is_err());
 }
@@ -146,14 +144,14 @@ fn digests_match_under_every_name() {
         assert_eq!(found, Some(id), "{name}");
     }
     let other = image::Digest::of(b"other");
-    // The tag beside a digest does not count.
+    // With an unknown digest, a matching tag does not find the image.
     assert_eq!(fixture.store.find(&reference(&format!("web:1@{other}"))), None);
 }
 
 #[test]
 fn removal_keeps_the_references_of_other_repositories() {
-    // The names, the repositories that have the image, the key, and the remaining references or the
-    // error. `@` stands for the digest.
+    // Columns: the image's names, the repositories it was pushed to, the key to remove, and the
+    // remaining references (`None` if the image is deleted) or the error. `@` means `@DIGEST`.
     for (names, pushed, key, expected) in [
         ("keep:1", "", "other@", Err("no such image")),
         ("keep:1", "keep", "other@", Err("no such image")),
@@ -188,7 +186,7 @@ fn removal_keeps_the_references_of_other_repositories() {
         };
         let before = references();
         let case = format!("{key} of {names}, {pushed}");
-        let removed = store.remove(&key.replace('@', &format!("@{digest}")), false, UNUSED);
+        let removed = store.remove(&key.replace('@', &format!("@{digest}")), NO_FORCE, UNUSED);
         match (removed, expected) {
             (Ok(_), Ok(left)) => assert_eq!(references().as_deref(), left, "{case}"),
             (Err(error), Err(words)) => {

@@ -31,9 +31,10 @@ fn absolute_and_parent_paths_stay_in_the_layer() {
     let outside = fixture.dir.path().join("outside");
     std::fs::create_dir(&outside).unwrap();
     std::fs::write(outside.join("secret"), "untouched").unwrap();
-    let to = outside.to_str().unwrap();
-    let inside = format!("{to}/secret");
-    let out = || Tar::new().symlink("out", to);
+    let outside_path = outside.to_str().unwrap();
+    let secret_path = format!("{outside_path}/secret");
+    let out = || Tar::new().symlink("out", outside_path);
+    // Each layer, and the path that it must create, relative to the layer's own directory.
     let mut table = vec![
         (Tar::new().file("../x", ""), "x"),
         (Tar::new().file("a/../../x", ""), "x"),
@@ -42,23 +43,23 @@ fn absolute_and_parent_paths_stay_in_the_layer() {
         (Tar::new().symlink("out", "../../..").file("out/x/y", ""), "x/y"),
         (Tar::new().symlink("self", ".").file("self/x", ""), "x"),
         (Tar::new().symlink("a", "/b").symlink("b", "../c").file("a/x", ""), "c/x"),
-        (out().file("out/secret", "stolen"), &inside),
-        (out().dir("out/secret/"), &inside),
-        (out().symlink("out/secret", "/etc/passwd"), &inside),
-        (out().file("x", "").hardlink("out/secret", "../x"), &inside),
+        (out().file("out/secret", "stolen"), &secret_path),
+        (out().dir("out/secret/"), &secret_path),
+        (out().symlink("out/secret", "/etc/passwd"), &secret_path),
+        (out().file("x", "").hardlink("out/secret", "../x"), &secret_path),
     ];
     if is_root("whiteouts in absolute_and_parent_paths_stay_in_the_layer") {
-        table.push((out().file("out/.wh.secret", ""), &inside));
-        table.push((out().file("out/.wh..wh..opq", ""), to));
+        table.push((out().file("out/.wh.secret", ""), &secret_path));
+        table.push((out().file("out/.wh..wh..opq", ""), outside_path));
     }
-    let top = |dir: &std::path::Path| {
+    let list_names = |dir: &std::path::Path| {
         let entries = std::fs::read_dir(dir).unwrap();
         let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
         names.sort();
         names
     };
     let store = fixture.dir.path().join("store");
-    let before = (top(fixture.dir.path()), top(&store));
+    let before = (list_names(fixture.dir.path()), list_names(&store));
     for (row, (layer, path)) in table.into_iter().enumerate() {
         let loaded = fixture
             .load(&layout("web", &[&layer.build()]))
@@ -66,9 +67,9 @@ fn absolute_and_parent_paths_stay_in_the_layer() {
         let dir = fixture.store.layers(&loaded[0].id).unwrap().remove(0);
         let made = dir.join(path.trim_start_matches('/'));
         assert!(made.symlink_metadata().is_ok(), "row {row}: {made:?}");
-        assert_eq!(top(dir.parent().unwrap()), ["archive", "diff"], "row {row}");
-        assert_eq!((top(fixture.dir.path()), top(&store)), before, "row {row}");
-        assert_eq!(top(&outside), ["secret"], "row {row}");
+        assert_eq!(list_names(dir.parent().unwrap()), ["archive", "diff"], "row {row}");
+        assert_eq!((list_names(fixture.dir.path()), list_names(&store)), before, "row {row}");
+        assert_eq!(list_names(&outside), ["secret"], "row {row}");
         let secret = std::fs::read_to_string(outside.join("secret")).unwrap();
         assert_eq!(secret, "untouched", "row {row}");
     }
@@ -80,19 +81,20 @@ fn hard_links_to_the_outside_are_refused() {
     let outside = fixture.dir.path().join("outside");
     std::fs::create_dir(&outside).unwrap();
     std::fs::write(outside.join("secret"), "untouched").unwrap();
-    let to = outside.to_str().unwrap();
-    let missing = "`got` of the layer";
+    let outside_path = outside.to_str().unwrap();
+    let about_link = "`got` of the layer";
     let table = vec![
-        (Tar::new().hardlink("got", "/etc/passwd"), missing),
-        (Tar::new().hardlink("got", "../../repositories.json"), missing),
-        (Tar::new().symlink("out", to).hardlink("got", "out/secret"), missing),
-        (Tar::new().hardlink("got", "later").file("later", ""), missing),
-        (Tar::new().hardlink("got", "./"), missing),
+        (Tar::new().hardlink("got", "/etc/passwd"), about_link),
+        (Tar::new().hardlink("got", "../../repositories.json"), about_link),
+        (Tar::new().symlink("out", outside_path).hardlink("got", "out/secret"), about_link),
+        (Tar::new().hardlink("got", "later").file("later", ""), about_link),
+        (Tar::new().hardlink("got", "./"), about_link),
         (Tar::new().dir("d/").hardlink("got", "d"), "is a hard link to a directory"),
     ];
     refuse_layers(&fixture, table);
     // A link that replaces a directory is not followed. Links to the outside are allowed.
-    let layer = Tar::new().dir("d/").file("d/x", "").symlink("d", to).symlink("e", "d/secret");
+    let layer =
+        Tar::new().dir("d/").file("d/x", "").symlink("d", outside_path).symlink("e", "d/secret");
     fixture.load(&layout("web", &[&layer.build()])).unwrap();
     assert_eq!(std::fs::read_to_string(outside.join("secret")).unwrap(), "untouched");
     assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 1);

@@ -10,13 +10,13 @@ use tar::EntryType;
 use crate::archives::{Tar, layout};
 use crate::{Fixture, is_root};
 
-/// A read-only overlay attached nowhere, reached through its descriptor and gone with it.
+/// A detached, read-only overlay mount, which exists as long as its file descriptor.
 struct Overlay(OwnedFd);
 
 impl Overlay {
-    /// `None`, with the reason printed, where the kernel has no overlayfs for us.
+    /// If overlayfs is unavailable, prints why `test` is skipped and returns `None`.
     fn mount(layers: &[PathBuf], test: &str) -> Option<Self> {
-        // A parameter has at most 255 bytes, so layers are given by descriptor.
+        // A value of `fsconfig` has at most 255 bytes, so layers get short paths in `/proc`.
         let layers: Vec<OwnedFd> = layers
             .iter()
             .map(|dir| {
@@ -69,6 +69,7 @@ fn walk(root: &Path, dir: &Path, paths: &mut Vec<String>) {
     }
 }
 
+/// Loads an image with these layers, and lists the paths in its overlay mount.
 fn merged(layers: &[Vec<u8>], test: &str) -> Option<Vec<String>> {
     let fixture = Fixture::new();
     let layers: Vec<&[u8]> = layers.iter().map(Vec::as_slice).collect();
@@ -77,12 +78,13 @@ fn merged(layers: &[Vec<u8>], test: &str) -> Option<Vec<String>> {
     Some(Overlay::mount(&directories, test)?.paths())
 }
 
-/// Puts each layer on the same base and compares what is seen.
+/// Puts the layer of each row on the same base, and expects the row's paths in the overlay. In a
+/// layer, `.wh.NAME` is a whiteout, and `.wh..wh..opq` makes its directory opaque.
 fn compare(test: &str, table: Vec<(&str, Tar, &[&str])>) {
     if !is_root(test) {
         return;
     }
-    for (hidden, top, expected) in table {
+    for (case, top, expected) in table {
         let base = Tar::new()
             .dir("a/")
             .file("a/1", "")
@@ -90,18 +92,18 @@ fn compare(test: &str, table: Vec<(&str, Tar, &[&str])>) {
             .dir("b/")
             .file("b/1", "")
             .file("c", "");
-        // A layer between shows that marks reach all the way down.
+        // The middle layer shows that whiteouts hide more than the layer directly below them.
         let between = Tar::new().dir("b/");
         let Some(paths) = merged(&[base.build(), between.build(), top.build()], test) else {
             return;
         };
-        assert_eq!(paths, expected, "{hidden}");
+        assert_eq!(paths, expected, "{case}");
     }
 }
 
 #[test]
 fn whiteouts_hide_lower_layers_only() {
-    let null_device = |h: &mut tar::Header| {
+    let whiteout_device = |h: &mut tar::Header| {
         h.set_device_major(0).unwrap();
         h.set_device_minor(0).unwrap();
     };
@@ -130,7 +132,7 @@ fn whiteouts_hide_lower_layers_only() {
         ),
         (
             "as overlayfs itself writes it",
-            Tar::new().with("c", EntryType::Char, b"", null_device),
+            Tar::new().with("c", EntryType::Char, b"", whiteout_device),
             &["a/", "a/1", "a/2", "b/", "b/1"],
         ),
         (

@@ -93,8 +93,8 @@ fn an_interrupted_pull_continues_after_a_restart() {
     let pull = remote.pull(&fixture);
     let layers = pull.missing();
     remote.receive(&pull, &layers[1]).unwrap();
-    let half = &remote.bytes(&layers[0])[..20];
-    let error = pull.receive(&layers[0], LayerSource::Registry, half, &mut |_| {});
+    let truncated = &remote.bytes(&layers[0])[..20];
+    let error = pull.receive(&layers[0], LayerSource::Registry, truncated, &mut |_| {});
     assert!(matches!(error, Err(Error::Truncated { .. })), "{error:?}");
     let Fixture { store, dir } = fixture;
     drop((pull, store));
@@ -132,11 +132,11 @@ fn documents_must_belong_together() {
     let remote = Remote::new();
     let fixture = Fixture::new();
     let mut other_config = remote.documents.clone();
-    let mut further = remote.documents;
+    let mut extra_manifest = remote.documents;
     other_config.config = b"{}".to_vec();
-    // With its digest, the image would pass for another one, which may be signed.
-    further.manifests.push(b"the manifest of another image".to_vec());
-    for documents in [other_config, further] {
+    // If this were accepted, the image would get the digest of another image, which may be signed.
+    extra_manifest.manifests.push(b"the manifest of another image".to_vec());
+    for documents in [other_config, extra_manifest] {
         let error = fixture.store.pull(documents, None).map(drop).unwrap_err();
         assert!(matches!(error, Error::Inconsistent { .. }), "{error:?}");
     }
@@ -146,25 +146,26 @@ fn documents_must_belong_together() {
 fn the_longest_unused_images_are_removed_first() {
     use std::time::{Duration, SystemTime};
     let fixture = Fixture::new();
-    let load = |name: &str, days: u64| {
+    let load = |name: &str, days_unused: u64| {
         let layer = Tar::new().file(name, name).build();
         let archive = crate::archives::layout(name, &[&layer]);
         let id = fixture.load(&archive).unwrap()[0].id;
         let path = fixture.dir.path().join("store/blobs").join(id.0.hex());
         let used = {
             let now = Duration::from_nanos(types::Timestamp::now().0);
-            SystemTime::UNIX_EPOCH + now - Duration::from_secs(days * 24 * 3600)
+            SystemTime::UNIX_EPOCH + now - Duration::from_secs(days_unused * 24 * 3600)
         };
         std::fs::File::open(path).unwrap().set_modified(used).unwrap();
         id
     };
     let ids = [load("a", 9), load("b", 8), load("c", 7), load("d", 0)];
-    let reclaim = |count: usize| {
-        let is_enough = || fixture.store.list().len() <= count;
+    let reclaim = |images_max: usize| {
+        let is_enough = || fixture.store.list().len() <= images_max;
         let day = Duration::from_secs(24 * 3600);
         let unused = fixture.store.unused_for(day);
         let unused: Vec<_> = unused.iter().map(|image| image.id).collect();
-        fixture.store.reclaim(&unused, &|id| *id == ids[0], &is_enough).unwrap();
+        let in_use = |id: &image::ImageId| *id == ids[0];
+        fixture.store.reclaim(&unused, &in_use, &is_enough).unwrap();
         let mut left: Vec<_> = fixture.store.list().iter().map(|image| image.id).collect();
         left.sort_by_key(|id| ids.iter().position(|other| other == id));
         left
@@ -175,8 +176,8 @@ fn the_longest_unused_images_are_removed_first() {
     assert!(fixture.store.unused_for(Duration::from_secs(24 * 3600)).is_empty());
 }
 
-/// Receives the image as from another node, which has its layers in other archives. Returns its
-/// pinned name.
+/// Receives the image from a node that has the same layers uncompressed. Returns its name with the
+/// digest and without a tag.
 fn copy(remote: &Remote, fixture: &Fixture) -> image::Reference {
     let digest = Digest::of(&remote.documents.manifests[0]);
     let name: image::Reference = format!("web@{digest}").parse().unwrap();

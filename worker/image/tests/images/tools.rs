@@ -44,7 +44,7 @@ fn hex(bytes: &[u8]) -> String {
     Digest::of(bytes).hex()
 }
 
-fn blob(bytes: &[u8]) -> String {
+fn blob_path(bytes: &[u8]) -> String {
     format!("blobs/sha256/{}", hex(bytes))
 }
 
@@ -53,12 +53,13 @@ fn saved(config: String, tags: &Value, layers: Vec<String>) -> Value {
     json!({"Config": config, "RepoTags": tags, "Layers": layers})
 }
 
-/// Docker since release 25, with these entries in index.json.
+/// An archive as Docker writes it since release 25. manifest.json lists `images` with their tags,
+/// but index.json only has the entries that `layout` already contains.
 fn docker_25(images: &[(&Image, Value)], mut layout: Layout) -> Vec<u8> {
     let entries = images.iter().map(|(image, tags)| {
         image.add_to(&mut layout);
-        let layers = image.layers.iter().map(|layer| blob(layer));
-        saved(blob(&image.config()), tags, layers.collect())
+        let layers = image.layers.iter().map(|layer| blob_path(layer));
+        saved(blob_path(&image.config()), tags, layers.collect())
     });
     let manifest = Value::from(entries.collect::<Vec<_>>()).to_string();
     let extra = ("manifest.json".to_owned(), manifest.into_bytes());
@@ -66,7 +67,7 @@ fn docker_25(images: &[(&Image, Value)], mut layout: Layout) -> Vec<u8> {
     layout.build()
 }
 
-/// An archive with only manifest.json, whose files have these names.
+/// An archive without an OCI layout. The functions derive file names from a digest's hex digits.
 fn files_only(
     images: &[(&Image, Value)],
     config_name: fn(&str) -> String,
@@ -90,7 +91,8 @@ fn files_only(
     tar.file("manifest.json", &manifest).build()
 }
 
-/// Loads an archive, and returns its images as `NAMES FILES`.
+/// Loads an archive, and returns a line `NAMES FILES` per image: `web:1 a,b` has the layers with
+/// the files `a` and `b`, lowest first. An image without names starts with the space.
 fn load(what: &str, archive: &[u8]) -> Vec<String> {
     let fixture = Fixture::new();
     let loaded = fixture.load(archive).unwrap_or_else(|error| panic!("{what}: {}", chain(&error)));
@@ -130,6 +132,7 @@ fn docker_archives_load_completely() {
     let archive = docker_25(&unnamed(), Layout::default());
     assert_eq!(load("25.0.0 by digest", &archive), [" a,b,c", " d"]);
 
+    // Docker 25.0.0 wrote manifests with the layers in the wrong order.
     let mut reversed = Layout::default();
     for tag in ["1", "2"] {
         let listed = web.add_reversed_to(&mut reversed);
@@ -182,9 +185,9 @@ fn archives_of_other_tools_load() {
     let mut layout = Layout::default();
     let mut manifest = web.add_to(&mut layout);
     manifest["platform"] = json!({"os": "linux", "architecture": web.config["architecture"]});
-    let mut record = layout.blob(MANIFEST, b"{}".to_vec());
-    record["platform"] = json!({"os": "unknown", "architecture": "unknown"});
-    let index = json!({"schemaVersion": 2, "manifests": [manifest, record]});
+    let mut attestation = layout.blob(MANIFEST, b"{}".to_vec());
+    attestation["platform"] = json!({"os": "unknown", "architecture": "unknown"});
+    let index = json!({"schemaVersion": 2, "manifests": [manifest, attestation]});
     let index = layout.blob(INDEX, index.to_string().into_bytes());
     layout.named("docker.io/library/web:1", index);
     assert_eq!(load("BuildKit", &layout.build()), ["web:1 a,b"]);
@@ -217,7 +220,7 @@ fn images_of_other_platforms_are_skipped_with_a_warning() {
     let archive = docker_25(&images, layout);
     assert_eq!(skipped(&archive), ["listed:1", "db:1"]);
 
-    // Without a name, once in the layout and once in manifest.json.
+    // A nameless image in both the layout and manifest.json is reported once, by its ID.
     let mut layout = Layout::default();
     let listed = db.add_to(&mut layout);
     layout.index.push(listed);
@@ -225,6 +228,7 @@ fn images_of_other_platforms_are_skipped_with_a_warning() {
     let id = Digest::of(&db.config()).to_string();
     assert_eq!(skipped(&docker_25(&images, layout)), [id]);
 
+    // Without manifest.json, it is reported by the digest of its manifest.
     let mut layout = Layout::default();
     let usable = web.add_to(&mut layout);
     let listed = db.add_to(&mut layout);

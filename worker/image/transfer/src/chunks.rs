@@ -20,6 +20,7 @@ pub fn channel() -> (mpsc::Sender<io::Result<Bytes>>, ChunkReader) {
 /// Reads the chunks of a channel.
 pub struct ChunkReader {
     chunks: mpsc::Receiver<io::Result<Bytes>>,
+    /// The unread rest of the current chunk.
     chunk: Bytes,
 }
 

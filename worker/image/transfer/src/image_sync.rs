@@ -1,4 +1,5 @@
-//! Writes new images to disk in the background, and completes those of the first versions.
+//! Writes new images to disk in the background. At startup, also rebuilds the layer archives that
+//! early releases did not keep.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// Time without changes before the files are written. A build adds its image right after its last
-/// layer, and its small writes would wait for all files of the layer.
+/// layer. An immediate sync would block these small writes until the whole layer is on disk.
 const QUIET: Duration = Duration::from_millis(100);
 /// Maximum delay of a sync while images keep changing.
 const DELAY_MAX: Duration = Duration::from_secs(1);

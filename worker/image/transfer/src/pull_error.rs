@@ -5,7 +5,7 @@ use std::time::Duration;
 use types::NodeId;
 use types::image::Reference;
 
-/// Time for finding the current digest of a tag if the node has an image with this name.
+/// Time limit for looking up a tag in the registry, if the node has an image to fall back on.
 pub(crate) const LOOKUP_MAX: Duration = Duration::from_secs(2);
 
 /// Error of a download.
@@ -48,7 +48,7 @@ pub enum PullError {
 }
 
 impl PullError {
-    /// Names the nodes that had an image, if its registry cannot replace them.
+    /// Turns a registry's error into [`Self::Lost`] if the image only existed on `nodes`.
     pub(crate) fn with_lost_copies(self, name: &Reference, nodes: Vec<String>) -> Self {
         if nodes.is_empty() || !matches!(self, Self::Registry(_)) {
             return self;
@@ -56,7 +56,7 @@ impl PullError {
         Self::Lost { name: name.to_string(), nodes, source: Box::new(self) }
     }
 
-    /// Whether the source sent something else than the layer.
+    /// Whether the received data was rejected, as opposed to a failure of the transfer or the disk.
     pub(crate) fn is_wrong_content(&self) -> bool {
         match self {
             Self::Image { source, .. } => {
@@ -71,8 +71,8 @@ impl PullError {
         }
     }
 
-    /// Whether other images of the registry are unavailable, too.
-    pub(crate) fn is_of_registry(&self) -> bool {
+    /// Whether the error affects the whole registry, and not only this image.
+    pub(crate) fn is_registry_unavailable(&self) -> bool {
         match self {
             Self::Registry(error) => error.is_unavailable(),
             Self::Slow => true,

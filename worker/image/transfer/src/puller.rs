@@ -61,10 +61,11 @@ const DOWNLOADS_MAX: usize = 16;
 /// that it is still receiving them. Otherwise the next source is tried.
 const PROGRESS_BYTES: usize = 64 << 10;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(45);
-/// Additional time for the first bytes from a registry. Caches can need it to get the layer.
+/// Additional time for the first bytes from a registry. A pull-through cache may download the whole
+/// layer before it responds.
 const CACHE_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// How long tasks use the image on the node without another lookup after one has failed.
+/// After the lookup of a tag has failed, tasks use the node's image for this long without retrying.
 const LOOKUP_PAUSE: Duration = Duration::from_secs(60);
 
 /// Receives the progress of a pull.
@@ -87,16 +88,16 @@ struct Shared {
     /// One permit per name, because the tasks of a service start at the same time and need the same
     /// image.
     pulls: Limits<Reference>,
-    /// Names of images for which the lookup has failed, and of registries that do not respond, with
-    /// the time.
+    /// The time of the last failed lookup, by image name or, if the whole registry does not
+    /// respond, by its domain.
     unavailable: Mutex<BTreeMap<String, Instant>>,
-    /// Images for which no trusted signature was found recently, with the time.
+    /// Recent searches that found no trusted signature: when each ended, and its error.
     refusals: Mutex<BTreeMap<Reference, (Instant, Untrusted)>>,
     /// Keys for the images of containers without a service, and of builds.
     local_keys: watch::Sender<Vec<TrustedKey>>,
     /// One permit per layer, because different images can have the same layers.
     layers: Limits<Digest>,
-    /// Downloads from each registry or node.
+    /// [`DOWNLOADS_MAX`] permits for each registry or node.
     downloads: Limits<String>,
 }
 
@@ -154,8 +155,8 @@ impl ImagePuller {
     }
 
     /// Makes sure that the node has the image of a task. A pinned image is only downloaded if it is
-    /// missing. For a tag, the registry is asked, and the image on the node is used unless the
-    /// registry quickly names a newer one.
+    /// missing. A tag is looked up in the registry; if that fails or is slow, an image that the
+    /// node already has under this tag is used.
     pub async fn prepare(&self, task: &Task) -> Result<(), PullError> {
         // An ID refers to an image on this node.
         let Ok(ImageName::Reference(name)) = task.spec.container.image.value() else {
@@ -177,7 +178,7 @@ impl ImagePuller {
                     error = %executor::Error::fatal(&error),
                     "failed to look for a newer image, using the one on this node"
                 );
-                let unavailable = if error.is_of_registry() {
+                let unavailable = if error.is_registry_unavailable() {
                     name.domain().to_owned()
                 } else {
                     name.canonical()
@@ -218,8 +219,8 @@ impl ImagePuller {
         let _pull = self.shared.pulls.acquire(&name).await;
         let image = self.shared.registry.resolve(&name, credentials).await?;
         let id = self.pull_from_registry(&name, image, credentials, progress).await?;
-        // Fetches a signature while the user's login is known. The use of the image reports a
-        // problem.
+        // Fetches a signature now, while the user's credentials are available. An error is ignored,
+        // because the image is verified again when it is used.
         drop(self.verify_local(&name.to_string(), id, None, credentials).await);
         Ok(id)
     }
@@ -263,7 +264,8 @@ impl ImagePuller {
         }
     }
 
-    /// Finds the current image of a name in its registry.
+    /// Finds the current image of a name in its registry. With `is_here`, the node has an image to
+    /// fall back on, so there is only one short attempt.
     async fn resolve(
         &self,
         name: &Reference,
@@ -342,8 +344,8 @@ impl ImagePuller {
             blocking(move || pull.discard()).await;
         }
         received?;
-        // A task and a copy can receive the same image. The first one moves its layers into the
-        // store.
+        // Two pulls can receive the same image at once. The permit for the image ID makes them
+        // finish one after the other, so only the first moves the layers into the store.
         let _finish = self.shared.layers.acquire(&config).await;
         let id = blocking(move || pull.finish()).await.map_err(invalid)?;
         self.shared.images.report("pull", name, name);
@@ -368,7 +370,8 @@ impl ImagePuller {
         let received = store_layer(name, pull, &layer, &mut archive, progress.clone()).await;
         match (&received, archive) {
             (Err(error), Archive::Registry(download)) if error.is_wrong_content() => {
-                if !download.reject() {
+                let can_retry = download.reject();
+                if !can_retry {
                     return received;
                 }
                 tracing::info!(image = %name, layer = %layer.diff_id, "layer is damaged, downloading it again");
@@ -442,13 +445,13 @@ async fn store_with<T: Send + 'static>(
                 if chunks.send(Ok(chunk)).await.is_err() {
                     break Ok(());
                 }
-                // A slow disk is not the fault of the source.
+                // Time spent waiting for the disk does not count against the source.
                 window.start += waits_since.elapsed();
             }
             Ok(None) => break Ok(()),
             Err(error) => {
-                let cut = io::Error::other("the download has failed");
-                drop(chunks.send(Err(cut)).await);
+                let failure = io::Error::other("the download has failed");
+                drop(chunks.send(Err(failure)).await);
                 break Err(error);
             }
         }
@@ -491,7 +494,7 @@ impl Origin<'_> {
                 let stream = tokio::time::timeout(PROGRESS_TIMEOUT, stream)
                     .await
                     .unwrap_or_else(|_| Err(stalled()))
-                    .map_err(|status| of_node(*node, &status))?;
+                    .map_err(|status| node_error(*node, &status))?;
                 Ok(Archive::Node(*node, Box::new(stream)))
             }
         }
@@ -541,13 +544,13 @@ impl Archive {
             Self::Registry(download) => Ok(download.chunk().await?),
             Self::Node(node, stream) => {
                 let chunk = stream.chunk().await;
-                chunk.map_err(|status| of_node(*node, &status))
+                chunk.map_err(|status| node_error(*node, &status))
             }
         }
     }
 }
 
-fn of_node(node: NodeId, status: &tonic::Status) -> PullError {
+fn node_error(node: NodeId, status: &tonic::Status) -> PullError {
     PullError::Node { node, reason: status.message().to_owned() }
 }
 

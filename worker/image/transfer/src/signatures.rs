@@ -30,7 +30,8 @@ pub struct RegistrySignatures<'a> {
 }
 
 impl RegistrySignatures<'_> {
-    /// Looks for a signature of one of the keys for one of the digests of an image.
+    /// Looks for a signature of one of the keys for one of the digests of an image. The outer error
+    /// is a failure of the registry, and the inner error means that there is no such signature.
     pub async fn find(
         &self,
         digests: &[Digest],
@@ -50,7 +51,7 @@ impl RegistrySignatures<'_> {
         Ok(verify(digests, &signatures, keys))
     }
 
-    /// Adds a signature in the format of its message. Signatures of other keys stay.
+    /// Adds a signature as a bundle if it has that format, otherwise under the `.sig` tag.
     pub async fn add(&self, new: &Verified) -> Result<(), Error> {
         match signature::to_bundle(&new.signature, &new.key) {
             Some(bundle) => Box::pin(self.add_bundle(new, &bundle)).await,
@@ -87,7 +88,8 @@ impl RegistrySignatures<'_> {
         client.upload_document(&image, bundle, credentials).await?;
         let name = self.by_digest(Digest::of(&manifest));
         client.put_manifest(&name, OCI_MANIFEST, &manifest, credentials).await?;
-        if client.referrers(&image, new.digest, credentials, drop).await? {
+        let has_referrers_api = client.referrers(&image, new.digest, credentials, drop).await?;
+        if has_referrers_api {
             return Ok(());
         }
         let mut entry = json!(describe(OCI_MANIFEST, &manifest));
@@ -144,7 +146,7 @@ impl RegistrySignatures<'_> {
         Ok(layers_of(self.tagged(image, ".sig").await?))
     }
 
-    /// The first layers of those manifests that refer to an image and most likely are signatures.
+    /// The first layer of each of the image's referrers that are most likely to be signatures.
     async fn referring_layers(&self, image: Digest) -> Result<Vec<Descriptor>, Error> {
         let mut best: Vec<Referrer> = Vec::new();
         let mut add = |page: Referrers| {
@@ -155,7 +157,8 @@ impl RegistrySignatures<'_> {
             best.drain(..best.len().saturating_sub(READ_MAX));
         };
         let listing = self.client.referrers(self.repository, image, self.credentials, &mut add);
-        if !listing.await?
+        let has_referrers_api = listing.await?;
+        if !has_referrers_api
             && let Some(index) = self.tagged(image, "").await?
             && let Ok(page) = serde_json::from_slice::<Referrers>(&index)
         {
@@ -174,7 +177,8 @@ impl RegistrySignatures<'_> {
         let mut signatures = Vec::new();
         for layer in layers.iter().rev().take(READ_MAX) {
             let is_bundle = layer.media_type.starts_with(BUNDLE);
-            if !is_bundle && layer.media_type != SIMPLE_SIGNING || layer.size > BYTES_MAX as u64 {
+            let is_signature = is_bundle || layer.media_type == SIMPLE_SIGNING;
+            if !is_signature || layer.size > BYTES_MAX as u64 {
                 continue;
             }
             let content = self.client.document(self.repository, layer, self.credentials);
@@ -184,12 +188,13 @@ impl RegistrySignatures<'_> {
             signatures.extend(if is_bundle {
                 signature::from_bundle(&content)
             } else {
-                annotated(layer, content)
+                cosign_2_signature(layer, content)
             });
         }
         Ok(signatures)
     }
 
+    /// Downloads the manifest or index with the tag `sha256-HEX` plus `suffix`, if it exists.
     async fn tagged(&self, image: Digest, suffix: &str) -> Result<Option<Vec<u8>>, Error> {
         let name = self.tag(image, suffix);
         match unless_missing(self.client.resolve(&name, self.credentials).await)? {
@@ -216,8 +221,8 @@ impl RegistrySignatures<'_> {
     }
 }
 
-/// How likely a referrer is a signature. None is excluded, because lists do not reliably have the
-/// types.
+/// Ranks a referrer by how likely it is a signature. The types only rank and never exclude, because
+/// registries do not reliably list artifact types.
 fn likelihood(referrer: &Referrer) -> u8 {
     let kind = referrer.artifact_type.as_str();
     match referrer.descriptor.annotations.get(PREDICATE_ANNOTATION) {
@@ -236,7 +241,7 @@ fn layers_of(document: Option<Vec<u8>>) -> Vec<Descriptor> {
     }
 }
 
-fn annotated(layer: &Descriptor, message: Vec<u8>) -> Option<Signature> {
+fn cosign_2_signature(layer: &Descriptor, message: Vec<u8>) -> Option<Signature> {
     Some(Signature {
         message: String::from_utf8(message).ok()?,
         value: layer.annotations.get(SIGNATURE_ANNOTATION)?.clone(),

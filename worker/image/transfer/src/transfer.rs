@@ -55,7 +55,7 @@ const ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const PERMISSION_MAX: Duration = Duration::from_secs(300);
 /// Maximum number of permissions.
 const PERMISSIONS_MAX: usize = 10_000;
-/// Size of a chunk in bytes. The reader only notices progress after a complete one.
+/// Maximum size of a chunk in bytes. It is small because the client only sees complete chunks.
 const CHUNK_BYTES: usize = 64 << 10;
 /// Maximum number of chunks that wait for the connection.
 const CHUNKS_MAX: usize = 16;
@@ -76,6 +76,7 @@ pub trait PeerDialer: Send + Sync + 'static {
 /// The images that other nodes may read. Clones share all data.
 #[derive(Clone, Default)]
 pub struct ImagePermissions {
+    /// When each node was last allowed to read each image.
     permissions: Arc<Mutex<BTreeMap<(NodeId, Digest), Instant>>>,
     changed: Arc<Notify>,
 }
@@ -139,6 +140,8 @@ impl ImageTransferService {
         }
     }
 
+    /// Authorizes a request and reads the image's documents. The permit counts the request against
+    /// [`REQUESTS_MAX`] until it is dropped.
     async fn documents(
         &self,
         node: NodeId,
@@ -161,7 +164,7 @@ impl ImageTransfer for ImageTransferService {
         &self,
         request: Request<GetImageRequest>,
     ) -> Result<Response<GetImageResponse>, Status> {
-        let image = digest(&request.get_ref().digest)?;
+        let image = parse_digest(&request.get_ref().digest)?;
         let (documents, _) = self.documents(caller(&request)?, image).await?;
         let signatures = self.images.signatures_of_manifest(image);
         Ok(Response::new(GetImageResponse {
@@ -176,9 +179,9 @@ impl ImageTransfer for ImageTransferService {
         request: Request<GetLayerRequest>,
     ) -> Result<Response<Responses<GetLayerResponse>>, Status> {
         let node = caller(&request)?;
-        let image = digest(&request.get_ref().image_digest)?;
+        let image = parse_digest(&request.get_ref().image_digest)?;
         let (documents, permit) = self.documents(node, image).await?;
-        let layer = digest(&request.get_ref().diff_id)?;
+        let layer = parse_digest(&request.get_ref().diff_id)?;
         if !documents.has_layer(layer) {
             return Err(Status::permission_denied(format!(
                 "layer {layer} does not belong to the image"
@@ -225,7 +228,7 @@ impl LayerSender {
         let mut archive = self.open(image, layer)?;
         loop {
             while !archive.wait(self.alive_interval).map_err(internal)? {
-                self.chunk(vec![])?;
+                self.send_keepalive()?;
             }
             let mut chunk = vec![0; CHUNK_BYTES];
             let length = archive.read(&mut chunk).map_err(internal)?;
@@ -233,12 +236,12 @@ impl LayerSender {
             if length == 0 {
                 return Ok(());
             }
-            self.chunk(chunk)?;
+            self.send_chunk(chunk)?;
         }
     }
 
-    /// Waits for a layer that this node has not started to receive, because it receives the others
-    /// of the image first.
+    /// Opens the archive of a layer. If this node is still receiving other layers of the image
+    /// first, waits until the transfer of this layer starts.
     fn open(&self, image: Digest, layer: Digest) -> Result<LayerReader, Status> {
         let start = Instant::now();
         loop {
@@ -251,11 +254,15 @@ impl LayerSender {
                 let reason = format!("this node does not have layer {layer}");
                 return Err(Status::not_found(reason));
             }
-            self.chunk(vec![])?;
+            self.send_keepalive()?;
         }
     }
 
-    fn chunk(&self, chunk: Vec<u8>) -> Result<(), Status> {
+    fn send_keepalive(&self) -> Result<(), Status> {
+        self.send_chunk(vec![])
+    }
+
+    fn send_chunk(&self, chunk: Vec<u8>) -> Result<(), Status> {
         let chunk = Ok(GetLayerResponse { chunk });
         let sent = self.chunks.send_timeout(chunk, UNREAD_MAX);
         let sent = self.runtime.block_on(sent);
@@ -263,7 +270,7 @@ impl LayerSender {
     }
 }
 
-fn digest(text: &str) -> Result<Digest, Status> {
+fn parse_digest(text: &str) -> Result<Digest, Status> {
     text.parse().map_err(|error: oci::InvalidDigest| Status::invalid_argument(error.to_string()))
 }
 
@@ -345,7 +352,8 @@ mod tests {
         ImageStore::open(dir.path(), image::Options::default()).unwrap()
     }
 
-    fn imported(images: &ImageStore) -> Digest {
+    /// Imports an image, and returns the digest of its manifest.
+    fn import_image(images: &ImageStore) -> Digest {
         let mut archive = tar::Builder::new(Vec::new());
         let mut header = tar::Header::new_gnu();
         header.set_size(3);
@@ -363,7 +371,7 @@ mod tests {
     async fn nodes_read_only_permitted_images() {
         let dir = tempfile::tempdir().unwrap();
         let images = store(&dir);
-        let image = imported(&images);
+        let image = import_image(&images);
         let permissions = ImagePermissions::default();
         let service = ImageTransferService::new(images, permissions.clone());
         let node = NodeId::from_number(1);
@@ -384,7 +392,7 @@ mod tests {
     async fn nodes_read_slow_images_to_their_end() {
         let dirs = [(), ()].map(|()| tempfile::tempdir().unwrap());
         let [source, images] = [&dirs[0], &dirs[1]].map(store);
-        let image = imported(&source);
+        let image = import_image(&source);
         let documents = source.documents(image, Duration::ZERO).unwrap().unwrap();
         let pull = images.pull(Documents::clone(&documents), None).unwrap();
         let missing = pull.missing().remove(0);
@@ -416,6 +424,7 @@ mod tests {
         let (received, bytes) = tokio::join!(receiving, sending);
         received.unwrap();
         assert!(bytes > 0);
+        // Serving the layer has renewed the permission.
         permissions.check(node, image).await.unwrap();
     }
 
@@ -435,6 +444,7 @@ mod tests {
         }
         let next = tokio::time::timeout(WAIT_MAX, requests.acquire(&(node, image))).await;
         assert!(next.is_err(), "the node has to wait");
+        // Other nodes and other images are not blocked, and a finished request frees a permit.
         drop(requests.acquire(&(other, image)).await);
         drop(requests.acquire(&(node, fast)).await);
         served.pop();

@@ -25,8 +25,8 @@ fn archives_cannot_write_outside_their_directory() {
         (Tar::new().hardlink("index.json", "/etc/passwd"), "contains no image: index.json"),
     ];
     for (archive, expected) in table {
-        let sentence = refused(&fixture, &archive.build());
-        assert!(sentence.contains(expected), "{sentence}");
+        let message = refused(&fixture, &archive.build());
+        assert!(message.contains(expected), "{message}");
     }
     let looped = Tar::new().symlink("manifest.json", "b").symlink("b", "manifest.json").build();
     assert!(refused(&fixture, &looped).contains("contains no image: index.json"));
@@ -38,7 +38,8 @@ fn truncated_archives_are_rejected() {
     let archive = layout("web", &[&app()]);
     for whole in [archive.clone(), gzip(&archive), zstd(&archive), docker_save(&["web"], &[&app()])]
     {
-        // The second zero block at the end is padding and not required.
+        // An uncompressed archive consists of 512-byte blocks and ends with two zero blocks, of
+        // which the second is not required. A compressed archive needs all its bytes.
         let needed = if whole.len() == archive.len() || whole.len() % 512 == 0 {
             whole.len() - 512
         } else {
@@ -48,8 +49,8 @@ fn truncated_archives_are_rejected() {
         let within = (0..needed).step_by(97.min(needed / 20));
         let between = (512..needed).step_by(512);
         for cut in within.chain(between).chain([needed - 1]) {
-            let sentence = refused(&fixture, &whole[..cut]);
-            assert!(sentence.contains("truncated"), "cut at {cut} of {}: {sentence}", whole.len());
+            let message = refused(&fixture, &whole[..cut]);
+            assert!(message.contains("truncated"), "cut at {cut} of {}: {message}", whole.len());
         }
     }
 }

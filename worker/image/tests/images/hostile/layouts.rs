@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A layout with one image whose manifest is changed first.
+/// A layout with one image. `change` can alter its manifest and blobs before they are packed.
 fn altered(change: impl FnOnce(&mut Value, &mut Layout)) -> Vec<u8> {
     let layer = app();
     let mut archive = Layout::default();
@@ -19,13 +19,13 @@ fn hex_of(descriptor: &Value) -> String {
     descriptor["digest"].as_str().unwrap()["sha256:".len()..].to_owned()
 }
 
-/// Loads each archive and expects both parts in the message.
-fn refuse_lies(table: Vec<(Vec<u8>, &str, &str)>) {
+/// Loads each archive, and expects an error that contains both texts of its row.
+fn refuse_archives(table: Vec<(Vec<u8>, &str, &str)>) {
     let fixture = Fixture::new();
     for (archive, what, detail) in table {
-        let sentence = refused(&fixture, &archive);
-        let is_told = sentence.contains(what) && sentence.contains(detail);
-        assert!(is_told, "{what}: {sentence}");
+        let message = refused(&fixture, &archive);
+        let has_both = message.contains(what) && message.contains(detail);
+        assert!(has_both, "{what}: {message}");
     }
 }
 
@@ -37,14 +37,14 @@ fn inconsistent_layouts_are_rejected() {
             archive.blobs.get_mut(&hex).unwrap().push(b' ');
         })
     };
-    let lied_diff_id = altered(|manifest, archive| {
+    let wrong_diff_id = altered(|manifest, archive| {
         let wrong = config(&[b"something else"]).to_string().into_bytes();
         manifest["config"] = archive.blob(CONFIG, wrong);
     });
-    let mut lied_manifest = Layout::default();
-    lied_manifest.image("web", &[&app()]);
-    let hex = hex_of(&lied_manifest.index[0]);
-    lied_manifest.blobs.get_mut(&hex).unwrap().push(b'\n');
+    let mut changed_manifest = Layout::default();
+    changed_manifest.image("web", &[&app()]);
+    let hex = hex_of(&changed_manifest.index[0]);
+    changed_manifest.blobs.get_mut(&hex).unwrap().push(b'\n');
     let mut wrong_size = Layout::default();
     wrong_size.image("web", &[&app()]);
     wrong_size.index[0]["size"] = json!(7);
@@ -53,11 +53,11 @@ fn inconsistent_layouts_are_rejected() {
     };
     let other = Digest::of(b"other").to_string();
     let got = ", got sha256:";
-    refuse_lies(vec![
+    refuse_archives(vec![
         (damage(|m| &m["layers"][0]), "the layer has the wrong digest", got),
         (damage(|m| &m["config"]), "the configuration has the wrong digest", got),
-        (lied_diff_id, "the uncompressed layer has the wrong digest", got),
-        (lied_manifest.build(), "the manifest has the wrong digest", got),
+        (wrong_diff_id, "the uncompressed layer has the wrong digest", got),
+        (changed_manifest.build(), "the manifest has the wrong digest", got),
         (wrong_size.build(), "has the wrong size", "expected 7 bytes"),
         (layer_digest(other), "refers to the layer sha256:", "does not contain it"),
         (layer_digest("md5:0123".to_owned()), "`md5:0123` is not a digest", "sha256"),
@@ -73,6 +73,7 @@ fn inconsistent_layouts_are_rejected() {
 #[test]
 fn inconsistent_saved_archives_are_rejected() {
     let mut saved = docker_save(&["web"], &[&app()]);
+    // Flips a bit in the content of the layer's file.
     let at = saved.windows(7).position(|w| w == b"program").unwrap();
     saved[at] ^= 1;
     let name = config(&[&app()]).to_string();
@@ -83,7 +84,7 @@ fn inconsistent_saved_archives_are_rejected() {
         .file("manifest.json", &manifest)
         .build();
     let got = ", got sha256:";
-    refuse_lies(vec![
+    refuse_archives(vec![
         (saved, "the uncompressed layer has the wrong digest", got),
         (misnamed, "the configuration has the wrong digest", got),
     ]);

@@ -25,7 +25,7 @@ use super::ImagePuller;
 use super::trust::NODE_TIMEOUT;
 use crate::pull_error::PullError;
 
-/// Delay between the attempts for an image, doubled from the first to the second value.
+/// Delay between the attempts for an image. It doubles each time, up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Interval for checking the disk during a download.
@@ -43,7 +43,7 @@ impl ImagePuller {
     }
 
     /// Protects the images of [`Self::keep`] and downloads the missing ones, until dropped.
-    /// `shortage` returns what a nearly full disk lacks.
+    /// `shortage` describes the problem if the disk is nearly full, which aborts the download.
     pub async fn keep_copies(self, shortage: impl Fn() -> Option<String> + Send + Sync) {
         let downloading = Box::pin(self.download_copies(&shortage));
         tokio::join!(self.protect_copies(), downloading);
@@ -60,6 +60,7 @@ impl ImagePuller {
         }
     }
 
+    /// Writes each new list to the store, which protects its images from removal.
     async fn protect_copies(&self) {
         let mut copies = self.shared.copies.subscribe();
         loop {
@@ -107,28 +108,29 @@ impl ImagePuller {
             let result = tokio::select! {
                 biased;
                 problem = wait_for_shortage(shortage) => Err(problem),
-                () = self.withdrawn(&copy.name) => Ok(()),
-                copied = self.copy(&copy) => {
+                () = self.wait_until_withdrawn(&copy.name) => Ok(()),
+                copied = self.copy_from_any_source(&copy) => {
                     copied.map_err(|error| executor::Error::fatal(&error).to_string())
                 }
             };
             if let Err(error) = result {
                 tracing::warn!(image = %copy.name, error, "failed to copy image, retrying");
             }
-            // After a success, the report of this node needs a moment to change the list.
+            // The pause also follows a success: the image stays in the list with its sources until
+            // the managers have received this node's report.
             let pause = retry.map_or(PAUSE_MIN, |(_, pause)| PAUSE_MAX.min(pause * 2));
             retries.insert(copy, (Instant::now() + pause, pause));
         }
     }
 
     /// Waits until this node no longer needs to download an image.
-    async fn withdrawn(&self, name: &Reference) {
+    async fn wait_until_withdrawn(&self, name: &Reference) {
         let is_missing = |copy: &ImageCopy| copy.name == *name && !copy.sources.is_empty();
         let mut copies = self.shared.copies.subscribe();
         drop(copies.wait_for(|all| !all.iter().flatten().any(is_missing)).await);
     }
 
-    async fn copy(&self, copy: &ImageCopy) -> Result<(), PullError> {
+    async fn copy_from_any_source(&self, copy: &ImageCopy) -> Result<(), PullError> {
         let mut result = Ok(());
         for &(node, addr) in &copy.sources {
             result = self.copy_from(&copy.name, node, addr).await;

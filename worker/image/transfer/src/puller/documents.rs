@@ -19,14 +19,15 @@ pub(super) async fn documents(
     credentials: Option<&Credentials>,
 ) -> Result<Documents, PullError> {
     let (manifest, manifests) = manifests(client, name, descriptor, credentials).await?;
-    // Artifacts have configurations of their own, which need not exist.
+    // Artifacts that are not images are rejected first, because their configuration may not exist.
     let checked = manifest.check(&name.to_string());
     checked.map_err(|error| invalid(name, error))?;
     let config = client.document(name, &manifest.config, credentials).await?;
     Ok(Documents { manifests, config })
 }
 
-/// Downloads the manifest for this platform. Also returns its text, after those of its indexes.
+/// Downloads the manifest for this platform. Also returns the raw bytes of each index that leads to
+/// it, outermost first, followed by those of the manifest.
 pub(super) async fn manifests(
     client: &Client,
     name: &Reference,

@@ -34,11 +34,11 @@ impl ImagePuller {
         let descriptor = client.resolve(name, credentials).await?;
         let digest = descriptor.digest;
         let (manifest, _) = manifests(client, name, descriptor, credentials).await?;
-        let kind = &manifest.config.media_type;
+        let config_type = &manifest.config.media_type;
         let count = manifest.layers.len();
         let count_max = image::Limits::default().layers_max;
-        let reason = if kind != PLUGIN_CONFIG {
-            format!("its configuration has the type {kind:?} instead of {PLUGIN_CONFIG}")
+        let reason = if config_type != PLUGIN_CONFIG {
+            format!("its configuration has the type {config_type:?} instead of {PLUGIN_CONFIG}")
         } else if !(1..=count_max).contains(&count) {
             format!("it has {count} layers instead of 1 to {count_max}")
         } else {
@@ -54,7 +54,7 @@ impl ImagePuller {
     }
 
     /// Unpacks the layers of a plugin to subdirectories of `dir`. Returns their names, the topmost
-    /// first.
+    /// first. Layers below an opaque layer are hidden, and therefore not downloaded.
     pub async fn unpack_plugin(
         &self,
         plugin: &RemotePlugin,

@@ -1,4 +1,7 @@
 //! Errors of registries and other nodes.
+//!
+//! A fault such as `cut=50 on=blob skip=1 times=1` ends one blob response after 50 bytes (see
+//! `test_registry::Fault`). `skip=1` spares the first blob, which is the image's configuration.
 
 use std::net::Ipv4Addr;
 
@@ -44,7 +47,7 @@ async fn damaged_layers_are_downloaded_again() {
     let registry = Registry::start(Settings::default()).await.unwrap();
     let image = TestImage::new().layer(&[("web", "program", 0o755)]);
     registry.push("team/web", "1", &image);
-    // After the configuration, the layer is interrupted, and the rest of it is wrong.
+    // The download of the layer is interrupted, and the resumed download has damaged bytes.
     registry.add_fault("cut=50 on=blob skip=1 times=1");
     registry.add_fault("flip on=blob skip=2 times=1");
     let dir = tempfile::tempdir().unwrap();
@@ -56,7 +59,7 @@ async fn damaged_layers_are_downloaded_again() {
     assert!(images.find(&name).is_some());
     let requests = registry.requests();
     let blobs = requests.iter().filter(|request| request.endpoint == Endpoint::Blob);
-    assert_eq!(blobs.count(), 4);
+    assert_eq!(blobs.count(), 4, "the configuration, two parts of the layer, and the whole layer");
 }
 
 #[tokio::test]
@@ -89,16 +92,17 @@ fn limits_apply_to_progress_and_not_to_the_whole_layer() {
     let start = Instant::now();
     let mut window = Window::new(start);
     let chunk = Bytes::from(vec![0; PROGRESS_BYTES / 2]);
-    let mut after = |seconds, chunk: &Bytes| {
+    // Receives a chunk at the given second. Returns the second at which the current window began.
+    let mut receive_at = |seconds, chunk: &Bytes| {
         window.receive(chunk, start + Duration::from_secs(seconds));
         (window.start - start).as_secs()
     };
-    assert_eq!(after(40, &chunk), 0);
-    assert_eq!(after(44, &chunk), 44, "the layer arrives slowly");
-    assert_eq!(after(60, &chunk), 44);
+    assert_eq!(receive_at(40, &chunk), 0);
+    assert_eq!(receive_at(44, &chunk), 44, "the layer arrives slowly");
+    assert_eq!(receive_at(60, &chunk), 44);
     let waiting = Bytes::new();
-    assert_eq!(after(80, &waiting), 80, "the other node waits itself");
-    assert_eq!(after(100, &chunk), 80);
+    assert_eq!(receive_at(80, &waiting), 80, "the other node waits itself");
+    assert_eq!(receive_at(100, &chunk), 80);
 }
 
 /// Selects the registry for all tasks.
@@ -149,6 +153,8 @@ async fn tasks_do_not_ask_a_broken_registry_one_after_the_other() {
     registry.push("other", "1", &image);
     let dir = tempfile::tempdir().unwrap();
     let puller = puller(dir.path());
+    // Prepares a task, and returns whether the registry was contacted. In the messages below, "it"
+    // is the registry.
     let prepare = async |number, name| {
         registry.clear_requests();
         let image = format!("{}/{name}", registry.host());
@@ -165,6 +171,7 @@ async fn tasks_do_not_ask_a_broken_registry_one_after_the_other() {
     registry.add_fault("hang");
     assert!(prepare(6, "other:1").await, "it can have a newer image");
     assert!(!prepare(7, "other:1").await, "it did not respond");
+    // The pause for the whole registry also covers `web:1` once its own entry is gone.
     puller.shared.unavailable().retain(|name, _| !name.ends_with("web:1"));
     assert!(!prepare(8, "web:1").await, "it did not respond");
 }
@@ -182,12 +189,12 @@ async fn slow_downloads_do_not_stop_those_from_other_registries() {
         let content = format!("program {number}");
         let image = TestImage::new().layer(&[("web", &content, 0o755)]);
         slow.push(&repository, "1", &image);
-        // After the configuration.
         slow.add_fault(&format!("stall=1 on=blob repo={repository} skip=1"));
         let task = task(number as u128, &format!("{}/{repository}:1", slow.host()));
         let puller = puller.clone();
         waiting.spawn(async move { puller.prepare(&task).await });
     }
+    // Waits until the stalled layers hold all permits. Each image requests two blobs.
     let is_download = |request: &test_registry::Request| request.endpoint == Endpoint::Blob;
     while slow.requests().iter().filter(|request| is_download(request)).count() < 2 * DOWNLOADS_MAX
     {

@@ -33,7 +33,7 @@ pub struct Untrusted {
     reason: Unverified,
     image: String,
     keys: String,
-    /// Why the node may have missed a signature.
+    /// End of the message, or empty: a hint, or why the search may have missed a signature.
     problem: String,
 }
 
@@ -47,7 +47,7 @@ impl Untrusted {
     }
 
     /// Adds a failed step of the search to the message.
-    fn after(mut self, action: &str, error: impl std::fmt::Display) -> Self {
+    fn with_failure(mut self, action: &str, error: impl std::fmt::Display) -> Self {
         self.problem = format!("{}; failed to {action}: {error}", self.problem);
         self
     }
@@ -65,7 +65,7 @@ struct SignatureSearch<'a> {
 fn required_keys(keys: &[TrustedKey], name: &str) -> Option<Vec<PublicKey>> {
     let mut keys = keys.iter().filter(|key| key.applies_to(name)).peekable();
     keys.peek()?;
-    // A kind of key that only newer versions know verifies nothing.
+    // A key of a kind that only newer versions know is skipped, but a signature is still required.
     Some(keys.filter_map(|key| key.public_key.parse().ok()).collect())
 }
 
@@ -85,8 +85,8 @@ impl ImagePuller {
         let Some(keys) = self.keys_for(name).await else {
             return Ok(());
         };
-        // No signature can be searched for a missing image or a name without a registry. Other
-        // steps report the missing image, and check the image without a registry.
+        // A search needs an image on this node and a name that is a reference. Otherwise, later
+        // steps report the missing image, or verify it with its stored signatures.
         let (Ok(id), Ok(image)) = (self.shared.images.resolve(name), name.parse()) else {
             return Ok(());
         };
@@ -96,12 +96,12 @@ impl ImagePuller {
             return Ok(());
         };
         let refusals = || self.shared.refusals.lock();
-        // Tasks that have waited for a search share its result.
+        // If another task's search failed while this task waited, its error is reused.
         if let Some((_, error)) = refusals().get(&image).filter(|(end, _)| *end > start) {
             return Err(error.clone());
         }
         let mut sources = SignatureSources::default();
-        // The managers only know where the task's own image is.
+        // The managers know sources only for the task's own image, not for images that it mounts.
         if *task.spec.container.image == *name {
             sources = self.sources().await.signature_sources(task.id).await;
         }
@@ -127,7 +127,8 @@ impl ImagePuller {
     }
 
     /// Checks an image for a container without a service or for a build. Never waits for managers.
-    /// `index` lists the image, if it was downloaded without it.
+    /// `index` is the digest of an index that lists the image but was not stored with it. A
+    /// signature of that index also counts.
     #[boxed::future]
     pub async fn verify_local(
         &self,
@@ -170,7 +171,8 @@ impl ImagePuller {
         verify(&signed.digests, &signed.signatures, keys).map(drop)
     }
 
-    /// Asks the other nodes and then the registry, and stores the signature.
+    /// Looks for a trusted signature on other nodes and then in the registry, and stores it. On
+    /// failure, returns `untrusted` with the most specific reason, which is the greatest.
     async fn search(
         &self,
         SignatureSearch { image, id, digests, keys }: SignatureSearch<'_>,
@@ -178,11 +180,11 @@ impl ImagePuller {
         credentials: Option<&Credentials>,
         mut untrusted: Untrusted,
     ) -> Result<(), Untrusted> {
-        let of_nodes = nodes.iter().map(|&(node, addr)| async move {
+        let requests = nodes.iter().map(|&(node, addr)| async move {
             let signatures = timeout(NODE_TIMEOUT, self.signatures_of_node(image, node, addr));
             signatures.await.ok().flatten().unwrap_or_default()
         });
-        let mut found = verify(&digests, &join_all(of_nodes).await.concat(), keys);
+        let mut found = verify(&digests, &join_all(requests).await.concat(), keys);
         if let Err(reason) = &found {
             untrusted.reason = untrusted.reason.max(*reason);
             let registry = RegistrySignatures {
@@ -194,16 +196,18 @@ impl ImagePuller {
             found = match timeout(REGISTRY_TIMEOUT, registry.find(&digests, keys)).await {
                 Ok(Ok(found)) => found,
                 Ok(Err(error)) => {
-                    return Err(untrusted.after(action, executor::Error::fatal(&error)));
+                    return Err(untrusted.with_failure(action, executor::Error::fatal(&error)));
                 }
-                Err(_) => return Err(untrusted.after(action, "it does not respond")),
+                Err(_) => return Err(untrusted.with_failure(action, "it does not respond")),
             };
         }
         match found {
             Ok(Verified { signature, .. }) => {
                 let images = self.shared.images.clone();
                 let stored = blocking(move || images.add_signature(&id, signature)).await;
-                stored.map_err(|error| untrusted.after("store it", executor::Error::fatal(&error)))
+                stored.map_err(|error| {
+                    untrusted.with_failure("store it", executor::Error::fatal(&error))
+                })
             }
             Err(reason) => {
                 untrusted.reason = untrusted.reason.max(reason);

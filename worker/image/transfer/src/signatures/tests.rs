@@ -10,7 +10,7 @@ fn key() -> PrivateKey {
     file.parse::<KeyFile>().unwrap().open("secret").unwrap()
 }
 
-/// Signs the image with a bundle only, and expects to find that after `meanwhile`.
+/// Pushes an image and a signature bundle, calls `meanwhile`, and expects to find the signature.
 async fn bundle_is_found(registry: &Registry, meanwhile: impl FnOnce(Digest)) {
     let digest = registry.push("web", "1", &TestImage::new());
     let repository: Reference = format!("{}/web", registry.host()).parse().unwrap();
@@ -20,10 +20,10 @@ async fn bundle_is_found(registry: &Registry, meanwhile: impl FnOnce(Digest)) {
         credentials: None,
     };
     let key = key();
-    let new = || Verified { signature: key.sign_statement(digest), key: key.public_key(), digest };
-    let first = new();
+    let sign = || Verified { signature: key.sign_statement(digest), key: key.public_key(), digest };
+    let first = sign();
     Box::pin(signatures.add(&first)).await.unwrap();
-    Box::pin(signatures.add(&new())).await.unwrap();
+    Box::pin(signatures.add(&sign())).await.unwrap();
     let layers = Box::pin(signatures.referring_layers(digest)).await.unwrap();
     assert_eq!(layers.len(), 1, "a key signs once");
     meanwhile(digest);
@@ -51,10 +51,12 @@ async fn bundle_is_found_among_many_reports() {
 #[tokio::test]
 async fn bundle_is_listed_under_a_tag_if_the_registry_has_no_referrers() {
     let registry = Registry::start(Settings::default()).await.unwrap();
+    // The registry responds to the referrers API with "not found".
     registry.add_fault("missing on=referrers");
     let has_tag = |image: Digest| {
         let tag = format!("sha256-{}", image.hex());
-        assert_eq!(registry.manifest("web", &tag).unwrap().0, OCI_INDEX);
+        let (media_type, ..) = registry.manifest("web", &tag).unwrap();
+        assert_eq!(media_type, OCI_INDEX);
     };
     Box::pin(bundle_is_found(&registry, has_tag)).await;
 }

@@ -27,8 +27,8 @@ impl Agent {
         Self { options, leaving: CancellationToken::new() }
     }
 
-    /// Must be canceled before shutdown if the node leaves the swarm permanently. The agent then
-    /// tells the managers not to wait for it.
+    /// Returns a token that the caller cancels before shutdown if the node leaves the swarm
+    /// permanently. The agent then notifies the managers that they need not wait for its return.
     pub fn leaving(&self) -> CancellationToken {
         self.leaving.clone()
     }
@@ -57,13 +57,13 @@ impl Agent {
         let created = state.create_dir();
         created.map_err(failed_to("create the directory", state.path()))?;
         let (files, records) = TaskRecords::open(records)?;
-        // Before any task continues, because tasks need their networks.
+        // The endpoints are restored before any task resumes, because tasks need their networks.
         let endpoints = EndpointStore::open(state, networks.clone());
-        let known: BTreeSet<_> = records.keys().copied().collect();
-        if let Err(error) = executor.retain(&known).await {
+        let recorded_ids: BTreeSet<_> = records.keys().copied().collect();
+        if let Err(error) = executor.retain(&recorded_ids).await {
             tracing::error!(%error, "failed to remove unknown containers");
         }
-        tracing::info!(tasks = known.len(), node = %node_id, "agent started");
+        tracing::info!(tasks = recorded_ids.len(), node = %node_id, "agent started");
         let mut description = match session::describe(&*executor, &*networks).await {
             Ok(description) => (&description).into(),
             Err(error) => {
@@ -130,11 +130,11 @@ async fn keep_session(
             biased;
             () = shutdown.cancelled() => return,
             established = search => established,
-            // Search again, also at the announced addresses.
+            // Managers have announced themselves, so the search restarts with their addresses too.
             Ok(()) = announced.changed() => continue,
         };
-        let started_at = Timestamp(established.started.recovered_at);
-        context.announcements.send_if_modified(|known| known.learn(started_at));
+        let manager_recovered_at = Timestamp(established.started.recovered_at);
+        context.announcements.send_if_modified(|known| known.record_recovery(manager_recovered_at));
         let addr = established.addr.clone();
         tracing::info!(manager = addr, session = established.started.session_id, "session opened");
         connected.send_replace(true);

@@ -1,4 +1,4 @@
-//! Managers that contacted this node, because it has no session with them.
+//! Announcements: managers send their addresses to a node that has no session with them.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ const MANAGERS_MAX: usize = 64;
 /// knows.
 ///
 /// In a recovery, a single manager replaces all others after a loss of quorum or from a backup. The
-/// others may still run, so the node leaves managers of an earlier time.
+/// replaced managers may still run, so the node ignores managers that lack its last known recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announcement {
     /// Time of the recovery; zero without one.
@@ -37,8 +37,9 @@ impl Announcement {
         is_current
     }
 
-    /// Records the recovery that a manager knows. Returns whether it is later than the known one.
-    pub(crate) fn learn(&mut self, recovered_at: Timestamp) -> bool {
+    /// Records the recovery that a manager reports, if it is later than the known one, and then
+    /// forgets the announced managers, which it has replaced. Returns whether it was later.
+    pub(crate) fn record_recovery(&mut self, recovered_at: Timestamp) -> bool {
         let is_later = recovered_at > self.recovered_at;
         if is_later {
             *self = Self { recovered_at, managers: BTreeMap::new() };
@@ -51,7 +52,7 @@ impl Announcement {
 pub struct AnnouncementService(watch::Sender<Announcement>);
 
 impl AnnouncementService {
-    /// Forwards announcements to the agent and others.
+    /// Creates the gRPC server, which publishes each accepted announcement in `announcements`.
     #[must_use]
     pub fn server(announcements: watch::Sender<Announcement>) -> NodeServer {
         NodeServer::new(Self(announcements))
@@ -82,9 +83,12 @@ impl Node for AnnouncementService {
 }
 
 /// Waits until the node knows a later recovery than `recovered_at`.
-pub(crate) async fn later(known: &mut watch::Receiver<Announcement>, recovered_at: Timestamp) {
-    let is_known = known.wait_for(|known| known.recovered_at > recovered_at).await.is_ok();
-    if !is_known {
+pub(crate) async fn later_recovery(
+    known: &mut watch::Receiver<Announcement>,
+    recovered_at: Timestamp,
+) {
+    let is_closed = known.wait_for(|known| known.recovered_at > recovered_at).await.is_err();
+    if is_closed {
         std::future::pending::<()>().await;
     }
 }
@@ -105,9 +109,9 @@ mod tests {
         assert!(known.update(announcement(0, &[(1, "a:1")])));
         assert!(known.update(announcement(5, &[(2, "b:1")])));
         assert!(!known.update(announcement(4, &[(1, "a:1")])));
-        assert!(!known.learn(Timestamp(5)));
+        assert!(!known.record_recovery(Timestamp(5)));
         assert_eq!(known, announcement(5, &[(2, "b:1")]));
-        assert!(known.learn(Timestamp(6)));
+        assert!(known.record_recovery(Timestamp(6)));
         assert_eq!(known, announcement(6, &[]));
     }
 }

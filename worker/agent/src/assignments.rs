@@ -1,7 +1,7 @@
 //! Decodes assignment sets and checks their order.
 //!
-//! The first set of a session is complete. Each incremental set must apply to the number in which
-//! the previous set has resulted. Otherwise the agent opens a new session, which starts with a
+//! The first set of a session is complete. The `applies_to` of each incremental set must equal the
+//! `results_in` of the previous set. Otherwise the agent opens a new session, which starts with a
 //! complete set again.
 //!
 //! ```text
@@ -44,7 +44,7 @@ pub(crate) struct Changes {
     pub(crate) traces: BTreeMap<TaskId, TraceContext>,
     /// Tasks to stop and remove.
     pub(crate) removals: Vec<TaskId>,
-    /// Changes of network records.
+    /// Changes of the endpoint table: networks, endpoints of tasks and services, peers, settings.
     pub(crate) networks: Vec<Change>,
     /// Changes of secrets and configs.
     pub(crate) contents: content::Changes,
@@ -63,17 +63,18 @@ pub(crate) struct Mismatch {
 /// Position in the sequence of assignment sets.
 #[derive(Debug, Default)]
 pub(crate) struct Cursor {
-    at: Option<u64>,
+    /// The `results_in` of the last accepted set; `None` before the first one.
+    position: Option<u64>,
 }
 
 impl Cursor {
     /// Decodes the next set.
     pub(crate) fn accept(&mut self, set: wire::Assignments) -> Result<Changes, Mismatch> {
         let is_complete = set.kind() == Kind::Complete;
-        if !is_complete && self.at != Some(set.applies_to) {
-            return Err(Mismatch { applies_to: set.applies_to, have: self.at });
+        if !is_complete && self.position != Some(set.applies_to) {
+            return Err(Mismatch { applies_to: set.applies_to, have: self.position });
         }
-        self.at = Some(set.results_in);
+        self.position = Some(set.results_in);
         // An invalid trace is not a reason to reject a task.
         let traces = set.traces.iter().filter_map(|(task, trace)| {
             let trace = TraceContext::from_bytes(trace).ok()?;
@@ -88,7 +89,7 @@ impl Cursor {
         };
         for change in set.changes {
             match change.change {
-                Some(Change::UpdateTask(task)) => changes.update(*task),
+                Some(Change::UpdateTask(task)) => changes.add_task(*task),
                 Some(Change::UpdateSecret(content)) => changes.contents.update_secret(content),
                 Some(Change::RemoveSecret(key)) => changes.contents.remove_secret(key),
                 Some(Change::UpdateConfig(content)) => changes.contents.update_config(content),
@@ -110,7 +111,7 @@ impl Cursor {
                     | Change::RemovePeer(_)
                     | Change::NetworkSettings(_)),
                 ) => changes.networks.push(change),
-                // A kind of dependency that this release does not know.
+                // Protobuf decodes a kind of change that only a newer release knows as `None`.
                 None => tracing::warn!("ignored an assignment of an unknown kind"),
             }
         }
@@ -119,7 +120,7 @@ impl Cursor {
 }
 
 impl Changes {
-    fn update(&mut self, task: proto::objects::Task) {
+    fn add_task(&mut self, task: proto::objects::Task) {
         let id = task.id.parse();
         match (Task::try_from(task), id) {
             (Ok(task), _) => self.updates.push(task),

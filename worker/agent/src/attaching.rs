@@ -1,8 +1,8 @@
 //! Requests to the leader for the addresses of local containers on networks of the swarm.
 //!
-//! A leader of an earlier version ignores them, and does not report its version. But each session
-//! starts with a request, usually without containers, to which leaders of later versions respond at
-//! once.
+//! A leader of an earlier version ignores these requests, and does not report its version. To
+//! detect such a leader, each session starts with a request, usually without containers. A current
+//! leader responds to an empty request at once, so silence means that the leader is too old.
 
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ pub(crate) struct Attaching {
 enum Support {
     #[default]
     Unknown,
+    /// An empty request was sent. Without a response by this time, support counts as missing.
     ExpectedUntil(Instant),
     Missing,
     Confirmed,
@@ -66,13 +67,13 @@ impl Attaching {
         Ok(())
     }
 
-    /// Notes a response. Returns its request.
+    /// Records that the leader has responded, and returns the request that the response answers.
     pub(crate) fn respond(&mut self) -> Option<ConnectedContainers> {
         self.confirm();
         self.pending.take()
     }
 
-    /// Notes a message that leaders of earlier versions do not send.
+    /// Records that the leader supports the requests, as any message that old leaders lack proves.
     pub(crate) fn confirm(&mut self) {
         self.support = Support::Confirmed;
     }
@@ -118,13 +119,14 @@ mod tests {
         assert!(expires(&mut attaching).await && attaching.is_ready());
         let refused = attaching.request(&containers(1), Instant::now());
         assert!(refused.unwrap_err()[0].problem.contains("upgrade managers"));
-        // It was only slow.
+        // A late response shows that the leader was only slow, so requests are accepted again.
         assert_eq!(attaching.respond(), Some(containers(0)));
         attaching.request(&containers(1), Instant::now()).unwrap();
     }
 
     #[tokio::test(start_paused = true)]
     async fn busy_leader_is_not_mistaken_for_an_earlier_version() {
+        // No deadline applies to a request with containers, or after another sign of support.
         for (count, is_confirmed) in [(1, false), (0, true)] {
             let mut attaching = Attaching::default();
             let request = containers(count);

@@ -15,12 +15,13 @@ use types::{Event, EventIndex, EventKind, Timestamp};
 
 /// Version of the file's format.
 const VERSION: u32 = 1;
-/// Name of the file between two daemons, and while one runs.
+/// Name of the file after a clean stop of the daemon, and its name while a daemon runs.
 const CLOSED: &str = "audit";
 const OPEN: &str = "audit.open";
 /// Maximum size of the encoded events. Beyond it, the oldest are only counted.
 const BYTES_MAX: usize = 2 << 20;
 
+/// The causes that "missed" events state.
 const NOT_CLOSED: &str =
     "the daemon crashed or could not write to its disk, so its last events may be missing";
 pub(crate) const NO_MANAGER: &str = "the node could not send them to a manager in time";
@@ -30,7 +31,7 @@ pub(crate) const NO_MANAGER: &str = "the node could not send them to a manager i
 struct Stored {
     #[prost(uint32, tag = "1")]
     version: u32,
-    /// First part of the indexes of the daemon that wrote it.
+    /// The [`EventIndex::entry`] of the events of the daemon that wrote the file.
     #[prost(uint64, tag = "2")]
     entry: u64,
     #[prost(uint64, tag = "3")]
@@ -39,12 +40,11 @@ struct Stored {
     events: Vec<Vec<u8>>,
 }
 
-/// Equal for equal contents of a backlog: the first and last index, and the number of dropped
-/// events.
+/// Identifies the contents of a backlog, so that an unchanged one is not saved again: the first and
+/// last index (`None` without events), and the number of dropped events.
 pub(crate) type Extent = (Option<(EventIndex, EventIndex)>, u64);
 
-/// Copies of the audit events in a journal, which keeps them neither long enough nor across
-/// restarts.
+/// Copies of the audit events of a journal, which drops old events and is lost at a restart.
 #[derive(Debug)]
 pub(crate) struct Backlog {
     journal: Journal,
@@ -99,6 +99,7 @@ impl Backlog {
         for event in events.filter_map(|event| decode_event(event).ok()) {
             backlog.push(&event);
         }
+        // The version is 0 if the file was empty or could not be decoded.
         if !is_closed || stored.version == 0 {
             for kind in [EventKind::Daemon, EventKind::Audit] {
                 backlog.journal.report(missed(kind, now, NOT_CLOSED));
@@ -123,8 +124,8 @@ impl Backlog {
         self.dropped = 0;
     }
 
-    /// Copies the new audit events of the journal.
-    fn collect(&mut self) {
+    /// Copies the new audit events of the journal, and reports it if the journal has dropped some.
+    fn copy_new_events(&mut self) {
         while let Some(batch) = self.follower.take() {
             if let Some(next) = batch.events.first().filter(|_| batch.missed > 0) {
                 let cause = "the node had more events than it could keep";
@@ -153,16 +154,16 @@ impl Backlog {
         self.bytes -= popped.map_or(0, |(_, encoded)| encoded.len());
     }
 
-    /// The oldest events, up to an index.
-    pub(crate) fn until(&mut self, last: EventIndex, count_max: usize) -> Vec<Event> {
-        self.collect();
+    /// Returns at most `count_max` of the oldest events, up to and including the index `last`.
+    pub(crate) fn oldest_until(&mut self, last: EventIndex, count_max: usize) -> Vec<Event> {
+        self.copy_new_events();
         let events = self.events.iter().take(count_max).take_while(|(index, _)| *index <= last);
         events.filter_map(|(_, encoded)| decode_event(encoded).ok()).collect()
     }
 
-    /// Removes the events that the leader has stored, and reports those that it will never receive.
+    /// Removes the events that the leader has stored, and reports the number of dropped events.
     pub(crate) fn confirm(&mut self, stored: &[Event]) {
-        self.collect();
+        self.copy_new_events();
         for event in stored.iter().filter(|event| event.kind == EventKind::Audit) {
             match self.events.front() {
                 Some((first, _)) if *first == event.index => self.pop(),
@@ -179,7 +180,7 @@ impl Backlog {
     }
 
     pub(crate) fn extent(&mut self) -> Extent {
-        self.collect();
+        self.copy_new_events();
         let ends = self.events.front().zip(self.events.back());
         (ends.map(|((first, _), (last, _))| (*first, *last)), self.dropped)
     }

@@ -47,8 +47,8 @@ impl Changes {
     /// Applies the changes to the contents of the node.
     pub(crate) fn apply(self, effect: Effect, contents: &Contents) {
         if effect == Effect::Replace {
-            let known: BTreeSet<_> = self.updates.iter().map(|(key, _)| *key).collect();
-            contents.retain(&known);
+            let assigned: BTreeSet<_> = self.updates.iter().map(|(key, _)| *key).collect();
+            contents.retain(&assigned);
         }
         for (key, content) in self.updates {
             contents.put(key, content);
@@ -60,23 +60,24 @@ impl Changes {
 }
 
 fn secret_key(message: Option<wire::ContentKey>) -> Option<ContentKey> {
-    key(message, |id| id.parse().ok().map(ContentId::Secret))
+    decode_key(message, |id| id.parse().ok().map(ContentId::Secret))
 }
 
 fn config_key(message: Option<wire::ContentKey>) -> Option<ContentKey> {
-    key(message, |id| id.parse().ok().map(ContentId::Config))
+    decode_key(message, |id| id.parse().ok().map(ContentId::Config))
 }
 
-fn key(
+/// Returns `None` if the key is missing or has an invalid ID. An empty task ID means all tasks.
+fn decode_key(
     message: Option<wire::ContentKey>,
-    parse: impl Fn(&str) -> Option<ContentId>,
+    parse_id: impl Fn(&str) -> Option<ContentId>,
 ) -> Option<ContentKey> {
     let message = message?;
     let task = match message.task_id.as_str() {
         "" => None,
         task => Some(task.parse().ok()?),
     };
-    let key = parse(&message.id).map(|id| ContentKey { id, version: message.version, task });
+    let key = parse_id(&message.id).map(|id| ContentKey { id, version: message.version, task });
     if key.is_none() {
         tracing::error!(id = message.id, "ignored secret or config with invalid ID");
     }
@@ -112,7 +113,7 @@ mod tests {
             ..wire::SecretContent::default()
         });
         first.apply(Effect::Replace, &contents);
-        assert_eq!(contents.keys().len(), 2);
+        assert_eq!(contents.keys().len(), 2, "the invalid ID is ignored");
 
         let mut second = Changes::default();
         second.remove_config(key(config, 4).unwrap());

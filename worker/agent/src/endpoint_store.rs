@@ -1,9 +1,9 @@
 //! Endpoint table of the node: forwarded to its networks, and saved so that they work without
 //! managers.
 //!
-//! A daemon that was killed applies the saved table again. A table that is older than the rules in
-//! the kernel would send connections to tasks that have stopped. So changes are first appended to
-//! the file, which is rewritten later.
+//! After a kill, the next daemon applies the saved table. If that table were older than the rules
+//! in the kernel, connections would go to tasks that have stopped. So each change is appended to
+//! the file before it is applied, and the file is compacted later.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,10 +31,11 @@ pub(crate) struct EndpointStore {
     files: Files,
     networks: Arc<dyn NodeNetworks>,
     endpoints: EndpointTable,
-    sent: watch::Sender<Arc<EndpointTable>>,
+    published: watch::Sender<Arc<EndpointTable>>,
     /// Time of the next write; `None` if the file has no appended changes.
     save_at: Option<Instant>,
-    /// Whether this process has written the file, and all changes since.
+    /// Whether this process has written the file and appended every change since, so that the file
+    /// is a valid base for the next change.
     can_append: bool,
 }
 
@@ -46,24 +47,24 @@ impl EndpointStore {
             files,
             networks,
             endpoints: endpoints.clone().unwrap_or_default(),
-            sent: watch::Sender::default(),
+            published: watch::Sender::default(),
             save_at: None,
             can_append: false,
         };
         if endpoints.is_some() {
-            this.send();
+            this.publish();
         }
         this
     }
 
-    /// The table with its changes.
+    /// Subscribes to the table.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<EndpointTable>> {
-        self.sent.subscribe()
+        self.published.subscribe()
     }
 
-    fn send(&self) {
+    fn publish(&self) {
         let endpoints = Arc::new(self.endpoints.clone());
-        self.sent.send_replace(Arc::clone(&endpoints));
+        self.published.send_replace(Arc::clone(&endpoints));
         self.networks.set_endpoints(endpoints);
     }
 
@@ -74,7 +75,7 @@ impl EndpointStore {
         if changes.is_empty() && !is_complete {
             return;
         }
-        let before = self.endpoints.clone();
+        let previous = self.endpoints.clone();
         if is_complete {
             self.endpoints = EndpointTable::default();
         } else if self.can_append {
@@ -86,14 +87,14 @@ impl EndpointStore {
                 tracing::error!(%error, "failed to decode network update from manager");
             }
         }
-        if is_complete && (self.endpoints != before || !self.can_append) {
+        if is_complete && (self.endpoints != previous || !self.can_append) {
             self.write();
         } else if !is_complete {
             self.save_at.get_or_insert_with(|| Instant::now() + SAVE_DELAY);
         }
-        // A complete set without networks is information too: the networks no longer wait.
-        if is_complete || self.endpoints != before {
-            self.send();
+        // An unchanged complete set is published too, because the networks wait for a first table.
+        if is_complete || self.endpoints != previous {
+            self.publish();
         }
     }
 
@@ -103,7 +104,7 @@ impl EndpointStore {
         prints.fold(0, u64::wrapping_add)
     }
 
-    /// Waits until there is something to write.
+    /// Waits until it is time to call [`Self::save`].
     pub(crate) async fn unsaved(&self) {
         match self.save_at {
             Some(at) => tokio::time::sleep_until(at).await,
@@ -128,7 +129,7 @@ impl EndpointStore {
 
 /// Applies a change. Changes of other kinds are ignored.
 fn apply_change(endpoints: &mut EndpointTable, change: Change) -> Result<(), ConvertError> {
-    let id =
+    let invalid_id =
         |field| move |error: types::id::ParseIdError| ConvertError::new(field, error.to_string());
     match change {
         Change::UpdateNetwork(network) => {
@@ -136,28 +137,28 @@ fn apply_change(endpoints: &mut EndpointTable, change: Change) -> Result<(), Con
             endpoints.networks.insert(network.id, Arc::new(network));
         }
         Change::RemoveNetwork(text) => {
-            endpoints.networks.remove(&text.parse().map_err(id("remove_network"))?);
+            endpoints.networks.remove(&text.parse().map_err(invalid_id("remove_network"))?);
         }
         Change::UpdateEndpoint(endpoint) => {
             let endpoint = types::endpoint_table::TaskEndpoint::try_from(endpoint)?;
             endpoints.tasks.insert(endpoint.task, Arc::new(endpoint));
         }
         Change::RemoveEndpoint(text) => {
-            endpoints.tasks.remove(&text.parse().map_err(id("remove_endpoint"))?);
+            endpoints.tasks.remove(&text.parse().map_err(invalid_id("remove_endpoint"))?);
         }
         Change::UpdateService(service) => {
             let service = types::endpoint_table::ServiceEndpoint::try_from(service)?;
             endpoints.services.insert(service.service, Arc::new(service));
         }
         Change::RemoveService(text) => {
-            endpoints.services.remove(&text.parse().map_err(id("remove_service"))?);
+            endpoints.services.remove(&text.parse().map_err(invalid_id("remove_service"))?);
         }
         Change::UpdatePeer(peer) => {
             let peer = types::endpoint_table::Peer::try_from(peer)?;
             endpoints.peers.insert(peer.node, Arc::new(peer));
         }
         Change::RemovePeer(text) => {
-            endpoints.peers.remove(&text.parse().map_err(id("remove_peer"))?);
+            endpoints.peers.remove(&text.parse().map_err(invalid_id("remove_peer"))?);
         }
         Change::NetworkSettings(settings) => endpoints.settings = Some(settings.try_into()?),
         Change::UpdateTask(_)

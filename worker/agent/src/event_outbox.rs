@@ -32,8 +32,8 @@ const BACKLOG_BATCH_MAX: usize = 500;
 /// The extent of a backlog without events.
 const EMPTY: Extent = (None, 0);
 
-/// The events that the leader has not received yet. Clones share them, so that the next agent
-/// continues.
+/// The events that the leader has not received yet. Clones share them, so that a restarted agent
+/// continues where the previous one stopped.
 #[derive(Clone, Debug)]
 pub struct NodeEvents {
     outbox: Arc<Mutex<Outbox>>,
@@ -52,11 +52,11 @@ pub(crate) struct Outbox {
     follower: Follower,
     backlog: SharedBacklog,
     /// The next events of the journal, while earlier ones of the backlog are sent.
-    held: Option<Batch>,
+    held_batch: Option<Batch>,
     /// The events in the last message, until it is acknowledged.
     sent: Vec<Event>,
     /// Whether the last message is on its way, so that no other one may be sent.
-    is_waiting: bool,
+    awaits_ack: bool,
     /// Number of the last message.
     sequence: u64,
 }
@@ -90,9 +90,9 @@ impl NodeEvents {
         let outbox = Outbox {
             follower,
             backlog: backlog.clone(),
-            held: None,
+            held_batch: None,
             sent: vec![],
-            is_waiting: false,
+            awaits_ack: false,
             sequence: 0,
         };
         Self { outbox: Arc::new(Mutex::new(outbox)), backlog, dir, saving: Arc::default() }
@@ -103,24 +103,24 @@ impl NodeEvents {
         self.backlog.lock().journal().clone()
     }
 
-    /// Begins with new events, because the node joins another swarm.
+    /// Discards all unsent events, so that the swarm that the node joins next does not get them.
     pub async fn forget(&self) {
         let mut outbox = self.outbox.lock().await;
         let mut backlog = self.backlog.lock();
         outbox.follower = backlog.journal().follow();
         backlog.forget();
-        outbox.held = None;
+        outbox.held_batch = None;
         outbox.sent.clear();
     }
 
-    /// Waits until the previous agent has ended.
+    /// Locks the outbox for an agent. Waits until the previous agent has released it.
     pub(crate) async fn open(&self) -> OwnedMutexGuard<Outbox> {
         Arc::clone(&self.outbox).lock_owned().await
     }
 
     /// Saves unconfirmed audit events until `stopping`.
     pub async fn keep_saving(self, stopping: CancellationToken) {
-        let mut news = self.journal().follow();
+        let mut new_events = self.journal().follow();
         let mut saved = None;
         let mut has_failed = false;
         loop {
@@ -136,10 +136,10 @@ impl NodeEvents {
             let is_idle = !has_failed && saved.is_none_or(|saved| saved == EMPTY);
             let due = async {
                 if is_idle {
-                    news.next().await;
+                    new_events.next().await;
                 }
                 tokio::time::sleep(SAVE_DELAY).await;
-                while news.take().is_some() {}
+                while new_events.take().is_some() {}
             };
             if stopping.run_until_cancelled(due).await.is_none() {
                 return;
@@ -147,36 +147,37 @@ impl NodeEvents {
         }
     }
 
-    /// Runs `work` while nothing else writes to the directory, which could not be removed
-    /// otherwise.
+    /// Runs `work` while no save is in progress, because a concurrent write could make the removal
+    /// of the directory fail.
     pub async fn without_saving<T>(&self, work: impl Future<Output = T>) -> T {
         let _saving = self.saving.lock().await;
         work.await
     }
 
-    /// Saves the rest for the next daemon, after [`Self::keep_saving`] and the agent have ended.
+    /// Saves the backlog for the next daemon, after [`Self::keep_saving`] and the agent have ended.
     pub async fn close(&self) {
         let this = self.clone();
         let closed = blocking(move || {
             let saved = this.save(None);
+            // A failed write only matters if there are events to lose.
             if this.backlog.lock().extent() != EMPTY {
                 saved?;
             }
-            this.member_dir().map_or(Ok(()), audit_backlog::close)
+            this.existing_dir().map_or(Ok(()), audit_backlog::close)
         });
         if let Err(error) = closed.await {
             tracing::error!(%error, "failed to save unsent audit events");
         }
     }
 
-    fn member_dir(&self) -> Option<&Path> {
+    fn existing_dir(&self) -> Option<&Path> {
         self.dir.as_deref().filter(|dir| dir.is_dir())
     }
 
-    /// Writes the file unless it contains `saved`. Returns what it contains, `None` without a
-    /// swarm. Blocks.
+    /// Writes the file, unless the backlog still has the extent `saved`. Returns the extent that
+    /// the file now has, or `None` if there is no directory to write to. Blocks.
     fn save(&self, saved: Option<Extent>) -> std::io::Result<Option<Extent>> {
-        let Some(dir) = self.member_dir() else {
+        let Some(dir) = self.existing_dir() else {
             return Ok(None);
         };
         let mut backlog = self.backlog.lock();
@@ -193,13 +194,13 @@ impl NodeEvents {
 impl Outbox {
     /// Returns the next message after the previous one was acknowledged. Cancel safe.
     pub(crate) async fn next(&mut self) -> wire::NodeEvents {
-        if self.is_waiting {
+        if self.awaits_ack {
             return std::future::pending().await;
         }
         if self.sent.is_empty() {
             self.sent = self.next_events().await;
         }
-        self.is_waiting = true;
+        self.awaits_ack = true;
         self.sequence += 1;
         wire::NodeEvents {
             sequence: self.sequence,
@@ -211,11 +212,11 @@ impl Outbox {
     /// has.
     async fn next_events(&mut self) -> Vec<Event> {
         let start = self.backlog.lock().start();
-        let restored = self.backlog.lock().until(start, BACKLOG_BATCH_MAX);
+        let restored = self.backlog.lock().oldest_until(start, BACKLOG_BATCH_MAX);
         if !restored.is_empty() {
             return restored;
         }
-        let mut batch = match self.held.take() {
+        let mut batch = match self.held_batch.take() {
             Some(batch) => batch,
             None => self.follower.next().await,
         };
@@ -225,10 +226,10 @@ impl Outbox {
         // Missed events happened before the first one that remains.
         let before = first.index.previous();
         let time = first.time;
-        let displaced = self.backlog.lock().until(before, BACKLOG_BATCH_MAX);
+        let displaced = self.backlog.lock().oldest_until(before, BACKLOG_BATCH_MAX);
         if !displaced.is_empty() {
             batch.missed = batch.missed.saturating_sub(displaced.len() as u64);
-            self.held = Some(batch);
+            self.held_batch = Some(batch);
             return displaced;
         }
         let note = (batch.missed > 0).then(|| Event {
@@ -239,17 +240,17 @@ impl Outbox {
         note.into_iter().chain(events).collect()
     }
 
-    /// The leader has stored this message.
+    /// Records that the leader has stored the message with this number. Ignores other numbers.
     pub(crate) fn acknowledge(&mut self, sequence: u64) {
-        if sequence == self.sequence && self.is_waiting {
-            self.is_waiting = false;
+        if sequence == self.sequence && self.awaits_ack {
+            self.awaits_ack = false;
             self.backlog.lock().confirm(&std::mem::take(&mut self.sent));
         }
     }
 
     /// The session has ended: unacknowledged events are sent again.
     pub(crate) fn resend(&mut self) {
-        self.is_waiting = false;
+        self.awaits_ack = false;
     }
 }
 

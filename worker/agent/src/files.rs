@@ -79,7 +79,7 @@ impl Files {
         }
     }
 
-    /// Extends a file that was written. Unlike a write, this can leave a part of the bytes.
+    /// Appends to an existing file. This is not atomic: a failure can leave a part of the bytes.
     pub(crate) fn append(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         match &self.0 {
             Storage::Directory(path) => {

@@ -1,4 +1,5 @@
-//! Requests for sources of images. They wait for the next session if there is none.
+//! Requests to the leader about images: where to download one or its signatures, and which ones the
+//! node can remove. Without a session, a request waits for the next one until its time limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -50,7 +51,7 @@ pub(crate) fn channel(
     (sources, requests)
 }
 
-/// The images that the node must keep, without invalid entries.
+/// Decodes the images that the managers want on this node. Skips invalid entries.
 pub(crate) fn copies(copies: &[wire::ImageCopy]) -> Vec<ImageCopy> {
     let valid = copies.iter().filter_map(|copy| {
         Some(ImageCopy { name: copy.name.parse().ok()?, sources: holders(&copy.sources) })
@@ -73,7 +74,7 @@ impl ImageSources for SessionSources {
             ..wire::ImageRequest::default()
         };
         match self.request(task, request).await {
-            Some(source) => self.source(task, source),
+            Some(source) => self.decode_source(task, source),
             None => ImageSource::Registry { credentials: None, lost_on: vec![] },
         }
     }
@@ -89,7 +90,7 @@ impl ImageSources for SessionSources {
     }
 
     fn abandon(&self, task: TaskId) {
-        // If the queue is full, the managers notice the failure by the time limit.
+        // If the queue is full, the managers only notice the failed download when it times out.
         drop(self.requests.try_send(Request::Abandon(task)));
     }
 
@@ -112,7 +113,7 @@ impl ImageSources for SessionSources {
         let response = self.request(task, request).await.unwrap_or_default();
         SignatureSources {
             nodes: holders(&response.holders),
-            credentials: self.credentials(task, &response.credentials),
+            credentials: self.decrypt_credentials(task, &response.credentials),
         }
     }
 }
@@ -135,15 +136,15 @@ impl SessionSources {
         source.ok().flatten()
     }
 
-    fn source(&self, task: TaskId, source: wire::ImageSource) -> ImageSource {
+    fn decode_source(&self, task: TaskId, source: wire::ImageSource) -> ImageSource {
         if let (Ok(id), Ok(addr)) = (source.node_id.parse(), source.addr.parse()) {
             return ImageSource::Node { id, addr };
         }
-        let credentials = self.credentials(task, &source.credentials);
+        let credentials = self.decrypt_credentials(task, &source.credentials);
         ImageSource::Registry { credentials, lost_on: source.lost_on }
     }
 
-    fn credentials(&self, task: TaskId, sealed: &[u8]) -> Option<Plain> {
+    fn decrypt_credentials(&self, task: TaskId, sealed: &[u8]) -> Option<Plain> {
         if sealed.is_empty() {
             return None;
         }
@@ -226,6 +227,6 @@ mod tests {
         let removable = sources.removable(TaskId::from_number(7), &unused).await;
         assert!(removable.is_empty(), "a service may need the image");
         let keys = tokio::time::timeout(RESPONSE_TIMEOUT, sources.trusted_keys()).await;
-        assert!(keys.is_err(), "images may need a signature");
+        assert!(keys.is_err(), "without a notice, it waits instead of trusting all images");
     }
 }

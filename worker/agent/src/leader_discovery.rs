@@ -36,9 +36,9 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const QUICK_SPAN: Duration = Duration::from_secs(5);
 /// Mean delay between two attempts during this time.
 const QUICK_DELAY: Duration = Duration::from_millis(40);
-/// Mean delay afterwards, doubled from the first to the second value. All managers are then
-/// contacted at once, so it is also the delay between two attempts to reach the same one, which
-/// [`proto::SESSION_RETRY_MAX`] limits.
+/// Limits of the mean delay after [`QUICK_SPAN`], which doubles with each turn. All managers are
+/// then contacted at once, so this is also the delay between two attempts to reach the same
+/// manager, and must stay below [`proto::SESSION_RETRY_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of messages that wait for the connection.
@@ -47,6 +47,7 @@ const OUTGOING_MAX: usize = 16;
 /// Largest message from a manager. A complete set contains all tasks of the node.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
+/// A session that the leader has accepted with the message `started`.
 pub(crate) struct Established {
     pub(crate) addr: String,
     pub(crate) channel: Channel,
@@ -72,8 +73,8 @@ enum Failure {
     Timeout,
 }
 
-/// Contacts managers until one accepts a session that knows the recovery of the cluster at
-/// `recovered_at`. Cancel safe.
+/// Contacts managers until one accepts a session. Skips managers whose last recovery is earlier
+/// than `recovered_at`, because they were replaced. Cancel safe.
 pub(crate) async fn search(
     dialer: &Arc<dyn ManagerDialer>,
     addrs: &[String],
@@ -83,11 +84,11 @@ pub(crate) async fn search(
 ) -> Established {
     let began = Instant::now();
     let mut attempts: JoinSet<(String, Result<Established, Failure>)> = JoinSet::new();
-    let mut contacted = BTreeSet::new();
+    let mut in_progress = BTreeSet::new();
     let mut turn = 0;
     let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
-    let start = |addr: &str, contacted: &mut BTreeSet<String>, attempts: &mut JoinSet<_>| {
-        if contacted.insert(addr.to_owned()) {
+    let start = |addr: &str, in_progress: &mut BTreeSet<String>, attempts: &mut JoinSet<_>| {
+        if in_progress.insert(addr.to_owned()) {
             attempts.spawn(attempt(
                 dialer.clone(),
                 addr.to_owned(),
@@ -105,7 +106,7 @@ pub(crate) async fn search(
             _ => addrs,
         };
         for addr in due {
-            start(addr, &mut contacted, &mut attempts);
+            start(addr, &mut in_progress, &mut attempts);
         }
         turn += 1;
         let random = system.random_u32();
@@ -123,19 +124,20 @@ pub(crate) async fn search(
             let Some((addr, result)) = joined(ended) else {
                 continue;
             };
-            contacted.remove(&addr);
+            in_progress.remove(&addr);
             match result {
                 Ok(session) => return session,
                 Err(Failure::NotLeader { leader: Some(leader) }) if leader != addr => {
-                    start(&leader, &mut contacted, &mut attempts);
+                    start(&leader, &mut in_progress, &mut attempts);
                 }
-                Err(failure) => log(&addr, &failure, is_quick),
+                Err(failure) => log_failure(&addr, &failure, is_quick),
             }
         }
     }
 }
 
-fn log(addr: &str, failure: &Failure, is_quick: bool) {
+/// Failures in the quick phase are normal during an election, so they are not warnings.
+fn log_failure(addr: &str, failure: &Failure, is_quick: bool) {
     if is_quick {
         tracing::debug!(addr, %failure, "failed to open session with manager");
     } else {
@@ -193,7 +195,7 @@ mod tests {
     #[test]
     fn new_leaders_wait_longer_than_agents() {
         let longest = failure::jittered(BACKOFF_MAX, u32::MAX);
-        // Time for the connection itself.
+        // A new leader waits `SESSION_RETRY_MAX` for agents, which also need time to connect.
         let reserve = Duration::from_secs(2);
         assert!(longest + reserve <= proto::SESSION_RETRY_MAX, "{longest:?}");
     }

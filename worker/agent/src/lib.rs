@@ -10,7 +10,7 @@
 //! - One [`logs`] publisher per session, with one task per subscription.
 //!
 //! Containers keep running when the agent stops. The panic of a task runner only restarts this
-//! runner; any other panic ends the agent, which its owner starts again.
+//! runner; any other panic ends the agent, and the caller of [`Agent::run`] starts a new one.
 
 mod agent;
 mod announcement;

@@ -1,4 +1,4 @@
-//! Measures the processor use of the tasks that the leader names, for autoscaling.
+//! Measures the CPU usage of the tasks that the leader selects, for autoscaling.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,20 +12,20 @@ use tokio::time::Instant;
 use types::TaskId;
 use types::autoscale::REPORT_PERIOD;
 
-/// The processor time of each container at a moment.
+/// The time of a reading, and the CPU time that each container had used until then.
 type Reading = (Instant, BTreeMap<TaskId, Duration>);
 
 /// The measurements of a session. Without tasks, it neither reads nor reports.
 #[derive(Default)]
 pub(crate) struct LoadMeter {
     tasks: Vec<TaskId>,
-    last: Option<Reading>,
-    /// A slow reading must not delay heartbeats.
-    reading: JoinSet<Reading>,
+    last_reading: Option<Reading>,
+    /// The reading in progress. It is spawned, so that a slow one does not delay heartbeats.
+    pending: JoinSet<Reading>,
 }
 
 impl LoadMeter {
-    pub(crate) fn measure(&mut self, request: &wire::MeasureTasks) {
+    pub(crate) fn select_tasks(&mut self, request: &wire::MeasureTasks) {
         self.tasks = request.task_ids.iter().filter_map(|id| id.parse().ok()).collect();
         if self.tasks.is_empty() {
             *self = Self::default();
@@ -35,21 +35,21 @@ impl LoadMeter {
     /// Waits for the next report. Cancel safe.
     pub(crate) async fn next(&mut self, executor: &Arc<dyn Executor>) -> wire::LoadReport {
         while !self.tasks.is_empty() {
-            if self.reading.is_empty() {
-                let due =
-                    self.last.as_ref().map_or_else(Instant::now, |(at, _)| *at + REPORT_PERIOD);
+            if self.pending.is_empty() {
+                let last_reading = self.last_reading.as_ref();
+                let due = last_reading.map_or_else(Instant::now, |(at, _)| *at + REPORT_PERIOD);
                 let executor = Arc::clone(executor);
-                self.reading.spawn(async move {
+                self.pending.spawn(async move {
                     tokio::time::sleep_until(due).await;
                     let times = executor.cpu_times().await;
                     (Instant::now(), times)
                 });
             }
-            let Some(reading) = self.reading.join_next().await.and_then(joined) else {
+            let Some(reading) = self.pending.join_next().await.and_then(joined) else {
                 break;
             };
-            let report = self.last.as_ref().map(|last| report(&self.tasks, last, &reading));
-            self.last = Some(reading);
+            let report = self.last_reading.as_ref().map(|last| report(&self.tasks, last, &reading));
+            self.last_reading = Some(reading);
             if let Some(report) = report {
                 return report;
             }
@@ -80,6 +80,7 @@ mod tests {
         let before = (start, [(old, secs(10)), (other, secs(0))].into());
         let after = (start + secs(4), [old, new, other].map(|task| (task, secs(11))).into());
         let report = report(&[old, new], &before, &after);
+        // One second of CPU time in four seconds is a quarter of a CPU.
         assert_eq!(report.nano_cpus, [(old.to_string(), 250_000_000)].into());
     }
 }

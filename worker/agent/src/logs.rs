@@ -1,5 +1,6 @@
 //! Publishes container logs to the leader's log broker: existing lines in the order of time, then
-//! new ones as they arrive.
+//! new ones as they arrive. For flow control, the broker grants each subscription credit in bytes,
+//! which its lines use up.
 
 mod history;
 mod tail;
@@ -32,16 +33,20 @@ const OUTGOING_MAX: usize = 16;
 const REOPEN_DELAY: Duration = Duration::from_millis(250);
 
 /// Publishes logs until the caller drops it at the end of the session.
-pub(crate) async fn publish(channel: Channel, tasks: Tasks, own: NodeId) -> Infallible {
+pub(crate) async fn publish(channel: Channel, tasks: Tasks, node_id: NodeId) -> Infallible {
     loop {
-        if let Err(status) = publish_once(channel.clone(), &tasks, own).await {
+        if let Err(status) = publish_once(channel.clone(), &tasks, node_id).await {
             tracing::debug!(%status, "log stream failed");
         }
         tokio::time::sleep(REOPEN_DELAY).await;
     }
 }
 
-async fn publish_once(channel: Channel, tasks: &Tasks, own: NodeId) -> Result<(), tonic::Status> {
+async fn publish_once(
+    channel: Channel,
+    tasks: &Tasks,
+    node_id: NodeId,
+) -> Result<(), tonic::Status> {
     let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
     let client = LogBrokerClient::new(channel);
     let mut incoming = client.publish(ReceiverStream::new(queue)).await?;
@@ -66,7 +71,7 @@ async fn publish_once(channel: Channel, tasks: &Tasks, own: NodeId) -> Result<()
                 let credit = Arc::new(Semaphore::new(permits(subscription.credit)));
                 let publication = Publication {
                     id: id.clone(),
-                    own,
+                    node_id,
                     outgoing: outgoing.clone(),
                     credit: credit.clone(),
                 };
@@ -97,26 +102,26 @@ fn permits(bytes: u64) -> usize {
 #[derive(Clone)]
 struct Publication {
     id: String,
-    own: NodeId,
+    node_id: NodeId,
     outgoing: mpsc::Sender<wire::PublishMessage>,
     credit: Arc<Semaphore>,
 }
 
 impl Publication {
-    /// Publishes the logs of all selected tasks, then reports the end. With `follow` it ends only
-    /// when the subscription is closed, because new tasks can be added.
+    /// Publishes the logs of all selected tasks, reports the end, and returns the subscription ID.
+    /// With `follow` it runs until the subscription is closed, because new tasks can be added.
     async fn run(self, subscription: wire::Subscription, tasks: Tasks) -> String {
         let options = LogOptions::from(subscription.options.unwrap_or_default());
         let selector = LogSelector::from(subscription.selector.unwrap_or_default());
         let mut added = tasks.added();
         added.mark_unchanged();
-        let sources = tasks.sources(&selector, self.own);
+        let sources = tasks.sources(&selector, self.node_id);
         let mut seen: BTreeSet<_> = sources.iter().map(|source| source.task.id).collect();
         // Tasks have no logs before they start.
         let has_started = |source: &LogSource| {
             !options.follow || source.observed.borrow().state >= TaskState::Starting
         };
-        let (started, later): (Vec<_>, Vec<_>) = sources.into_iter().partition(has_started);
+        let (started, unstarted): (Vec<_>, Vec<_>) = sources.into_iter().partition(has_started);
         let (logs, problems) = self.publish_history(started, options, tasks.now()).await;
         if options.follow {
             let caught_up = wire::PublishMessage { caught_up: true, ..self.message() };
@@ -126,9 +131,9 @@ impl Publication {
                 let publication = self.clone();
                 readers.spawn(async move { publication.follow(log).await });
             }
-            let mut new = later;
+            let mut new_sources = unstarted;
             loop {
-                for source in new {
+                for source in new_sources {
                     let publication = self.clone();
                     readers.spawn(async move { publication.follow_new(source, options).await });
                 }
@@ -136,8 +141,8 @@ impl Publication {
                     result = added.changed() => if result.is_err() { break },
                     Some(ended) = readers.join_next() => drop(joined(ended)),
                 }
-                new = tasks.sources(&selector, self.own);
-                new.retain(|source| seen.insert(source.task.id));
+                new_sources = tasks.sources(&selector, self.node_id);
+                new_sources.retain(|source| seen.insert(source.task.id));
             }
         }
         let error = problems.into_iter().collect::<Vec<_>>().join("; ");
@@ -145,8 +150,8 @@ impl Publication {
         self.id
     }
 
-    /// Publishes the existing lines of these tasks. Returns the logs that continue, and the reasons
-    /// why others are incomplete.
+    /// Publishes the existing lines of these tasks. Returns the logs that have not ended, and an
+    /// error message for each log that could not be read completely.
     async fn publish_history(
         &self,
         sources: Vec<LogSource>,
@@ -208,7 +213,7 @@ impl Publication {
     }
 
     async fn send(&self, message: wire::PublishMessage) {
-        // A broken stream ends this task soon.
+        // If the stream is broken, `publish_once` returns and thereby aborts this subscription.
         drop(self.outgoing.send(message).await);
     }
 
@@ -237,7 +242,7 @@ impl<'a> Lines<'a> {
         let line = TaskLogLine {
             service_id: source.task.service_id,
             task_id: source.task.id,
-            node_id: self.publication.own,
+            node_id: self.publication.node_id,
             line,
         };
         self.message.lines.push(line.into());

@@ -1,4 +1,4 @@
-//! Known managers.
+//! The addresses at which the agent searches for the leader, in the order of preference.
 
 /// Maximum number of known addresses.
 const ADDRS_MAX: usize = 64;
@@ -10,7 +10,6 @@ pub(crate) struct Managers {
 }
 
 impl Managers {
-    /// Starts with these addresses.
     pub(crate) fn new(addrs: Vec<String>) -> Self {
         Self { addrs: normalized(addrs.into_iter()) }
     }
@@ -22,17 +21,18 @@ impl Managers {
 
     /// Replaces the list with the one from a manager. An empty list is ignored.
     pub(crate) fn replace(&mut self, addrs: &[String]) {
-        let known = |a: &String| addrs.contains(a);
-        if addrs.is_empty() || (addrs.len() == self.addrs.len() && self.addrs.iter().all(known)) {
+        let is_listed = |addr: &String| addrs.contains(addr);
+        let is_unchanged = addrs.len() == self.addrs.len() && self.addrs.iter().all(is_listed);
+        if addrs.is_empty() || is_unchanged {
             return;
         }
         // Known addresses keep their order.
-        let old = self.addrs.iter().filter(|a| known(a));
+        let old = self.addrs.iter().filter(|addr| is_listed(addr));
         let new = addrs.iter();
         self.addrs = normalized(old.chain(new).cloned().collect::<Vec<_>>().into_iter());
     }
 
-    /// Adds addresses, to be tried first. They are saved with the next list from a manager.
+    /// Adds addresses, to be tried first. Known ones among them move to the front.
     pub(crate) fn add<'a>(&mut self, addrs: impl Iterator<Item = &'a String>) {
         let known = std::mem::take(&mut self.addrs);
         self.addrs = normalized(addrs.cloned().chain(known));
@@ -40,14 +40,14 @@ impl Managers {
 
     /// Moves an address to the end after its session was lost.
     pub(crate) fn demote(&mut self, addr: &str) {
-        self.addrs.sort_by_key(|a| a == addr);
+        self.addrs.sort_by_key(|known| known == addr);
     }
 }
 
-/// Removes blank lines and duplicates.
+/// Trims the addresses, removes empty ones and duplicates, and keeps at most [`ADDRS_MAX`].
 fn normalized(addrs: impl Iterator<Item = String>) -> Vec<String> {
     let mut list: Vec<String> = vec![];
-    for addr in addrs.map(|a| a.trim().to_owned()) {
+    for addr in addrs.map(|addr| addr.trim().to_owned()) {
         if !addr.is_empty() && !list.contains(&addr) && list.len() < ADDRS_MAX {
             list.push(addr);
         }

@@ -8,7 +8,7 @@ use types::Node;
 use types::trust::TrustedKey;
 use types::volume_move::MoveOrder;
 
-/// Node object, managers and trusted root CAs.
+/// The settings and orders of the cluster for one node, apart from its assignments.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeNotice {
     /// The node as the managers see it. Its role can differ from the certificate's.
@@ -19,7 +19,7 @@ pub struct NodeNotice {
     pub root_bundle_pem: String,
     /// Whether autolock is enabled: data of the swarm must then be encrypted on disk.
     pub is_locked: bool,
-    /// Keys of which the images of tasks need a signature.
+    /// Public keys, one of which must have signed the image of a task. Empty permits all images.
     pub trusted_keys: Vec<TrustedKey>,
     /// The moves of volumes that this node has not finished.
     pub volume_moves: Vec<MoveOrder>,

@@ -19,10 +19,9 @@ pub struct Options {
     /// Contains task records. On a tmpfs, because they contain secrets of tasks.
     pub records: Files,
     pub dialer: Arc<dyn ManagerDialer>,
-    /// `host:port` of known managers. The caller saves those of the latest notice.
+    /// `host:port` of known managers. The caller saves them from `notices` for the next start.
     pub managers: Vec<String>,
-    /// Managers that contacted this node. The agent records the last recovery that it learns from
-    /// its manager.
+    /// The latest announcement of managers. The agent also records later recoveries in it.
     pub announcements: watch::Sender<Announcement>,
     /// Executor of the tasks.
     pub executor: Arc<dyn Executor>,
@@ -36,7 +35,7 @@ pub struct Options {
     pub events: NodeEvents,
     /// Receives whether the agent has a session with the leader.
     pub connected: watch::Sender<bool>,
-    /// Shows whether the session with the leader hangs.
+    /// Marks the steps of the session, so that an observer notices a step that hangs.
     pub activity: Activity,
     /// Trusted root CA and certificate issuer, which are reported to the managers.
     pub tls: watch::Receiver<TlsInfo>,
@@ -50,8 +49,8 @@ pub trait ManagerDialer: Send + Sync + 'static {
     /// Opens a channel to the manager at `addr`. Broken channels are opened again.
     async fn dial(&self, addr: &str) -> Result<Channel, DialError>;
 
-    /// The addresses from which connections can start. Managers see another one behind a load
-    /// balancer.
+    /// The local addresses from which this node can connect. Behind a load balancer, managers see a
+    /// source address that is not among them.
     fn own_addresses(&self) -> Vec<std::net::IpAddr> {
         Vec::new()
     }

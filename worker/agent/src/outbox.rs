@@ -19,38 +19,38 @@ pub(crate) struct Outbox {
 impl Outbox {
     /// Stores the latest status of a task, replacing an earlier one.
     pub(crate) fn put(&self, task: TaskId, status: TaskStatus) {
-        self.with(|queue| queue.pending.insert(task, status));
+        self.with_queue(|queue| queue.pending.insert(task, status));
         self.wake.notify_one();
     }
 
     /// Removes the status of a task.
     pub(crate) fn forget(&self, task: TaskId) {
-        self.with(|queue| queue.pending.remove(&task));
+        self.with_queue(|queue| queue.pending.remove(&task));
     }
 
     /// Returns the next batch after the previous one was acknowledged. Cancel safe.
     pub(crate) async fn next(&self) -> Batch {
         loop {
-            if let Some(batch) = self.with(Queue::take) {
+            if let Some(batch) = self.with_queue(Queue::take) {
                 return batch;
             }
             self.wake.notified().await;
         }
     }
 
-    /// The managers have stored this batch.
+    /// Records that the managers have stored this batch, so that the next one can be sent.
     pub(crate) fn acknowledge(&self, sequence: u64) {
-        self.with(|queue| queue.acknowledge(sequence));
+        self.with_queue(|queue| queue.acknowledge(sequence));
         self.wake.notify_one();
     }
 
-    /// The session has ended: unacknowledged statuses are sent again.
+    /// Queues the unacknowledged statuses again for a new session, unless newer ones exist.
     pub(crate) fn resend(&self) {
-        self.with(Queue::resend);
+        self.with_queue(Queue::resend);
         self.wake.notify_one();
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut Queue) -> T) -> T {
+    fn with_queue<T>(&self, act: impl FnOnce(&mut Queue) -> T) -> T {
         act(&mut self.queue.lock())
     }
 }
@@ -72,8 +72,8 @@ struct Queue {
 }
 
 impl Queue {
-    /// Only one batch is in transit. Meanwhile newer statuses replace older ones, so a slow manager
-    /// receives fewer reports instead of later ones.
+    /// Takes the next batch, unless one is in flight. In the meantime newer statuses replace older
+    /// ones, so a slow manager receives fewer reports and does not fall behind.
     fn take(&mut self) -> Option<Batch> {
         if self.in_flight.is_some() || self.pending.is_empty() {
             return None;

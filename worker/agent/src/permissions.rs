@@ -1,6 +1,6 @@
 //! Permissions of the leader for requests that managers send to containers of this node.
 //!
-//! The certificate of a manager is not sufficient, because it remains valid after a demotion.
+//! The certificate of the requesting manager is not enough: it remains valid after a demotion.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use types::{ContainerRequest, NodeId};
 
 /// How long a request waits for its permission, which the leader sends at the same time.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// Time for using a permission.
+/// Time after which an unused permission expires.
 const LIFE_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of unused permissions.
 const PERMISSIONS_MAX: usize = 1000;
@@ -29,7 +29,7 @@ pub struct ContainerPermissions {
 struct Permission {
     manager: NodeId,
     request: ContainerRequest,
-    since: Instant,
+    received_at: Instant,
 }
 
 impl ContainerPermissions {
@@ -40,39 +40,40 @@ impl ContainerPermissions {
             tracing::warn!("received an invalid permission for a request to a container");
             return;
         };
-        let since = Instant::now();
-        self.with(|unused| {
-            unused.retain(|_, permission| permission.since.elapsed() < LIFE_MAX);
+        let received_at = Instant::now();
+        self.with_unused(|unused| {
+            unused.retain(|_, permission| permission.received_at.elapsed() < LIFE_MAX);
             if unused.len() < PERMISSIONS_MAX {
-                let permission = Permission { manager, request, since };
+                let permission = Permission { manager, request, received_at };
                 unused.insert(message.id, permission);
             }
         });
         self.changed.notify_waiters();
     }
 
-    /// Uses the permission of a manager for a request with this method. Waits for it, because it
-    /// can arrive after the request. `None` if there is none.
+    /// Consumes the permission `id`, and returns the request that it permits. Waits up to five
+    /// seconds, because it can arrive after the request. `None` if it does not arrive, has expired,
+    /// or is for another manager or method.
     pub async fn take(&self, id: &str, manager: NodeId, method: &str) -> Option<ContainerRequest> {
         let arrived = async {
             loop {
                 let changed = self.changed.notified();
                 tokio::pin!(changed);
                 changed.as_mut().enable();
-                if let Some(permission) = self.with(|unused| unused.remove(id)) {
+                if let Some(permission) = self.with_unused(|unused| unused.remove(id)) {
                     return permission;
                 }
                 changed.await;
             }
         };
         let permission = tokio::time::timeout(WAIT_MAX, arrived).await.ok()?;
-        let is_valid = permission.since.elapsed() < LIFE_MAX
+        let is_valid = permission.received_at.elapsed() < LIFE_MAX
             && permission.manager == manager
             && permission.request.method == method;
         is_valid.then_some(permission.request)
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut BTreeMap<String, Permission>) -> T) -> T {
+    fn with_unused<T>(&self, act: impl FnOnce(&mut BTreeMap<String, Permission>) -> T) -> T {
         act(&mut self.unused.lock())
     }
 }
@@ -94,16 +95,16 @@ mod tests {
     async fn permissions_are_valid_once_for_one_manager_and_method() {
         let permissions = ContainerPermissions::default();
         let [manager, other] = [1, 2].map(NodeId::from_number);
-        for (taken_by, method, after, expected) in [
+        for (taken_by, method, age, expected) in [
             (manager, "Exec", Duration::ZERO, true),
             (other, "Exec", Duration::ZERO, false),
             (manager, "Attach", Duration::ZERO, false),
             (manager, "Exec", LIFE_MAX, false),
         ] {
             permissions.add(permission("a"));
-            tokio::time::advance(after).await;
+            tokio::time::advance(age).await;
             let taken = permissions.take("a", taken_by, method).await;
-            assert_eq!(taken.is_some(), expected, "{taken_by} {method} {after:?}");
+            assert_eq!(taken.is_some(), expected, "{taken_by} {method} {age:?}");
             let again = permissions.take("a", manager, "Exec").await;
             assert_eq!(again, None, "used twice");
         }
@@ -128,9 +129,9 @@ mod tests {
         for number in 0..2 * PERMISSIONS_MAX {
             permissions.add(permission(&number.to_string()));
         }
-        assert_eq!(permissions.with(|unused| unused.len()), PERMISSIONS_MAX);
+        assert_eq!(permissions.with_unused(|unused| unused.len()), PERMISSIONS_MAX);
         tokio::time::advance(LIFE_MAX).await;
         permissions.add(permission("a"));
-        assert_eq!(permissions.with(|unused| unused.len()), 1);
+        assert_eq!(permissions.with_unused(|unused| unused.len()), 1);
     }
 }

@@ -1,4 +1,5 @@
-//! The part of a session that concerns the proxy: receives its keys, and reports its requests.
+//! The part of a session that concerns the proxy: receives its TLS keys, and reports its request
+//! counts, by which the leader compares the error rates of the two sides of a trial.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -16,7 +17,7 @@ use types::{SecretBytes, ServiceId, Timestamp};
 
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
 
-/// Applies changes to the keys of this session, and passes on complete sets.
+/// Applies changes to `keys`, and passes them to the proxy after the last message of a series.
 pub(crate) fn receive_keys(
     keys: &mut RouteKeys,
     changes: wire::RouteKeys,
@@ -24,6 +25,7 @@ pub(crate) fn receive_keys(
     networks: &dyn NodeNetworks,
 ) {
     for (host, sealed) in changes.certificates {
+        // An empty value removes the host.
         if sealed.is_empty() {
             keys.certificates.remove(&host);
             continue;
@@ -39,18 +41,18 @@ pub(crate) fn receive_keys(
     }
 }
 
-/// Reports the requests of the services for which the table asks. Without them, it neither reads
-/// nor reports.
+/// Reports request counts for the services that have `counted_since` in the endpoint table. While
+/// there is no such service, it does not query the proxy.
 pub(crate) async fn report_requests(
     mut table: watch::Receiver<Arc<EndpointTable>>,
     networks: Arc<dyn NodeNetworks>,
     outgoing: mpsc::Sender<wire::AgentMessage>,
 ) -> Infallible {
-    while table.wait_for(|table| !counted(table).is_empty()).await.is_ok() {
+    while table.wait_for(|table| !counted_services(table).is_empty()).await.is_ok() {
         let mut start = Instant::now();
         let mut before = totals(networks.proxy_statistics().await);
         loop {
-            let services = counted(&table.borrow());
+            let services = counted_services(&table.borrow());
             if services.is_empty() {
                 break;
             }
@@ -59,7 +61,7 @@ pub(crate) async fn report_requests(
             drop(
                 tokio::time::timeout(
                     REPORT_PERIOD,
-                    table.wait_for(|table| counted(table) != services),
+                    table.wait_for(|table| counted_services(table) != services),
                 )
                 .await,
             );
@@ -74,7 +76,7 @@ pub(crate) async fn report_requests(
                 };
                 let reports =
                     wire::RequestReports { reports: services.into_iter().map(report).collect() };
-                // The session notices a connection that is stuck.
+                // A full queue drops the report; the session detects the stuck stream.
                 drop(outgoing.try_send(wire::AgentMessage {
                     message: Some(agent_message::Message::Requests(reports)),
                 }));
@@ -86,14 +88,15 @@ pub(crate) async fn report_requests(
     std::future::pending().await
 }
 
-fn counted(table: &EndpointTable) -> Vec<(ServiceId, Timestamp)> {
+/// The services whose requests are counted, with the start of the count. Empty without a proxy.
+fn counted_services(table: &EndpointTable) -> Vec<(ServiceId, Timestamp)> {
     let has_proxy = table.settings.as_ref().is_some_and(|settings| settings.proxy.is_some());
     let services = table.services.values().take_while(|_| has_proxy);
     services.filter_map(|service| Some((service.service, service.routing.counted_since?))).collect()
 }
 
 /// The requests of each service since the start of the proxy. `None` if the proxy has failed to
-/// answer, because its next totals would then count as new requests.
+/// answer: with zeros as a baseline, its next totals would all count as new requests.
 fn totals(statistics: Option<ProxyStatistics>) -> Option<BTreeMap<ServiceId, RequestCounts>> {
     let mut totals: BTreeMap<ServiceId, RequestCounts> = BTreeMap::new();
     let statistics = statistics.filter(|proxy| proxy.is_up || !proxy.routes.is_empty())?;

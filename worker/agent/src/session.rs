@@ -72,7 +72,7 @@ pub(crate) struct Context {
     pub(crate) events: OwnedMutexGuard<Outbox>,
     /// Canceled if the node leaves the swarm permanently.
     pub(crate) leaving: CancellationToken,
-    /// Shows whether the session hangs.
+    /// Marks the steps of the session, so that an observer notices a step that hangs.
     pub(crate) activity: Activity,
     pub(crate) description: proto::objects::NodeDescription,
     /// Trusted root CA and certificate issuer.
@@ -115,7 +115,7 @@ pub(crate) async fn run(
         context,
         outgoing: established.outgoing,
         cursor: Cursor::default(),
-        period: period(established.started.heartbeat_period),
+        period: heartbeat_period(established.started.heartbeat_period),
         recovered_at: Timestamp(established.started.recovered_at),
         last_message_at: Instant::now(),
         checks: JoinSet::new(),
@@ -124,7 +124,7 @@ pub(crate) async fn run(
         load: LoadMeter::default(),
         route_keys: RouteKeys::default(),
     };
-    // The first confirmation tells the leader that it can request them.
+    // An initial `EndpointsApplied` shows the leader that this agent supports `ConfirmEndpoints`.
     session.confirm_endpoints();
     session.context.tasks.shared.outbox.resend();
     session.context.events.resend();
@@ -180,13 +180,15 @@ impl Session<'_> {
             let result = tokio::select! {
                 biased;
                 () = shutdown.cancelled() => return self.send_disconnect(incoming).await,
-                () = announcement::later(&mut announced, self.recovered_at) => Err(Ended::Obsolete),
+                () = announcement::later_recovery(&mut announced, self.recovered_at) => {
+                    Err(Ended::Obsolete)
+                }
                 message = incoming.message() => match message {
                     Ok(Some(message)) => self.handle_message(message).await,
                     Ok(None) => Err(Ended::Closed("end of stream".to_owned())),
                     Err(status) => Err(Ended::Closed(status.message().to_owned())),
                 },
-                batch = tasks.shared.outbox.next() => self.send(report(batch)),
+                batch = tasks.shared.outbox.next() => self.send(status_message(batch)),
                 request = self.context.images.next() => {
                     self.send(agent_message::Message::ImageRequest(request))
                 }
@@ -210,9 +212,9 @@ impl Session<'_> {
                     self.send(agent_message::Message::EndpointsApplied(wire::EndpointsApplied {}))
                 }
                 load = self.load.next(&executor) => self.send(agent_message::Message::Load(load)),
-                _ = describe.tick() => self.describe().await,
-                () = executor.description_changed() => self.describe().await,
-                () = networks.description_changed() => self.describe().await,
+                _ = describe.tick() => self.update_description().await,
+                () = executor.description_changed() => self.update_description().await,
+                () = networks.description_changed() => self.update_description().await,
                 Ok(()) = self.context.tls.changed() => self.send_tls_info(),
                 Ok(()) = self.context.dead_peers.changed() => self.send_dead_peers(),
                 Ok(()) = containers.changed(), if self.attaching.is_ready() => {
@@ -227,8 +229,8 @@ impl Session<'_> {
         }
     }
 
-    /// Ends the session, unless this node itself was suspended or overloaded: the manager's
-    /// messages may then be waiting to be read.
+    /// Ends the session because the manager is silent. But if the timer is half a period late, this
+    /// node was suspended or overloaded and messages may be unread, so the time limit restarts.
     fn check_silence(&mut self, silent_at: Instant) -> Result<(), Ended> {
         let now = Instant::now();
         if now.duration_since(silent_at) < self.period / 2 {
@@ -250,17 +252,17 @@ impl Session<'_> {
         self.last_message_at = Instant::now();
         match message.message {
             Some(manager_message::Message::Started(started)) => {
-                self.period = period(started.heartbeat_period);
+                self.period = heartbeat_period(started.heartbeat_period);
             }
             Some(manager_message::Message::Heartbeat(ack)) => {
-                self.period = period(ack.heartbeat_period);
+                self.period = heartbeat_period(ack.heartbeat_period);
             }
-            Some(manager_message::Message::Assignments(set)) => self.assign(set)?,
+            Some(manager_message::Message::Assignments(set)) => self.apply_assignments(set)?,
             Some(manager_message::Message::Ack(ack)) => {
                 self.context.tasks.shared.outbox.acknowledge(ack.sequence);
             }
-            Some(manager_message::Message::Node(notice)) => self.notice(notice),
-            Some(manager_message::Message::Measure(request)) => self.load.measure(&request),
+            Some(manager_message::Message::Node(notice)) => self.apply_notice(notice),
+            Some(manager_message::Message::Measure(request)) => self.load.select_tasks(&request),
             Some(manager_message::Message::RouteKeys(keys)) => {
                 let Context { tasks, networks, .. } = &*self.context;
                 routes::receive_keys(
@@ -270,7 +272,7 @@ impl Session<'_> {
                     &**networks,
                 );
             }
-            Some(manager_message::Message::CheckNetworks(order)) => self.check(&order),
+            Some(manager_message::Message::CheckNetworks(order)) => self.start_check(&order),
             Some(manager_message::Message::ConfirmEndpoints(_)) => self.confirm_endpoints(),
             Some(manager_message::Message::Probe(wire::HeartbeatProbe {})) => {
                 self.send(agent_message::Message::Heartbeat(wire::Heartbeat {}))?;
@@ -288,6 +290,7 @@ impl Session<'_> {
                 self.context.permissions.add(permission);
             }
             Some(manager_message::Message::EventsAck(ack)) => {
+                // Leaders that acknowledge events are recent enough to attach containers too.
                 self.attaching.confirm();
                 self.context.events.acknowledge(ack.sequence);
             }
@@ -307,7 +310,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    fn assign(&mut self, set: wire::Assignments) -> Result<(), Ended> {
+    fn apply_assignments(&mut self, set: wire::Assignments) -> Result<(), Ended> {
         let mut changes = self.cursor.accept(set)?;
         let tasks = &self.context.tasks;
         if changes.is_complete && tasks.are_newer_than(changes.version, self.recovered_at) {
@@ -337,14 +340,15 @@ impl Session<'_> {
         self.send(agent_message::Message::ConnectedContainers(message))
     }
 
+    /// Has `serve` send `EndpointsApplied` once the networks use the current endpoint table.
     fn confirm_endpoints(&mut self) {
         let networks = Arc::clone(&self.context.networks);
         self.applying = JoinSet::new();
         self.applying.spawn(async move { networks.endpoints_applied().await });
     }
 
-    /// Starts a network check against the current records.
-    fn check(&mut self, order: &wire::CheckNetworks) {
+    /// Starts the checks of networks and host that the leader orders, unless too many are running.
+    fn start_check(&mut self, order: &wire::CheckNetworks) {
         if self.checks.len() >= CHECKS_MAX {
             return;
         }
@@ -378,7 +382,7 @@ impl Session<'_> {
         });
     }
 
-    fn notice(&mut self, notice: wire::NodeNotice) {
+    fn apply_notice(&mut self, notice: wire::NodeNotice) {
         let copies = images::copies(&notice.image_copies);
         self.context.executor.keep_images(copies);
         let verifies_local_images = notice.verify_local_images;
@@ -398,7 +402,7 @@ impl Session<'_> {
         self.context.notices.send_replace(Some(notice));
     }
 
-    async fn describe(&mut self) -> Result<(), Ended> {
+    async fn update_description(&mut self) -> Result<(), Ended> {
         let _step = self.context.activity.begin();
         match describe(&*self.context.executor, &*self.context.networks).await {
             Ok(description) => {
@@ -423,10 +427,9 @@ impl Session<'_> {
     }
 
     fn send_dead_peers(&mut self) -> Result<(), Ended> {
-        let lost = self.context.dead_peers.borrow_and_update().clone();
-        let Some(lost) = lost else { return Ok(()) };
-        let lost = lost.iter().take(DEAD_PEERS_MAX);
-        let node_ids = lost.map(ToString::to_string).collect();
+        let dead_peers = self.context.dead_peers.borrow_and_update().clone();
+        let Some(dead_peers) = dead_peers else { return Ok(()) };
+        let node_ids = dead_peers.iter().take(DEAD_PEERS_MAX).map(ToString::to_string).collect();
         self.send(agent_message::Message::DeadPeers(wire::DeadPeers { node_ids }))
     }
 
@@ -448,14 +451,14 @@ pub(crate) async fn describe(
     executor: &dyn Executor,
     networks: &dyn NodeNetworks,
 ) -> Result<NodeDescription, executor::Error> {
-    // The networks are described first, so that an error of the executor does not cause an
-    // immediate retry.
+    // Describing the networks marks their change as seen. If an error of the executor skipped that,
+    // `description_changed` would cause an immediate retry.
     let network = networks.describe();
     let description = executor.describe().await?;
     Ok(NodeDescription { network, feature_level: FEATURE_LEVEL, ..description })
 }
 
-fn report(batch: Batch) -> agent_message::Message {
+fn status_message(batch: Batch) -> agent_message::Message {
     let report = |(task, status): (types::TaskId, types::TaskStatus)| wire::TaskReport {
         task_id: task.to_string(),
         status: Some((&status).into()),
@@ -466,6 +469,6 @@ fn report(batch: Batch) -> agent_message::Message {
     })
 }
 
-fn period(nanos: u64) -> Duration {
+fn heartbeat_period(nanos: u64) -> Duration {
     Duration::from_nanos(nanos).clamp(PERIOD_MIN, PERIOD_MAX)
 }

@@ -6,9 +6,9 @@ use types::Task;
 use types::endpoint_table::{EndpointTable, TaskEndpoint};
 use types::network::{NetworkAttachment, TASK_DNS_TTL_SECS};
 
-/// Time for connections that are on their way, and for the nodes whose confirmation the leader has
-/// not awaited, such as those of earlier releases. They change their rules within 500 ms unless
-/// overloaded.
+/// Time for connections that are in flight, and for nodes to remove the task from their load
+/// balancers if the leader has not awaited their confirmation, as with nodes of earlier releases.
+/// Such nodes change their rules within 500 ms unless overloaded.
 const PROPAGATION_TIME: Duration = Duration::from_millis(750);
 
 /// The time between the request to stop a running task and its stop signal.
@@ -19,7 +19,7 @@ pub(crate) fn stop_delay(task: &Task, endpoints: &EndpointTable) -> Duration {
     if task.attachments.iter().all(|attachment| attachment.addresses.is_empty()) {
         return Duration::ZERO;
     }
-    // Cached addresses matter only while clients can switch to another task. Otherwise, as when the
+    // Waiting for DNS caches to expire only helps if clients can switch to another task. When the
     // service is removed or has a single task, a longer delay would only prolong the interruption.
     let can_switch = endpoints.services.contains_key(&task.service_id)
         && endpoints.tasks.values().any(|other| is_alternative(other, task, endpoints));
@@ -30,9 +30,10 @@ pub(crate) fn stop_delay(task: &Task, endpoints: &EndpointTable) -> Duration {
     }
 }
 
-/// Whether clients find another task of the service under the same names.
+/// Whether DNS offers `other` in place of `task`: it serves the same service on a shared network.
+/// The ingress network does not count, because it has no DNS names.
 fn is_alternative(other: &TaskEndpoint, task: &Task, endpoints: &EndpointTable) -> bool {
-    let has_names = |attachment: &NetworkAttachment| {
+    let is_shared_with_dns = |attachment: &NetworkAttachment| {
         let network = endpoints.networks.get(&attachment.network);
         network.is_some_and(|network| !network.spec.ingress)
             && task.attachments.iter().any(|own| own.network == attachment.network)
@@ -40,7 +41,7 @@ fn is_alternative(other: &TaskEndpoint, task: &Task, endpoints: &EndpointTable) 
     other.serving
         && other.task != task.id
         && other.service == task.service_id
-        && other.attachments.iter().any(has_names)
+        && other.attachments.iter().any(is_shared_with_dns)
 }
 
 #[cfg(test)]
@@ -64,8 +65,8 @@ mod tests {
         }
     }
 
-    /// The service of the test task, with another task on a network.
-    fn endpoints(other: u128, is_serving: bool) -> EndpointTable {
+    /// A table with the service of the test task, and a second task of it on `other_network`.
+    fn endpoints(other_network: u128, is_serving: bool) -> EndpointTable {
         let service = crate::tests::task(1).service_id;
         let mut endpoints = EndpointTable::default();
         for (number, ingress) in [(INGRESS, true), (OVERLAY, false)] {
@@ -82,7 +83,7 @@ mod tests {
             node: NodeId::from_number(1),
             name: "web.2".to_owned(),
             hostname: String::new(),
-            attachments: vec![attachment(other)],
+            attachments: vec![attachment(other_network)],
             serving: is_serving,
             weight: 1,
             other_routes: vec![],
@@ -108,7 +109,7 @@ mod tests {
     fn task_serves_longer_than_clients_cache_its_address() {
         let ttl = Duration::from_secs(TASK_DNS_TTL_SECS.into());
         let removed = EndpointTable { services: [].into(), ..endpoints(OVERLAY, true) };
-        for (what, own, endpoints, outlasts_cache) in [
+        for (what, own_network, endpoints, outlasts_cache) in [
             ("rolling update", OVERLAY, endpoints(OVERLAY, true), true),
             ("published ports only", INGRESS, endpoints(INGRESS, true), false),
             ("other network", INGRESS, endpoints(OVERLAY, true), false),
@@ -117,7 +118,7 @@ mod tests {
         ] {
             let mut task = crate::tests::task(1);
             assert_eq!(stop_delay(&task, &endpoints), Duration::ZERO, "{what}: no network");
-            task.attachments = vec![attachment(own)];
+            task.attachments = vec![attachment(own_network)];
             let delay = stop_delay(&task, &endpoints);
             assert!(delay >= PROPAGATION_TIME, "{what}");
             assert_eq!(delay > ttl, outlasts_cache, "{what}");

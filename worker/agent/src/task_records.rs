@@ -29,7 +29,7 @@ pub(crate) struct TaskRecords(Files);
 impl TaskRecords {
     /// Reads the records.
     ///
-    /// Invalid records are removed, because the managers know their tasks.
+    /// Invalid records are removed, because the managers send the tasks again.
     pub(crate) fn open(files: Files) -> Result<(Self, BTreeMap<TaskId, Record>), FileError> {
         let dir = files.path();
         files.create_dir().map_err(failed_to("create the directory", dir))?;
@@ -130,6 +130,7 @@ mod tests {
         let path = dir.join(task(1).id.as_str());
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::metadata(&dir).unwrap().permissions().mode() & 0o777, 0o700);
+        // Three invalid files: a truncated record, a record under another ID, a temporary file.
         let third = dir.join(task(3).id.as_str());
         let bytes = fs::read(&third).unwrap();
         fs::write(&third, &bytes[..bytes.len() / 2]).unwrap();

@@ -54,7 +54,7 @@ impl DesiredTask {
 pub(crate) struct TaskRunner {
     shared: Arc<Shared>,
     controller: Arc<dyn Controller>,
-    wanted: watch::Receiver<DesiredTask>,
+    desired: watch::Receiver<DesiredTask>,
     observed: watch::Sender<TaskStatus>,
     task: Task,
     is_withdrawn: bool,
@@ -69,28 +69,28 @@ impl TaskRunner {
     pub(crate) fn new(
         shared: &Arc<Shared>,
         controller: &Arc<dyn Controller>,
-        wanted: &watch::Receiver<DesiredTask>,
+        desired: &watch::Receiver<DesiredTask>,
         observed: &watch::Sender<TaskStatus>,
         trace: Option<TraceContext>,
     ) -> Self {
-        let mut wanted = wanted.clone();
+        let mut desired = desired.clone();
         let (task, is_withdrawn) = {
-            let wanted = wanted.borrow_and_update();
+            let desired = desired.borrow_and_update();
             let status = observed.borrow().clone();
-            let task = Task { status, ..Task::clone(&wanted.task) };
-            (task, wanted.is_withdrawn)
+            let task = Task { status, ..Task::clone(&desired.task) };
+            (task, desired.is_withdrawn)
         };
         let mut runner = Self {
             shared: shared.clone(),
             controller: controller.clone(),
-            wanted,
+            desired,
             observed: observed.clone(),
             task,
             is_withdrawn,
             problem: controller.problem(),
             trace,
         };
-        runner.stop_if_removed();
+        runner.stop_if_withdrawn();
         if runner.task.status.state == TaskState::Running {
             // The controller reports a problem again if it still exists.
             runner.report_problem(String::new());
@@ -108,23 +108,23 @@ impl TaskRunner {
             }
             let outcome = self.step().await;
             match outcome {
-                None => self.follow().await,
+                None => self.adopt_desired().await,
                 Some(Outcome::Moved { state, message, err }) => {
-                    self.moved(state, message, err);
+                    self.enter_state(state, message, err);
                 }
                 Some(Outcome::Retry { err }) => {
                     self.report_problem(err);
-                    let pause = tokio::time::timeout(RETRY_DELAY, self.wanted.changed());
+                    let pause = tokio::time::timeout(RETRY_DELAY, self.desired.changed());
                     if let Ok(Ok(())) = pause.await {
-                        self.follow().await;
+                        self.adopt_desired().await;
                     }
                 }
                 Some(Outcome::Rest) => {
                     // The agent has ended, and with it this runner.
-                    if self.wanted.changed().await.is_err() {
+                    if self.desired.changed().await.is_err() {
                         return;
                     }
-                    self.follow().await;
+                    self.adopt_desired().await;
                 }
             }
         }
@@ -135,7 +135,7 @@ impl TaskRunner {
         let shared = self.shared.clone();
         let controller = self.controller.clone();
         let task = self.task.clone();
-        let mut interrupted = pin!(interrupted(self.wanted.clone(), &task));
+        let mut interrupted = pin!(interrupted(self.desired.clone(), &task));
         let mut step = pin!(traced_step(&shared, &task, &*controller, self.trace));
         loop {
             tokio::select! {
@@ -150,51 +150,52 @@ impl TaskRunner {
         }
     }
 
-    /// Adopts the desired state.
+    /// Applies the latest assignment to the task, its controller and its record.
     ///
-    /// A running task that must stop keeps serving until clients have noticed.
-    async fn follow(&mut self) {
-        let served = is_serving(&self.task);
-        let wanted = self.wanted.borrow_and_update().clone();
-        self.is_withdrawn |= wanted.is_withdrawn;
+    /// If a running task must stop, this waits for its stop delay, so that clients can move away.
+    async fn adopt_desired(&mut self) {
+        let was_serving = is_serving(&self.task);
+        let desired = self.desired.borrow_and_update().clone();
+        self.is_withdrawn |= desired.is_withdrawn;
         let status = std::mem::take(&mut self.task.status);
-        self.task = Task { status, ..Task::clone(&wanted.task) };
-        self.stop_if_removed();
+        self.task = Task { status, ..Task::clone(&desired.task) };
+        self.stop_if_withdrawn();
         if let Err(error) = self.controller.update(Arc::new(self.task.clone())).await {
             tracing::warn!(task = %self.task.id, %error, "failed to update task");
         }
         self.save();
-        if served && !is_serving(&self.task) {
+        if was_serving && !is_serving(&self.task) {
             let delay = stop_delay(&self.task, &self.shared.endpoints.borrow());
             if !delay.is_zero() {
-                // A container that has exited serves no clients.
+                // The delay ends early if the container exits, because it then serves no clients.
                 drop(tokio::time::timeout(delay, self.controller.wait()).await);
             }
         }
     }
 
-    fn stop_if_removed(&mut self) {
+    fn stop_if_withdrawn(&mut self) {
         if self.is_withdrawn {
             self.task.desired_state = self.task.desired_state.advance(TaskState::Shutdown);
         }
     }
 
-    fn moved(&mut self, state: TaskState, message: &str, err: String) {
+    fn enter_state(&mut self, state: TaskState, message: &str, err: String) {
         assert!(state > self.task.status.state, "states only grow");
         if err.is_empty() {
             tracing::debug!(task = %self.task.id, %state, "task state changed");
         } else {
             tracing::info!(task = %self.task.id, %state, err, "task state changed");
         }
-        // A container can run although its program does not listen on a port.
+        // A running task keeps the problem that its controller reports, such as a port on which its
+        // program does not listen.
         let err = if err.is_empty() && state == TaskState::Running {
             self.problem.borrow_and_update().clone()
         } else {
             err
         };
         self.report(state, message.to_owned(), err);
-        // A restarted agent determines earlier states on its own. Requests to containers need the
-        // later ones, because a program runs while its task waits for a health check.
+        // States before STARTING are not saved, because a restarted agent repeats their steps. From
+        // STARTING on, the program may run, and requests such as `exec` read that from the record.
         if state >= TaskState::Starting {
             self.save();
         }
@@ -277,11 +278,12 @@ async fn traced_step(
 }
 
 /// Waits until the desired state requires that the current step is canceled.
-async fn interrupted(mut wanted: watch::Receiver<DesiredTask>, task: &Task) {
-    let is_enough = |wanted: &DesiredTask| match action(task.status.state, task.desired_state) {
+async fn interrupted(mut desired: watch::Receiver<DesiredTask>, task: &Task) {
+    let cancels_step = |desired: &DesiredTask| match action(task.status.state, task.desired_state) {
+        // Waiting can be repeated, so every change of the assignment interrupts it.
         Action::Wait => true,
         Action::Prepare | Action::Start => {
-            wanted.is_withdrawn || wanted.task.desired_state >= TaskState::Shutdown
+            desired.is_withdrawn || desired.task.desired_state >= TaskState::Shutdown
         }
         // These steps are short, or must not be canceled.
         Action::Rest
@@ -291,10 +293,10 @@ async fn interrupted(mut wanted: watch::Receiver<DesiredTask>, task: &Task) {
         | Action::Shutdown => false,
     };
     loop {
-        if wanted.changed().await.is_err() {
+        if desired.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
-        if is_enough(&wanted.borrow()) {
+        if cancels_step(&desired.borrow()) {
             return;
         }
     }

@@ -43,7 +43,7 @@ pub(crate) struct Shared {
 }
 
 struct Entry {
-    wanted: watch::Sender<DesiredTask>,
+    desired: watch::Sender<DesiredTask>,
     observed: watch::Receiver<TaskStatus>,
     controller: Arc<dyn Controller>,
 }
@@ -87,18 +87,18 @@ impl Tasks {
         };
         let tasks = Self { shared: Arc::new(shared), runners: Arc::default() };
         for record in records.into_values() {
-            tasks.drive(record, None);
+            tasks.start_runner(record, None);
         }
         tasks
     }
 
-    /// Whether this node received a task after the managers' state was at `version`. This happens
-    /// if the managers were restored from an old copy: a task that is missing there was not
-    /// removed. Tasks from before the last recovery do not count, because its state is old on
+    /// Whether this node has a task that changed after the store index `version` (0 if unknown).
+    /// The managers were then restored from an old copy, so a task that they lack was not removed.
+    /// Tasks from before `recovered_at` do not count, because a recovery returns to an old state on
     /// purpose.
     pub(crate) fn are_newer_than(&self, version: u64, recovered_at: Timestamp) -> bool {
         let entries = self.shared.entries.lock();
-        let mut assigned = entries.values().map(|entry| entry.wanted.borrow().task.meta);
+        let mut assigned = entries.values().map(|entry| entry.desired.borrow().task.meta);
         let is_newer = |meta: Meta| meta.version.index > version && meta.updated_at >= recovered_at;
         version > 0 && assigned.any(is_newer)
     }
@@ -109,7 +109,7 @@ impl Tasks {
         changes.contents.apply(changes.effect, &self.shared.contents);
         for (task, error) in changes.unreadable {
             tracing::error!(%task, %error, "rejected task with unsupported fields");
-            let status = unreadable(&error, &self.shared.system);
+            let status = rejected_status(&error, &self.shared.system);
             self.shared.outbox.put(task, status);
         }
         if changes.effect == Effect::Replace {
@@ -141,7 +141,7 @@ impl Tasks {
         }
         for record in new {
             let trace = changes.traces.get(&record.task.id).copied();
-            self.drive(record, trace);
+            self.start_runner(record, trace);
         }
         self.shared.added.send_replace(());
     }
@@ -152,27 +152,31 @@ impl Tasks {
         let Some(entry) = entries.get(&task.id) else {
             return Some(task);
         };
-        // A complete set contains the stored statuses; a different status was lost and is sent
-        // again.
+        // A complete set contains the statuses that the managers have stored. If one differs from
+        // the observed status, a report was lost, so it is sent again.
         if is_complete {
             let observed = entry.observed.borrow();
             if !is_same_report(&observed, &task.status) {
                 self.shared.outbox.put(task.id, observed.clone());
             }
         }
-        entry.wanted.send_if_modified(|wanted| wanted.merge(task));
+        entry.desired.send_if_modified(|desired| desired.merge(task));
         None
     }
 
-    /// Starts the runner of a task. `trace` caused the task.
-    fn drive(&self, record: Record, trace: Option<TraceContext>) {
+    /// Starts the runner of a task. `trace` is the trace of the request that caused the task.
+    fn start_runner(&self, record: Record, trace: Option<TraceContext>) {
         let id = record.task.id;
         let task = Arc::new(record.task);
         let controller = self.shared.executor.controller(task.clone());
-        let (observed, status) = watch::channel(task.status.clone());
-        let (wanted, desired) =
+        let (observed, observed_receiver) = watch::channel(task.status.clone());
+        let (desired_sender, desired) =
             watch::channel(DesiredTask { task: task.clone(), is_withdrawn: record.is_withdrawn });
-        let entry = Entry { wanted, observed: status, controller: controller.clone() };
+        let entry = Entry {
+            desired: desired_sender,
+            observed: observed_receiver,
+            controller: controller.clone(),
+        };
         self.shared.entries.lock().insert(id, entry);
         let shared = self.shared.clone();
         let stopping = self.runners.stopping();
@@ -190,14 +194,14 @@ impl Tasks {
         });
     }
 
-    /// Tasks selected for logs, by ID.
-    pub(crate) fn sources(&self, selector: &LogSelector, own: NodeId) -> Vec<LogSource> {
+    /// The tasks that the selector matches on the node `node_id`, sorted by ID.
+    pub(crate) fn sources(&self, selector: &LogSelector, node_id: NodeId) -> Vec<LogSource> {
         let mut sources = vec![];
         for (id, entry) in &*self.shared.entries.lock() {
-            let task = entry.wanted.borrow().task.clone();
+            let task = entry.desired.borrow().task.clone();
             if selector.tasks.contains(id)
                 || selector.services.contains(&task.service_id)
-                || selector.nodes.contains(&own)
+                || selector.nodes.contains(&node_id)
             {
                 let observed = entry.observed.clone();
                 let controller = entry.controller.clone();
@@ -223,13 +227,14 @@ impl Tasks {
 }
 
 fn withdraw(entry: &Entry) {
-    entry.wanted.send_if_modified(|wanted| !std::mem::replace(&mut wanted.is_withdrawn, true));
+    entry.desired.send_if_modified(|desired| !std::mem::replace(&mut desired.is_withdrawn, true));
 }
 
-fn unreadable(error: &proto::ConvertError, system: &System) -> TaskStatus {
+fn rejected_status(error: &proto::ConvertError, system: &System) -> TaskStatus {
     TaskStatus {
         state: TaskState::Rejected,
         timestamp: system.now(),
+        // As in other failed statuses, the message names the step, and `err` the failure.
         message: "accepted".to_owned(),
         err: format!("the node does not support the task: {error}"),
         ..TaskStatus::default()

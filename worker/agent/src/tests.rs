@@ -16,7 +16,7 @@ pub(crate) fn task(number: u128) -> Task {
     }
 }
 
-/// The same task with another desired state.
+/// Like [`task`], with another desired state.
 fn desired(number: u128, desired_state: TaskState) -> Task {
     Task { desired_state, ..task(number) }
 }

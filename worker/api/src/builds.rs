@@ -15,7 +15,7 @@ use crate::{ContainerParts, ErrorKind, required};
 pub struct Builds(pub(crate) Option<ContainerParts>);
 
 impl Builds {
-    /// The builder, with which a front end converses through its [`Client`].
+    /// The builder. A front end passes it a [`Client`], which provides files and receives progress.
     pub fn builder(&self) -> Result<&Builder, crate::Error> {
         Ok(&required(self.0.as_ref())?.builder)
     }

@@ -37,10 +37,12 @@ pub use wait::Exit;
 /// The containers of this machine. Clones share all state.
 #[derive(Clone)]
 pub struct Containers {
+    /// `None` if this node runs no containers, as in simulations.
     parts: Option<ContainerParts>,
     /// Records of the agent's tasks.
     records: Files,
     events: Journal,
+    /// Running commits, which finish and unpause their container even if the client disconnects.
     commits: TaskTracker,
     measurements: Arc<Measurements>,
     process_reader: ProcessReader,

@@ -23,13 +23,13 @@ pub enum ErrorKind {
     Exists,
     /// The state of the object does not permit the request.
     Conflict,
-    /// This container uses the volume.
+    /// The volume is in use by the container `user`.
     VolumeInUse {
         user: String,
     },
     /// The network is predefined or in use, or the node cannot provide it.
     NetworkRefused,
-    /// The program of a container was not executed. The code is that of a shell.
+    /// The program of a container was not executed. The code is as in a shell: 127 if not found.
     NotStarted {
         exit_code: Option<i32>,
     },

@@ -30,7 +30,7 @@ use users::{InUse, images_in_use};
 #[derive(Clone)]
 pub struct Images {
     store: ImageStore,
-    /// These images cannot be removed.
+    /// Returns the images that containers use, which cannot be removed.
     in_use: InUse,
     puller: ImagePuller,
     registry: Client,
@@ -47,7 +47,7 @@ pub struct ListedImage {
     pub containers: usize,
 }
 
-/// All images, with the disk space in bytes that they need, and that of the unused ones.
+/// All images, with the disk space that they use, and the part of it that pruning would free.
 #[derive(Clone, Debug, Default)]
 pub struct ImageList {
     pub images: Vec<ListedImage>,
@@ -79,6 +79,7 @@ impl Images {
         let in_use = self.in_use.clone();
         self.with_store(move |store| {
             let used = in_use();
+            // The managers want these images on this node, so they are not reclaimable.
             let kept = store.kept()?;
             let (disk_bytes, reclaimable_bytes) =
                 store.disk_usage(&|id| used.contains_key(id) || kept.contains(id));
@@ -94,8 +95,8 @@ impl Images {
         .await
     }
 
-    /// The images that match filters with the keys [`selection::image::KEYS`], with the names that
-    /// match.
+    /// The images that match the filters, whose keys are [`selection::image::KEYS`]. With a
+    /// `reference` filter, each image only lists its matching names.
     pub async fn select(&self, filters: Filters<'_>) -> Result<Vec<ListedImage>, Error> {
         let patterns = Patterns::new(filters.values("reference"))?;
         let selection = selection::prune::Selection::new(filters, Timestamp::now())?;
@@ -170,8 +171,8 @@ impl Images {
         removing.await
     }
 
-    /// Removes the selected unused images: those without a name, or `all`. Returns them and the
-    /// number of bytes that became free.
+    /// Removes the unused images that `is_selected` accepts: only dangling ones, unless `all` is
+    /// set. Returns them and the number of bytes that became free.
     pub async fn prune(
         &self,
         all: bool,
@@ -183,7 +184,7 @@ impl Images {
         Ok((removed, bytes))
     }
 
-    /// Like [`Self::prune`], but not at the request of a user.
+    /// Like [`Self::prune`], but reports no `prune` event, so it suits internal cleanups.
     pub async fn remove_unused(
         &self,
         all: bool,
@@ -214,7 +215,7 @@ fn candidate(listed: &ListedImage) -> Candidate {
 fn retain_names(image: &mut ImageSummary, patterns: &Patterns) -> bool {
     let digests: Vec<String> = image.digests.iter().map(Digest::to_string).collect();
     image.names.retain(|name| patterns.matches(name, &digests));
-    // Docker's clients show a row for each repository with a digest.
+    // Docker's clients show a row for each repository digest, so those are filtered too.
     image.repo_digests.retain(|known| {
         image.names.iter().any(|name| name.is_same_repository(known))
             || patterns.matches(known, &[])

@@ -6,8 +6,8 @@
 //!
 //! | spawned task | ends |
 //! |---|---|
-//! | commit of a container | when the image exists, also without its client |
-//! | export of a volume | when its containers continue, also without its client |
+//! | commit of a container | when the image exists, even if the client disconnects |
+//! | export of a volume | when its containers are unpaused, even if the client disconnects |
 
 pub mod builds;
 pub mod containers;
@@ -44,7 +44,7 @@ pub struct MachineApi {
 
 /// The components on which a [`MachineApi`] works.
 pub struct Parts {
-    /// `None` if the tasks are no containers, as in simulations. Images and volumes also work then.
+    /// `None` if the node runs no containers, as in simulations. Images and volumes still work.
     pub containers: Option<ContainerParts>,
     /// Records of the agent's tasks.
     pub records: Files,

@@ -24,11 +24,12 @@ impl Networks {
         Ok(self.parts()?.networks.create_network(spec).await?)
     }
 
-    /// The predefined networks, then the others by name.
+    /// The predefined networks, then the others sorted by name.
     pub fn list(&self) -> Result<Vec<LocalNetwork>, Error> {
         let mut networks = self.parts()?.networks.list_networks();
         for local in networks.iter_mut().filter(|local| local.is_predefined) {
-            let id = selection::network::id(&local.network, true);
+            // Users see a fixed ID for a predefined network, not the stored one.
+            let id = selection::network::id(&local.network, local.is_predefined);
             Arc::make_mut(&mut local.network).id = id;
         }
         Ok(networks)
@@ -67,7 +68,7 @@ impl Networks {
     ) -> Result<(), Error> {
         let connected = self.parts()?.local.connect(container, endpoint, links).await;
         connected.map_err(|error| match error {
-            // For example, the address is in use.
+            // The executor refuses the connection, for example because the address is in use.
             local::Error::Executor(executor::Error::Fatal(problem)) => {
                 ErrorKind::NetworkRefused.error(problem)
             }
@@ -75,7 +76,7 @@ impl Networks {
         })
     }
 
-    /// With `force`, the container need not exist.
+    /// Disconnects a local container from a network. With `force`, the container need not exist.
     pub async fn disconnect(
         &self,
         container: &str,

@@ -24,13 +24,13 @@ impl Plugins {
         Ok(self.plugins()?.privileges(remote, credentials).await?)
     }
 
-    /// Downloads a plugin, which is disabled afterwards.
+    /// Downloads and installs a plugin. It stays disabled until [`Self::enable`].
     #[boxed::future]
     pub async fn install(&self, new: NewPlugin) -> Result<Installed, Error> {
         Ok(self.plugins()?.install(new).await?)
     }
 
-    /// All plugins by name.
+    /// All plugins, sorted by name.
     pub fn list(&self) -> Vec<Plugin> {
         self.plugins().map(plugin::Plugins::list).unwrap_or_default()
     }
@@ -49,6 +49,7 @@ impl Plugins {
         Ok(self.plugins()?.disable(key, force).await?)
     }
 
+    /// Changes the settings of a disabled plugin: all of them, or none.
     pub async fn set(&self, key: &str, settings: Vec<String>) -> Result<(), Error> {
         Ok(self.plugins()?.set(key, settings).await?)
     }

@@ -19,7 +19,7 @@ use crate::{ContainerParts, Error, Parts};
 pub struct Volumes {
     store: VolumeStore,
     parts: Option<ContainerParts>,
-    /// Exports, which continue their containers also without their client.
+    /// Running exports, which unpause their containers even if the client disconnects.
     exports: TaskTracker,
 }
 
@@ -38,6 +38,7 @@ impl Volumes {
     }
 
     pub async fn get(&self, name: String) -> Result<VolumeSummary, Error> {
+        // A volume that only its plugin knows is first registered on this node.
         self.store.adopt(&name).await?;
         let store = self.store.clone();
         Ok(blocking(move || store.get(&name)).await?)
@@ -93,8 +94,7 @@ impl Volumes {
         Ok(self.store.remove(name).await?)
     }
 
-    /// The names of the unused volumes that pruning selects: those without a name of the user, or
-    /// `all`.
+    /// The names of the unused volumes that pruning selects: only anonymous ones, unless `all`.
     pub async fn unused(&self, all: bool, filters: &Filters<'_>) -> Vec<String> {
         let volumes = self.select(filters).await.into_iter();
         volumes

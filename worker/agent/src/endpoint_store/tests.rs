@@ -6,6 +6,9 @@ use types::{Meta, Network, NetworkId, NodeId, SecretBytes};
 
 use super::*;
 
+/// A key that the networks receive, but that must never be in the file.
+const GOSSIP_KEY: &[u8] = b"hunter2";
+
 fn network(number: u128) -> Network {
     Network {
         id: NetworkId::from_number(number),
@@ -32,42 +35,42 @@ fn settings(keys: Vec<SecretBytes>) -> NetworkSettings {
 #[tokio::test(start_paused = true)]
 async fn records_are_applied_saved_and_restored() {
     let files = Files::in_memory();
-    let listener = Arc::new(NoNetworks::default());
-    let mut received = listener.endpoints.subscribe();
-    let mut networks = EndpointStore::open(files.clone(), listener);
+    let networks = Arc::new(NoNetworks::default());
+    let mut received = networks.endpoints.subscribe();
+    let mut store = EndpointStore::open(files.clone(), networks);
     assert_eq!(*received.borrow_and_update(), None, "no table is known yet");
-    let key = SecretBytes::new(b"hunter2".to_vec());
+    let key = SecretBytes::new(GOSSIP_KEY.to_vec());
     let first = vec![
         Change::UpdateNetwork((&network(1)).into()),
         Change::UpdateNetwork((&network(2)).into()),
         Change::UpdatePeer((&peer(5)).into()),
         Change::NetworkSettings((&settings(vec![key])).into()),
     ];
-    networks.apply(first, Effect::Replace);
+    store.apply(first, Effect::Replace);
     assert!(received.has_changed().unwrap());
-    networks.apply(vec![Change::RemoveNetwork(network(2).id.to_string())], Effect::Merge);
+    store.apply(vec![Change::RemoveNetwork(network(2).id.to_string())], Effect::Merge);
     // An invalid record does not affect the others.
     let broken = proto::objects::Network { id: "no id".to_owned(), ..Default::default() };
     let more = vec![Change::UpdateNetwork(broken), Change::UpdateNetwork((&network(3)).into())];
-    networks.apply(more, Effect::Merge);
+    store.apply(more, Effect::Merge);
     let last = received.borrow_and_update().clone().unwrap();
-    networks.apply(vec![], Effect::Merge);
+    store.apply(vec![], Effect::Merge);
     assert!(!received.has_changed().unwrap(), "nothing has changed");
     let ids: Vec<_> = last.networks.keys().copied().collect();
     assert_eq!(ids, [network(1).id, network(3).id]);
     assert_eq!(last.settings.as_ref().unwrap().gossip_keys.len(), 1);
 
-    networks.unsaved().await;
-    networks.save();
+    store.unsaved().await;
+    store.save();
     let bytes = files.read(FILE).unwrap().unwrap();
-    assert!(!bytes.windows(7).any(|part| part == b"hunter2"));
-    let again = Arc::new(NoNetworks::default());
-    let received = again.endpoints.subscribe();
-    let mut networks = EndpointStore::open(files, again);
+    assert!(!bytes.windows(GOSSIP_KEY.len()).any(|part| part == GOSSIP_KEY));
+    let restarted_networks = Arc::new(NoNetworks::default());
+    let received = restarted_networks.endpoints.subscribe();
+    let mut store = EndpointStore::open(files, restarted_networks);
     let kept = EndpointTable { settings: Some(settings(vec![])), ..EndpointTable::clone(&last) };
     assert_eq!(received.borrow().as_deref(), Some(&kept));
     // A complete set without networks removes all of them.
-    networks.apply(vec![], Effect::Replace);
+    store.apply(vec![], Effect::Replace);
     assert_eq!(received.borrow().as_deref(), Some(&EndpointTable::default()));
 }
 
@@ -75,9 +78,9 @@ async fn records_are_applied_saved_and_restored() {
 async fn invalid_file_is_ignored() {
     let files = Files::in_memory();
     files.write(FILE, b"\xff\xff\xff").unwrap();
-    let listener = Arc::new(NoNetworks::default());
-    drop(EndpointStore::open(files, listener.clone()));
-    assert_eq!(*listener.endpoints.borrow(), None);
+    let networks = Arc::new(NoNetworks::default());
+    drop(EndpointStore::open(files, networks.clone()));
+    assert_eq!(*networks.endpoints.borrow(), None);
 }
 
 #[tokio::test]
@@ -85,11 +88,11 @@ async fn killed_daemon_restores_the_table_that_it_has_applied() {
     let files = Files::in_memory();
     let mut store = EndpointStore::open(files.clone(), Arc::new(NoNetworks::default()));
     let keys =
-        || Change::NetworkSettings((&settings(vec![SecretBytes::new(b"hunter2".to_vec())])).into());
+        || Change::NetworkSettings((&settings(vec![SecretBytes::new(GOSSIP_KEY.to_vec())])).into());
     let peers = || Vec::from_iter(saved_endpoints(&files).unwrap().peers.into_keys());
     store.apply(vec![Change::UpdatePeer((&peer(1)).into()), keys()], Effect::Replace);
     assert_eq!(peers(), [peer(1).node]);
-    let table = files.read(FILE).unwrap().unwrap().len();
+    let table_len = files.read(FILE).unwrap().unwrap().len();
     store.apply(
         vec![
             keys(),
@@ -101,8 +104,9 @@ async fn killed_daemon_restores_the_table_that_it_has_applied() {
     assert_eq!(peers(), [peer(2).node]);
 
     let bytes = files.read(FILE).unwrap().unwrap();
-    assert!(!bytes.windows(7).any(|part| part == b"hunter2"));
-    for end in table..bytes.len() {
+    assert!(!bytes.windows(GOSSIP_KEY.len()).any(|part| part == GOSSIP_KEY));
+    // If the file is cut within the appended changes, the complete table before them survives.
+    for end in table_len..bytes.len() {
         files.write(FILE, &bytes[..end]).unwrap();
         assert!(peers().contains(&peer(1).node), "cut at {end}");
     }

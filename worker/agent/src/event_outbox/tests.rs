@@ -47,7 +47,7 @@ async fn leader_learns_how_many_events_are_missing() {
     let journal = Journal::default();
     let events = NodeEvents::new(&journal);
     report(&journal, 0..20_000);
-    // The report that audit events may be among them displaces one more.
+    // The journal keeps 5,000 events. The backlog adds a "missed" event, which displaces one more.
     let mut outbox = events.open().await;
     let message = outbox.next().await;
     assert_eq!((&*message.events[0].action, &*message.events[1].id), ("missed", "15001"));
@@ -74,6 +74,7 @@ async fn deliver(events: &NodeEvents) -> Vec<Event> {
     all
 }
 
+/// Like [`deliver`], with each event as `ACTION ID`. A "missed" event has an empty ID.
 async fn delivered(events: &NodeEvents) -> Vec<String> {
     let events = deliver(events).await.into_iter();
     events.map(|event| format!("{} {}", event.action, event.id)).collect()
@@ -108,7 +109,7 @@ async fn unconfirmed_audit_events_survive_restarts() {
 
 #[tokio::test]
 async fn damaged_and_newer_backlogs_are_reported() {
-    // The last one has the version 2.
+    // The files are empty, invalid, and of a newer format: `[8, 2]` is protobuf for `version: 2`.
     for (content, remains) in [(&[][..], false), (&[0xff], false), (&[8, 2], true)] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("audit");
@@ -123,17 +124,18 @@ async fn damaged_and_newer_backlogs_are_reported() {
 #[tokio::test]
 async fn audit_events_are_not_displaced_and_counted_beyond_their_limit() {
     let events = NodeEvents::new(&Journal::default());
-    let collect = || events.backlog.lock().extent();
+    let copy_to_backlog = || events.backlog.lock().extent();
     audit(&events, "early");
     for _ in 0..10 {
         report(&events.journal(), 0..1000);
-        collect();
+        copy_to_backlog();
     }
     assert_eq!(delivered(&events).await, ["exec_start early"]);
 
+    // The 2 MiB of the backlog hold 20 of these 30 events of 100 KiB.
     for _ in 0..30 {
         audit(&events, &"x".repeat(100 << 10));
-        collect();
+        copy_to_backlog();
     }
     let mut all = deliver(&events).await;
     let note = all.pop().unwrap();

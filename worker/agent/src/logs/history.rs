@@ -1,5 +1,5 @@
-//! Existing log lines of several tasks in the order of time. Holds one batch per task, and only
-//! reads the tasks that existed at the time of the current line.
+//! Merges the existing log lines of several tasks in the order of time. To save memory, it holds
+//! one batch per task, and opens a log only when the merge nears the creation time of its task.
 //!
 //! For `--tail`, it first reads only the times of the lines.
 
@@ -18,15 +18,15 @@ use crate::tasks::LogSource;
 /// Maximum difference between the clocks of the node and the manager that created the tasks.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
-/// The lines that existed when it was opened.
+/// An iterator over the lines that the tasks had written at `opened_at`.
 pub(super) struct History {
     options: LogOptions,
-    /// Later lines are new.
+    /// Lines after this time are not part of the history.
     opened_at: Timestamp,
     /// Tasks whose logs are not open yet, oldest first.
     waiting: VecDeque<LogSource>,
     logs: Vec<TaskLog>,
-    /// Time of the next line of each log with existing lines.
+    /// For each log with existing lines left: the time of its next line, and its index in `logs`.
     heads: BinaryHeap<Reverse<(Timestamp, usize)>>,
     tail: Option<Tail>,
     problems: BTreeSet<String>,
@@ -50,6 +50,7 @@ impl History {
     ) -> Self {
         sources.sort_by_key(|source| source.task.meta.created_at);
         let until = match options.until {
+            // Zero means that the caller has set no end.
             Timestamp(0) => opened_at,
             until => until,
         };
@@ -95,7 +96,7 @@ impl History {
                     source,
                     lines: VecDeque::new(),
                 });
-                self.read(self.logs.len() - 1).await;
+                self.read_ahead(self.logs.len() - 1).await;
                 continue;
             }
             let Reverse((at, index)) = self.heads.pop()?;
@@ -103,21 +104,21 @@ impl History {
                 break index;
             }
             self.logs[index].lines.pop_front();
-            self.read(index).await;
+            self.read_ahead(index).await;
         };
         let line = self.logs[index].lines.pop_front()?;
-        self.read(index).await;
+        self.read_ahead(index).await;
         Some((&self.logs[index].source, line))
     }
 
-    /// Reads until a log has a line, has ended, or has no existing lines left.
-    async fn read(&mut self, index: usize) {
+    /// Reads until the log has a line or no existing lines are left, and adds the line to `heads`.
+    async fn read_ahead(&mut self, index: usize) {
         let log = &mut self.logs[index];
         while log.lines.is_empty()
             && let Some(stream) = &mut log.stream
         {
             match stream.next().await {
-                // All existing lines were read.
+                // With `follow`, an empty batch marks the end of the existing lines.
                 Some(Ok(lines)) if lines.is_empty() => return,
                 Some(Ok(lines)) => log.lines = lines.into(),
                 Some(Err(error)) => {
@@ -135,7 +136,7 @@ impl History {
         }
     }
 
-    /// Returns the logs that continue, and the reasons why others are incomplete.
+    /// Returns the logs that have not ended, and an error message for each log that failed.
     pub(super) fn finish(self) -> (Vec<TaskLog>, BTreeSet<String>) {
         let continues = |log: &TaskLog| log.stream.is_some() || !log.lines.is_empty();
         let logs = self.logs.into_iter().filter(continues).collect();

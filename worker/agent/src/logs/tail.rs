@@ -19,7 +19,8 @@ pub(super) struct Tail {
     length_max: usize,
     /// Times of the selected lines.
     times: BinaryHeap<Reverse<Timestamp>>,
-    /// Number of lines at the earliest of these times that are not selected.
+    /// Number of lines that are not selected, but have the same time as the first selected line. A
+    /// read from [`Self::since`] returns them too, so they must be skipped.
     excluded: usize,
     /// The start that the caller has requested, which applies while fewer than `length_max` lines
     /// are known.
@@ -60,6 +61,7 @@ impl Tail {
         if removed == self.times.peek().copied() {
             self.excluded += 1;
         } else if removed != Some(Reverse(at)) {
+            // The earliest selected time has advanced, and no dropped line has the new time.
             self.excluded = 0;
         }
     }
@@ -69,7 +71,7 @@ impl Tail {
         self.times.len() as u64
     }
 
-    /// Time of the first selected line.
+    /// The time from which to read the logs for the selected lines; the maximum for a tail of 0.
     pub(super) fn since(&self) -> Timestamp {
         match self.times.peek() {
             Some(Reverse(first)) if self.times.len() == self.length_max => *first,

@@ -1,4 +1,4 @@
-//! Publishing logs.
+//! Publishing logs. Each simulated container has ten lines of 1000 bytes.
 
 use proto::logs::broker_message::Message;
 use proto::logs::{self as wire};
@@ -7,8 +7,11 @@ use types::{ServiceId, TaskId, TaskState};
 use super::manager::{Manager, Network, Node, Publisher};
 use super::task;
 
+/// More credit, in bytes, than any subscription of these tests uses.
+const AMPLE_CREDIT: u64 = 1 << 20;
+
 impl Publisher {
-    async fn order(&self, message: Message) {
+    async fn send(&self, message: Message) {
         let message = wire::BrokerMessage { message: Some(message) };
         self.outgoing.send(Ok(message)).await.unwrap();
     }
@@ -24,7 +27,7 @@ impl Publisher {
             options: Some(options),
             credit,
         };
-        self.order(Message::Open(subscription)).await;
+        self.send(Message::Open(subscription)).await;
     }
 
     async fn next(&mut self) -> wire::PublishMessage {
@@ -42,11 +45,11 @@ async fn logs_are_published_within_credit() {
     node.start(&["m1"]);
     let mut session = manager.session().await;
     let mut publisher = manager.publisher().await;
-    session.complete(&[task(1)]).await;
-    session.until(1, TaskState::Running).await;
+    session.assign_all(&[task(1)]).await;
+    session.wait_for_state(1, TaskState::Running).await;
 
-    let three = wire::LogOptions { tail: Some(3), ..Default::default() };
-    publisher.subscribe("a", 1 << 20, three).await;
+    let last_three = wire::LogOptions { tail: Some(3), ..Default::default() };
+    publisher.subscribe("a", AMPLE_CREDIT, last_three).await;
     assert_eq!(publisher.next().await.tail_length, 3);
     let lines = publisher.next().await;
     assert_eq!((lines.subscription_id.as_str(), lines.lines.len()), ("a", 3));
@@ -54,13 +57,13 @@ async fn logs_are_published_within_credit() {
     let end = publisher.next().await;
     assert!(end.done && end.error.is_empty());
 
-    // Ten lines cost 10640. The second reader has less credit and delays no one.
+    // Ten lines cost 10,640 bytes with overhead. "b" must wait for credit, and does not delay "c".
     publisher.subscribe("b", 10_000, Default::default()).await;
-    publisher.subscribe("c", 1 << 20, Default::default()).await;
+    publisher.subscribe("c", AMPLE_CREDIT, Default::default()).await;
     assert_eq!(publisher.next().await.subscription_id, "c");
     assert!(publisher.next().await.done);
     let more = wire::Credit { subscription_id: "b".to_owned(), bytes: 10_000 };
-    publisher.order(Message::Credit(more)).await;
+    publisher.send(Message::Credit(more)).await;
     let lines = publisher.next().await;
     assert_eq!((lines.subscription_id.as_str(), lines.lines.len()), ("b", 10));
 }
@@ -74,13 +77,13 @@ async fn follow_includes_later_tasks() {
     let mut session = manager.session().await;
     let mut publisher = manager.publisher().await;
     let follow = wire::LogOptions { follow: true, ..Default::default() };
-    publisher.subscribe("a", 1 << 20, follow).await;
+    publisher.subscribe("a", AMPLE_CREDIT, follow).await;
     assert!(publisher.next().await.caught_up);
-    session.complete(&[task(1)]).await;
+    session.assign_all(&[task(1)]).await;
     assert_eq!(publisher.next().await.lines.len(), 10);
-    publisher.order(Message::Close("a".to_owned())).await;
+    publisher.send(Message::Close("a".to_owned())).await;
     // The first subscription is closed; another one shows that the stream still works.
-    publisher.subscribe("b", 1 << 20, Default::default()).await;
+    publisher.subscribe("b", AMPLE_CREDIT, Default::default()).await;
     assert_eq!(publisher.next().await.subscription_id, "b");
 }
 
@@ -92,19 +95,20 @@ async fn lines_of_several_tasks_are_in_the_order_of_time() {
     node.start(&["m1"]);
     let mut session = manager.session().await;
     let mut publisher = manager.publisher().await;
-    session.complete(&[task(1), task(2), task(3)]).await;
+    session.assign_all(&[task(1), task(2), task(3)]).await;
     node.until(|node| {
-        let requests = node.machine.requests();
+        let requests = node.machine.take_requests();
         requests.iter().filter(|request| request.starts_with("wait")).count() == 3
     })
     .await;
-    let mut all: Vec<u64> = (0..30).map(|line| line / 6 * 100 + line % 3 + 1).collect();
-    all.sort_unstable();
+    // Each of the three tasks has two lines at 0, 100, 200, 300 and 400, plus its number.
+    let mut all_times: Vec<u64> = (0..30).map(|line| line / 6 * 100 + line % 3 + 1).collect();
+    all_times.sort_unstable();
     for follow in [false, true] {
         for tail in [None, Some(0), Some(1), Some(7), Some(30), Some(1000), Some(u64::MAX)] {
             let options = wire::LogOptions { follow, tail, ..Default::default() };
             let id = format!("{follow} {tail:?}");
-            publisher.subscribe(&id, 1 << 20, options).await;
+            publisher.subscribe(&id, AMPLE_CREDIT, options).await;
             let mut times = vec![];
             let mut length = 0;
             loop {
@@ -117,7 +121,8 @@ async fn lines_of_several_tasks_are_in_the_order_of_time() {
                 }
             }
             let count = tail.map_or(30, |tail| tail.min(30)) as usize;
-            assert_eq!(times, all[30 - count..], "{id}");
+            assert_eq!(times, all_times[30 - count..], "{id}");
+            // A tail of `u64::MAX` exceeds the limit and counts as no tail, so no length is sent.
             let is_limited = tail.is_some_and(|tail| tail <= 1000);
             assert_eq!(length, if is_limited { count as u64 } else { 0 }, "{id}");
         }

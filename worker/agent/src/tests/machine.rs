@@ -43,7 +43,7 @@ impl Machine {
     }
 
     /// Requests since the last call.
-    pub(super) fn requests(&self) -> Vec<String> {
+    pub(super) fn take_requests(&self) -> Vec<String> {
         std::mem::take(&mut *self.requests.lock())
     }
 
@@ -61,9 +61,9 @@ fn number_of(task: TaskId) -> u64 {
 
 /// An executor on the machine, as in a new process.
 #[derive(Clone)]
-pub(super) struct Sim(pub(super) Arc<Machine>);
+pub(super) struct MachineExecutor(pub(super) Arc<Machine>);
 
-impl SimulatedExecutor for Sim {
+impl SimulatedExecutor for MachineExecutor {
     fn containers(&self) -> &SimulatedContainers {
         &self.0.containers
     }
@@ -95,8 +95,8 @@ impl SimulatedExecutor for Sim {
         self.0.problem.subscribe()
     }
 
-    /// Ten lines of 1000 bytes, two at a time, then with `follow` the end of the container. The
-    /// lines of several tasks alternate.
+    /// Ten lines of 1000 bytes, at the times 0, 0, 100, 100 and so on, plus the number of the task,
+    /// so the lines of several tasks alternate. With `follow`, the log ends with the container.
     fn logs(&self, task: TaskId, options: LogOptions) -> LogStream {
         let Some(mut exit_code) = self.0.containers.exit_code(task) else {
             return Box::pin(futures::stream::empty());

@@ -23,11 +23,12 @@ use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Response, Status};
 use types::{Activity, NodeId, System, Task, TaskId, TaskState, TaskStatus};
 
-use super::machine::{Machine, Sim};
+use super::machine::{Machine, MachineExecutor};
 use crate::{Agent, Announcement, DialError, Files, ManagerDialer, NodeNotice, Options};
 
 /// Longer than anything a test waits for.
 const LONG: Duration = Duration::from_secs(60);
+const HEARTBEAT_NANOS: u64 = 1_000_000_000;
 
 /// The managers, by address.
 #[derive(Clone, Default)]
@@ -53,7 +54,8 @@ impl ManagerDialer for Network {
 pub(super) struct Manager {
     sessions: mpsc::Receiver<Session>,
     publishers: mpsc::Receiver<Publisher>,
-    /// Address to which it redirects agents, if it is not the leader.
+    /// `None` while this manager is the leader. Otherwise it refuses sessions, and redirects agents
+    /// to this address; an empty address means that it knows no leader.
     pub(super) leader: watch::Sender<Option<String>>,
     /// Last recovery of the cluster that it knows.
     pub(super) recovered_at: u64,
@@ -71,7 +73,8 @@ struct Service {
 pub(super) struct Session {
     incoming: Streaming<wire::AgentMessage>,
     outgoing: mpsc::Sender<Result<wire::ManagerMessage, Status>>,
-    number: u64,
+    /// The `results_in` of the last assignment set.
+    last_set: u64,
     /// Store index of the state of which the manager sends assignments.
     pub(super) version: u64,
     answers_heartbeats: bool,
@@ -106,18 +109,18 @@ impl Manager {
         Self { sessions, publishers, leader, recovered_at: 0, _server: server }
     }
 
-    /// Returns the next session with its first message.
+    /// Accepts the next session: receives `Register`, and responds with `Started`.
     pub(super) async fn session(&mut self) -> Session {
-        self.sessions_within(LONG).await.expect("a session is opened")
+        self.session_within(LONG).await.expect("a session is opened")
     }
 
-    pub(super) async fn sessions_within(&mut self, time: Duration) -> Option<Session> {
+    pub(super) async fn session_within(&mut self, time: Duration) -> Option<Session> {
         let mut session = tokio::time::timeout(time, self.sessions.recv()).await.ok()??;
         let first = session.incoming.message().await.unwrap().unwrap().message.unwrap();
         assert!(matches!(first, agent_message::Message::Register(_)), "{first:?}");
         let started = wire::SessionStarted {
             session_id: "s".to_owned(),
-            heartbeat_period: 1_000_000_000,
+            heartbeat_period: HEARTBEAT_NANOS,
             recovered_at: self.recovered_at,
         };
         session.send(manager_message::Message::Started(started)).await;
@@ -155,7 +158,7 @@ impl Dispatcher for Service {
         let session = Session {
             incoming: request.into_inner(),
             outgoing,
-            number: 0,
+            last_set: 0,
             version: 0,
             answers_heartbeats: true,
         };
@@ -189,24 +192,24 @@ impl Session {
     }
 
     /// Sends the complete set of tasks.
-    pub(super) async fn complete(&mut self, tasks: &[Task]) {
+    pub(super) async fn assign_all(&mut self, tasks: &[Task]) {
         let changes = tasks.iter().map(|task| Change::UpdateTask(Box::new(task.into()))).collect();
         self.assign(Kind::Complete, 0, changes).await;
     }
 
     /// Sends changes that follow the previous set.
-    pub(super) async fn change(&mut self, changes: Vec<Change>) {
-        self.assign(Kind::Incremental, self.number, changes).await;
+    pub(super) async fn assign_changes(&mut self, changes: Vec<Change>) {
+        self.assign(Kind::Incremental, self.last_set, changes).await;
     }
 
     pub(super) async fn assign(&mut self, kind: Kind, applies_to: u64, changes: Vec<Change>) {
-        self.number += 1;
+        self.last_set += 1;
         let changes =
             changes.into_iter().map(|c| wire::AssignmentChange { change: Some(c) }).collect();
         let set = wire::Assignments {
             kind: kind.into(),
             applies_to,
-            results_in: self.number,
+            results_in: self.last_set,
             changes,
             version: self.version,
             ..wire::Assignments::default()
@@ -225,7 +228,7 @@ impl Session {
                 agent_message::Message::EndpointsApplied(wire::EndpointsApplied {}) => {}
                 agent_message::Message::Heartbeat(wire::Heartbeat {}) => {
                     if self.answers_heartbeats {
-                        let ack = wire::HeartbeatAck { heartbeat_period: 1_000_000_000 };
+                        let ack = wire::HeartbeatAck { heartbeat_period: HEARTBEAT_NANOS };
                         self.send(manager_message::Message::Heartbeat(ack)).await;
                     }
                 }
@@ -234,7 +237,7 @@ impl Session {
         }
     }
 
-    /// Returns the next batch without acknowledging it.
+    /// Returns the sequence number and the statuses of the next batch, without acknowledging it.
     pub(super) async fn batch(&mut self) -> (u64, Vec<(TaskId, TaskStatus)>) {
         match self.receive().await {
             Some(agent_message::Message::Statuses(batch)) => {
@@ -253,7 +256,7 @@ impl Session {
     }
 
     /// Acknowledges reports until this task is in this state. Returns that status.
-    pub(super) async fn until(&mut self, task: u128, state: TaskState) -> TaskStatus {
+    pub(super) async fn wait_for_state(&mut self, task: u128, state: TaskState) -> TaskStatus {
         loop {
             let (sequence, reports) = self.batch().await;
             self.acknowledge(sequence).await;
@@ -301,7 +304,7 @@ impl Node {
             dialer: Arc::new(self.network.clone()),
             managers: managers.iter().map(|m| (*m).to_owned()).collect(),
             announcements: self.announcements.clone(),
-            executor: Arc::new(Sim(self.machine.clone())),
+            executor: Arc::new(MachineExecutor(self.machine.clone())),
             networks: Arc::new(NoNetworks::default()),
             notices,
             permissions: crate::ContainerPermissions::default(),

@@ -16,16 +16,16 @@ async fn restarted_agent_resumes_containers() {
     let mut node = Node::new(&network);
     node.start(&["m1"]);
     let mut session = manager.session().await;
-    session.complete(&[task(1)]).await;
-    let running = session.until(1, TaskState::Running).await;
-    node.machine.requests();
+    session.assign_all(&[task(1)]).await;
+    let running = session.wait_for_state(1, TaskState::Running).await;
+    node.machine.take_requests();
 
     let (message, ()) = tokio::join!(session.receive(), node.stop());
     assert!(matches!(message, Some(agent_message::Message::Disconnect(_))), "{message:?}");
     drop(session);
     // Without managers the task still runs.
     node.start(&[]);
-    node.until(|node| node.machine.requests() == ["wait 1"]).await;
+    node.until(|node| node.machine.take_requests() == ["wait 1"]).await;
     node.machine.exit(1, 5);
     node.stop_after_record(1, TaskState::Failed).await;
 
@@ -33,13 +33,13 @@ async fn restarted_agent_resumes_containers() {
     let mut session = manager.session().await;
     let mut known = task(1);
     known.status = running;
-    session.complete(&[known]).await;
-    let status = session.until(1, TaskState::Failed).await;
+    session.assign_all(&[known]).await;
+    let status = session.wait_for_state(1, TaskState::Failed).await;
     assert_eq!(
         status.err, "task: non-zero exit (5)",
         "statuses without managers are reported later"
     );
-    assert!(node.machine.requests().is_empty());
+    assert!(node.machine.take_requests().is_empty());
 }
 
 #[tokio::test]
@@ -49,17 +49,17 @@ async fn killed_agent_resumes_containers() {
     let mut node = Node::new(&network);
     node.start(&["m1"]);
     let mut session = manager.session().await;
-    session.complete(&[task(1), task(2)]).await;
-    session.until(2, TaskState::Running).await;
+    session.assign_all(&[task(1), task(2)]).await;
+    session.wait_for_state(2, TaskState::Running).await;
     node.kill().await;
     drop(session);
-    node.machine.requests();
+    node.machine.take_requests();
     node.start(&["m1"]);
     let mut session = manager.session().await;
-    session.complete(&[task(1), task(2), task(3)]).await;
-    session.until(3, TaskState::Running).await;
-    let calls = node.machine.requests();
-    assert!(!calls.iter().any(|a| a.starts_with("shutdown") || a.starts_with("remove")));
+    session.assign_all(&[task(1), task(2), task(3)]).await;
+    session.wait_for_state(3, TaskState::Running).await;
+    let calls = node.machine.take_requests();
+    assert!(!calls.iter().any(|call| call.starts_with("shutdown") || call.starts_with("remove")));
     assert!(node.machine.has_container(1) && node.machine.has_container(2));
 }
 
@@ -73,20 +73,20 @@ async fn agent_follows_the_managers_of_the_last_recovery() {
     let mut node = Node::new(&network);
     node.start(&["m1"]);
     let mut session = old.session().await;
-    session.complete(&[task(1)]).await;
-    session.until(1, TaskState::Running).await;
+    session.assign_all(&[task(1)]).await;
+    session.wait_for_state(1, TaskState::Running).await;
     let announcement =
         Announcement { recovered_at: Timestamp(5), managers: [(2, "m2".to_owned())].into() };
     node.announcements.send_replace(announcement);
     let session = new.session().await;
     assert!(node.machine.has_container(1), "the task keeps running");
 
-    // The agent does not return, although this is the only manager that responds.
+    // The agent refuses the replaced manager and keeps retrying, although no other one responds.
     drop(session);
     drop(new);
     old.session().await;
-    let again = old.session().await;
-    drop(again);
+    let retry = old.session().await;
+    drop(retry);
     assert_eq!(node.announcements.borrow().recovered_at, Timestamp(5));
 }
 
@@ -106,20 +106,21 @@ async fn assignments_from_an_old_state_remove_no_task() {
     let old = assigned_at(1, 10);
     let new = assigned_at(2, 30);
     session.version = 30;
-    session.complete(&[old.clone(), new]).await;
-    session.until(2, TaskState::Running).await;
+    session.assign_all(&[old.clone(), new]).await;
+    session.wait_for_state(2, TaskState::Running).await;
     // The records on disk contain the version too.
     node.kill().await;
     drop(session);
     node.start(&["m1"]);
 
+    // Task 2, assigned at index 30, is missing in both sets. Only the newer state removes it.
     for (version, is_kept) in [(20, true), (40, false)] {
         let mut session = manager.session().await;
-        node.machine.requests();
+        node.machine.take_requests();
         session.version = version;
         let next = assigned_at(u128::from(version), version);
-        session.complete(&[old.clone(), next]).await;
-        session.until(version.into(), TaskState::Running).await;
+        session.assign_all(&[old.clone(), next]).await;
+        session.wait_for_state(version.into(), TaskState::Running).await;
         if !is_kept {
             node.until(|node| !node.machine.has_container(2)).await;
         }
@@ -145,14 +146,14 @@ async fn assignments_after_a_recovery_replace_earlier_ones() {
     let lost = assigned_at(2, 30);
     let mut session = manager.session().await;
     session.version = 30;
-    session.complete(&[known.clone(), lost]).await;
-    session.until(2, TaskState::Running).await;
+    session.assign_all(&[known.clone(), lost]).await;
+    session.wait_for_state(2, TaskState::Running).await;
     drop(session);
 
     manager.recovered_at = 40;
     let mut session = manager.session().await;
     session.version = 20;
-    session.complete(&[known]).await;
+    session.assign_all(&[known]).await;
     node.until(|node| !node.machine.has_container(2)).await;
     assert!(node.machine.has_container(1));
 }
@@ -164,25 +165,26 @@ async fn unacknowledged_statuses_are_reported_again() {
     let mut node = Node::new(&network);
     node.start(&["m1"]);
     let mut session = manager.session().await;
-    session.complete(&[task(1)]).await;
+    session.assign_all(&[task(1)]).await;
     let (_, first) = session.batch().await;
     assert_eq!(first[0].0, TaskId::from_number(1));
-    node.until(|node| node.machine.requests().contains(&"wait 1".to_owned())).await;
+    node.until(|node| node.machine.take_requests().contains(&"wait 1".to_owned())).await;
     drop(session);
 
     let mut session = manager.session().await;
     let mut stored = task(1);
-    let (sequence, again) = session.batch().await;
+    let (sequence, resent) = session.batch().await;
+    let (_, resent_status) = &resent[0];
     assert_eq!(
-        again[0].1.state,
+        resent_status.state,
         TaskState::Running,
         "the latest status, not the unacknowledged one"
     );
     session.acknowledge(sequence).await;
     // The manager stored the status with its own timestamp: nothing is left to report.
-    stored.status = again[0].1.clone();
+    stored.status = resent_status.clone();
     stored.status.applied_at = types::Timestamp(9);
-    session.complete(&[stored, task(2)]).await;
+    session.assign_all(&[stored, task(2)]).await;
     let (_, reports) = session.batch().await;
     assert!(reports.iter().all(|(id, _)| *id == TaskId::from_number(2)), "{reports:?}");
 }
@@ -232,6 +234,7 @@ async fn unresponsive_manager_is_replaced() {
     let mut node = Node::new(&network);
     node.start(&["m1", "m2"]);
     let mut session = first.session().await;
+    // While `receive` answers heartbeats, the session stays open.
     tokio::select! {
         message = session.receive() => panic!("{message:?}"),
         () = tokio::time::sleep(Duration::from_secs(30)) => {}
@@ -247,7 +250,8 @@ async fn unresponsive_manager_is_replaced() {
     assert!(silent.elapsed() < Duration::from_secs(4), "{:?}", silent.elapsed());
 }
 
-/// Otherwise overloaded nodes would reconnect all the time, which increases the load.
+/// A jump of the clock simulates the suspension. If it ended the session, overloaded nodes would
+/// reconnect all the time, which increases the load.
 #[tokio::test(start_paused = true)]
 async fn suspended_agent_keeps_its_session() {
     let network = Network::default();
@@ -271,11 +275,12 @@ async fn non_consecutive_assignment_set_reopens_session() {
     let mut node = Node::new(&network);
     node.start(&["m1"]);
     let mut session = manager.session().await;
-    session.complete(&[]).await;
-    session.assign(Kind::Incremental, 77, vec![]).await;
+    session.assign_all(&[]).await;
+    let unknown_set = 77;
+    session.assign(Kind::Incremental, unknown_set, vec![]).await;
     let mut session = manager.session().await;
-    session.complete(&[task(1)]).await;
-    session.until(1, TaskState::Running).await;
+    session.assign_all(&[task(1)]).await;
+    session.wait_for_state(1, TaskState::Running).await;
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use executor::Error;
 use proto::dispatcher::assignment_change::Change;
+use proto::dispatcher::assignments::Kind;
 use types::{TaskId, TaskState, TaskStatus};
 
 use super::manager::{Manager, Network, Node, Session};
@@ -31,52 +32,56 @@ fn remove(task: u128) -> Change {
 #[tokio::test]
 async fn task_runs_completes_and_is_removed() {
     let (_manager, node, mut session) = in_session().await;
-    session.complete(&[task(1)]).await;
-    let status = session.until(1, TaskState::Running).await;
+    session.assign_all(&[task(1)]).await;
+    let status = session.wait_for_state(1, TaskState::Running).await;
     assert_eq!((status.message.as_str(), status.err.as_str()), ("started", ""));
     assert_eq!(status.container_status.unwrap().pid, 1);
     assert!(status.timestamp.is_set() && node.has_record(1));
 
     node.machine.exit(1, 3);
-    let status = session.until(1, TaskState::Failed).await;
+    let status = session.wait_for_state(1, TaskState::Failed).await;
     assert_eq!(status.err, "task: non-zero exit (3)");
     assert_eq!(status.container_status.unwrap().exit_code, Some(3));
-    assert_eq!(node.machine.requests(), ["prepare 1", "start 1", "wait 1"]);
+    assert_eq!(node.machine.take_requests(), ["prepare 1", "start 1", "wait 1"]);
     assert!(node.machine.has_container(1), "its logs are still available");
 
-    session.change(vec![remove(1)]).await;
+    session.assign_changes(vec![remove(1)]).await;
     node.until(|node| !node.machine.has_container(1) && !node.has_record(1)).await;
-    assert_eq!(node.machine.requests(), ["remove 1"], "an exited container is not stopped again");
+    assert_eq!(
+        node.machine.take_requests(),
+        ["remove 1"],
+        "an exited container is not stopped again"
+    );
 }
 
 #[tokio::test]
 async fn exit_is_reported_immediately() {
     let (_manager, node, mut session) = in_session().await;
-    session.complete(&[task(1)]).await;
-    session.until(1, TaskState::Running).await;
-    node.until(|node| node.machine.requests().contains(&"wait 1".to_owned())).await;
+    session.assign_all(&[task(1)]).await;
+    session.wait_for_state(1, TaskState::Running).await;
+    node.until(|node| node.machine.take_requests().contains(&"wait 1".to_owned())).await;
     tokio::time::pause();
     let before = tokio::time::Instant::now();
     node.machine.exit(1, 137);
-    session.until(1, TaskState::Failed).await;
+    session.wait_for_state(1, TaskState::Failed).await;
     assert_eq!(before.elapsed(), Duration::ZERO, "the paused clock does not advance during work");
 }
 
 #[tokio::test]
 async fn desired_state_only_increases() {
     let (_manager, node, mut session) = in_session().await;
-    session.complete(&[desired(1, TaskState::Ready)]).await;
-    session.until(1, TaskState::Ready).await;
-    session.change(vec![update(desired(1, TaskState::Running))]).await;
-    session.until(1, TaskState::Running).await;
-    session.change(vec![update(desired(1, TaskState::Ready))]).await;
-    session.change(vec![update(desired(1, TaskState::Shutdown))]).await;
-    session.until(1, TaskState::Shutdown).await;
-    session.change(vec![update(desired(1, TaskState::Running)), update(task(2))]).await;
-    session.until(2, TaskState::Running).await;
-    let calls = node.machine.requests();
-    assert_eq!(calls.iter().filter(|a| a.starts_with("start 1")).count(), 1, "{calls:?}");
-    assert_eq!(calls.iter().filter(|a| a.starts_with("shutdown")).count(), 1, "{calls:?}");
+    session.assign_all(&[desired(1, TaskState::Ready)]).await;
+    session.wait_for_state(1, TaskState::Ready).await;
+    session.assign_changes(vec![update(desired(1, TaskState::Running))]).await;
+    session.wait_for_state(1, TaskState::Running).await;
+    session.assign_changes(vec![update(desired(1, TaskState::Ready))]).await;
+    session.assign_changes(vec![update(desired(1, TaskState::Shutdown))]).await;
+    session.wait_for_state(1, TaskState::Shutdown).await;
+    session.assign_changes(vec![update(desired(1, TaskState::Running)), update(task(2))]).await;
+    session.wait_for_state(2, TaskState::Running).await;
+    let calls = node.machine.take_requests();
+    assert_eq!(calls.iter().filter(|call| call.starts_with("start 1")).count(), 1, "{calls:?}");
+    assert_eq!(calls.iter().filter(|call| call.starts_with("shutdown")).count(), 1, "{calls:?}");
 }
 
 #[tokio::test]
@@ -89,22 +94,23 @@ async fn stop_signal_waits_for_the_stop_delay() {
         spec.container.stop_delay = Some(DELAY);
         task
     };
-    session.complete(&[]).await;
+    session.assign_all(&[]).await;
     for (number, exits) in [(1, true), (2, false)] {
-        let waits = |node: &Node| node.machine.requests().contains(&format!("wait {number}"));
+        let waits = |node: &Node| node.machine.take_requests().contains(&format!("wait {number}"));
         let run = with_delay(number, TaskState::Running);
-        session.change(vec![update(run)]).await;
-        session.until(number, TaskState::Running).await;
+        session.assign_changes(vec![update(run)]).await;
+        session.wait_for_state(number, TaskState::Running).await;
         node.until(waits).await;
         tokio::time::pause();
         let before = tokio::time::Instant::now();
         let stop = with_delay(number, TaskState::Shutdown);
-        session.change(vec![update(stop)]).await;
+        session.assign_changes(vec![update(stop)]).await;
+        // The runner waits for the container again during the stop delay.
         node.until(waits).await;
         if exits {
             node.machine.exit(number, 0);
         }
-        session.until(number, TaskState::Shutdown).await;
+        session.wait_for_state(number, TaskState::Shutdown).await;
         assert_eq!(before.elapsed() < DELAY, exits, "a container that exits ends the delay");
         tokio::time::resume();
     }
@@ -113,11 +119,13 @@ async fn stop_signal_waits_for_the_stop_delay() {
 #[tokio::test]
 async fn complete_set_removes_missing_tasks() {
     let (_manager, node, mut session) = in_session().await;
-    session.complete(&[task(1), task(2)]).await;
-    session.until(2, TaskState::Running).await;
-    session.complete(&[task(2)]).await;
+    session.assign_all(&[task(1), task(2)]).await;
+    session.wait_for_state(2, TaskState::Running).await;
+    session.assign_all(&[task(2)]).await;
     node.until(|node| !node.machine.has_container(1)).await;
-    assert!(node.machine.requests().ends_with(&["shutdown 1".to_owned(), "remove 1".to_owned()]));
+    assert!(
+        node.machine.take_requests().ends_with(&["shutdown 1".to_owned(), "remove 1".to_owned()])
+    );
     assert!(node.machine.has_container(2));
 }
 
@@ -125,41 +133,41 @@ async fn complete_set_removes_missing_tasks() {
 async fn removed_task_cancels_its_current_step() {
     let (_manager, node, mut session) = in_session().await;
     node.machine.hang_in_prepare();
-    session.complete(&[task(1)]).await;
-    node.until(|node| node.machine.requests().contains(&"prepare 1".to_owned())).await;
-    session.change(vec![remove(1)]).await;
+    session.assign_all(&[task(1)]).await;
+    node.until(|node| node.machine.take_requests().contains(&"prepare 1".to_owned())).await;
+    session.assign_changes(vec![remove(1)]).await;
     node.until(|node| !node.has_record(1)).await;
-    assert_eq!(node.machine.requests(), ["shutdown 1", "remove 1"]);
+    assert_eq!(node.machine.take_requests(), ["shutdown 1", "remove 1"]);
 }
 
-/// Each task can wait for a registry, a volume or a health check, for any time.
+/// A task can wait indefinitely for a registry, volume or health check without blocking others.
 #[tokio::test]
 async fn waiting_tasks_stop_no_others() {
     const WAITING: u128 = 60;
     let (_manager, node, mut session) = in_session().await;
     node.machine.hang_in_prepare();
     let waiting: Vec<_> = (1..=WAITING).map(task).collect();
-    session.complete(&waiting).await;
+    session.assign_all(&waiting).await;
     let begun = RefCell::new(BTreeSet::new());
     node.until(|node| {
-        begun.borrow_mut().extend(node.machine.requests());
+        begun.borrow_mut().extend(node.machine.take_requests());
         begun.borrow().len() == waiting.len()
     })
     .await;
-    session.change(vec![remove(1)]).await;
+    session.assign_changes(vec![remove(1)]).await;
     node.until(|node| !node.has_record(1)).await;
 }
 
 #[tokio::test]
 async fn problem_of_running_task_is_visible_until_it_is_solved() {
     let (_manager, mut node, mut session) = in_session().await;
-    session.complete(&[task(1)]).await;
-    assert_eq!(session.until(1, TaskState::Running).await.err, "");
+    session.assign_all(&[task(1)]).await;
+    assert_eq!(session.wait_for_state(1, TaskState::Running).await.err, "");
     let problem = "health check failed: exit code 1";
     node.machine.problem.send_replace(problem.to_owned());
-    assert_eq!(session.until(1, TaskState::Running).await.err, problem);
+    assert_eq!(session.wait_for_state(1, TaskState::Running).await.err, problem);
     node.machine.problem.send_replace(String::new());
-    assert_eq!(session.until(1, TaskState::Running).await.err, "");
+    assert_eq!(session.wait_for_state(1, TaskState::Running).await.err, "");
     node.stop().await;
 }
 
@@ -168,40 +176,44 @@ async fn problem_of_running_task_is_visible_until_it_is_solved() {
 async fn panicked_runner_is_replaced() {
     let (_manager, node, mut session) = in_session().await;
     *node.machine.panics.lock() = 2;
-    session.complete(&[task(1)]).await;
-    session.until(1, TaskState::Running).await;
-    session.change(vec![update(task(2))]).await;
-    session.until(2, TaskState::Running).await;
+    session.assign_all(&[task(1)]).await;
+    session.wait_for_state(1, TaskState::Running).await;
+    session.assign_changes(vec![update(task(2))]).await;
+    session.wait_for_state(2, TaskState::Running).await;
 }
 
 #[tokio::test]
 async fn orphaned_task_is_stopped() {
     let (_manager, node, mut session) = in_session().await;
-    session.complete(&[task(1)]).await;
-    session.until(1, TaskState::Running).await;
+    session.assign_all(&[task(1)]).await;
+    session.wait_for_state(1, TaskState::Running).await;
     let mut orphan = task(1);
     orphan.status = TaskStatus { state: TaskState::Orphaned, ..TaskStatus::default() };
-    session.complete(&[orphan]).await;
-    session.until(1, TaskState::Shutdown).await;
-    assert!(node.machine.requests().contains(&"shutdown 1".to_owned()));
+    session.assign_all(&[orphan]).await;
+    session.wait_for_state(1, TaskState::Shutdown).await;
+    assert!(node.machine.take_requests().contains(&"shutdown 1".to_owned()));
 }
 
 #[tokio::test]
 async fn errors_reject_task_or_are_retried() {
     let (_manager, node, mut session) = in_session().await;
     node.machine.fail_next("prepare", Error::Fatal("No such image: x".to_owned()));
-    session.complete(&[task(1)]).await;
-    let status = session.until(1, TaskState::Rejected).await;
+    session.assign_all(&[task(1)]).await;
+    let status = session.wait_for_state(1, TaskState::Rejected).await;
     assert_eq!((status.message.as_str(), status.err.as_str()), ("preparing", "No such image: x"));
 
     node.machine.fail_next("start", Error::Temporary("busy".to_owned()));
-    session.change(vec![update(task(2))]).await;
+    session.assign_changes(vec![update(task(2))]).await;
     let before = tokio::time::Instant::now();
-    let status = session.until(2, TaskState::Starting).await;
-    let troubled =
-        if status.err.is_empty() { session.until(2, TaskState::Starting).await } else { status };
-    assert_eq!(troubled.err, "busy");
-    let status = session.until(2, TaskState::Running).await;
+    // The first STARTING status can be reported before the start has failed.
+    let status = session.wait_for_state(2, TaskState::Starting).await;
+    let with_error = if status.err.is_empty() {
+        session.wait_for_state(2, TaskState::Starting).await
+    } else {
+        status
+    };
+    assert_eq!(with_error.err, "busy");
+    let status = session.wait_for_state(2, TaskState::Running).await;
     assert_eq!(status.err, "", "the error is cleared after success");
     assert!(before.elapsed() >= Duration::from_secs(1), "not before one second");
 }
@@ -209,16 +221,9 @@ async fn errors_reject_task_or_are_retried() {
 #[tokio::test]
 async fn task_of_newer_release_is_rejected() {
     let (_manager, _node, mut session) = in_session().await;
-    let mut strange = proto::objects::Task::from(&task(1));
-    strange.desired_state = 999;
-    session.change_complete(strange).await;
-    let status = session.until(1, TaskState::Rejected).await;
+    let mut unknown_state = proto::objects::Task::from(&task(1));
+    unknown_state.desired_state = 999;
+    session.assign(Kind::Complete, 0, vec![Change::UpdateTask(Box::new(unknown_state))]).await;
+    let status = session.wait_for_state(1, TaskState::Rejected).await;
     assert!(status.err.contains("does not support"), "{}", status.err);
-}
-
-impl Session {
-    async fn change_complete(&mut self, task: proto::objects::Task) {
-        let kind = proto::dispatcher::assignments::Kind::Complete;
-        self.assign(kind, 0, vec![Change::UpdateTask(Box::new(task))]).await;
-    }
 }

@@ -14,13 +14,13 @@ use crate::{Error, ErrorKind};
 /// A new image from a container.
 #[derive(Clone, Debug)]
 pub struct Commit {
-    /// Name of the image; can be empty.
+    /// Name of the image; empty for an image without a name.
     pub image: String,
     pub author: String,
     pub message: String,
     /// Replaces the health check of the container.
     pub healthcheck: Option<Healthcheck>,
-    /// Instructions of a Dockerfile that change its settings.
+    /// Dockerfile instructions, such as `ENV A=1`, that change the configuration of the image.
     pub changes: Vec<String>,
     /// Whether a local container is paused in the meantime.
     pub pause: bool,
@@ -47,8 +47,9 @@ impl Containers {
             None => spec.image.to_string(),
         };
         let parent = images.inspect(&parent)?;
-        let mut config = settings(parent.config, spec);
-        add_described(&mut config, self.describe(found.id(), false).await?);
+        let mut config = merged_config(parent.config, spec);
+        let with_size = false;
+        add_inspected_settings(&mut config, self.describe(found.id(), with_size).await?);
         config.healthcheck = request.healthcheck.or(config.healthcheck);
         config.apply_all(&request.changes)?;
         let id = found.task.id;
@@ -113,7 +114,7 @@ async fn commit(
 }
 
 /// The defaults of an image, replaced by the settings of a container, as in Docker.
-fn settings(mut config: ImageConfig, spec: &ContainerSpec) -> ImageConfig {
+fn merged_config(mut config: ImageConfig, spec: &ContainerSpec) -> ImageConfig {
     if !spec.command.is_empty() {
         config.entrypoint.clone_from(&spec.command);
         config.cmd.clear();
@@ -139,9 +140,9 @@ fn settings(mut config: ImageConfig, spec: &ContainerSpec) -> ImageConfig {
     config
 }
 
-/// Takes the settings that the description of a container has already merged with those of its
-/// image, and those that only matter to builds.
-fn add_described(config: &mut ImageConfig, container: ContainerDocument) {
+/// Copies settings from the `inspect` document of a container: stop signal, exposed ports and
+/// volumes, which already include those of its image, and `ONBUILD` and `SHELL` if it has its own.
+fn add_inspected_settings(config: &mut ImageConfig, container: ContainerDocument) {
     for (name, list) in [("OnBuild", &mut config.on_build), ("Shell", &mut config.shell)] {
         let requested = container.requested.get(name).cloned().unwrap_or_default();
         let requested: Vec<String> = serde_json::from_value(requested).unwrap_or_default();
@@ -175,12 +176,12 @@ mod tests {
             dir: "/srv/".into(),
             ..ContainerSpec::default()
         };
-        let config = settings(image.clone(), &spec);
+        let config = merged_config(image.clone(), &spec);
         assert_eq!(config.entrypoint, ["/start"]);
         assert_eq!(config.cmd, ["sh"]);
         assert_eq!(config.env, ["B=4", "C", "A=1"]);
         assert_eq!((&*config.user, &*config.working_dir), ("web", "/srv"));
         let command = ContainerSpec { command: texts(&["/other"]), ..ContainerSpec::default() };
-        assert_eq!(settings(image, &command).cmd, [""; 0]);
+        assert_eq!(merged_config(image, &command).cmd, [""; 0]);
     }
 }

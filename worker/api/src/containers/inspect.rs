@@ -17,6 +17,8 @@ use super::lookup::NodeContainer;
 use crate::{Error, ErrorKind};
 
 impl Containers {
+    /// Describes a container like `docker inspect`. If that fails because the container is being
+    /// removed, the error is `NotFound`.
     pub async fn describe(&self, key: &str, with_size: bool) -> Result<ContainerDocument, Error> {
         let found = self.any_container(key).await?;
         let id = found.task.id;
@@ -52,7 +54,7 @@ impl Containers {
         let local = self.local().ok().filter(|_| found.task.is_local());
         let local = local.map(|local| local.get(found.id())).transpose()?;
         let container = self.open(&found).await?;
-        let is_held = container.is_held();
+        let is_paused_for_export = container.is_held();
         let id = found.docker_id();
         let name = format!("/{}", found.docker_name());
         let image = local.as_ref().map(|local| local.image);
@@ -68,28 +70,28 @@ impl Containers {
         let document = ContainerDocument { id, name, ..document };
         let owner = local.as_ref().and_then(|local| self.network_owner(local));
         let networks = self.executor()?.networks();
-        let added: Vec<String> = local
+        let added_networks: Vec<String> = local
             .iter()
             .flat_map(|local| &local.status.added_networks)
             .map(|key| network_name(key, networks))
             .collect();
         let mut document = match local {
-            Some(local) => describe_local(document, &local, networks, &added),
+            Some(local) => describe_local(document, &local, networks, &added_networks),
             None => document,
         };
         if let Some(owner) = owner {
             document.config.hostname = owner.hostname();
         }
-        document.add_dns_names(&added);
-        if is_held && document.state.status == inspect::Status::Running {
+        document.add_dns_names(&added_networks);
+        if is_paused_for_export && document.state.status == inspect::Status::Running {
             document.state.status = inspect::Status::Paused;
             document.state.paused = true;
         }
-        end_health(&mut document.state);
+        set_health_if_not_running(&mut document.state);
         Ok(document)
     }
 
-    /// The container whose network and hostname this one has from its first start on.
+    /// With `--network container:OWNER`, the owner, whose hostname applies after the first start.
     fn network_owner(&self, container: &LocalContainer) -> Option<Arc<LocalContainer>> {
         let NetworkMode::Container(key) = &container.spec.network_mode else {
             return None;
@@ -99,29 +101,30 @@ impl Containers {
     }
 }
 
-/// Adds what only exists without a service. The container has not yet run on the `added` networks.
+/// Adds the fields that only local containers have. `added_networks` are the names of networks that
+/// the container was connected to, but has not run on yet.
 fn describe_local(
     mut document: ContainerDocument,
     container: &LocalContainer,
     networks: &Networks,
-    added: &[String],
+    added_networks: &[String],
 ) -> ContainerDocument {
     document.add_local(&with_network_names(&container.spec, networks));
     let spec = &container.spec;
-    let is_named_as_node =
+    let has_hostname_of_node =
         spec.network_mode == NetworkMode::Host && spec.task.container.hostname.is_empty();
-    document.config.hostname = if is_named_as_node {
+    document.config.hostname = if has_hostname_of_node {
         let names = rustix::system::uname();
         names.nodename().to_string_lossy().into_owned()
     } else {
         container.hostname()
     };
-    // As in Docker, a container knows the ID of a network from its first start with it on.
+    // As in Docker, the ID of a network is only shown once the container has started on it.
     for (name, endpoint) in &mut document.network_settings.networks {
         let id = predefined::id(name).or_else(|| networks.find_network(name).ok());
         if endpoint.network_id.is_empty()
             && container.status.started_at > 0
-            && !added.contains(name)
+            && !added_networks.contains(name)
         {
             endpoint.network_id = id.map_or_else(String::new, |id| id.to_string());
         }
@@ -175,7 +178,7 @@ fn network_name(key: &str, networks: &Networks) -> String {
 }
 
 /// As in Docker, a container has no health before its start, and is unhealthy after its end.
-fn end_health(state: &mut State) {
+fn set_health_if_not_running(state: &mut State) {
     use inspect::Status::{Created, Paused, Running};
     if state.status == Created {
         state.health = None;
@@ -200,7 +203,7 @@ fn state_of_local(state: State, container: &LocalContainer) -> State {
             local::State::Removing => inspect::Status::Removing,
             local::State::Dead => inspect::Status::Dead,
         },
-        // Docker counts the pause before a restart too.
+        // Docker also reports a container as running while it waits for a restart.
         running: container.is_running() || local_state == local::State::Restarting,
         paused: local_state == local::State::Paused,
         restarting: local_state == local::State::Restarting,

@@ -46,6 +46,7 @@ impl Containers {
         Ok(self.local()?.kill(key, signal).await?)
     }
 
+    /// Pauses a container, or unpauses it if `is_paused` is false.
     pub async fn pause(&self, key: &str, is_paused: bool) -> Result<(), Error> {
         Ok(self.local()?.set_paused(key, is_paused).await?)
     }
@@ -54,7 +55,8 @@ impl Containers {
         Ok(self.local()?.rename(key, name).await?)
     }
 
-    /// Changes its resources and its CPU period, and its restart policy if there is a new one.
+    /// Updates a container. `change` edits its resources and its CPU period in microseconds, and
+    /// `restart` replaces its restart policy.
     pub async fn update(
         &self,
         key: &str,
@@ -64,7 +66,7 @@ impl Containers {
         Ok(self.local()?.update(key, restart, change).await?)
     }
 
-    /// Keeps the form in which an update has requested its limits.
+    /// Stores fields of Docker's API as the client wrote them, for `inspect` to show unchanged.
     pub async fn note_requested(&self, key: &str, fields: Requested) -> Result<(), Error> {
         Ok(self.local()?.note_requested(key, fields).await?)
     }

@@ -21,14 +21,13 @@ use crate::Error;
 /// Maximum number of exposed ports in the list of a container.
 const EXPOSED_MAX: usize = 100;
 
-/// The extent of a list.
+/// Selects the containers of a list, and its expensive fields.
 #[derive(Clone, Copy, Debug)]
 pub struct ListOptions {
     /// Also lists the containers that do not run.
     pub all: bool,
     pub with_size: bool,
-    /// Adds the IDs of networks and the targets of mounts, which takes the descriptions of all
-    /// containers.
+    /// Adds the IDs of networks and the targets of mounts, for which every container is inspected.
     pub with_details: bool,
 }
 
@@ -40,18 +39,18 @@ impl Containers {
         let tasks = self.tasks().await;
         let executor = self.executor()?.clone();
         let mut containers = blocking(move || {
-            let mut images = Images { executor, known: BTreeMap::new() };
+            let mut images = ImageCache { executor, known: BTreeMap::new() };
             let mut containers: Vec<_> = local
                 .list()
                 .iter()
-                .filter(|own| options.all || state(own.state()).is_running())
-                .map(|own| of_local(&local, own, options.with_size, &mut images))
+                .filter(|container| options.all || listed_state(container.state()).is_running())
+                .map(|container| local_entry(&local, container, options.with_size, &mut images))
                 .collect();
             let tasks = tasks
                 .iter()
                 .filter(|task| task.status.state > TaskState::Preparing)
                 .filter(|task| options.all || !task.status.state.is_terminal());
-            containers.extend(tasks.map(|task| of_task(task, &mut images)));
+            containers.extend(tasks.map(|task| task_entry(task, &mut images)));
             containers.sort_by_key(|container| std::cmp::Reverse(container.created));
             containers
         })
@@ -84,7 +83,7 @@ impl Containers {
             containers.iter().map(|container| container.id.as_str()).collect();
         let mut documents = self.describe_each(|id| ids.contains(id)).await;
         let described = containers.into_iter().filter_map(|container| {
-            // The node keeps the records of tasks longer than their containers.
+            // A task without a description is omitted: its record has outlived its container.
             let document = documents
                 .remove(&container.id)
                 .or_else(|| (!container.is_task).then(Default::default))?;
@@ -103,13 +102,13 @@ fn add_details(container: &mut Container, document: &ContainerDocument) {
 }
 
 /// Configurations of images, which many containers share.
-struct Images {
+struct ImageCache {
     executor: ContainerExecutor,
     /// The configuration of each image, and its size in bytes.
     known: BTreeMap<ImageId, (ImageConfig, u64)>,
 }
 
-impl Images {
+impl ImageCache {
     fn get(&mut self, id: ImageId) -> &(ImageConfig, u64) {
         let store = self.executor.images();
         self.known.entry(id).or_insert_with(|| {
@@ -120,8 +119,8 @@ impl Images {
         })
     }
 
-    /// The name with which a container was created, as long as it refers to its image. Otherwise
-    /// the ID reveals that the container is outdated.
+    /// The image to show for a container: `name` while it still refers to the image `id`. Otherwise
+    /// the ID, which reveals that the container is outdated.
     fn name(&self, name: &str, id: ImageId) -> String {
         if self.executor.images().resolve(name).ok() == Some(id) {
             name.to_owned()
@@ -138,29 +137,30 @@ impl Images {
     }
 }
 
-fn of_local(
+fn local_entry(
     local: &LocalContainers,
     container: &Arc<LocalContainer>,
     with_size: bool,
-    images: &mut Images,
+    images: &mut ImageCache,
 ) -> Container {
     let spec = &container.spec;
     let status = &container.status;
     let health = images.health(container.id, &spec.task.container, container.image);
     let image = images.name(&spec.task.container.image, container.image);
     let ancestors = images.executor.images().ancestors(container.image);
-    let is_held = images.executor.runtime().is_held(container.id.as_str());
+    let is_paused_for_export = images.executor.runtime().is_held(container.id.as_str());
     let (config, image_bytes) = images.get(container.image);
     let size_bytes = if with_size { local.size(container.id) } else { 0 };
     let networks = spec.networks.iter().map(|endpoint| endpoint.network.clone());
     let mode = match spec.network_mode {
+        // Without a network mode and without networks, a container is on the default bridge.
         NetworkMode::Listed => spec.networks.is_empty().then_some(&NetworkMode::Bridge),
         _ => Some(&spec.network_mode),
     };
     let mode = mode.map(ToString::to_string);
     let state = match container.state() {
-        State::Running if is_held => listed::State::Paused,
-        other => state(other),
+        State::Running if is_paused_for_export => listed::State::Paused,
+        other => listed_state(other),
     };
     Container {
         id: container.container_id(),
@@ -192,7 +192,7 @@ fn of_local(
     }
 }
 
-fn of_task(task: &Task, images: &mut Images) -> Container {
+fn task_entry(task: &Task, images: &mut ImageCache) -> Container {
     let spec = &task.spec.container;
     let status = &task.status;
     let image = images.executor.images().resolve(&spec.image).ok();
@@ -250,7 +250,7 @@ fn networks_of_task(task: &Task, executor: &ContainerExecutor) -> Vec<String> {
     names
 }
 
-fn state(state: State) -> listed::State {
+fn listed_state(state: State) -> listed::State {
     match state {
         State::Created => listed::State::Created,
         State::Running => listed::State::Running,
@@ -262,7 +262,7 @@ fn state(state: State) -> listed::State {
     }
 }
 
-/// The published ports, and the exposed ones with the number 0.
+/// The published ports, followed by those that are only exposed, whose published port is 0.
 fn ports(published: &[PublishedPort], exposed: &[String]) -> Vec<PublishedPort> {
     let mut known: BTreeSet<_> =
         published.iter().map(|port| (port.protocol, port.target_port)).collect();
@@ -280,7 +280,7 @@ fn ports(published: &[PublishedPort], exposed: &[String]) -> Vec<PublishedPort> 
     ports
 }
 
-/// Volumes and paths on the host.
+/// The sources of the mounts: names of volumes and paths on the host.
 fn mounts(spec: &ContainerSpec) -> Vec<String> {
     let mounts = spec.mounts.iter().filter(|mount| !mount.source.is_empty());
     mounts.map(|mount| mount.source.clone()).collect()

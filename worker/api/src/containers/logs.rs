@@ -24,7 +24,7 @@ impl Containers {
         Ok(batches.map(move |batch| batch.map_err(failed)).boxed())
     }
 
-    /// The existing lines of a container in a format, in chunks that are not empty.
+    /// The existing lines of a container, rendered in `format`, as non-empty chunks of bytes.
     pub async fn formatted_logs(
         &self,
         key: &str,

@@ -13,7 +13,7 @@ use types::{Event, Task, TaskId};
 use super::Containers;
 use crate::{Error, ErrorKind};
 
-/// A container of this node, for a router.
+/// The result of [`Containers::find`], with which the daemon routes a request to the right node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundContainer {
     pub id: TaskId,
@@ -89,7 +89,7 @@ impl Containers {
         all.map(|container| container.id).collect()
     }
 
-    /// The further names that links give to local containers, as `OWNER/ALIAS`.
+    /// The additional names that `--link` gives to local containers, as `OWNER/ALIAS`.
     pub fn link_names(&self) -> BTreeMap<String, Arc<LocalContainer>> {
         let names = self.local().map(LocalContainers::link_names);
         names.unwrap_or_default()
@@ -102,11 +102,11 @@ impl Containers {
         if name.contains('/') {
             return Ok(self.link_names().remove(name));
         }
-        let is_named = |found: &Arc<LocalContainer>| {
+        let matches_key = |found: &Arc<LocalContainer>| {
             found.name == name || found.container_id().starts_with(key)
         };
         match self.local().map(|local| local.get(key)) {
-            Ok(Ok(found)) => Ok(Some(found).filter(is_named)),
+            Ok(Ok(found)) => Ok(Some(found).filter(matches_key)),
             Err(_) | Ok(Err(local::Error::Unknown(_))) => Ok(None),
             Ok(Err(error)) => Err(error.into()),
         }
@@ -123,7 +123,7 @@ impl Containers {
         Ok(tasks.first().map(|task| task.id))
     }
 
-    /// Reports something that has happened to a container, if it is on this node.
+    /// Reports an event for a container, if the container is on this node.
     pub async fn report(&self, id: TaskId, action: &str, attributes: &[(&str, String)]) {
         if let Some(mut event) = self.event(id, action).await {
             for (name, value) in attributes {
@@ -152,7 +152,7 @@ impl Containers {
         Some(NodeContainer { task })
     }
 
-    /// Describes something that happens now to a container of this node.
+    /// Creates an event for a container, without reporting it. `None` if it is not on this node.
     pub async fn event(&self, id: TaskId, action: &str) -> Option<Event> {
         let found = self.any_container(id.as_str()).await.ok()?;
         Some(self.executor().ok()?.event(&found.task, None, action))
@@ -209,7 +209,8 @@ fn select<'a>(
     if let Some(selected) = selected {
         let task = selected.task;
         if !task.is_local() && !has_container(task) && task.name().eq_ignore_ascii_case(key) {
-            // Only the managers know whether a later task on another node has taken over the slot.
+            // The key is the `service.slot` of a task without a container. Only the managers know
+            // whether a later task on another node has taken over the slot.
             return Ok(None);
         }
         let mut all = containers.iter();
@@ -251,6 +252,7 @@ mod tests {
     #[test]
     fn containers_are_found_by_names_and_ids() {
         let mut local = container(3, "percy", 0, TaskState::Complete);
+        // This service ID marks a local container.
         local.task.service_id = ServiceId::MIN;
         let all = [
             container(1, "web", 1, TaskState::Running),
@@ -259,6 +261,7 @@ mod tests {
             container(4, "web", 4, TaskState::Shutdown),
         ];
         let docker_id = all[1].docker_id();
+        // A match is the index in `all`, and whether the key is exact.
         for (key, expected) in [
             (all[0].id(), Ok(Some((0, true)))),
             ("web.2", Ok(Some((1, true)))),

@@ -22,7 +22,7 @@ use process::Process;
 
 /// Number of lists that are read at the same time.
 const READERS_MAX: usize = 4;
-/// A container can delay the access to the memory of its processes, which contains their arguments.
+/// Time limit for a list: arguments are read from process memory, which a container can block.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of all arguments in a list, in bytes.
 const ARGUMENTS_BYTES_MAX: usize = 2 << 20;
@@ -35,7 +35,7 @@ pub struct ProcessList {
     pub processes: Vec<Vec<String>>,
 }
 
-/// Limits the threads that wait for containers.
+/// Limits the threads that read process lists, because a blocked read outlasts its time limit.
 #[derive(Clone)]
 pub(super) struct ProcessReader(Arc<Semaphore>);
 
@@ -80,14 +80,14 @@ impl Containers {
 }
 
 fn list(pids: &[i32], columns: &[&Column], machine: &Machine) -> ProcessList {
-    let mut arguments_bytes = ARGUMENTS_BYTES_MAX;
+    let mut arguments_bytes_left = ARGUMENTS_BYTES_MAX;
     let mut processes = vec![];
     for pid in pids {
         // A process can exit at any time.
-        let Some(process) = Process::read(*pid, arguments_bytes) else {
+        let Some(process) = Process::read(*pid, arguments_bytes_left) else {
             continue;
         };
-        arguments_bytes = arguments_bytes.saturating_sub(process.arguments.len());
+        arguments_bytes_left = arguments_bytes_left.saturating_sub(process.arguments.len());
         let values = columns.iter().map(|column| (column.value)(&process, machine));
         processes.push(values.collect());
     }
@@ -121,6 +121,6 @@ fn users(passwd: &str) -> BTreeMap<u32, String> {
         let name = fields.next()?.to_owned();
         Some((fields.nth(1)?.parse().ok()?, name))
     };
-    // The first name of a UID counts.
+    // If a UID has several names, the first one counts: in reverse order, it is inserted last.
     passwd.lines().rev().filter_map(user).collect()
 }

@@ -1,4 +1,5 @@
-//! Stops and kills any container of this node. The agent notices the end of a task like any other.
+//! Stops and kills containers, local ones and those of tasks. The agent is not notified: it sees
+//! the container of a task exit as if its program had ended.
 
 use local::StopOptions;
 use types::container_spec::Signal;
@@ -38,7 +39,8 @@ impl Containers {
             return Ok(false);
         }
         let spec = &found.task.spec.container;
-        let stop_signal = self.describe(found.id(), false).await?.config.stop_signal;
+        let with_size = false;
+        let stop_signal = self.describe(found.id(), with_size).await?.config.stop_signal;
         let signal = options.signal.or(stop_signal.parse().ok()).unwrap_or(Signal::TERM).number();
         let grace = options.grace.unwrap_or_else(|| spec.stop_grace());
         let executor = self.executor()?;

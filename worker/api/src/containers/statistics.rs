@@ -28,18 +28,19 @@ struct Measurement {
     time: Timestamp,
     /// CPUs and memory of this machine.
     machine: Limits,
-    containers: Arc<Vec<Running>>,
+    containers: Arc<Vec<RunningContainer>>,
     statistics: Arc<BTreeMap<String, ContainerStatistics>>,
 }
 
 /// A running container, under the names that users know.
 #[derive(Clone, Debug)]
-struct Running {
+struct RunningContainer {
     /// The container's ID in the runtime.
     id: String,
     /// ID and name in Docker.
     docker_id: String,
     docker_name: String,
+    /// The name of its task, such as `web.1`.
     name: String,
     service: String,
     /// Whether it belongs to no task.
@@ -53,7 +54,7 @@ pub struct StatisticsQuery {
     pub keys: Vec<String>,
     /// Time between two measurements.
     pub interval: Duration,
-    /// Whether the client learns nothing about local containers.
+    /// Whether local containers are hidden from the client.
     pub tasks_only: bool,
 }
 
@@ -81,11 +82,11 @@ pub struct Usage {
     pub read_bytes: u64,
     pub written_bytes: u64,
     pub processes: u64,
-    /// The parts of `cpu_nanos` in programs and in the kernel.
+    /// The parts of `cpu_nanos` in user mode and in kernel mode.
     pub cpu_user_nanos: u64,
     pub cpu_kernel_nanos: u64,
-    /// Periods of its CPU limit, those in which it has reached the limit, and the time that it has
-    /// lost.
+    /// CPU throttling: the elapsed quota periods, those in which the container used up its quota,
+    /// and the total time for which it was throttled.
     pub periods: u64,
     pub throttled_periods: u64,
     pub throttled_nanos: u64,
@@ -101,8 +102,8 @@ pub struct Usage {
 }
 
 impl Containers {
-    /// The requests through the proxy of this node, and the failed ones among them, if the query
-    /// selects everything.
+    /// For each service, the number of requests through the proxy of this node, and the number of
+    /// 5xx responses. Empty if the query has keys.
     pub async fn routed_requests(
         &self,
         query: &StatisticsQuery,
@@ -128,10 +129,10 @@ impl Containers {
         let missing = |measurement: &Measurement| {
             keys.iter().find(|key| select(&measurement.containers, key).is_empty())
         };
-        let mut first = self.latest(query.period()).await?.limited(tasks_only);
+        let mut first = self.recent_measurement(query.period()).await?.visible(tasks_only);
         if missing(&first).is_some() {
             // The container can have started since the measurement of another client.
-            first = self.latest(Duration::ZERO).await?.limited(tasks_only);
+            first = self.recent_measurement(Duration::ZERO).await?.visible(tasks_only);
         }
         let Some(key) = missing(&first) else {
             return Ok(first.selected(keys));
@@ -144,14 +145,14 @@ impl Containers {
 
     /// A further measurement, without the containers that have ended.
     pub async fn measure(&self, query: &StatisticsQuery) -> Result<Vec<Usage>, Error> {
-        let latest = self.latest(query.period()).await?;
-        Ok(latest.limited(query.tasks_only).selected(&query.keys))
+        let latest = self.recent_measurement(query.period()).await?;
+        Ok(latest.visible(query.tasks_only).selected(&query.keys))
     }
 
     /// The running containers of this node.
-    async fn all_running(&self) -> Vec<Running> {
+    async fn all_running(&self) -> Vec<RunningContainer> {
         let containers = self.containers().await.into_iter();
-        let named = |container: NodeContainer| Running {
+        let named = |container: NodeContainer| RunningContainer {
             id: container.id().to_owned(),
             docker_id: container.docker_id(),
             docker_name: container.docker_name(),
@@ -164,7 +165,7 @@ impl Containers {
 
     /// Returns the latest measurement if it is younger than half of the client's `period`, and
     /// otherwise measures again. A client thus never receives the same measurement twice.
-    async fn latest(&self, period: Duration) -> Result<Measurement, Error> {
+    async fn recent_measurement(&self, period: Duration) -> Result<Measurement, Error> {
         let mut latest = self.measurements.0.lock().await;
         let is_current = |measurement: &&Measurement| measurement.started.elapsed() < period / 2;
         if let Some(current) = latest.as_ref().filter(is_current) {
@@ -187,8 +188,8 @@ impl Containers {
 }
 
 /// Selects the container with this ID or name, those of this service, or those with this ID prefix.
-fn select<'a>(containers: &'a [Running], key: &str) -> Vec<&'a Running> {
-    let matches: [&dyn Fn(&Running) -> bool; 4] = [
+fn select<'a>(containers: &'a [RunningContainer], key: &str) -> Vec<&'a RunningContainer> {
+    let matches: [&dyn Fn(&RunningContainer) -> bool; 4] = [
         &|container| {
             container.id == key || container.docker_id == key || container.docker_name == key
         },
@@ -199,7 +200,7 @@ fn select<'a>(containers: &'a [Running], key: &str) -> Vec<&'a Running> {
                 && (container.id.starts_with(key) || container.docker_id.starts_with(key))
         },
     ];
-    let matching = |is_match: &&dyn Fn(&Running) -> bool| -> Vec<&'a Running> {
+    let matching = |is_match: &&dyn Fn(&RunningContainer) -> bool| -> Vec<&'a RunningContainer> {
         containers.iter().filter(|container| is_match(container)).collect()
     };
     matches.iter().map(matching).find(|found| !found.is_empty()).unwrap_or_default()
@@ -216,8 +217,8 @@ fn machine() -> Limits {
 }
 
 impl Measurement {
-    /// The measurement for a client that may only know tasks.
-    fn limited(mut self, tasks_only: bool) -> Self {
+    /// Removes the local containers if the client may only see tasks.
+    fn visible(mut self, tasks_only: bool) -> Self {
         if tasks_only && self.containers.iter().any(|container| container.is_local) {
             let tasks = self.containers.iter().filter(|container| !container.is_local);
             self.containers = Arc::new(tasks.cloned().collect());
@@ -232,14 +233,15 @@ impl Measurement {
             .flat_map(|key| select(&self.containers, key))
             .map(|container| container.id.as_str())
             .collect();
-        let is_selected =
-            |container: &&Running| keys.is_empty() || selected.contains(container.id.as_str());
+        let is_selected = |container: &&RunningContainer| {
+            keys.is_empty() || selected.contains(container.id.as_str())
+        };
         let containers = self.containers.iter().filter(is_selected);
         containers.filter_map(|running| self.usage(running)).collect()
     }
 
     /// The statistics of a container, if it still runs.
-    fn usage(&self, container: &Running) -> Option<Usage> {
+    fn usage(&self, container: &RunningContainer) -> Option<Usage> {
         let ContainerStatistics { usage, limits, traffic } = self.statistics.get(&container.id)?;
         let limit = |own: Option<u64>, machine: Option<u64>| {
             own.into_iter().chain(machine).min().unwrap_or_default()
@@ -280,7 +282,7 @@ mod tests {
 
     #[test]
     fn selected_containers_have_the_limits_of_the_machine() {
-        let container = |id: &str, service: &str| Running {
+        let container = |id: &str, service: &str| RunningContainer {
             id: id.to_owned(),
             docker_id: format!("{id}{id}{id}"),
             docker_name: format!("{service}.{id}"),
@@ -307,6 +309,7 @@ mod tests {
             ]),
             statistics: Arc::new(statistics.into()),
         };
+        // Expected are names and memory limits, which the 10 bytes of the machine cap.
         for (keys, expected) in [
             (&[][..], &[("web.1", 10), ("web.2", 5), ("db.3", 10)][..]),
             (&["web", "web.1"], &[("web.1", 10), ("web.2", 5)]),
@@ -323,8 +326,8 @@ mod tests {
             assert_eq!(found, expected, "{keys:?}");
             assert!(response.iter().all(|usage| usage.nano_cpus == 2));
         }
-        let limited = measurement.limited(true).selected(&[]);
-        let names = limited.iter().map(|usage| usage.name.as_str());
+        let visible = measurement.visible(true).selected(&[]);
+        let names = visible.iter().map(|usage| usage.name.as_str());
         assert_eq!(names.collect::<Vec<_>>(), ["web.1", "web.2"]);
     }
 }

@@ -15,12 +15,13 @@ use crate::{Error, ErrorKind};
 /// The run of a container to which a client attaches.
 pub enum Attachment {
     Running(Container),
-    /// The program starts when the receiver drops the run, so that the client misses no output.
+    /// The next run of a stopped container. Its program only starts when the receiver drops the
+    /// [`PreparedRun`], so that the client can attach first and misses no output.
     Next(oneshot::Receiver<PreparedRun>),
 }
 
 impl Containers {
-    /// A container that can execute another program.
+    /// Returns the container for an `exec`. Fails if it does not run or is paused.
     pub async fn for_exec(&self, key: &str) -> Result<Container, Error> {
         let container = self.running(key).await?;
         match self.local()?.get(container.id()) {
@@ -46,7 +47,7 @@ impl Containers {
         }
         let container = self.running(key).await?;
         let user = user.to_owned();
-        // The start of the program reports all other problems.
+        // Only a refusal of the user is an error here. The `exec` itself reports other failures.
         let Ok(mut check) = container.transfer_files(&FileRequest::CheckUser { user }) else {
             return Ok(());
         };
@@ -69,7 +70,8 @@ impl Containers {
     /// Changes the size of the terminal of a container to which no client is attached.
     pub async fn resize(&self, key: &str, rows: u32, columns: u32) -> Result<(), Error> {
         let [rows, columns] = [rows, columns].map(|count| u16::try_from(count).unwrap_or(u16::MAX));
-        let process = self.running(key).await?.attach(false).await?;
+        let has_input = false;
+        let process = self.running(key).await?.attach(has_input).await?;
         // A container that has just exited has no terminal.
         drop(process.resize(TerminalSize { rows, columns }));
         Ok(())
@@ -85,7 +87,7 @@ impl Containers {
         Ok(container.into())
     }
 
-    /// A container for requests for its files without its mounts, running or not.
+    /// Returns a container, running or not, for access to its root file system without mounts.
     pub async fn layers(&self, key: &str) -> Result<Container, Error> {
         self.layers_of(&self.any_container(key).await?).await
     }

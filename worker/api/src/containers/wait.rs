@@ -23,15 +23,15 @@ pub struct Exit {
 }
 
 impl Containers {
-    /// Waits for a local container. The first poll takes effect, so a start after it cannot be
-    /// missed.
+    /// Waits for a local container. The wait is registered at the first poll, so a caller that
+    /// polls once before it starts the container cannot miss the exit.
     pub async fn wait_local(&self, key: &str, condition: WaitCondition) -> Result<Exit, Error> {
         let exit = self.local()?.wait(key, condition).await?;
         Ok(Exit { code: exit.code, error: exit.error })
     }
 
-    /// Waits for a removal that has begun, because a container loses its files before its name.
-    /// Returns whether the container is gone.
+    /// Waits for a removal that has begun, and returns whether the container is gone. During its
+    /// removal a container can still be found, but requests fail because its files are missing.
     pub(super) async fn await_removal(&self, id: TaskId) -> bool {
         if let Ok(found) = self.get_local(id.as_str())
             && found.state() == State::Removing
@@ -50,12 +50,12 @@ impl Containers {
             return self.wait_local(found.id(), condition).await;
         }
         let container = self.open(&found).await?;
-        let earlier = container.exit_status()?;
+        let earlier_exit = container.exit_status()?;
         let exit = container.wait().await?;
         let is_removal_awaited = match condition {
             WaitCondition::NotRunning => false,
-            // The container of a task never starts again.
-            WaitCondition::NextExit => earlier.is_some(),
+            // A task's container never restarts, so if it has exited, only its removal can follow.
+            WaitCondition::NextExit => earlier_exit.is_some(),
             WaitCondition::Removed => true,
         };
         let runtime = self.runtime()?;

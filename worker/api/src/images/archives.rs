@@ -1,4 +1,4 @@
-//! Images in archives. Each transfer has a thread of its own, because it waits for a client.
+//! Images in archives. Each transfer gets its own thread, because a slow client can block it.
 
 use std::io::{Read, Write};
 
@@ -34,8 +34,8 @@ impl Images {
         on_thread(move || Ok(store.save_exact(&pinned, archive)?))
     }
 
-    /// Starts to load the images of an archive. Also returns `IMAGE: REASON` for each one that it
-    /// skips.
+    /// Starts to load the images of an archive. The result has the loaded images, and a line
+    /// `IMAGE: REASON` for each skipped image.
     pub fn load<R: Read + Send + 'static>(
         &self,
         archive: R,

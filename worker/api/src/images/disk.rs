@@ -11,7 +11,8 @@ impl Images {
         let images = self.store.layer_sizes();
         let mut layers = BTreeMap::new();
         for (layer, bytes) in images.values().flatten() {
-            layers.entry(*layer).or_insert(Layer { bytes: *bytes, images: 0 }).images += 1;
+            layers.entry(*layer).or_insert(Layer { bytes: *bytes, image_count: 0 }).image_count +=
+                1;
         }
         LayerSizes { images, layers }
     }
@@ -19,14 +20,14 @@ impl Images {
 
 /// The sizes of the files of layers.
 pub struct LayerSizes {
+    /// For each image, the size in bytes of each of its layers.
     images: BTreeMap<ImageId, BTreeMap<Digest, u64>>,
     layers: BTreeMap<Digest, Layer>,
 }
 
 struct Layer {
     bytes: u64,
-    /// Number of images that have the layer.
-    images: usize,
+    image_count: usize,
 }
 
 impl LayerSizes {
@@ -38,7 +39,7 @@ impl LayerSizes {
     /// Bytes of an image that other images have too.
     pub fn shared(&self, image: ImageId) -> u64 {
         let layers = self.images.get(&image).into_iter().flatten();
-        let shared = layers.filter(|(layer, _)| self.layers[layer].images > 1);
+        let shared = layers.filter(|(layer, _)| self.layers[layer].image_count > 1);
         shared.map(|(_, bytes)| bytes).sum()
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use super::Images;
 use crate::{Error, ErrorKind};
 
-const INDEX: &str = "application/vnd.oci.image.index.v1+json";
+const INDEX_MEDIA_TYPE: &str = "application/vnd.oci.image.index.v1+json";
 
 /// An image after a download.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl Images {
         Ok(PulledImage { id, digest: digest.map(ToString::to_string).unwrap_or_default() })
     }
 
-    /// Uploads an image. `layers` receives each layer.
+    /// Uploads an image, and sends the result of each layer to `layers`.
     pub async fn push(
         &self,
         name: &Reference,
@@ -98,7 +98,7 @@ impl Images {
         let digest = Digest::of(&upload.manifest);
         let recorded = self.with_store(move |store| store.record_push(id, &pushed_as, digest));
         if let Err(error) = recorded.await {
-            // The registry has the image, also if the disk is full.
+            // The push has succeeded, so a failure to record it, as on a full disk, is no error.
             tracing::warn!(image = %name, %error, "failed to record the digest of a pushed image");
         }
         self.store.report("push", name, name);
@@ -113,13 +113,13 @@ impl Images {
         layers: &mpsc::Sender<PushedLayer>,
     ) -> Result<(), registry::Error> {
         for (descriptor, path) in &upload.blobs {
-            // The registry copies the layer from another repository that has it.
-            let mut others = self.store.names_with_layer(descriptor.digest);
-            others
+            // A cross-repository mount saves the upload if another repository has the layer.
+            let mut mount_sources = self.store.names_with_layer(descriptor.digest);
+            mount_sources
                 .retain(|other| other.domain() == name.domain() && !other.is_same_repository(name));
             let uploaded = self
                 .registry
-                .upload(name, descriptor, path, others.first(), credentials, &|_| {})
+                .upload(name, descriptor, path, mount_sources.first(), credentials, &|_| {})
                 .await?;
             let layer = PushedLayer {
                 digest: descriptor.digest,
@@ -136,8 +136,8 @@ impl Images {
         Ok(())
     }
 
-    /// Uploads the result of a build: its image, or a list of those for several platforms.
-    /// Returns the digest in the registry.
+    /// Uploads the result of a build: one image, or an index if it has images for several
+    /// platforms. Returns the digest in the registry.
     #[boxed::future]
     pub async fn push_built(
         &self,
@@ -153,8 +153,7 @@ impl Images {
         Ok(pushed.digest)
     }
 
-    /// Uploads images by their digests, and their list under the name. Returns the digest of the
-    /// list.
+    /// Uploads images by their digests, and an index of them under `name`. Returns its digest.
     #[boxed::future]
     pub async fn push_index(
         &self,
@@ -162,7 +161,7 @@ impl Images {
         images: &[ImageId],
         credentials: Option<&Credentials>,
     ) -> Result<Digest, Error> {
-        // Only the image for this machine has a name, so pruning removes the others.
+        // Only the image for this platform has a name, so a prune may have removed the others.
         if images.iter().any(|id| self.store.resolve(&id.to_string()).is_err()) {
             return Err(ErrorKind::NotFound.error(format!(
                 "the images of {name} for other platforms were removed: build it again with --push"
@@ -194,9 +193,10 @@ impl Images {
             }));
         }
         let index =
-            json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": manifests}).to_string();
+            json!({"schemaVersion": 2, "mediaType": INDEX_MEDIA_TYPE, "manifests": manifests})
+                .to_string();
         self.registry
-            .put_manifest(name, INDEX, index.as_bytes(), credentials)
+            .put_manifest(name, INDEX_MEDIA_TYPE, index.as_bytes(), credentials)
             .await
             .map_err(|error| ErrorKind::External.error(chain(&error)))?;
         Ok(Digest::of(index.as_bytes()))

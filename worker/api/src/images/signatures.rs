@@ -32,31 +32,31 @@ impl Images {
         let NewSignature { name, signature, key, push } = request;
         let keys = [key];
         let digest = name.digest().and_then(|digest| digest.parse().ok());
-        let new = verify(digest.as_slice(), signature.as_slice(), &keys).map_err(|_| {
+        let verified = verify(digest.as_slice(), signature.as_slice(), &keys).map_err(|_| {
             ErrorKind::Invalid.error(format!("the signature is not valid for {name}"))
         })?;
         if push {
             let registry = in_registry(self, &name, credentials);
-            let added = registry.add(&new).await;
+            let added = registry.add(&verified).await;
             added.map_err(|error| failed("upload the signature", &error))?;
         }
         let stored = self.with_store(move |store| {
             let id = match store.resolve(&name.canonical()) {
-                // The upload has created the manifest, so the signature is only of use in the
-                // registry.
+                // A missing local image is fine, because the registry got the signature.
                 Err(image::Error::UnknownImage { .. }) if push => return Ok(()),
                 id => id?,
             };
-            match verify(&[new.digest], &store.signed(&id).signatures, &keys) {
+            match verify(&[verified.digest], &store.signed(&id).signatures, &keys) {
+                // The image already has a signature by this key.
                 Ok(_) => Ok(()),
-                Err(_) => store.add_signature(&id, new.signature),
+                Err(_) => store.add_signature(&id, verified.signature),
             }
         });
         stored.await
     }
 
-    /// Finds a signature by one of the keys. With `is_remote`, it ignores the image on this
-    /// machine.
+    /// Finds a signature by one of the keys: first on this machine, then in the registry. With
+    /// `is_remote`, it ignores the image on this machine.
     #[boxed::future]
     pub async fn verify(
         &self,
@@ -82,14 +82,17 @@ impl Images {
         let signed = self.store.signed(&id);
         match verify(&signed.digests, &signed.signatures, keys) {
             Ok(verified) => Ok(verified),
-            Err(here) => find(&registry, &signed.digests, keys)
+            Err(local_reason) => find(&registry, &signed.digests, keys)
                 .await
-                .map_err(|error| refuse(here, format!(" on this node; {error}")))?
-                .map_err(|there| refuse(here.max(there), String::new())),
+                .map_err(|error| refuse(local_reason, format!(" on this node; {error}")))?
+                .map_err(|registry_reason| {
+                    refuse(local_reason.max(registry_reason), String::new())
+                }),
         }
     }
 }
 
+/// Searches the registry. The outer error is a failed request, the inner one a missing signature.
 async fn find(
     registry: &RegistrySignatures<'_>,
     digests: &[Digest],

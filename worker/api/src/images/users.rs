@@ -1,4 +1,4 @@
-//! Images in use by this node's tasks, which must not be removed.
+//! Images in use by this node's tasks and local containers, which must not be removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use types::{Task, TaskId};
 
 use crate::Parts;
 
-/// Images used by containers, with the names of these containers. Called before the store is
-/// locked, because the implementation may need the store.
+/// Returns the images in use, each with the names of its containers. It must be called before the
+/// image store is locked, because it resolves names in the store.
 pub(super) type InUse = Arc<dyn Fn() -> BTreeMap<ImageId, Vec<String>> + Send + Sync>;
 
 /// Returns the images of local containers and of all tasks that have not ended, from the agent's
@@ -29,8 +29,9 @@ pub(super) fn images_in_use(parts: &Parts) -> InUse {
     })
 }
 
-/// The names of the users of each image. `claimed` has the images with which containers were
-/// created: their names may have been removed since, or refer to other images.
+/// The names of the containers that use each image. `claimed` has the image IDs with which
+/// containers were created. It takes precedence over the names in a spec, which may since have been
+/// removed or moved to other images.
 fn users(
     tasks: &[Task],
     mut claimed: BTreeMap<TaskId, Vec<ImageId>>,
@@ -49,7 +50,7 @@ fn users(
             add(task.name(), images.unwrap_or_else(needed));
         }
     }
-    // These containers are being created or removed.
+    // The remaining containers have no task, because they are being created or removed.
     for (id, images) in claimed {
         add(containers::container_id(id), images);
     }

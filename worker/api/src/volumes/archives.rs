@@ -1,4 +1,4 @@
-//! Volumes in archives. Each transfer has a thread of its own, because it waits for a client.
+//! Volumes in archives. Each transfer gets its own thread, because a slow client can block it.
 
 use std::io::{Read, Write};
 
@@ -10,7 +10,7 @@ use crate::{Error, ErrorKind};
 
 impl Volumes {
     /// Writes the archive of a volume. With `pause`, its containers are paused for a moment, so
-    /// that the files match each other as after a loss of power.
+    /// that the archive is crash-consistent.
     pub async fn export<W: Write + Send + 'static>(
         &self,
         name: &str,
@@ -31,8 +31,8 @@ impl Volumes {
         exported.map_err(|error| ErrorKind::Internal.error(error.to_string()))?
     }
 
-    /// Creates a volume from an archive, which may be compressed, completely or not at all. Only
-    /// `replace` permits an existing one with files.
+    /// Creates a volume atomically from an archive, which may be compressed. If the volume exists
+    /// and has files, this fails unless `replace` is set.
     pub async fn import<R: Read + Send + 'static>(
         &self,
         name: String,
@@ -53,6 +53,7 @@ impl Volumes {
         .await
     }
 
+    /// Records in the volume store which containers from before this daemon's start do not run.
     async fn note_idle_users(&self) -> Result<(), Error> {
         match &self.parts {
             Some(parts) => parts.executor.note_idle_volume_users().await.map_err(conflict),

@@ -1,8 +1,8 @@
 //! Exports a volume whose containers must not write in the meantime.
 //!
-//! The containers are only paused for the last pass of a [`Shadow`], so the pause never waits for
-//! the client. Without room for that copy, they stay paused while the client reads, until it makes
-//! no progress.
+//! The volume is first copied to a [`Shadow`] while its containers run. They are only paused for a
+//! last pass that copies the latest changes, and the client then reads the copy. If the disk has no
+//! room for a copy, they stay paused while the client reads the volume, unless the client stalls.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -20,8 +20,9 @@ use crate::{ContainerParts, Error, ErrorKind};
 
 /// Longest pause for the last pass of a copy.
 const PASS_MAX: Duration = Duration::from_secs(60);
-/// Longest time in a pause in which a client reads nothing.
+/// Longest time for which the client may read nothing while the containers are paused.
 const STALL_MAX: Duration = Duration::from_secs(20);
+/// Interval for renewing the pause with the shims, which otherwise end it on their own.
 const EXTEND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A writer that sets `has_advanced` with each write.
@@ -36,17 +37,18 @@ pub(super) async fn export<W: Write + Send + 'static>(
     archive: W,
 ) -> Result<(), Error> {
     let export = Arc::new(export);
-    let own = Arc::clone(&export);
-    let Some(mut shadow) = on_thread(move || caught_up(&own)).await else {
-        return without_copy(export, parts, archive).await;
+    let thread_export = Arc::clone(&export);
+    let Some(mut shadow) = on_thread(move || copy_while_running(&thread_export)).await else {
+        return export_without_copy(export, parts, archive).await;
     };
     let last_pass = move || shadow.finish().map(|()| shadow);
-    let shadow = paused(&export, parts, PASS_MAX, || false, last_pass).await?.ok_or_else(|| {
-        failure(&format!(
-            "the files that changed could not be copied within a pause of {} s",
-            PASS_MAX.as_secs()
-        ))
-    })?;
+    let shadow =
+        while_paused(&export, parts, PASS_MAX, || false, last_pass).await?.ok_or_else(|| {
+            inconsistent(&format!(
+                "the files that changed could not be copied within a pause of {} s",
+                PASS_MAX.as_secs()
+            ))
+        })?;
     let write = move || {
         let written = export.write(Some(&shadow), archive);
         // The copy must be removed before `export` is dropped, whose reservation protects its
@@ -59,7 +61,7 @@ pub(super) async fn export<W: Write + Send + 'static>(
 
 /// A copy that only lacks the latest changes. `None` if the volume is not in use, or cannot be
 /// copied. Blocks.
-fn caught_up(export: &Export) -> Option<Shadow> {
+fn copy_while_running(export: &Export) -> Option<Shadow> {
     let copy = || -> Result<_, volume::Error> {
         let mut shadow = if export.is_in_use() { export.shadow()? } else { None };
         shadow.iter_mut().try_for_each(Shadow::catch_up)?;
@@ -69,35 +71,35 @@ fn caught_up(export: &Export) -> Option<Shadow> {
     copy().inspect_err(warn).ok()?
 }
 
-async fn without_copy<W: Write + Send + 'static>(
+async fn export_without_copy<W: Write + Send + 'static>(
     export: Arc<Export>,
     parts: &ContainerParts,
     archive: W,
 ) -> Result<(), Error> {
     let has_advanced = Arc::new(AtomicBool::new(false));
     let archive = Watched { archive, has_advanced: Arc::clone(&has_advanced) };
-    let own = Arc::clone(&export);
-    let write = move || own.write(None, archive);
+    let thread_export = Arc::clone(&export);
+    let write = move || thread_export.write(None, archive);
     let written =
-        paused(&export, parts, STALL_MAX, || has_advanced.swap(false, Relaxed), write).await?;
+        while_paused(&export, parts, STALL_MAX, || has_advanced.swap(false, Relaxed), write)
+            .await?;
     written.ok_or_else(|| {
-        failure(&format!(
+        inconsistent(&format!(
             "the client read nothing for {} s, and there was no copy of the volume",
             STALL_MAX.as_secs()
         ))
     })
 }
 
-fn failure(reason: &str) -> Error {
+fn inconsistent(reason: &str) -> Error {
     ErrorKind::Conflict.error(format!(
         "the archive is not consistent, because its containers had to continue: {reason}; try again, stop them, or add --pause=false"
     ))
 }
 
-/// Does the work while the containers are paused. They continue earlier if `has_advanced` stays
-/// false for `limit`. The result is `None` if one of them can have written to the volume before the
-/// work has ended.
-async fn paused<T: Send + 'static>(
+/// Does the work while the containers are paused. They are unpaused early if `has_advanced` stays
+/// false for `limit`. Returns `None` if a container may have written to the volume during the work.
+async fn while_paused<T: Send + 'static>(
     export: &Export,
     parts: &ContainerParts,
     limit: Duration,
@@ -119,14 +121,15 @@ async fn paused<T: Send + 'static>(
         }
     };
     let mut work = std::pin::pin!(on_thread(work));
-    let in_time = tokio::select! {
+    let timely_result = tokio::select! {
         result = &mut work => Some(result),
         () = expiry => None,
     };
     let has_stayed_paused = is_held();
     let released = release(export, &held).await;
-    let result = match in_time {
+    let result = match timely_result {
         Some(result) => has_stayed_paused.then_some(result?),
+        // After the pause has expired, the result only counts if no container ran at all.
         None => Some(work.await?).filter(|_| held.is_empty() && !export.has_new_users()),
     };
     released.map(|()| result)

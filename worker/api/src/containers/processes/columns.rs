@@ -58,8 +58,8 @@ static COLUMNS: [Column; 31] = [
     column(&["tname"], "TTY", |process, _| terminal(process.terminal)),
     column(&["stat"], "STAT", |process, _| state(process)),
     column(&["s", "state"], "S", |process, _| process.state.to_string()),
-    column(&["stime"], "STIME", start),
-    column(&["start_time"], "START", start),
+    column(&["stime"], "STIME", start_text),
+    column(&["start_time"], "START", start_text),
     column(&["time", "cputime"], "TIME", |process, machine| {
         clock(process.cpu / machine.ticks_per_sec, 3)
     }),
@@ -70,10 +70,11 @@ static COLUMNS: [Column; 31] = [
     column(&["etime"], "ELAPSED", |process, machine| clock(age(process, machine).as_secs(), 2)),
     column(&["etimes"], "ELAPSED", |process, machine| age(process, machine).as_secs().to_string()),
     column(&["ni", "nice"], "NI", |process, _| process.nice.to_string()),
+    // procps inverts the priority of the kernel, so that a higher number means a higher priority.
     column(&["pri"], "PRI", |process, _| (39 - process.priority).to_string()),
     column(&["nlwp"], "NLWP", |process, _| process.threads.to_string()),
     column(&["thcount"], "THCNT", |process, _| process.threads.to_string()),
-    // Not for users: the format of `-f` has names in a column with this title.
+    // Internal: the first column of `-f`, which has the title UID but shows user names.
     column(&["UID"], "UID", user),
 ];
 
@@ -86,13 +87,13 @@ const BSD_USER: &str = "user,pid,%cpu,%mem,vsz,rss,tname,stat,start_time,bsdtime
 /// Returns the columns for arguments of `ps`. Options that select processes have no effect.
 pub(super) fn parse(arguments: &[String]) -> Result<Vec<&'static Column>, String> {
     let mut format = "";
-    let mut own = vec![];
+    let mut column_names = vec![];
     let mut words = arguments.iter().flat_map(|argument| argument.split_ascii_whitespace());
     while let Some(word) = words.next() {
         if word.starts_with("--") {
             return Err(unsupported(word));
         }
-        // `ps` also accepts this for `aux`.
+        // BSD options have no dash, but procps also accepts `-aux` for `aux`.
         let is_bsd = !word.starts_with('-') || word.starts_with("-aux");
         let options = word.trim_start_matches('-');
         if is_bsd && format.is_empty() {
@@ -103,7 +104,7 @@ pub(super) fn parse(arguments: &[String]) -> Result<Vec<&'static Column>, String
                 ('o', _) => {
                     let list = &options[index + 1..];
                     let list = if list.is_empty() { words.next() } else { Some(list) };
-                    own.extend(list.unwrap_or_default().split(','));
+                    column_names.extend(list.unwrap_or_default().split(','));
                     break;
                 }
                 ('f', false) => format = FULL,
@@ -114,14 +115,14 @@ pub(super) fn parse(arguments: &[String]) -> Result<Vec<&'static Column>, String
             }
         }
     }
-    if own.len() > COLUMNS_MAX {
+    if column_names.len() > COLUMNS_MAX {
         return Err(format!("ps shows at most {COLUMNS_MAX} columns"));
     }
-    if own.is_empty() {
-        own.extend(if format.is_empty() { FULL } else { format }.split(','));
+    if column_names.is_empty() {
+        column_names.extend(if format.is_empty() { FULL } else { format }.split(','));
     }
     let find = |name: &str| COLUMNS.iter().find(|column| column.names.contains(&name));
-    let columns = own.into_iter().map(|name| find(name).ok_or_else(|| unsupported(name)));
+    let columns = column_names.into_iter().map(|name| find(name).ok_or_else(|| unsupported(name)));
     columns.collect()
 }
 
@@ -187,13 +188,13 @@ fn terminal(device: u32) -> String {
     }
 }
 
-fn started(process: &Process, machine: &Machine) -> Timestamp {
+fn started_at(process: &Process, machine: &Machine) -> Timestamp {
     let after_boot = 1000 * process.started / machine.ticks_per_sec;
     machine.booted.plus(Duration::from_millis(after_boot))
 }
 
 fn age(process: &Process, machine: &Machine) -> Duration {
-    machine.now.since(started(process, machine))
+    machine.now.since(started_at(process, machine))
 }
 
 /// Share of a processor since the start, in thousandths.
@@ -206,10 +207,10 @@ fn tenths(permille: u64) -> String {
     format!("{}.{}", permille / 10, permille % 10)
 }
 
-/// Time of the start today, otherwise the day or the year. In UTC.
-fn start(process: &Process, machine: &Machine) -> String {
+/// The start in UTC: `12:00` if it was today, `Jan31` if it was this year, otherwise the year.
+fn start_text(process: &Process, machine: &Machine) -> String {
     // Both texts have the form 2026-01-31T12:00:00Z.
-    let start = started(process, machine).to_string();
+    let start = started_at(process, machine).to_string();
     let now = machine.now.to_string();
     if start[..10] == now[..10] {
         return start[11..16].to_owned();
@@ -221,13 +222,13 @@ fn start(process: &Process, machine: &Machine) -> String {
     format!("{}{}", MONTHS[month - 1], &start[8..10])
 }
 
-/// A duration such as `1-02:03:04`, with at least this number of parts.
-fn clock(secs: u64, parts: usize) -> String {
+/// Formats a duration as `[[DAYS-]HH:]MM:SS`. With `parts_min` of 3, zero hours are shown too.
+fn clock(secs: u64, parts_min: usize) -> String {
     let days = secs / 86_400;
     let hours = secs / 3600 % 24;
     let rest = format!("{:02}:{:02}", secs / 60 % 60, secs % 60);
     match (days, hours) {
-        (0, 0) if parts < 3 => rest,
+        (0, 0) if parts_min < 3 => rest,
         (0, _) => format!("{hours:02}:{rest}"),
         _ => format!("{days}-{hours:02}:{rest}"),
     }
@@ -294,9 +295,10 @@ mod tests {
             parent: 1,
             group: 7,
             session: 7,
+            // Major 136 and minor 1: pts/1.
             terminal: 34817,
             foreground: 7,
-            // 100 s of 1,000.
+            // 100 s of CPU time, and a start 1,000 s ago.
             cpu: 10_000,
             started: 100 * (now.since(machine.booted).as_secs() - 1000),
             threads: 2,

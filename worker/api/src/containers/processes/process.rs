@@ -22,7 +22,7 @@ pub(super) struct Process {
     pub(super) terminal: u32,
     /// Process group in the foreground of its terminal.
     pub(super) foreground: i32,
-    /// CPU time in programs and in the kernel.
+    /// CPU time in user mode and kernel mode.
     pub(super) cpu: u64,
     pub(super) priority: i64,
     pub(super) nice: i64,
@@ -37,7 +37,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Reads a process with this much of its arguments; `None` if it has exited.
+    /// Reads a process with at most `arguments_bytes` of its arguments; `None` if it has exited.
     pub(super) fn read(pid: i32, arguments_bytes: usize) -> Option<Self> {
         let file = |name| format!("/proc/{pid}/{name}");
         let stat = std::fs::read(file("stat")).ok()?;
@@ -54,16 +54,16 @@ impl Process {
     }
 
     fn parse(stat: &str, status: &str) -> Option<Self> {
-        // The name can contain anything.
+        // The format is `PID (NAME) STATE ...`. The name can contain `)`, so the last one ends it.
         let (start, rest) = stat.rsplit_once(')')?;
         let (pid, name) = start.split_once(" (")?;
         let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
-        // Fields have their numbers in proc(5), where the state is the third one.
+        // Fields are numbered as in proc(5), so `fields` starts with number 3, the state.
         let field = |number: usize| fields.get(number - 3).copied().unwrap_or_default();
         let id = |number| field(number).parse().unwrap_or_default();
         let count = |number| field(number).parse().unwrap_or_default();
         let signed = |number| field(number).parse().unwrap_or_default();
-        let status = |name: &str, column: usize| {
+        let status_value = |name: &str, column: usize| {
             let mut lines = status.lines();
             let values = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
             let value = values.and_then(|values| values.split_ascii_whitespace().nth(column));
@@ -86,10 +86,10 @@ impl Process {
             started: count(22),
             virtual_bytes: count(23),
             resident_pages: count(24),
-            locked_kib: status("VmLck", 0).into(),
-            // The effective IDs follow the real ones.
-            uid: status("Uid", 1),
-            gid: status("Gid", 1),
+            locked_kib: status_value("VmLck", 0).into(),
+            // Column 0 has the real ID, and column 1 the effective ID.
+            uid: status_value("Uid", 1),
+            gid: status_value("Gid", 1),
         })
     }
 }

@@ -18,7 +18,7 @@ use crate::view::digests;
 /// Comment of the entries in the image history, as BuildKit writes it.
 const COMMENT: &str = "buildkit.dockerfile.v0";
 
-/// Adds the image to the store. Blocks.
+/// Adds the image to the store, with squashed layers and an inline cache if requested. Blocks.
 pub(crate) fn assemble(
     resources: &BuildResources,
     request: BuildRequest,
@@ -27,19 +27,20 @@ pub(crate) fn assemble(
     solved: &Solved,
 ) -> Result<Built, Error> {
     let images = resources.images();
-    let new = plan.history.iter().filter(|entry| entry.step.is_some()).count();
-    let (base, new) = solved.layers.split_at(solved.layers.len() - new);
+    let new_count = plan.history.iter().filter(|entry| entry.step.is_some()).count();
+    let (base, new) = solved.layers.split_at(solved.layers.len() - new_count);
     let squashed =
         (request.squashes && new.len() > 1).then(|| squash(resources, new)).transpose()?;
     if let Some(squashed) = &squashed {
         image.layers = digests(base);
         image.layers.push(squashed.digest());
+        // Of the history entries of the squashed layers, only the last one keeps a layer.
         let entries = image.history.iter_mut().rev().filter(|entry| !entry.empty_layer);
         entries.take(new.len()).skip(1).for_each(|entry| entry.empty_layer = true);
     }
     let is_inline = request.args.get("BUILDKIT_INLINE_CACHE").is_some_and(|value| value == "1");
     if is_inline || request.cache_to == Some(CacheTarget::Inline) {
-        exchange::describe(&mut image, &solved.results);
+        exchange::add_cache_label(&mut image, &solved.results);
     }
     let id = images.assemble(image, request.names)?;
     let listed = images.list().into_iter().find(|listed| listed.id == id);
@@ -47,7 +48,7 @@ pub(crate) fn assemble(
     Ok(Built { image: Some(id), digest: digest.unwrap_or_default(), ..Built::default() })
 }
 
-/// Puts the configuration of the new image together.
+/// Returns the configuration, layers and history of the new image. `images` are the base images.
 pub(crate) fn parts(
     plan: &Plan,
     images: &BTreeMap<ImageRequest, ImageParts>,
@@ -67,10 +68,10 @@ pub(crate) fn parts(
         },
     };
     let mut history = base.history;
-    // The history of an image is optional, but each layer needs an entry before the new ones.
+    // A base image may lack history entries. Empty ones keep the new entries aligned with layers.
     let described = history.iter().filter(|entry| !entry.empty_layer).count();
-    let new = plan.history.iter().filter(|entry| entry.step.is_some()).count();
-    let missing = solved.layers.len().saturating_sub(new + described);
+    let new_count = plan.history.iter().filter(|entry| entry.step.is_some()).count();
+    let missing = solved.layers.len().saturating_sub(new_count + described);
     history.extend(vec![History::default(); missing]);
     // Without a new layer, the image is as old as its base, so that the same build has the same ID.
     let mut created = epoch.unwrap_or(base.created);

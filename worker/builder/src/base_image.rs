@@ -15,10 +15,10 @@ use crate::job::Job;
 use crate::platform::parse_platform;
 use crate::step::ImageRequest;
 
-/// An image, and the digest of its name if the store does not know it.
+/// A downloaded image. If it was stored without a name, also the digest to which its name resolved.
 type Pulled = (ImageId, Option<oci::Digest>);
 
-/// Returns the configuration of an image, and its layers.
+/// Returns the configuration and layers of an image from another build, the store or a registry.
 pub(crate) async fn find(
     job: &Job<'_>,
     image: &ImageRequest,
@@ -30,38 +30,38 @@ pub(crate) async fn find(
     let platform = parse_platform(&image.platform).map_err(Error::Refused)?;
     if let Some(built) = job.request.images.get(&image.name) {
         let best = built.iter().max_by_key(|built| platform.fit(&built.parts.platform));
-        // As in BuildKit, the only image of a build serves every platform.
+        // As in BuildKit, a build with a single image provides the base for every platform.
         let best = best.filter(|best| built.len() == 1 || platform.can_run(&best.parts.platform));
         let missing =
             || Error::Refused(format!("the target for this context is not built for {platform}"));
         return best.map(|best| (best.parts.clone(), best.layers.clone())).ok_or_else(missing);
     }
     let images = job.resources.images();
-    // A registry has nothing newer for a digest.
-    let pulls = job.request.pulls && name.digest().is_none();
-    let read = |id| {
+    // `--pull` is ignored for a name with a digest, whose content cannot change.
+    let forces_pull = job.request.pulls && name.digest().is_none();
+    let read_parts = |id| {
         let images = images.clone();
         blocking(move || images.parts(id))
     };
     let mut found = None;
-    if let Some(id) = images.find(&name).filter(|_| !pulls) {
-        let parts = read(id).await.ok();
+    if let Some(id) = images.find(&name).filter(|_| !forces_pull) {
+        let parts = read_parts(id).await.ok();
         let parts = parts.filter(|parts| platform.can_run(&parts.platform));
         found = parts.map(|parts| (id, None, parts));
     }
-    let (id, index, parts) = match found {
+    let (id, index_digest, parts) = match found {
         Some(found) => found,
         None => {
             let title = format!("[internal] pull {name}");
             let pulling = Box::pin(pull(job, &name, &platform));
-            let (id, index) = job.step(job.internal(), title, pulling).await?;
-            (id, index, read(id).await?)
+            let (id, index_digest) = job.step(job.next_internal_number(), title, pulling).await?;
+            (id, index_digest, read_parts(id).await?)
         }
     };
     let puller = &job.resources.puller;
     if puller.verifies_local(&image.name) {
         let login = login(job, &name).await?;
-        let verified = puller.verify_local(&image.name, id, index, login.as_ref());
+        let verified = puller.verify_local(&image.name, id, index_digest, login.as_ref());
         verified.await.map_err(refused)?;
     }
     let pinned = parts.layers.iter().map(|layer| {
@@ -76,8 +76,8 @@ pub(crate) async fn find(
 /// uses it.
 async fn pull(job: &Job<'_>, name: &Reference, platform: &Platform) -> Result<Pulled, Error> {
     let puller = &job.resources.puller;
-    let own = Platform::current();
-    if !own.can_run(platform) || !platform.can_run(&own) {
+    let native = Platform::current();
+    if !native.can_run(platform) || !platform.can_run(&native) {
         return Box::pin(pull_unnamed(job, puller.registry(), name, platform)).await;
     }
     let credentials = login(job, name).await?;

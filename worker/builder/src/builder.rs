@@ -57,10 +57,10 @@ impl Builder {
     pub async fn build(&self, request: BuildRequest, client: &dyn Client) -> Result<Built, Error> {
         let built = tokio::select! {
             biased;
-            error = self.resources.full_disk() => Err(error),
+            error = self.resources.wait_for_full_disk() => Err(error),
             built = Box::pin(build_platforms(&self.resources, client, request)) => built,
         };
-        // The steps before a failure are kept too.
+        // The cache is also saved after a failure, so that the completed steps need not run again.
         let resources = Arc::clone(&self.resources);
         if let Err(error) = blocking(move || resources.cache.save()).await {
             tracing::warn!(error = failure::chain(&error), "failed to save the build cache");
@@ -74,17 +74,16 @@ impl Builder {
         self.resources.usage()
     }
 
-    /// Removes all of the cache that no build uses. Returns the number of bytes that became free.
-    /// Blocks.
+    /// Removes the unused parts of the cache. Returns the number of freed bytes. Blocks.
     pub fn prune(&self) -> Result<u64, Error> {
         self.prune_except(KeptCache::default())
     }
 
     /// Like [`Self::prune`], starting with the oldest parts, until only `kept` is left. Blocks.
     pub fn prune_except(&self, kept: KeptCache) -> Result<u64, Error> {
-        let before = self.usage().bytes;
+        let bytes_before = self.usage().bytes;
         self.resources.prune(kept)?;
-        Ok(before.saturating_sub(self.usage().bytes))
+        Ok(bytes_before.saturating_sub(self.usage().bytes))
     }
 
     /// Writes the result of a step for [`Client::find_step`] of a build on another node. Blocks.
@@ -92,7 +91,7 @@ impl Builder {
         exchange::write_step(&self.resources, key, out)
     }
 
-    /// Keeps an image for other builds: [`BuildRequest::images`]. Blocks.
+    /// Protects the layers of an image from removal, for use in [`BuildRequest::images`]. Blocks.
     pub fn pin(&self, image: ImageId) -> Result<PinnedImage, Error> {
         let images = self.resources.images();
         let parts = images.parts(image)?;
@@ -123,9 +122,9 @@ async fn build_platforms(
     client: &dyn Client,
     request: BuildRequest,
 ) -> Result<Built, Error> {
-    let mut others = Vec::new();
+    let mut other_images = Vec::new();
     let mut results = Vec::new();
-    let mut position = 0;
+    let mut platform_index = 0;
     if !request.other_platforms.is_empty() && !request.only_checks {
         if request.context == ContextSource::Archive {
             let problem = "an archive as the context needs a single platform: unpack it";
@@ -138,15 +137,15 @@ async fn build_platforms(
                 names: Vec::new(),
                 ..request.clone()
             };
-            let job = Job::new(resources, client, request, position);
-            others.extend(Box::pin(build(job, &mut results)).await?.image);
-            position += 1;
+            let job = Job::new(resources, client, request, platform_index);
+            other_images.extend(Box::pin(build(job, &mut results)).await?.image);
+            platform_index += 1;
         }
     }
     let cache_to = request.cache_to.clone();
-    let job = Job::new(resources, client, request, position);
+    let job = Job::new(resources, client, request, platform_index);
     let mut built = Box::pin(build(job, &mut results)).await?;
-    built.others = others;
+    built.others = other_images;
     if let (Some(CacheTarget::Image(_)), Some(_)) = (cache_to, built.image) {
         let images = resources.images().clone();
         built.cache = Some(blocking(move || exchange::export(&images, &results)).await?);
@@ -159,11 +158,11 @@ async fn build(mut job: Job<'_>, results: &mut Vec<(Digest, StepResult)>) -> Res
     program::check(&job.request)?;
     let mut inputs = Inputs { context: fetch::context(&mut job).await?, ..Inputs::default() };
     let mut images = BTreeMap::new();
-    let plan = complete_plan(&job, &mut images, &mut inputs).await?;
+    let plan = plan_with_base_images(&job, &mut images, &mut inputs).await?;
     if job.request.only_checks {
         return Ok(Built::default());
     }
-    let epoch = epoch(&plan)?;
+    let epoch = parse_epoch(&plan)?;
     inputs.epoch = epoch;
     if job.request.ignores_cache {
         empty_caches(job.resources, &plan).await?
@@ -182,16 +181,17 @@ async fn build(mut job: Job<'_>, results: &mut Vec<(Digest, StepResult)>) -> Res
     blocking(move || assemble::assemble(&resources, request, &plan, image, &solved)).await
 }
 
-/// Plans the build, and gets the images that it needs.
-async fn complete_plan(
+/// Repeats the planning until all base images are known, and adds them to `images` and `inputs`.
+async fn plan_with_base_images(
     job: &Job<'_>,
     images: &mut BTreeMap<ImageRequest, ImageParts>,
     inputs: &mut Inputs,
 ) -> Result<Plan, Error> {
     let file = dockerfile::parse(&job.request.dockerfile)?;
-    let options = options(&job.request)?;
+    let options = plan_options(&job.request)?;
     let mut warnings = Vec::new();
     let planned = loop {
+        // In reverse order, the map keeps the lines of the first use of each image, for errors.
         let missing: BTreeMap<_, _> = match plan(&file, &options, images, &mut warnings) {
             Ok(Planned::Needs(missing)) => missing.into_iter().rev().collect(),
             Ok(Planned::Complete(plan)) => break Ok(*plan),
@@ -229,19 +229,20 @@ async fn empty_caches(resources: &Arc<BuildResources>, plan: &Plan) -> Result<()
     Ok(())
 }
 
-fn options(request: &BuildRequest) -> Result<PlanOptions, Error> {
-    let own = Platform::current();
+fn plan_options(request: &BuildRequest) -> Result<PlanOptions, Error> {
+    let own_platform = Platform::current();
     Ok(PlanOptions {
         target: request.target.clone(),
         args: request.args.clone(),
         labels: request.labels.clone(),
-        platform: request.platform.clone().unwrap_or_else(|| own.clone()),
-        own_platform: own,
+        platform: request.platform.clone().unwrap_or_else(|| own_platform.clone()),
+        own_platform,
         contexts: request.contexts.clone(),
         network: request.network,
         hosts: request.hosts.clone(),
         ignore: Ignore::parse(&request.ignore).map_err(Error::Refused)?,
         checks_all: request.only_checks,
+        // A check runs no programs, so it needs no entitlements.
         allows_insecure: request.allows_insecure || request.only_checks,
         allows_host_network: request.allows_host_network
             || request.network == Network::Host
@@ -249,7 +250,7 @@ fn options(request: &BuildRequest) -> Result<PlanOptions, Error> {
     })
 }
 
-fn epoch(plan: &Plan) -> Result<Option<Timestamp>, Error> {
+fn parse_epoch(plan: &Plan) -> Result<Option<Timestamp>, Error> {
     let text = plan.epoch.as_ref().filter(|text| !text.is_empty());
     let parse = |text: &String| {
         let seconds = text.parse::<u64>().ok();

@@ -1,4 +1,4 @@
-//! Results of earlier steps.
+//! The build cache: results of earlier steps, by cache key.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,14 +20,14 @@ const UNUSED_MAX: Duration = Duration::from_hours(60 * 24);
 /// File with all results.
 const FILE: &str = "steps.json";
 
-/// The layer of a step.
+/// The layer that a step has produced, with the time for its entry in the image history.
 #[derive(Clone, Debug)]
 pub(crate) struct StepResult {
     pub(crate) layer: LayerPin,
     pub(crate) created: Timestamp,
 }
 
-/// A result in the file.
+/// A result as it is stored in [`FILE`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Record {
     layer: Digest,
@@ -41,7 +41,7 @@ struct CachedStep {
     used: Timestamp,
 }
 
-/// Results by their keys. Clones share them. Their layers are not removed with the images.
+/// Results by cache key, shared by clones. Their layers are pinned, so they outlive their images.
 #[derive(Clone)]
 pub(crate) struct StepCache {
     path: PathBuf,
@@ -102,14 +102,14 @@ impl StepCache {
         drop(removed);
     }
 
-    /// Waits for a running step with the same key.
-    pub(crate) async fn turn(&self, key: Digest) -> tokio::sync::OwnedMutexGuard<()> {
-        let turn = {
+    /// Waits until no other step with this key runs. Later ones wait until the guard is dropped.
+    pub(crate) async fn lock_key(&self, key: Digest) -> tokio::sync::OwnedMutexGuard<()> {
+        let lock = {
             let mut running = self.running.lock();
-            running.retain(|_, turn| Arc::strong_count(turn) > 1);
+            running.retain(|_, lock| Arc::strong_count(lock) > 1);
             Arc::clone(running.entry(key).or_default())
         };
-        turn.lock_owned().await
+        lock.lock_owned().await
     }
 
     pub(crate) fn selection(&self, key: Digest) -> Option<Digest> {
@@ -140,7 +140,7 @@ impl StepCache {
             .collect();
         drop(steps);
         let text = serde_json::to_vec(&records).expect("digests and numbers become JSON");
-        // After a crash of the machine, the layers are lost as well.
+        // The file is not synced, because a crash of the machine loses the layers as well.
         let written = files::replace_volatile(&self.path, &text);
         written.map_err(|error| Error::file("write", &self.path, error))
     }
@@ -149,8 +149,8 @@ impl StepCache {
         self.steps.lock().len()
     }
 
-    /// Forgets the oldest results until there is enough space. Layers that no image has are
-    /// removed. `is_enough` receives the time at which the next result to remove was last used.
+    /// Forgets results, least recently used first, until `is_enough` returns true for the last use
+    /// of the next one. Their layers are removed unless an image contains them.
     pub(crate) fn reclaim(&self, is_enough: &dyn Fn(Timestamp) -> bool) -> Result<(), Error> {
         let mut keys: Vec<_> =
             self.steps.lock().iter().map(|(key, step)| (step.used, *key)).collect();

@@ -19,15 +19,14 @@ pub trait Client: Send + Sync + 'static {
     /// Lists the files of a context. The main context of the build has an empty name.
     async fn list(&self, context: &str) -> Result<Listing, String>;
 
-    /// Like [`Self::list`], for clients that cannot tell which files have changed: the build only
-    /// needs these paths and patterns, and the targets of their links. Without any, it needs all
-    /// files.
+    /// Like [`Self::list`], but may omit what the build does not need, which helps clients that
+    /// cannot detect changes. The build needs `paths` (also patterns) and the targets of their
+    /// symbolic links, or all files if `paths` is empty.
     async fn list_paths(&self, context: &str, _paths: &[String]) -> Result<Listing, String> {
         self.list(context).await
     }
 
-    /// Sends the content of files, which are selected by their number in the listing, in this
-    /// order.
+    /// Sends the content of the files with these indexes in the listing, in this order.
     async fn read(
         &self,
         context: &str,
@@ -37,7 +36,7 @@ pub trait Client: Send + Sync + 'static {
     /// Returns a secret; `None` if there is none with this ID.
     async fn secret(&self, id: &str) -> Result<Option<Zeroizing<Vec<u8>>>, String>;
 
-    /// Returns the login for a registry that the request has none for.
+    /// Returns the login for a registry that is missing from [`crate::BuildRequest::credentials`].
     async fn credentials(&self, _registry: &str) -> Result<Option<Credentials>, String> {
         Ok(None)
     }
@@ -56,8 +55,8 @@ pub trait Client: Send + Sync + 'static {
     /// Connects a program to an SSH agent, until one of them closes the connection.
     async fn forward_agent(&self, _id: &str, _program: UnixStream) {}
 
-    /// Looks for the result of a step on other nodes. Sends what [`crate::Builder::write_step`] has
-    /// written there as a single file, which is empty if none has it.
+    /// Looks for the result of a step on other nodes. Sends the output of their
+    /// [`crate::Builder::write_step`] as a single file, which is empty if no node has the result.
     async fn find_step(&self, _key: Digest) -> Option<mpsc::Receiver<Result<FileChunk, String>>> {
         None
     }
@@ -93,7 +92,7 @@ pub struct ContextFile {
     /// Time of the last change of content or metadata. Users cannot set it, unlike `modified_ns`.
     /// Zero if it is unknown: the file is always transferred then.
     pub changed_ns: u64,
-    /// The same for all names of a file. Zero if it is unknown.
+    /// The inode number, which reveals hard links. Zero if it is unknown.
     pub inode: u64,
 }
 
@@ -107,7 +106,7 @@ pub enum FileKind {
 /// A part of a file.
 #[derive(Clone, Debug)]
 pub struct FileChunk {
-    /// Number of the file in the listing.
+    /// Index of the file in the listing.
     pub file: u32,
     pub data: Bytes,
     pub is_last: bool,
@@ -116,29 +115,29 @@ pub struct FileChunk {
 /// Reads a single file of a client. Blocks.
 pub(crate) struct FileReader {
     chunks: mpsc::Receiver<Result<FileChunk, String>>,
-    rest: Bytes,
-    is_complete: bool,
+    unread: Bytes,
+    has_last_chunk: bool,
 }
 
 impl FileReader {
     pub(crate) fn new(chunks: mpsc::Receiver<Result<FileChunk, String>>) -> Self {
-        Self { chunks, rest: Bytes::new(), is_complete: false }
+        Self { chunks, unread: Bytes::new(), has_last_chunk: false }
     }
 }
 
 impl io::Read for FileReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.rest.is_empty() && !self.is_complete {
+        while self.unread.is_empty() && !self.has_last_chunk {
             let chunk = self
                 .chunks
                 .blocking_recv()
                 .ok_or(io::ErrorKind::ConnectionAborted)?
                 .map_err(io::Error::other)?;
-            self.rest = chunk.data;
-            self.is_complete = chunk.is_last;
+            self.unread = chunk.data;
+            self.has_last_chunk = chunk.is_last;
         }
-        let length = self.rest.len().min(into.len());
-        into[..length].copy_from_slice(&self.rest.split_to(length));
+        let length = self.unread.len().min(into.len());
+        into[..length].copy_from_slice(&self.unread.split_to(length));
         Ok(length)
     }
 }
@@ -152,7 +151,7 @@ pub enum Event {
         title: Title,
         state: StepState,
     },
-    /// Output of a program.
+    /// Output of a program; `is_error` marks standard error.
     Output {
         step: u32,
         is_error: bool,

@@ -31,11 +31,11 @@ use crate::client::{Client, ContextFile, FileChunk, FileKind, Listing};
 use crate::error::Error;
 use crate::plan::Plan;
 use crate::step::{Operation, Source};
-use crate::sync::{self, Changes, Copy};
+use crate::sync::{self, Changes, Index};
 
 /// Maximum number of builds of the same context at a time.
 const COPIES_MAX: usize = 64;
-/// The files of a copy, and their list.
+/// Names of the directory with the files of a copy, and of the index next to it.
 const FILES: &str = "files";
 const INDEX: &str = "index.json";
 
@@ -45,48 +45,51 @@ pub(crate) struct Context {
     pub(crate) files: PathBuf,
     /// Digest of everything in it.
     pub(crate) identity: Digest,
-    /// The files that the client sent one by one.
-    pub(crate) transferred: Copy,
+    /// The index of the files. Empty if the context is an archive or a URL.
+    pub(crate) transferred: Index,
+    /// The lock of the copy, or the guard that removes a temporary directory.
     _owner: Box<dyn Any + Send + Sync>,
 }
 
 impl Context {
     /// A context in a directory that only exists for this build.
     pub(crate) fn temporary(files: PathBuf, identity: Digest, owner: RemoveOnDrop) -> Self {
-        Self { files, identity, transferred: Copy::new(), _owner: Box::new(owner) }
+        Self { files, identity, transferred: Index::new(), _owner: Box::new(owner) }
     }
 }
 
 /// The paths and patterns that a plan reads in a context; `None` if it can be any file.
-pub(crate) fn needed(plan: &Plan, name: &str) -> Option<Vec<String>> {
-    let is_named = |source: &Source| matches!(source, Source::Context(context) if context == name);
-    if is_named(&plan.result) {
+pub(crate) fn needed_paths(plan: &Plan, name: &str) -> Option<Vec<String>> {
+    let is_context =
+        |source: &Source| matches!(source, Source::Context(context) if context == name);
+    if is_context(&plan.result) {
         return None;
     }
     let mut paths: Vec<&String> = Vec::new();
     for step in &plan.steps {
         match &step.operation {
-            _ if is_named(&step.base) => return None,
+            _ if is_context(&step.base) => return None,
             Operation::Copy(copies) => {
-                let copies = copies.iter().filter(|copy| is_named(&copy.from));
+                let copies = copies.iter().filter(|copy| is_context(&copy.from));
                 paths.extend(copies.flat_map(|copy| &copy.sources));
             }
             Operation::Run(run) => {
                 let mounts =
-                    run.mounts.iter().filter(|mount| mount.from.as_ref().is_some_and(is_named));
+                    run.mounts.iter().filter(|mount| mount.from.as_ref().is_some_and(is_context));
                 paths.extend(mounts.map(|mount| &mount.path));
             }
             Operation::Fetch(_) | Operation::WorkDir { .. } => {}
         }
     }
-    let plain = |path: &String| {
+    let normalize = |path: &String| {
         let names: Vec<&str> = path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
-        // Clients read other patterns than `*` and `?` differently.
-        let is_plain = !names.is_empty() && !names.contains(&"..") && !path.contains("**");
-        let is_plain = is_plain && !path.contains(['[', '\\', '!']) && path.trim() == path;
-        is_plain.then(|| names.join("/"))
+        let is_below_root = !names.is_empty() && !names.contains(&"..");
+        // Clients and the builder only agree on the wildcards `*` and `?`.
+        let is_ambiguous =
+            path.contains("**") || path.contains(['[', '\\', '!']) || path.trim() != path;
+        (is_below_root && !is_ambiguous).then(|| names.join("/"))
     };
-    paths.into_iter().map(plain).collect()
+    paths.into_iter().map(normalize).collect()
 }
 
 /// Transfers the files of a context that have changed since the last build.
@@ -102,7 +105,7 @@ pub(crate) async fn receive(
     let directory = directory.to_owned();
     let listing = Arc::new(listing);
     let listed = Arc::clone(&listing);
-    let (slot, changes) = blocking(move || begin(&directory, &listed)).await?;
+    let (locked, changes) = blocking(move || lock_and_compare(&directory, &listed)).await?;
     let is_file = |number: &u32| {
         let file = usize::try_from(*number).ok().and_then(|at| listing.files.get(at));
         file.is_some_and(|file| matches!(file.kind, FileKind::File { .. }))
@@ -113,7 +116,7 @@ pub(crate) async fn receive(
     } else {
         Some(client.read(name, files).await.map_err(Error::Client)?)
     };
-    blocking(move || slot.complete(&listing, &changes, chunks)).await
+    blocking(move || locked.apply_changes(&listing, &changes, chunks)).await
 }
 
 /// Removes all copies that no build uses. Blocks.
@@ -137,14 +140,14 @@ pub(crate) fn count(directory: &Path) -> usize {
 }
 
 /// The directory of a copy that this build has locked.
-struct Slot {
+struct LockedCopy {
     directory: PathBuf,
-    copy: Copy,
+    copy: Index,
     lock: File,
 }
 
 /// Locks a copy of the context, or an empty one, and compares it with the listing.
-fn begin(directory: &Path, listing: &Listing) -> Result<(Slot, Changes), Error> {
+fn lock_and_compare(directory: &Path, listing: &Listing) -> Result<(LockedCopy, Changes), Error> {
     let origin = Digest::of(listing.origin.as_bytes()).hex();
     for number in 0..COPIES_MAX {
         let directory = directory.join(format!("{}-{number}", &origin[..32]));
@@ -154,24 +157,24 @@ fn begin(directory: &Path, listing: &Listing) -> Result<(Slot, Changes), Error> 
             continue;
         };
         let index = std::fs::read(directory.join(INDEX)).unwrap_or_default();
-        let mut copy: Copy = serde_json::from_slice(&index).unwrap_or_default();
+        let mut copy: Index = serde_json::from_slice(&index).unwrap_or_default();
+        // Without an origin or an index, the files of an earlier build cannot be reused.
         if listing.origin.is_empty() || copy.is_empty() {
             copy.clear();
             remove_tree(&directory.join(FILES)).map_err(failed)?;
         }
         let changes = sync::compare(&mut copy, listing);
-        let slot = Slot { directory, copy, lock };
-        return Ok((slot, changes));
+        let locked = LockedCopy { directory, copy, lock };
+        return Ok((locked, changes));
     }
     Err(Error::Refused(format!(
         "{COPIES_MAX} builds of this context are in progress: try again later"
     )))
 }
 
-impl Slot {
-    /// Applies the changes. The index is missing meanwhile, so that the next build begins again
-    /// after a crash.
-    fn complete(
+impl LockedCopy {
+    /// Removes the index while the files change, so that a crash leads to an empty copy.
+    fn apply_changes(
         mut self,
         listing: &Listing,
         changes: &Changes,
@@ -188,13 +191,14 @@ impl Slot {
             for path in &changes.removed {
                 remove_tree(&files.join(path)).map_err(failed)?;
             }
-            if let Err(error) = self.write(listing, changes, chunks, &files) {
+            if let Err(error) = self.write_changed_files(listing, changes, chunks, &files) {
                 // Without an index, the files are useless.
                 drop(remove_tree(&files));
                 return Err(error);
             }
         }
         let save = || std::fs::write(&index, serde_json::to_vec(&self.copy)?);
+        // The index is saved while the digest is computed, because both are slow for many files.
         let identity = std::thread::scope(|scope| {
             let saving = has_changes.then(|| std::thread::Builder::new().spawn_scoped(scope, save));
             let identity = identity(&self.copy);
@@ -211,7 +215,7 @@ impl Slot {
         })
     }
 
-    fn write(
+    fn write_changed_files(
         &mut self,
         listing: &Listing,
         changes: &Changes,
@@ -238,13 +242,13 @@ impl Slot {
                     Some(receive_file(&path, number, file, chunks)?)
                 }
             };
-            let copied = sync::copied(file, digest, listing.listed_at_ns);
+            let copied = sync::entry(file, digest, listing.listed_at_ns);
             self.copy.insert(file.path.clone(), copied);
         }
-        for (name, first) in sync::links(&self.copy) {
+        for (name, first_name) in sync::hard_links(&self.copy) {
             let path = files.join(name);
             let linked = std::fs::remove_file(&path)
-                .and_then(|()| std::fs::hard_link(files.join(first), &path));
+                .and_then(|()| std::fs::hard_link(files.join(first_name), &path));
             linked.map_err(|error| Error::file("link", &path, error))?;
         }
         // Adding files has changed the times of directories.
@@ -262,7 +266,7 @@ impl Slot {
 }
 
 /// Digest of everything in a copy.
-fn identity(copy: &Copy) -> Digest {
+fn identity(copy: &Index) -> Digest {
     let content: Vec<_> = copy
         .values()
         .map(|copied| {
@@ -271,10 +275,10 @@ fn identity(copy: &Copy) -> Digest {
         })
         .collect();
     let mut identity = serde_json::to_vec(&content).expect("texts and numbers become JSON");
-    // Hard links are appended, so that a context without any keeps the digest that stored keys
-    // contain.
-    for (name, first) in sync::links(copy) {
-        identity.extend(format!("\0{name}\0{first}").bytes());
+    // Hard links are appended instead of being a field, so that a context without any keeps the
+    // digest that existing cache keys contain.
+    for (name, first_name) in sync::hard_links(copy) {
+        identity.extend(format!("\0{name}\0{first_name}").bytes());
     }
     Digest::of(&identity)
 }

@@ -21,9 +21,9 @@ use crate::selection::{Selected, copied_xattrs, exclusions, select, select_all};
 use crate::step::CopyStep;
 use crate::walk::Found;
 
-/// Mode of directories that no source has.
+/// Mode of missing parent directories, which have no counterpart in the source.
 const DIRECTORY_MODE: u32 = 0o755;
-/// Mode of files from documents.
+/// Mode of files from here-documents.
 const DOCUMENT_MODE: u32 = 0o644;
 /// Size up to which a file is copied through a buffer: a copy in the kernel needs more system
 /// calls.
@@ -46,29 +46,29 @@ pub(crate) struct Copier<'a> {
     mode: Option<FileMode>,
     excluded: Ignore,
     descriptors: Descriptors,
-    /// The first copied path of each file with several names, by device and inode of its source.
-    links: BTreeMap<(u64, u64), Vec<u8>>,
-    /// The reverse of `links`, to forget a file when a later one replaces it.
-    linked: BTreeMap<Vec<u8>, (u64, u64)>,
-    /// Time of the files and directories that no source has.
+    /// The first copied path of each file with hard links, by device and inode of its source.
+    paths_by_inode: BTreeMap<(u64, u64), Vec<u8>>,
+    /// The reverse of `paths_by_inode`, to forget a file when a later one replaces it.
+    inodes_by_path: BTreeMap<Vec<u8>, (u64, u64)>,
+    /// Modification time of here-documents and of missing parent directories.
     now: ModifiedAt,
 }
 
-/// Creates a directory, with those above it, for a user of the image. Returns whether the user
-/// exists: it can be created later, and root is the owner then.
+/// Creates a directory and its parents for `WORKDIR`, owned by a user of the image. Returns whether
+/// the user exists. If a later step only creates the user, root owns the directories.
 ///
-/// The directories are from 1970, so that the layer is the same on every node. Otherwise, a node
-/// that has its own layer would not find the following steps in the caches of others.
+/// The directories have the time 1970, so that every node produces the same layer. The cache keys
+/// of the following steps contain its digest, and would otherwise differ between nodes.
 pub(crate) fn make_directory(target: &LayerMount, path: &str, user: &str) -> Result<bool, Error> {
     let owner = owner(target, user);
     let has_user = owner.is_ok();
     let mut copier = Copier::new(target, owner.unwrap_or_default(), "", &[])?;
-    copier.directory(path)?;
+    copier.create_directories(path)?;
     copier.tree.finish()?;
     Ok(has_user)
 }
 
-/// The IDs for `user[:group]`; `None` for an empty text. An image needs no entry for `root`.
+/// The IDs for `user[:group]`; `None` for an empty text. `root` needs no entry in `/etc/passwd`.
 pub(crate) fn owner(target: &LayerMount, text: &str) -> Result<Owner, Error> {
     if text.is_empty() {
         return Ok(None);
@@ -82,7 +82,7 @@ pub(crate) fn copy(step: &CopyStep, source: &LayerMount, target: &LayerMount) ->
     copy_as(step, source, target, owner(target, &step.owner)?)
 }
 
-/// Like [`copy`], with the IDs for the owner of the step.
+/// Like [`copy`], for a caller that has already resolved `step.owner` to IDs.
 pub(crate) fn copy_as(
     step: &CopyStep,
     source: &LayerMount,
@@ -92,10 +92,10 @@ pub(crate) fn copy_as(
     let mut copier = Copier::of_step(step, target, owner)?;
     let selected = select_all(source, step)?;
     let destination = &step.destination;
-    let is_directory = destination.ends_with('/')
+    let is_into_directory = destination.ends_with('/')
         || step.keeps_parents
         || target.open(destination, OFlags::PATH | OFlags::DIRECTORY).is_ok();
-    if selected.len() + step.documents.len() > 1 && !is_directory {
+    if selected.len() + step.documents.len() > 1 && !is_into_directory {
         let is_file = |selection: &Selected| {
             let node = source.open(&selection.path, OFlags::PATH).map_err(io::Error::from);
             node.and_then(Node::new).is_ok_and(|node| !node.is_directory())
@@ -107,15 +107,15 @@ pub(crate) fn copy_as(
         }
     }
     for selection in &selected {
-        copier.selected(step, source, selection, is_directory)?;
+        copier.copy_selected(step, source, selection, is_into_directory)?;
     }
     for (name, text) in &step.documents {
-        copier.document(destination, name, text, is_directory)?;
+        copier.write_here_document(destination, name, text, is_into_directory)?;
     }
     Ok(copier.tree.finish()?)
 }
 
-/// Whether a pattern selects a directory, whose files are then copied without it.
+/// Whether a pattern matches a directory. Only its content is copied then, which surprises users.
 pub(crate) fn flattens(step: &CopyStep, source: &LayerMount) -> bool {
     let patterns = step.sources.iter().filter(|text| is_pattern(text));
     let mut selected = patterns.flat_map(|text| select(source, text).unwrap_or_default());
@@ -166,58 +166,58 @@ impl<'a> Copier<'a> {
             mode: mode.map_err(Error::Refused)?,
             excluded: exclusions(excluded)?,
             descriptors: Descriptors::open().map_err(failed)?,
-            links: BTreeMap::new(),
-            linked: BTreeMap::new(),
+            paths_by_inode: BTreeMap::new(),
+            inodes_by_path: BTreeMap::new(),
             now: ModifiedAt::default(),
         })
     }
 
-    fn selected(
+    fn copy_selected(
         &mut self,
         step: &CopyStep,
         source: &LayerMount,
         selection: &Selected,
-        is_directory: bool,
+        is_into_directory: bool,
     ) -> Result<(), Error> {
         let failed = |error| Error::file("read", selection.path.as_ref(), error);
         let node = source.open(&selection.path, OFlags::PATH).map_err(io::Error::from);
         let node = Found::from(node.and_then(Node::new).map_err(failed)?);
         let name = selection.path.rsplit('/').next().unwrap_or_default();
         let destination = step.destination.trim_end_matches('/');
-        let destination = self.parents(source, selection, node.is_directory(), destination)?;
+        let destination = self.copy_parents(source, selection, node.is_directory(), destination)?;
         if node.is_directory() {
-            return self.content(&node, &destination);
+            return self.copy_content(&node, &destination);
         }
         if step.unpacks && node.kind() == FileType::RegularFile {
             let file = node.open_file(&self.descriptors).map_err(failed)?;
             if unpack::is_archive(&file) {
-                self.directory(&destination)?;
+                self.create_directories(&destination)?;
                 return unpack::unpack(file, self.target, &destination, self.owner, name);
             }
         }
-        let path = if is_directory { format!("{destination}/{name}") } else { destination };
-        self.file(&node, &path)
+        let path = if is_into_directory { format!("{destination}/{name}") } else { destination };
+        self.copy_file(&node, &path)
     }
 
-    /// Creates the missing directories of `--parents` like those of the source. Returns the path of
-    /// the last.
-    fn parents(
+    /// Creates the missing directories of `--parents` below `destination`, with the attributes of
+    /// those in the source. Returns the path of the deepest one.
+    fn copy_parents(
         &mut self,
         source: &LayerMount,
         selection: &Selected,
         is_directory: bool,
         destination: &str,
     ) -> Result<String, Error> {
-        let own = selection
+        let selected_directory = selection
             .path
             .split('/')
-            .skip(selection.hidden_parents)
+            .skip(selection.skipped_parents)
             .last()
             .filter(|name| is_directory && !name.is_empty())
             .map(|name| (selection.path.as_str(), name));
         let mut path = destination.to_owned();
-        for (parent, name) in selection.kept_parents().chain(own) {
-            self.directory(&path)?;
+        for (parent, name) in selection.kept_parents().chain(selected_directory) {
+            self.create_directories(&path)?;
             path = format!("{path}/{name}");
             if self.target.open(&path, OFlags::PATH).is_err() {
                 let node = source
@@ -225,29 +225,29 @@ impl<'a> Copier<'a> {
                     .map_err(io::Error::from)
                     .and_then(Node::new)
                     .map_err(|error| Error::file("read", parent.as_ref(), error))?;
-                let place = self.place(&path)?;
-                self.entry(&node.into(), place.as_bytes())?;
+                let resolved = self.follow_links(&path)?;
+                self.copy_entry(&node.into(), resolved.as_bytes())?;
             }
         }
         Ok(path)
     }
 
     /// Copies something that is not a directory, with the directories above it.
-    fn file(&mut self, node: &Found, path: &str) -> Result<(), Error> {
+    fn copy_file(&mut self, node: &Found, path: &str) -> Result<(), Error> {
         let existing = self.target.open(path, OFlags::PATH | OFlags::DIRECTORY);
         if existing.is_ok() {
             let problem = format!("cannot replace to directory {path} with file");
             return Err(Error::Refused(problem));
         }
         let (parent, _) = path.rsplit_once('/').unwrap_or_default();
-        self.directory(parent)?;
-        // A link in its place leads to the file that is replaced.
-        let place = self.place(path)?;
-        self.entry(node, place.as_bytes())
+        self.create_directories(parent)?;
+        // If the destination is a symbolic link, its target is replaced.
+        let resolved = self.follow_links(path)?;
+        self.copy_entry(node, resolved.as_bytes())
     }
 
     /// The path to which a symbolic link at the destination leads.
-    fn place(&self, path: &str) -> Result<String, Error> {
+    fn follow_links(&self, path: &str) -> Result<String, Error> {
         let mut path = path.to_owned();
         for _ in 0..LINKS_MAX {
             let Ok(link) = self
@@ -271,7 +271,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Creates missing directories. Existing ones stay as they are.
-    fn directory(&mut self, path: &str) -> Result<(), Error> {
+    fn create_directories(&mut self, path: &str) -> Result<(), Error> {
         let mut current = String::new();
         for name in path.split('/').filter(|name| !name.is_empty()) {
             current = format!("{current}/{name}");
@@ -280,8 +280,8 @@ impl<'a> Copier<'a> {
             }
             let entry = Entry {
                 kind: Kind::Directory,
-                // A link in its place leads to the missing directory.
-                path: self.place(&current)?.into_bytes(),
+                // If the path is a dangling symbolic link, its target is created.
+                path: self.follow_links(&current)?.into_bytes(),
                 mode: DIRECTORY_MODE,
                 uid: 0,
                 gid: 0,
@@ -293,23 +293,23 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    fn document(
+    fn write_here_document(
         &mut self,
         destination: &str,
         name: &str,
         text: &str,
-        is_directory: bool,
+        is_into_directory: bool,
     ) -> Result<(), Error> {
-        let path = if is_directory {
+        let path = if is_into_directory {
             format!("{}/{name}", destination.trim_end_matches('/'))
         } else {
             destination.to_owned()
         };
         let (parent, _) = path.rsplit_once('/').unwrap_or_default();
-        self.directory(parent)?;
+        self.create_directories(parent)?;
         let entry = Entry {
             kind: Kind::File,
-            path: self.place(&path)?.into_bytes(),
+            path: self.follow_links(&path)?.into_bytes(),
             mode: DOCUMENT_MODE,
             uid: 0,
             gid: 0,
@@ -321,7 +321,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies a single file, directory or link.
-    fn entry(&mut self, node: &Found, path: &[u8]) -> Result<(), Error> {
+    fn copy_entry(&mut self, node: &Found, path: &[u8]) -> Result<(), Error> {
         let stat = node.stat();
         let failed = |error: io::Error| {
             let path = String::from_utf8_lossy(path).into_owned();
@@ -339,23 +339,23 @@ impl<'a> Copier<'a> {
                     .map_err(|errno| failed(errno.into()))?
                     .into_bytes(),
             },
-            // A whiteout, which is visible in an image with a single layer.
+            // An overlayfs whiteout: a source with a single layer is read without an overlay.
             FileType::CharacterDevice if stat.st_rdev == 0 => return Ok(()),
             FileType::CharacterDevice => Kind::CharDevice { major, minor },
             FileType::BlockDevice => Kind::BlockDevice { major, minor },
             FileType::Fifo => Kind::Fifo,
             FileType::Socket | FileType::Unknown => return Ok(()),
         };
-        if let Some(replaced) = self.linked.remove(path) {
-            self.links.remove(&replaced);
+        if let Some(replaced) = self.inodes_by_path.remove(path) {
+            self.paths_by_inode.remove(&replaced);
         }
         if is_file && stat.st_nlink > 1 {
             let inode = (stat.st_dev, stat.st_ino);
-            if let Some(target) = self.links.get(&inode).cloned() {
+            if let Some(target) = self.paths_by_inode.get(&inode).cloned() {
                 kind = Kind::Hardlink { target };
             } else {
-                self.links.insert(inode, path.to_vec());
-                self.linked.insert(path.to_vec(), inode);
+                self.paths_by_inode.insert(inode, path.to_vec());
+                self.inodes_by_path.insert(path.to_vec(), inode);
             }
         }
         let file = match kind {
@@ -392,7 +392,7 @@ impl<'a> Copier<'a> {
             entry.gid = gid;
         }
         let is_link = matches!(entry.kind, Kind::Symlink { .. } | Kind::Hardlink { .. });
-        if let (Some(mode), false) = (&self.mode, is_link) {
+        if !is_link && let Some(mode) = &self.mode {
             entry.mode = mode.apply(entry.mode, entry.kind == Kind::Directory);
         }
         let path = entry.path.clone();

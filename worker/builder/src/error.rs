@@ -18,7 +18,7 @@ pub enum Error {
     /// The build cannot continue. The text is the complete message.
     #[error("{0}")]
     Refused(String),
-    /// The source of a copy does not have a file.
+    /// The source of a copy lacks a file. `proposal` is empty, or suggests a similar name.
     #[error("{path} was not found{proposal}")]
     Missing { path: String, proposal: String },
     #[error("failed to {doing} {}", path.display())]
@@ -86,7 +86,7 @@ impl Error {
         Self::File { doing, path: path.to_owned(), source: source.into() }
     }
 
-    /// The same error in these lines of the Dockerfile.
+    /// Attributes the error to these lines of the Dockerfile, unless it is already attributed.
     pub(crate) fn at(self, lines: Lines) -> Self {
         match self {
             Self::Dockerfile(_) | Self::Instruction { .. } => self,

@@ -1,7 +1,7 @@
-//! Results of steps in other places than the cache of this node: in images, and on other nodes.
+//! Exports and imports the build cache: results of steps in images, and on other nodes.
 //!
-//! An image has them in a label, as JSON. Another node sends the time of a result in nanoseconds (8
-//! bytes, big-endian), and then the archive of its layer.
+//! An image lists its results in a label, as JSON. Another node sends the time of a result in
+//! nanoseconds (8 bytes, big-endian), and then the archive of its layer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _, Write};
@@ -30,8 +30,8 @@ struct Entry {
     created: Timestamp,
 }
 
-/// Adds the label for those results whose layers an image has.
-pub(crate) fn describe(image: &mut ImageParts, results: &[(Digest, StepResult)]) {
+/// Adds the label that lists the results whose layers are part of the image.
+pub(crate) fn add_cache_label(image: &mut ImageParts, results: &[(Digest, StepResult)]) {
     let entries: BTreeMap<Digest, Entry> = results
         .iter()
         .filter_map(|(key, result)| {
@@ -50,21 +50,19 @@ pub(crate) fn export(
     images: &ImageStore,
     results: &[(Digest, StepResult)],
 ) -> Result<ImageId, Error> {
-    let mut known = BTreeSet::new();
-    let layers = results
-        .iter()
-        .map(|(_, result)| result.layer.digest())
-        .filter(|layer| known.insert(*layer));
+    let mut seen = BTreeSet::new();
+    let layers =
+        results.iter().map(|(_, result)| result.layer.digest()).filter(|layer| seen.insert(*layer));
     let mut image = ImageParts {
         platform: Platform::current(),
         layers: layers.take(images.layers_max()).collect(),
         ..ImageParts::default()
     };
-    describe(&mut image, results);
+    add_cache_label(&mut image, results);
     Ok(images.assemble(image, Vec::new())?)
 }
 
-/// The results in all sources of the request.
+/// Reads the results of all `--cache-from` sources, by cache key.
 pub(crate) async fn import(job: &Job<'_>) -> BTreeMap<Digest, StepResult> {
     let mut results = BTreeMap::new();
     for source in &job.request.cache_from {
@@ -72,10 +70,10 @@ pub(crate) async fn import(job: &Job<'_>) -> BTreeMap<Digest, StepResult> {
             CacheSource::Image(name) => format!("[internal] import the cache of {name}"),
             CacheSource::Archive(name) => format!("[internal] import the cache {name}"),
         };
-        let number = job.internal();
+        let number = job.next_internal_number();
         let importing = async {
             // A missing cache is only a warning, because the first build cannot have one.
-            match Box::pin(read(job, source)).await {
+            match Box::pin(load(job, source)).await {
                 Ok(found) => results.extend(found),
                 Err(error) => {
                     job.note(number, &format!("warning: {}", failure::chain(&error))).await
@@ -88,7 +86,7 @@ pub(crate) async fn import(job: &Job<'_>) -> BTreeMap<Digest, StepResult> {
     results
 }
 
-async fn read(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepResult)>, Error> {
+async fn load(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepResult)>, Error> {
     let images = job.resources.images().clone();
     match source {
         CacheSource::Image(name) => {
@@ -96,17 +94,19 @@ async fn read(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepRe
             let client = job.resources.puller.registry().clone().with_single_attempt();
             let platform = Platform::current();
             let pulled = pull_unnamed(job, &client, name, &platform).await.map(|(id, _)| id);
-            entries(&images, pulled.or_else(|error| images.find(name).ok_or(error))?)
+            results_in_image(&images, pulled.or_else(|error| images.find(name).ok_or(error))?)
         }
         CacheSource::Archive(name) => {
+            // The client provides the archive as the only file of a context with this name.
             let chunks = job.client.read(name, vec![0]).await.map_err(Error::Client)?;
             let loading = on_thread(move || {
                 let mut results = Vec::new();
                 for loaded in images.load(FileReader::new(chunks), &mut |_| {})? {
-                    results.extend(entries(&images, loaded.id)?);
+                    results.extend(results_in_image(&images, loaded.id)?);
                     if loaded.names.is_empty() {
-                        // Another build may already have removed the image.
-                        drop(images.remove(&loaded.id.to_string(), false, &|_| false));
+                        // The results pin their layers. Another build may have removed the image.
+                        let force = false;
+                        drop(images.remove(&loaded.id.to_string(), force, &|_| false));
                     }
                 }
                 Ok(results)
@@ -116,7 +116,7 @@ async fn read(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepRe
     }
 }
 
-fn entries(images: &ImageStore, id: ImageId) -> Result<Vec<(Digest, StepResult)>, Error> {
+fn results_in_image(images: &ImageStore, id: ImageId) -> Result<Vec<(Digest, StepResult)>, Error> {
     let image = images.parts(id)?;
     let entries = image
         .config
@@ -125,15 +125,15 @@ fn entries(images: &ImageStore, id: ImageId) -> Result<Vec<(Digest, StepResult)>
         .and_then(|text| serde_json::from_str::<BTreeMap<Digest, Entry>>(text).ok())
         .ok_or_else(|| Error::Refused("the image was not built with --cache-to".to_owned()))?;
     // A label must not give access to the layers of other images.
-    let own = entries.into_iter().filter(|(_, entry)| image.layers.contains(&entry.layer));
-    let results = own.filter_map(|(key, Entry { layer, created })| {
+    let contained = entries.into_iter().filter(|(_, entry)| image.layers.contains(&entry.layer));
+    let results = contained.filter_map(|(key, Entry { layer, created })| {
         let layer = images.pin_layer(layer)?;
         Some((key, StepResult { layer, created }))
     });
     Ok(results.collect())
 }
 
-/// Writes the result of a step for another node, or nothing. Blocks.
+/// Writes the result of a step for another node, or nothing if it is not cached. Blocks.
 pub(crate) fn write_step(
     resources: &BuildResources,
     key: Digest,

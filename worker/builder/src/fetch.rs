@@ -37,9 +37,9 @@ const FILES: &str = "files";
 /// Files in a temporary directory.
 pub(crate) struct Fetched {
     files: PathBuf,
-    /// Latest time of a file in seconds since the epoch, so that the same source has the same
-    /// layer.
-    latest: Option<i64>,
+    /// Newer files get this time, in seconds since the epoch, so that the same source always
+    /// produces the same layer.
+    time_limit: Option<i64>,
     work: RemoveOnDrop,
 }
 
@@ -50,27 +50,29 @@ impl Fetched {
         let made = std::fs::create_dir(&files)
             .and_then(|()| std::fs::set_permissions(&files, Permissions::from_mode(0o755)));
         made.map_err(|error| Error::file("create", &files, error))?;
-        Ok(Self { files, latest: None, work })
+        Ok(Self { files, time_limit: None, work })
     }
 
     /// Stores the files as a layer. Blocks.
     pub(crate) fn into_layer(self, resources: &BuildResources) -> Result<LayerPin, Error> {
-        self.complete(resources)?;
+        self.normalize_times(resources)?;
         Ok(resources.images().add_layer(&self.files)?)
     }
 
-    fn complete(&self, resources: &BuildResources) -> Result<(), Error> {
-        let completion = Completion { epoch: self.latest, ..Completion::default() };
-        completion.run(&self.files, &LayerMount::directory(resources.work()?.path())?)
+    fn normalize_times(&self, resources: &BuildResources) -> Result<(), Error> {
+        // No layer is below these files, so an empty directory serves as the base.
+        let completion = Completion { epoch: self.time_limit, ..Completion::default() };
+        completion.apply(&self.files, &LayerMount::directory(resources.work()?.path())?)
     }
 
-    /// Unpacks an archive. Anything else is a Dockerfile. Blocks.
+    /// Unpacks `content` if it is an archive, and otherwise stores it as the Dockerfile. Blocks.
     fn unpack(&self, content: impl Read) -> Result<(), Error> {
         let path = self.work.path().join("archive");
         let (file, _) = store(content, &path)?;
         if unpack::is_archive(&file) {
             let target = LayerMount::directory(&self.files)?;
-            unpack::unpack(file, &target, "/", Some((0, 0)), "of the context")?;
+            let root_owner = Some((0, 0));
+            unpack::unpack(file, &target, "/", root_owner, "of the context")?;
             return std::fs::remove_file(&path).map_err(|e| Error::file("remove", &path, e));
         }
         let moved = std::fs::rename(&path, self.files.join(context::DOCKERFILE));
@@ -99,7 +101,7 @@ async fn download(job: &Job<'_>, remote: &Remote, fetched: Fetched) -> Result<Fe
         None => {
             let token = secret_text(job, &[format!("HTTP_AUTH_TOKEN_{host}")]).await?;
             let bearer = token.map(|token| Zeroizing::new(format!("Bearer {}", *token)));
-            bearer.or_else(|| remote.login.as_deref().map(basic))
+            bearer.or_else(|| remote.login.as_deref().map(basic_authorization))
         }
     };
     let client = job.resources.puller.registry();
@@ -129,6 +131,7 @@ async fn download(job: &Job<'_>, remote: &Remote, fetched: Fetched) -> Result<Fe
         Ok(fetched)
     });
     while let Some(chunk) = file.chunk().await.map_err(Error::Refused)? {
+        // If the thread has failed and stopped reading, `storing` returns its error.
         if chunks.send(Ok(chunk)).await.is_err() {
             break;
         }
@@ -179,8 +182,8 @@ async fn secret_text(job: &Job<'_>, ids: &[String]) -> Result<Option<Zeroizing<S
     Ok(None)
 }
 
-/// The authorization for `user:password`.
-fn basic(login: &str) -> Zeroizing<String> {
+/// The value of the `Authorization` header for `user:password`.
+fn basic_authorization(login: &str) -> Zeroizing<String> {
     Zeroizing::new(format!("Basic {}", BASE64_STANDARD.encode(login)))
 }
 

@@ -10,10 +10,10 @@ use crate::error::Error;
 use crate::request::BuildRequest;
 use crate::resources::BuildResources;
 
-/// Number of the first step that is not in the plan.
+/// Offset of the numbers of internal steps, such as pulls, which are not in the plan.
 const FIRST_INTERNAL: u32 = 100_000;
-/// Distance between the numbers of steps for different platforms. Front ends use the gaps for their
-/// own.
+/// Distance between the step numbers of two platforms. Front ends number their own steps, such as
+/// exports, in the gaps.
 const PLATFORM_STEPS: u32 = 2_000_000;
 /// Maximum size of a secret in bytes, as in BuildKit.
 const SECRET_BYTES_MAX: usize = 500 << 10;
@@ -28,14 +28,14 @@ pub(crate) struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    /// `position` counts the platforms that were built before.
+    /// `platform_index` counts the platforms that were built before.
     pub(crate) fn new(
         resources: &'a Arc<BuildResources>,
         client: &'a dyn Client,
         request: BuildRequest,
-        position: u32,
+        platform_index: u32,
     ) -> Self {
-        let first_step = position * PLATFORM_STEPS;
+        let first_step = platform_index * PLATFORM_STEPS;
         Self {
             resources,
             client,
@@ -46,10 +46,11 @@ impl<'a> Job<'a> {
     }
 
     /// A number for a step that is not in the plan.
-    pub(crate) fn internal(&self) -> u32 {
+    pub(crate) fn next_internal_number(&self) -> u32 {
         self.next_internal.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// Reports the state of a step. With several platforms, the title also names the platform.
     pub(crate) async fn report(&self, number: u32, title: &Title, state: StepState) {
         let mut title = title.clone();
         if !self.request.other_platforms.is_empty()
@@ -67,7 +68,7 @@ impl<'a> Job<'a> {
         self.client.report(Event::Output { step, is_error: true, bytes }).await;
     }
 
-    /// Reports the start and the end of a step.
+    /// Runs `work`, and reports its start and end as a step.
     pub(crate) async fn step<T>(
         &self,
         number: u32,

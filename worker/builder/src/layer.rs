@@ -1,4 +1,5 @@
-//! Completes the files of a new layer before it is stored.
+//! Cleans up a new layer before it is stored: removes mount points and unchanged directories, and
+//! clamps modification times.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,19 +16,19 @@ const MOUNT_POINTS: [&str; 4] = ["/etc", "/etc/hostname", "/etc/hosts", "/etc/re
 /// Maximum depth of nested directories.
 const DEPTH_MAX: usize = 256;
 
-/// The treatment of a new layer.
+/// Settings for the cleanup of a new layer.
 #[derive(Debug, Default)]
 pub(crate) struct Completion {
     /// Paths on which something was mounted.
     pub(crate) mount_points: BTreeSet<String>,
     /// Whether existing directories keep their time although they have new files.
     pub(crate) keeps_times: bool,
-    /// Latest time of a file, in seconds since the epoch.
+    /// Newer files get this modification time, in seconds since the epoch.
     pub(crate) epoch: Option<i64>,
 }
 
 impl Completion {
-    /// Removes what was only created to mount something on these paths of a container.
+    /// Marks these mount targets, those of the runtime, and all their parents as mount points.
     pub(crate) fn without_mounts<'a>(mut self, targets: impl IntoIterator<Item = &'a str>) -> Self {
         for target in MOUNT_POINTS.into_iter().chain(targets) {
             let mut path = String::new();
@@ -39,22 +40,22 @@ impl Completion {
         self
     }
 
-    /// Completes the layer in `upper`. `base` has the files below it.
-    pub(crate) fn run(&self, upper: &Path, base: &LayerMount) -> Result<(), Error> {
-        let complete = || -> io::Result<()> {
+    /// Cleans up the layer in the directory `upper`. `base` has the files of the lower layers.
+    pub(crate) fn apply(&self, upper: &Path, base: &LayerMount) -> Result<(), Error> {
+        let clean = || -> io::Result<()> {
             let layer = LayerMount::directory(upper).map_err(io::Error::other)?;
             let layer = Node::new(layer.open("", OFlags::PATH)?)?;
             let base = Node::new(base.open("", OFlags::PATH)?)?;
-            self.directory(&layer, Some(&base), "", 0)?;
+            self.clean_directory(&layer, Some(&base), "", 0)?;
             // The time of the root directory has no effect, but it must be fixed, because it is
             // part of the archive.
             let time = self.epoch.unwrap_or_default();
             Ok(utimensat(rustix::fs::CWD, upper, &times(time, 0), AtFlags::empty())?)
         };
-        complete().map_err(|error| Error::file("complete the layer in", upper, error))
+        clean().map_err(|error| Error::file("complete the layer in", upper, error))
     }
 
-    fn directory(
+    fn clean_directory(
         &self,
         upper: &Node,
         base: Option<&Node>,
@@ -65,8 +66,7 @@ impl Completion {
             let reason = format!("a file lies more than {DEPTH_MAX} directories deep");
             return Err(io::Error::new(io::ErrorKind::InvalidFilename, reason));
         }
-        // In a new directory that leads to no mount point, nothing is removed. Without an epoch, no
-        // time changes there either.
+        // A directory that the base lacks needs no work, except for mount points and an epoch.
         if base.is_none() && self.epoch.is_none() && !self.mount_points.contains(path) {
             return Ok(());
         }
@@ -79,14 +79,14 @@ impl Completion {
                 if is_empty && old.is_none() && self.mount_points.contains(&path) {
                     unlinkat(upper, name.as_slice(), AtFlags::empty())?;
                 } else {
-                    self.limit_time(upper, &name, &node)?;
+                    self.clamp_time(upper, &name, &node)?;
                 }
                 continue;
             }
             let old = old.filter(Node::is_directory);
-            self.directory(&node, old.as_ref(), &path, depth + 1)?;
+            self.clean_directory(&node, old.as_ref(), &path, depth + 1)?;
             let is_unneeded = match &old {
-                Some(old) => is_same(&node, old) && !is_opaque(&node)?,
+                Some(old) => has_same_access(&node, old) && !is_opaque(&node)?,
                 None => self.mount_points.contains(&path),
             };
             // The removal fails if the directory has files, which keeps it.
@@ -94,20 +94,20 @@ impl Completion {
             if is_unneeded && unlinkat(upper, name.as_slice(), flags).is_ok() {
                 continue;
             }
-            if let Some(old) = old.filter(|old| self.keeps_times && is_same(&node, old)) {
+            if let Some(old) = old.filter(|old| self.keeps_times && has_same_access(&node, old)) {
                 let stat = old.stat();
                 let nanos = i64::try_from(stat.st_mtime_nsec).unwrap_or_default();
                 let times = times(stat.st_mtime, nanos);
                 utimensat(upper, name.as_slice(), &times, AtFlags::SYMLINK_NOFOLLOW)?;
             }
-            // A kept time is limited too: a directory that the archive of its layer does not list
-            // has the time at which it was unpacked.
-            self.limit_time(upper, &name, &Node::at(upper, name.as_slice())?)?;
+            // The restored time is clamped too: if the archive of a lower layer does not list the
+            // directory, it has the time of unpacking, which is not reproducible.
+            self.clamp_time(upper, &name, &Node::at(upper, name.as_slice())?)?;
         }
         Ok(())
     }
 
-    fn limit_time(&self, directory: &Node, name: &[u8], node: &Node) -> io::Result<()> {
+    fn clamp_time(&self, directory: &Node, name: &[u8], node: &Node) -> io::Result<()> {
         let is_whiteout = node.kind() == FileType::CharacterDevice && node.stat().st_rdev == 0;
         match self.epoch {
             Some(epoch) if node.stat().st_mtime >= epoch && !is_whiteout => {
@@ -124,14 +124,14 @@ fn times(seconds: i64, nanos: i64) -> Timestamps {
     Timestamps { last_access: time, last_modification: time }
 }
 
-/// Whether a directory has the same owner and mode.
-fn is_same(new: &Node, old: &Node) -> bool {
+/// Whether two directories have the same owner and mode.
+fn has_same_access(new: &Node, old: &Node) -> bool {
     let new = new.stat();
     let old = old.stat();
     (new.st_mode, new.st_uid, new.st_gid) == (old.st_mode, old.st_uid, old.st_gid)
 }
 
-/// Whether a directory hides the files of the lower ones.
+/// Whether overlayfs hides the content that a directory has in lower layers.
 fn is_opaque(directory: &Node) -> io::Result<bool> {
     let mut value = [0; 1];
     let found = fgetxattr(directory.open_directory()?, archive::opaque_attribute(), &mut value);
@@ -148,6 +148,7 @@ mod tests {
         assert!(time_after_completion(None) > 1_000);
     }
 
+    /// Checks that only `own` remains of a layer, and returns the modification time of its file.
     fn time_after_completion(epoch: Option<i64>) -> i64 {
         let dir = tempfile::tempdir().unwrap();
         let upper = dir.path().join("upper");
@@ -162,7 +163,7 @@ mod tests {
         let completion = Completion { epoch, ..Completion::default() };
         let completion = completion.without_mounts(["/run/secrets/a"]);
         let base = LayerMount::directory(&base).unwrap();
-        completion.run(&upper, &base).unwrap();
+        completion.apply(&upper, &base).unwrap();
         let names = |path: &Path| -> Vec<_> {
             let entries = std::fs::read_dir(path).unwrap();
             entries.map(|entry| entry.unwrap().file_name()).collect()

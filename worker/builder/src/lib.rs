@@ -10,8 +10,8 @@
 //! | `context` | copies of the users' files, of which only changed ones are transferred |
 //! | `remote`, `fetch` | downloads and git repositories, for `ADD` and as contexts |
 //! | `selection`, `copy`, `layer` | `COPY`, `ADD` and `WORKDIR` |
-//! | `program` | `RUN`, as a container of a runtime of its own |
-//! | `cache`, `exchange` | results of earlier steps, by their content, and those of other nodes |
+//! | `program` | `RUN`, in containers of a separate runtime instance |
+//! | `cache`, `exchange` | results of earlier steps by cache key; their import and export |
 //! | `assemble`, `squash` | the new image |
 //! | `resources` | what all builds share, and its disk space |
 //!
@@ -20,7 +20,7 @@
 //!
 //! ```text
 //! steps.json      results of steps
-//! salt            random bytes for keys that depend on secrets
+//! salt            random bytes for cache keys that depend on secrets
 //! contexts/       copies of the users' files, one directory per context
 //! caches/         contents of cache mounts, by the hash of their ID
 //! work/           layers in progress; emptied at the start

@@ -10,8 +10,8 @@ pub(crate) enum FileMode {
 /// A part such as `go=rX`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Clause {
-    /// The bits of the users that it concerns.
-    users: u32,
+    /// Mask of the mode bits that belong to the selected classes (`u`, `g`, `o`).
+    mask: u32,
     operator: char,
     /// Any of `rwxXst`.
     permissions: String,
@@ -29,7 +29,7 @@ impl FileMode {
             let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777);
             return mode.map(Self::Octal).ok_or_else(invalid);
         }
-        let clauses: Option<Vec<Clause>> = text.split(',').map(clause).collect();
+        let clauses: Option<Vec<Clause>> = text.split(',').map(parse_clause).collect();
         clauses.map(Self::Symbolic).ok_or_else(invalid)
     }
 
@@ -52,22 +52,23 @@ impl FileMode {
                     _ => 0,
                 };
             }
-            bits &= clause.users;
+            bits &= clause.mask;
             match clause.operator {
                 '+' => mode | bits,
                 '-' => mode & !bits,
-                _assigned => mode & !(clause.users & 0o777) | bits,
+                _equals_sign => mode & !(clause.mask & 0o777) | bits,
             }
         })
     }
 }
 
-fn clause(text: &str) -> Option<Clause> {
+fn parse_clause(text: &str) -> Option<Clause> {
     let at = text.find(['+', '-', '='])?;
     let (users, rest) = text.split_at(at);
     let bits = users
         .chars()
         .map(|user| match user {
+            // Each class also has one special bit: setuid, setgid or sticky.
             'u' => Some(0o4700),
             'g' => Some(0o2070),
             'o' => Some(0o1007),
@@ -78,7 +79,7 @@ fn clause(text: &str) -> Option<Clause> {
     let permissions = rest[1..].to_owned();
     let is_valid = permissions.chars().all(|c| "rwxXst".contains(c));
     is_valid.then(|| Clause {
-        users: if users.is_empty() { 0o7777 } else { bits.iter().fold(0, |all, user| all | user) },
+        mask: if users.is_empty() { 0o7777 } else { bits.iter().fold(0, |all, user| all | user) },
         operator: rest.chars().next().unwrap_or('='),
         permissions,
     })
@@ -99,8 +100,9 @@ mod tests {
             ("u+s,g-r", 0o4604, 0o4715),
         ] {
             let mode = FileMode::parse(text).unwrap();
-            let found = (mode.apply(0o644, false), mode.apply(0o755, true));
-            assert_eq!(found, (file, directory), "{text}");
+            for (old, is_directory, new) in [(0o644, false, file), (0o755, true, directory)] {
+                assert_eq!(mode.apply(old, is_directory), new, "{text}");
+            }
         }
         for text in ["99", "77777", "", "u", "u=z", "x+r"] {
             assert!(FileMode::parse(text).is_err(), "{text}");

@@ -44,8 +44,8 @@ pub(crate) enum Planned {
     Complete(Box<Plan>),
 }
 
-/// Plans the steps for the target. `images` are the known base images. `warnings` are also complete
-/// after an error.
+/// Plans the steps for the target. `images` are the known base images. `warnings` is filled even if
+/// planning fails.
 ///
 /// # Errors
 /// If an instruction that the target needs is invalid.
@@ -56,16 +56,16 @@ pub(crate) fn plan(
     warnings: &mut Vec<Warning>,
 ) -> Result<Planned, Error> {
     let mut planner = Planner::new(file, options, images);
-    let evaluated = target(file, &options.target).and_then(|target| {
-        planner.arguments()?;
+    let evaluated = target_stage(file, &options.target).and_then(|target| {
+        planner.evaluate_global_args()?;
         if options.checks_all {
             for stage in 0..file.stages.len() {
-                planner.stage(stage)?;
+                planner.evaluate_stage(stage)?;
             }
         }
-        planner.stage(target)
+        planner.evaluate_stage(target)
     });
-    // Without the configuration of an image, there can be further errors.
+    // While an image is missing, an error may only be caused by its unknown configuration.
     if !planner.missing.is_empty() {
         return Ok(Planned::Needs(planner.missing));
     }
@@ -87,13 +87,13 @@ pub(crate) fn plan(
     })))
 }
 
-/// The number of the requested stage.
-fn target(file: &Dockerfile, name: &str) -> Result<usize, Error> {
+/// The index of the stage with this name, or of the last stage if the name is empty.
+fn target_stage(file: &Dockerfile, name: &str) -> Result<usize, Error> {
     if name.is_empty() {
         return Ok(file.stages.len() - 1);
     }
     let names = file.stages.iter().map(|stage| stage.from.value.name.as_deref());
-    let found = names.clone().rposition(|own| own == Some(&name.to_lowercase()));
+    let found = names.clone().rposition(|stage_name| stage_name == Some(&name.to_lowercase()));
     found.ok_or_else(|| Error {
         message: format!(
             "target stage {name:?} could not be found{}",

@@ -1,4 +1,4 @@
-//! Platforms in the form of Docker.
+//! Parses and formats platforms as Docker does.
 
 use types::Platform;
 
@@ -7,7 +7,7 @@ use types::Platform;
 const SYSTEMS: [&str; 8] =
     ["linux", "darwin", "freebsd", "netbsd", "openbsd", "wasi", "wasip1", "windows"];
 
-/// Docker omits the only variant of 64-bit ARM.
+/// The variant as Docker shows it: empty for `arm64/v8`, which is the default of 64-bit ARM.
 pub(crate) fn shown_variant(platform: &Platform) -> &str {
     match (platform.architecture.as_str(), platform.variant.as_str()) {
         ("arm64", "v8") => "",
@@ -15,7 +15,7 @@ pub(crate) fn shown_variant(platform: &Platform) -> &str {
     }
 }
 
-/// `linux/arm/v7`
+/// Formats a platform like `linux/arm/v7`.
 pub(crate) fn text(platform: &Platform) -> String {
     let variant = shown_variant(platform);
     let slash = if variant.is_empty() { "" } else { "/" };

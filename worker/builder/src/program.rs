@@ -36,7 +36,7 @@ use mask::Mask;
 pub(crate) use mounts::{Mounts, make_work_directories};
 pub(crate) use spec::check;
 
-/// Resources of the programs of builds.
+/// Settings for the containers in which `RUN` instructions execute.
 #[derive(Clone)]
 pub struct ProgramOptions {
     pub shim: ProgramSource,
@@ -44,7 +44,7 @@ pub struct ProgramOptions {
     pub cgroup_parent: String,
     pub userns_remap: Option<IdRange>,
     pub selinux_enabled: bool,
-    /// Without them, programs only have a loopback interface.
+    /// The networks of the node. With `None`, programs only have a loopback interface.
     pub networks: Option<Arc<Networks>>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Programs {
     directory: PathBuf,
     runtime: OnceCell<Runtime>,
     /// Creations and removals of containers, which continue if their build is canceled.
-    removals: TaskTracker,
+    background_tasks: TaskTracker,
 }
 
 /// A program with its files.
@@ -71,14 +71,15 @@ pub(crate) struct Ended {
     pub(crate) layer: PathBuf,
     /// Why the program was not successful; `None` after a success.
     pub(crate) failure: Option<Error>,
-    ids: Option<IdRange>,
+    userns_remap: Option<IdRange>,
     _running: Running,
 }
 
 impl Ended {
     /// Gives the files of the layer the owners that they had in the container. Blocks.
     pub(crate) fn restore_owners(&self) -> Result<(), Error> {
-        let restored = self.ids.map_or(Ok(()), |ids| owners::restore(&self.layer, ids.into()));
+        let restored =
+            self.userns_remap.map_or(Ok(()), |ids| owners::restore(&self.layer, ids.into()));
         restored.map_err(|error| Error::file("set the owners in", &self.layer, error))
     }
 }
@@ -90,7 +91,7 @@ struct Running {
     networks: Option<Arc<Networks>>,
     /// The mounts, which are removed after the container.
     mounts: Arc<Mounts>,
-    removals: TaskTracker,
+    background_tasks: TaskTracker,
 }
 
 impl Drop for Running {
@@ -99,7 +100,7 @@ impl Drop for Running {
         let container = self.container.take();
         let networks = self.networks.take();
         let mounts = Arc::clone(&self.mounts);
-        self.removals.spawn(async move {
+        self.background_tasks.spawn(async move {
             if let Some(container) = container
                 && let Err(error) = container.remove().await
             {
@@ -123,7 +124,7 @@ impl Programs {
             options,
             directory: directory.to_owned(),
             runtime: OnceCell::new(),
-            removals: TaskTracker::new(),
+            background_tasks: TaskTracker::new(),
         }
     }
 
@@ -176,13 +177,13 @@ impl Mounts {
 }
 
 impl Program {
-    /// Runs the program until its end, and sends its output to the client.
+    /// Runs the program to its end, and sends its output to the client as that of step `number`.
     pub(crate) async fn run(self, job: &Job<'_>, number: u32) -> Result<Ended, Error> {
         let spec = spec::spec(&self.step, &job.request)?;
         let step = self.step.clone();
         let (running, container, process) = Box::pin(self.start(job, spec)).await?;
         tokio::select! {
-            followed = follow(process, &running.mounts, job.client, number) => followed?,
+            forwarded = forward_output(process, &running.mounts, job.client, number) => forwarded?,
             never = agent::serve(&running.mounts.agents, job.client) => match never {},
         }
         let (status, layer) = container.finish_layer().await?;
@@ -197,12 +198,12 @@ impl Program {
         Ok(Ended {
             layer,
             failure,
-            ids: job.resources.programs.options.userns_remap,
+            userns_remap: job.resources.programs.options.userns_remap,
             _running: running,
         })
     }
 
-    /// Runs a shell for the user instead.
+    /// Runs an interactive shell instead of the program, with the same files and mounts.
     pub(crate) async fn shell(mut self, job: &Job<'_>, options: ShellOptions) -> Result<(), Error> {
         self.step.args = vec!["/bin/sh".to_owned()];
         let spec = RuntimeSpec {
@@ -243,13 +244,13 @@ impl Program {
             container: None,
             networks: programs.options.networks.clone().filter(|_| has_network),
             mounts: Arc::new(self.mounts),
-            removals: programs.removals.clone(),
+            background_tasks: programs.background_tasks.clone(),
         };
         let mut sandbox = None;
         if let Some(networks) = &running.networks {
             let names = vec![format!("build-{id}")];
-            let own = ContainerNetworks::new(names, &LocalSpec::default(), &[]);
-            networks.set_container(id, own.map_err(|e| Error::Network(e.to_string()))?);
+            let definition = ContainerNetworks::new(names, &LocalSpec::default(), &[]);
+            networks.set_container(id, definition.map_err(|e| Error::Network(e.to_string()))?);
             let reserved = networks.reserve_defined(id).await;
             sandbox = reserved.map_err(|e| Error::Network(e.to_string()))?;
             spec.sysctls = network_services::default_sysctls();
@@ -262,10 +263,10 @@ impl Program {
         }
         let gateway = sandbox.as_ref().and_then(Sandbox::node_address);
         spec.extra_hosts = spec::hosts(&step, gateway)?;
-        // If the build is canceled meanwhile, the task drops its result, which removes the
-        // container.
+        // A separate task creates the container, so that a canceled build cannot interrupt that.
+        // The task then drops `running`, which removes the container.
         let runtime = runtime.clone();
-        let creating = programs.removals.spawn(async move {
+        let creating = programs.background_tasks.spawn(async move {
             let created = runtime.create_with(id.as_str(), &spec, secrets).await;
             running.container = created.as_ref().ok().cloned();
             (running, created)
@@ -285,21 +286,21 @@ impl Program {
 }
 
 /// Sends the output of a program to the client until it has ended.
-async fn follow(
+async fn forward_output(
     mut process: ExecProcess,
     mounts: &Mounts,
     client: &dyn Client,
     step: u32,
 ) -> Result<(), Error> {
     let mask = Mask::new(mounts.secrets.iter().map(|(_, value)| value.as_slice()));
-    // Standard output and standard error each need a mask, because a mask holds back bytes of its
-    // stream.
+    // Each stream has its own mask, which holds back bytes that may be the start of a secret.
     let mut masks = [mask.clone(), mask];
     loop {
         let event = process
             .next()
             .await
             .map_err(|e| Error::file("read the output of", "the program".as_ref(), e))?;
+        // A part is `(is_error, bytes)`. At the end, empty parts flush both masks.
         let (parts, is_last) = match event {
             ExecEvent::Output(bytes) => (vec![(false, bytes)], false),
             ExecEvent::Errors(bytes) => (vec![(true, bytes)], false),

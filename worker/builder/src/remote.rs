@@ -5,13 +5,13 @@ use serde::Serialize;
 
 /// Schemes that only git has.
 const GIT_SCHEMES: [&str; 2] = ["git", "ssh"];
-/// Number of digits of a commit with SHA-1.
+/// Number of hexadecimal digits of a SHA-1 commit hash.
 const COMMIT_LEN: usize = 40;
 
 /// Files on another machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Remote {
-    /// Without the login.
+    /// The URL without `user:password`.
     pub(crate) url: String,
     /// `user:password` of the URL.
     #[serde(skip)]
@@ -35,7 +35,7 @@ pub(crate) struct Checkout {
     /// Branch, tag or commit.
     pub(crate) reference: String,
     pub(crate) directory: String,
-    /// Start of the expected commit.
+    /// Prefix of the expected commit hash; empty if any commit is accepted.
     pub(crate) checksum: String,
     pub(crate) without_submodules: bool,
     pub(crate) keeps_git_directory: bool,
@@ -74,6 +74,7 @@ impl Remote {
             (url.clone(), RemoteKind::File { checksum })
         };
         let remote = Self { url, login, kind };
+        // ssh would take a user or host that starts with a dash for an option.
         if remote.host().is_empty()
             || remote.authority().starts_with('-')
             || remote.host().starts_with('-')
@@ -120,7 +121,8 @@ impl Remote {
     /// The name of a downloaded file.
     pub(crate) fn file_name(&self) -> String {
         let address = self.url.split(['?', '#']).next().unwrap_or_default();
-        let name = decoded(address.split('/').skip(3).last().unwrap_or_default());
+        // The first three parts are the scheme, the gap between the two slashes, and the host.
+        let name = percent_decoded(address.split('/').skip(3).last().unwrap_or_default());
         if matches!(name.as_str(), "" | "." | "..") || name.contains(['/', '\0']) {
             "download".to_owned()
         } else {
@@ -142,7 +144,7 @@ impl Checkout {
         };
         for pair in query.split(['?', '&']).filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, "true"));
-            match (key, decoded(value)) {
+            match (key, percent_decoded(value)) {
                 ("ref", value) => checkout.reference = value,
                 ("branch", value) => checkout.reference = format!("refs/heads/{value}"),
                 ("tag", value) => checkout.reference = format!("refs/tags/{value}"),
@@ -183,22 +185,28 @@ fn is_hex(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Removes the login from the URL of a web server.
-pub(crate) fn split_login(text: &str) -> (String, Option<String>) {
+/// Removes the login if a text is an HTTP or HTTPS URL.
+pub(crate) fn without_login(text: &str) -> String {
+    let (url, _login) = split_login(text);
+    url
+}
+
+/// Splits an HTTP or HTTPS URL into the URL without its login, and the login as `user:password`.
+fn split_login(text: &str) -> (String, Option<String>) {
     let parts = text.split_once("://");
     let found = parts
         .filter(|(scheme, _)| scheme.ends_with("http") || scheme.ends_with("https"))
         .and_then(|(scheme, rest)| {
             let at = rest.split(['/', '?', '#']).next()?.rfind('@')?;
-            let login = decoded(&rest[..at]);
+            let login = percent_decoded(&rest[..at]);
             let colon = if login.contains(':') { "" } else { ":" };
             Some((format!("{scheme}://{}", &rest[at + 1..]), Some(login + colon)))
         });
     found.unwrap_or_else(|| (text.to_owned(), None))
 }
 
-/// Replaces `%20`.
-fn decoded(text: &str) -> String {
+/// Decodes percent escapes such as `%20`. Invalid ones stay as they are.
+fn percent_decoded(text: &str) -> String {
     let mut parts = text.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {

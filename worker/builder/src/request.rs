@@ -1,4 +1,4 @@
-//! Requests of users.
+//! The request for a build, and its result.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +19,9 @@ const PLATFORMS_MAX: usize = 64;
 /// An image to build.
 #[derive(Clone, Debug, Default)]
 pub struct BuildRequest {
-    /// The Dockerfile. If it is empty, the node reads it from a context that is an archive or a
-    /// URL.
+    /// The Dockerfile. If empty, the node reads it from a context that is an archive or a URL.
     pub dockerfile: Vec<u8>,
-    /// Its path in such a context; empty for `Dockerfile`.
+    /// Path of the Dockerfile in an archive or URL context; empty for `Dockerfile`.
     pub dockerfile_path: String,
     pub context: ContextSource,
     /// The `.dockerignore` file, which the client has already applied.
@@ -39,9 +38,9 @@ pub struct BuildRequest {
     pub contexts: BTreeMap<String, NamedContext>,
     /// Results of other builds, one for each platform, which replace the images with these names.
     pub images: BTreeMap<String, Vec<PinnedImage>>,
-    /// Network of programs that select none.
+    /// Network of `RUN` instructions without `--network`.
     pub network: Network,
-    /// `NAME:IP` or `NAME:host-gateway`
+    /// Additional entries of `/etc/hosts`: `NAME:IP` or `NAME:host-gateway`.
     pub hosts: Vec<String>,
     /// Whether all steps run again.
     pub ignores_cache: bool,
@@ -51,7 +50,7 @@ pub struct BuildRequest {
     pub pulls: bool,
     /// Logins by registry.
     pub credentials: BTreeMap<String, Credentials>,
-    /// Whether only the warnings are needed.
+    /// Whether the Dockerfile is only checked for warnings and errors, without running steps.
     pub only_checks: bool,
     /// Size of `/dev/shm` in bytes; `None` for the default.
     pub shm_bytes: Option<u64>,
@@ -60,11 +59,11 @@ pub struct BuildRequest {
     pub resources: Resources,
     /// Whether `RUN --security=insecure` is permitted, which gives programs control of the node.
     pub allows_insecure: bool,
-    /// Whether `RUN --network=host` is permitted although `network` is another one.
+    /// Whether `RUN --network=host` is permitted even if `network` is not the host's.
     pub allows_host_network: bool,
     /// Whether all new layers are merged.
     pub squashes: bool,
-    /// Secrets whose change makes steps run again.
+    /// IDs of the secrets whose values are part of cache keys, so that a change runs steps again.
     pub keyed_secrets: Vec<String>,
     pub cache_from: Vec<CacheSource>,
     pub cache_to: Option<CacheTarget>,
@@ -112,15 +111,14 @@ pub enum ContextSource {
     /// The client lists its files.
     #[default]
     Files,
-    /// A tar archive, also a compressed one, or a Dockerfile. It is read as file 0, without a
-    /// listing.
+    /// A tar archive, which may be compressed, or a bare Dockerfile. The builder requests it from
+    /// [`crate::Client::read`] as file 0, without a listing.
     Archive,
-    /// A git repository, or a download with one of these.
+    /// The URL of a git repository, a tar archive or a Dockerfile.
     Url(String),
 }
 
-/// Results of steps outside of the node's cache. A build continues without those that are
-/// unavailable.
+/// A source of `--cache-from`. If it is unavailable, the build continues without it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CacheSource {
     /// An image of a registry or of this node.
@@ -129,12 +127,13 @@ pub enum CacheSource {
     Archive(String),
 }
 
-/// Where the results of steps are stored in addition.
+/// The target of `--cache-to`, which receives results of steps in addition to the node's cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CacheTarget {
     /// A label of the new image describes its own layers.
     Inline,
-    /// A second image has the layers of all stages: [`Built::cache`].
+    /// A second image, [`Built::cache`], has the layers of all stages. The caller pushes it under
+    /// this name, or sends it to the client if there is none.
     Image(Option<Reference>),
 }
 

@@ -20,7 +20,7 @@ use crate::program::{Caches, ProgramOptions, Programs};
 
 /// Time between two checks of the free space during a build.
 const DISK_INTERVAL: Duration = Duration::from_millis(200);
-/// Version of the steps, contexts and cache mounts in the directory.
+/// Version of the on-disk format of steps, contexts and cache mounts.
 const FORMAT: u32 = 1;
 const CACHES: &str = "caches";
 
@@ -31,7 +31,7 @@ pub(crate) struct BuildResources {
     pub(crate) programs: Programs,
     pub(crate) caches: Caches,
     pub(crate) puller: ImagePuller,
-    /// Part of keys that depend on secrets, so that others cannot try values.
+    /// Hashed into cache keys with secrets, so that a key does not help to guess a secret.
     pub(crate) salt: Vec<u8>,
 }
 
@@ -75,7 +75,7 @@ impl BuildResources {
             programs: Programs::new(&directory.join("containers"), programs),
             caches: Caches::new(directory.join(CACHES)),
             puller,
-            salt: salt(&directory.join("salt")),
+            salt: load_salt(&directory.join("salt")),
             directory: directory.to_owned(),
         });
         let weak = Arc::downgrade(&resources);
@@ -95,7 +95,7 @@ impl BuildResources {
         self.directory.join("contexts")
     }
 
-    /// A new directory, which is removed with the result.
+    /// Creates a temporary directory, which is removed when the returned guard is dropped.
     pub(crate) fn work(&self) -> Result<RemoveOnDrop, Error> {
         let work = self.directory.join("work");
         let made = tempfile::Builder::new()
@@ -123,8 +123,8 @@ impl BuildResources {
         }
         context::remove_unused(&self.contexts())?;
         // The cache mounts are also removed if the disk is too full to save the list of results.
-        let steps = self.cache.reclaim(&|_| is_enough());
-        self.caches.reclaim(&|_| is_enough()).and(steps)
+        let steps_result = self.cache.reclaim(&|_| is_enough());
+        self.caches.reclaim(&|_| is_enough()).and(steps_result)
     }
 
     /// Removes the parts of the cache that no build uses, except `kept`. Blocks.
@@ -135,25 +135,26 @@ impl BuildResources {
             return Ok(());
         }
         context::remove_unused(&self.contexts())?;
-        let mounts = size(&self.directory.join(CACHES));
-        let with_steps = || self.images().pinned_bytes() + mounts;
-        let steps = self.cache.reclaim(&|used| is_recent(used) || fits(&with_steps));
-        let all = || self.usage().bytes;
-        self.caches.reclaim(&|used| is_recent(used) || fits(&all)).and(steps)
+        let mount_bytes = size(&self.directory.join(CACHES));
+        let step_and_mount_bytes = || self.images().pinned_bytes() + mount_bytes;
+        let steps_result =
+            self.cache.reclaim(&|used| is_recent(used) || fits(&step_and_mount_bytes));
+        let total_bytes = || self.usage().bytes;
+        self.caches.reclaim(&|used| is_recent(used) || fits(&total_bytes)).and(steps_result)
     }
 
     /// Returns when the disk is nearly full even without the cache. A build must not use the rest,
     /// which services and the daemon need.
-    pub(crate) async fn full_disk(self: &Arc<Self>) -> Error {
+    pub(crate) async fn wait_for_full_disk(self: &Arc<Self>) -> Error {
         loop {
             if shortage(&self.directory).is_some() {
                 let resources = Arc::clone(self);
-                let left = blocking(move || {
-                    // The shortage is the error for the user.
+                let remaining_shortage = blocking(move || {
+                    // If the cleanup fails, the remaining shortage is reported instead.
                     drop(resources.reclaim(&|| shortage(&resources.directory).is_none()));
                     shortage(&resources.directory)
                 });
-                if let Some(what) = left.await {
+                if let Some(what) = remaining_shortage.await {
                     return Error::Refused(format!(
                         "the node's disk is nearly full: {what}: remove unused images, or build on \
                          another node"
@@ -167,7 +168,7 @@ impl BuildResources {
 
 /// Reads or creates the salt. If it cannot be written, steps with secrets run again after a
 /// restart.
-fn salt(path: &Path) -> Vec<u8> {
+fn load_salt(path: &Path) -> Vec<u8> {
     let new: [u8; 16] = OsRandom.bytes();
     let stored = std::fs::read(path).ok().filter(|salt| salt.len() == new.len());
     stored.unwrap_or_else(|| {
@@ -192,7 +193,7 @@ fn size(directory: &Path) -> u64 {
     bytes
 }
 
-/// Keeps the directory itself, which a full disk might not let the daemon create again.
+/// Empties a directory but keeps it, because a full disk might not allow creating it again.
 fn remove_entries(directory: &Path) -> std::io::Result<()> {
     std::fs::read_dir(directory)?.try_for_each(|entry| files::remove_tree(&entry?.path()))
 }

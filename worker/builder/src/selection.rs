@@ -25,21 +25,21 @@ const CAPABILITY: &str = "security.capability";
 pub(crate) struct Selected {
     /// Path below the source, without `.` and `..`.
     pub(crate) path: String,
-    /// Number of names at the start of the path that are not created: all, except with `--parents`.
-    pub(crate) hidden_parents: usize,
+    /// Number of leading directories of the path that the copy does not create. With `--parents`,
+    /// these are the ones before a `/./` in the source; otherwise all of them.
+    pub(crate) skipped_parents: usize,
 }
 
 impl Selected {
-    /// The directories above it that `--parents` creates, from the top, with their names.
+    /// The path and name of each parent directory that `--parents` creates, from the top.
     pub(crate) fn kept_parents(&self) -> impl Iterator<Item = (&str, &str)> {
         let paths = self.path.match_indices('/').map(|(at, _)| &self.path[..at]);
-        let kept = paths.skip(self.hidden_parents);
+        let kept = paths.skip(self.skipped_parents);
         kept.map(|path| (path, path.rsplit('/').next().unwrap_or_default()))
     }
 }
 
-/// Finds the files for a path or pattern. A missing path is an error, a pattern without matches is
-/// not.
+/// Finds the files for a path or pattern. A missing path fails; a pattern may match nothing.
 pub(crate) fn select(source: &LayerMount, text: &str) -> Result<Vec<Selected>, Error> {
     find(source, text, Parents::Dropped)
 }
@@ -62,30 +62,32 @@ enum Parents {
 }
 
 fn find(source: &LayerMount, text: &str, parents: Parents) -> Result<Vec<Selected>, Error> {
-    let names = |text: &str| -> Vec<String> {
+    let split_names = |text: &str| -> Vec<String> {
         let path = clean_path(text);
         let names = path.split('/').filter(|name| !name.is_empty());
         names.map(str::to_owned).collect()
     };
     let keeps_parents = parents == Parents::Kept;
-    let hidden_parents = if keeps_parents {
-        text.find("/./").map_or(0, |at| names(&text[..at]).len())
+    let skipped_parents = if keeps_parents {
+        text.find("/./").map_or(0, |at| split_names(&text[..at]).len())
     } else {
         usize::MAX
     };
-    let names = names(text);
+    let names = split_names(text);
     let failed = |error| Error::Refused(format!("{text}: {error}"));
     let mut paths = vec![String::new()];
     for (at, name) in names.iter().enumerate() {
+        // As in BuildKit, `**` only matches several directory levels with `--parents`.
         if keeps_parents && name.contains("**") {
-            let rest = PathPattern::new(&names[at..].join("/")).ok_or_else(|| invalid(text))?;
+            let rest =
+                PathPattern::new(&names[at..].join("/")).ok_or_else(|| invalid_pattern(text))?;
             for start in std::mem::take(&mut paths) {
-                below(source, &start, &rest, &mut paths).map_err(failed)?;
+                add_matches_below(source, &start, &rest, &mut paths).map_err(failed)?;
             }
             break;
         }
         let pattern = if is_pattern(name) {
-            Some(PathPattern::new(name).ok_or_else(|| invalid(text))?)
+            Some(PathPattern::new(name).ok_or_else(|| invalid_pattern(text))?)
         } else {
             None
         };
@@ -104,10 +106,10 @@ fn find(source: &LayerMount, text: &str, parents: Parents) -> Result<Vec<Selecte
     let mut selected = Vec::new();
     for path in paths {
         match source.open(&path, OFlags::PATH) {
-            Ok(_) => selected.push(Selected { path, hidden_parents }),
+            Ok(_) => selected.push(Selected { path, skipped_parents }),
             Err(Errno::NOENT | Errno::NOTDIR) if has_pattern => {}
             Err(Errno::NOENT | Errno::NOTDIR) => {
-                return Err(missing(source, path));
+                return Err(missing_path_error(source, path));
             }
             Err(error) => return Err(failed(error.into())),
         }
@@ -115,8 +117,8 @@ fn find(source: &LayerMount, text: &str, parents: Parents) -> Result<Vec<Selecte
     Ok(selected)
 }
 
-/// Proposes a similar name for the first part of a path that does not exist.
-fn missing(source: &LayerMount, path: String) -> Error {
+/// The error for a missing path. It suggests a similar name for the first missing component.
+fn missing_path_error(source: &LayerMount, path: String) -> Error {
     let mut parent = String::new();
     let mut similar = None;
     for name in path.split('/') {
@@ -132,7 +134,7 @@ fn missing(source: &LayerMount, path: String) -> Error {
     Error::Missing { path, proposal: proposal.unwrap_or_default() }
 }
 
-fn invalid(pattern: &str) -> Error {
+fn invalid_pattern(pattern: &str) -> Error {
     Error::Refused(format!("invalid pattern {pattern:?}"))
 }
 
@@ -157,7 +159,7 @@ fn children(source: &LayerMount, path: &str) -> io::Result<Vec<String>> {
 }
 
 /// Adds everything below a directory whose path matches.
-fn below(
+fn add_matches_below(
     source: &LayerMount,
     start: &str,
     pattern: &PathPattern,
@@ -175,8 +177,8 @@ fn below(
     })
 }
 
-/// Whether patterns leave out a file, or a directory with everything in it. They are relative to
-/// the copied directory.
+/// Whether `--exclude` omits a file, or a directory with its whole content. A directory stays if an
+/// exception (`!`) matches inside it. `path` is relative to the copied directory.
 pub(crate) fn is_excluded(excluded: &Ignore, path: &[u8], node: &Found) -> io::Result<bool> {
     let path = String::from_utf8_lossy(path);
     let mut is_needed = excluded.line(&path).is_none();
@@ -203,9 +205,9 @@ pub(crate) fn copied_xattrs(file: &File) -> BTreeMap<Vec<u8>, Vec<u8>> {
     found.into_iter().collect()
 }
 
-/// Digest of everything that is copied of the selected files except their times, so that equal
-/// files have the same one. `known` returns the digests of files of a context, which have no
-/// extended attributes and need not be read again.
+/// Digest of the content and metadata of the selected files, except their times. `known` returns
+/// the content digests from the transfer of a context. Such files have no extended attributes, so
+/// they need not be read again.
 pub(crate) fn digest(
     source: &LayerMount,
     selected: &[Selected],
@@ -256,7 +258,7 @@ impl FilesHasher {
     fn add(&mut self, path: &[u8], node: &Found, content: Option<Digest>) -> io::Result<()> {
         let stat = node.stat();
         let size = if node.is_directory() { 0 } else { stat.st_size };
-        let facts = format!(
+        let metadata = format!(
             "{} {:o} {}:{} {size} {}\n",
             path.len(),
             stat.st_mode,
@@ -264,7 +266,7 @@ impl FilesHasher {
             stat.st_gid,
             stat.st_rdev
         );
-        self.hasher.update(facts.as_bytes());
+        self.hasher.update(metadata.as_bytes());
         self.hasher.update(path);
         match node.kind() {
             FileType::RegularFile => {
@@ -290,8 +292,8 @@ impl FilesHasher {
         Ok(())
     }
 
-    /// Adds something that few files have. The digests of other files do not depend on it, so that
-    /// stored keys stay valid.
+    /// Adds an optional property, such as a hard link. Files without it add nothing, so that their
+    /// existing cache keys stay valid.
     fn add_property(&mut self, name: &[u8], value: &[u8]) {
         let lengths = format!("+{} {}\n", name.len(), value.len());
         for part in [lengths.as_bytes(), name, value] {
@@ -327,13 +329,13 @@ mod tests {
         let source = LayerMount::directory(dir.path()).unwrap();
         for text in [".", "src", "src/main.c", "*/*.c"] {
             let selected = select(&source, text).unwrap();
-            let with = |content: Option<&str>| {
+            let digest_with = |content: Option<&str>| {
                 let content = content.map(|text| Digest::of(text.as_bytes()));
                 let known = |path: &str| content.filter(|_| path == "src/main.c");
                 digest(&source, &selected, &Ignore::default(), &known).unwrap()
             };
-            assert_eq!(with(Some("one")), with(None), "{text}");
-            assert_ne!(with(Some("two")), with(None), "{text}");
+            assert_eq!(digest_with(Some("one")), digest_with(None), "{text}");
+            assert_ne!(digest_with(Some("two")), digest_with(None), "{text}");
         }
     }
 
@@ -342,17 +344,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let [first, second] = ["a", "b"].map(|name| dir.path().join(name));
         let source = LayerMount::directory(dir.path()).unwrap();
-        let current = || {
+        let current_digest = || {
             let selected = select(&source, ".").unwrap();
             digest(&source, &selected, &Ignore::default(), &|_| None).unwrap()
         };
         std::fs::write(&first, "program").unwrap();
         std::fs::write(&second, "program").unwrap();
-        let mut seen = std::collections::BTreeSet::from([current()]);
+        let mut seen = std::collections::BTreeSet::from([current_digest()]);
         std::fs::remove_file(&second).unwrap();
         std::fs::hard_link(&first, &second).unwrap();
-        assert!(seen.insert(current()), "hard link");
-        // CAP_NET_BIND_SERVICE and CAP_NET_ADMIN, as `setcap` writes them.
+        assert!(seen.insert(current_digest()), "hard link");
+        // The attribute as `setcap` writes it: the effective flag, revision 2, and the permitted
+        // bits. In their second byte, 4 is CAP_NET_BIND_SERVICE and 16 is CAP_NET_ADMIN.
         for permitted in [4, 16] {
             let mut value = [0; 20];
             value[..6].copy_from_slice(&[1, 0, 0, 2, 0, permitted]);
@@ -360,7 +363,7 @@ mod tests {
             if let Err(error) = rustix::fs::setxattr(&first, CAPABILITY, &value, flags) {
                 return test_machine::skip(&format!("cannot set capabilities: {error}"));
             }
-            assert!(seen.insert(current()), "capability {permitted}");
+            assert!(seen.insert(current_digest()), "capability {permitted}");
         }
     }
 }

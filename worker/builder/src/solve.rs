@@ -54,7 +54,7 @@ const UNKNOWN_USER: &str =
 pub(crate) struct Inputs {
     /// Layers of the base images.
     pub(crate) images: BTreeMap<ImageRequest, Vec<LayerPin>>,
-    /// The context, unless the client has its files.
+    /// The main context if it is an archive or a URL; `None` if the client has its files.
     pub(crate) context: Option<Arc<Context>>,
     /// Results from `--cache-from`. They are not added to the cache of the node, because only this
     /// build trusts them.
@@ -86,8 +86,8 @@ impl<'a> Solver<'a> {
         let used = plan.steps.iter().flat_map(sources).chain([&plan.result]);
         let contexts = used.filter_map(|source| match source {
             Source::Context(name) => {
-                let known = inputs.context.clone().filter(|_| name.is_empty());
-                Some((name.clone(), OnceCell::new_with(known)))
+                let fetched = inputs.context.clone().filter(|_| name.is_empty());
+                Some((name.clone(), OnceCell::new_with(fetched)))
             }
             Source::Scratch | Source::Image(_) | Source::Step(_) => None,
         });
@@ -124,7 +124,7 @@ impl<'a> Solver<'a> {
             waiting.retain(|&step| {
                 let starts = running.len() < PARALLEL_MAX && sources(&steps[step]).all(is_complete);
                 if starts {
-                    running.push(Box::pin(async move { (step, self.step(step).await) }));
+                    running.push(Box::pin(async move { (step, self.solve_step(step).await) }));
                 }
                 !starts
             });
@@ -137,22 +137,22 @@ impl<'a> Solver<'a> {
     }
 
     /// Runs a step, or uses an earlier result.
-    async fn step(&self, number: usize) -> Result<(Digest, StepResult), Error> {
-        let step = &self.plan.steps[number];
+    async fn solve_step(&self, index: usize) -> Result<(Digest, StepResult), Error> {
+        let step = &self.plan.steps[index];
         let cache = &self.job.resources.cache;
-        let number = u32::try_from(number).map_or(u32::MAX, |number| self.job.first_step + number);
+        let number = u32::try_from(index).map_or(u32::MAX, |index| self.job.first_step + index);
         let base = self.layers(&step.base).await?;
         let mut inputs = Vec::new();
         for source in step.operation.sources() {
             inputs.push(self.files(source).await?);
         }
         let key = self.key(step, &base, &inputs).await?;
-        let _turn = cache.turn(key).await;
+        let _key_lock = cache.lock_key(key).await;
         if !self.always_runs(step)
-            && let Some(known) = self.known(key).await
+            && let Some(cached) = self.find_cached(key).await
         {
             self.job.report(number, &step.title, StepState::Cached).await;
-            return Ok((key, known));
+            return Ok((key, cached));
         }
         let executing = Box::pin(self.execute(step, base, inputs, number));
         let layer = self.job.step(number, step.title.clone(), executing).await?;
@@ -162,6 +162,7 @@ impl<'a> Solver<'a> {
         Ok((key, result))
     }
 
+    /// Whether a step bypasses the cache. A download without a checksum can change at any time.
     fn always_runs(&self, step: &Step) -> bool {
         let request = &self.job.request;
         let mut uncached = request.uncached_stages.iter();
@@ -175,11 +176,11 @@ impl<'a> Solver<'a> {
         }
     }
 
-    /// The result of an earlier build, here or elsewhere.
-    async fn known(&self, key: Digest) -> Option<StepResult> {
-        let own = self.job.resources.cache.get(key);
-        match own.or_else(|| self.inputs.imported.get(&key).cloned()) {
-            Some(known) => Some(known),
+    /// Looks for a result in the cache of this node, in imported caches, and on other nodes.
+    async fn find_cached(&self, key: Digest) -> Option<StepResult> {
+        let local = self.job.resources.cache.get(key);
+        match local.or_else(|| self.inputs.imported.get(&key).cloned()) {
+            Some(cached) => Some(cached),
             None => exchange::receive_step(self.job, key).await,
         }
     }
@@ -223,7 +224,7 @@ impl<'a> Solver<'a> {
             .ok_or_else(|| Error::Refused(format!("there is no context {name:?}")))?;
         let receive = || async {
             let directory = self.job.resources.contexts();
-            let paths = context::needed(self.plan, name).unwrap_or_default();
+            let paths = context::needed_paths(self.plan, name).unwrap_or_default();
             let received = context::receive(&directory, self.job.client, name, &paths).await;
             received.map(Arc::new)
         };
@@ -235,9 +236,9 @@ impl<'a> Solver<'a> {
         let context = self.context(name).await?;
         let cache = &self.job.resources.cache;
         let key = crate::view::digest(&("context", context.identity, self.inputs.epoch));
-        let _turn = cache.turn(key).await;
-        if let Some(known) = cache.get(key) {
-            return Ok(known.layer);
+        let _key_lock = cache.lock_key(key).await;
+        if let Some(cached) = cache.get(key) {
+            return Ok(cached.layer);
         }
         let operation = Operation::Copy(vec![CopyStep::content_of(".")]);
         let files = vec![Files::Context(context)];
@@ -296,9 +297,9 @@ impl<'a> Solver<'a> {
                         let source = source.open(&resources)?;
                         let owner = copy::owner(&merged, &step.owner)?;
                         if copies.len() == 1 {
-                            let own =
-                                copy::empty::own_layer(step, &source, &merged, owner, &upper)?;
-                            merged = own.unwrap_or(merged);
+                            let direct =
+                                copy::empty::direct_target(step, &source, &merged, owner, &upper)?;
+                            merged = direct.unwrap_or(merged);
                         }
                         copy::copy_as(step, &source, &merged, owner)?;
                         note = note.or(copy::flattens(step, &source).then_some(FLATTENED));
@@ -311,7 +312,7 @@ impl<'a> Solver<'a> {
                 Operation::Run(_) | Operation::Fetch(_) => {}
             }
             drop(merged);
-            completion.run(&upper, &base.open(&resources)?)?;
+            completion.apply(&upper, &base.open(&resources)?)?;
             Ok((resources.images().add_layer(&upper)?, note))
         })
         .await
@@ -323,7 +324,7 @@ impl<'a> Solver<'a> {
     }
 }
 
-/// Everything that a step needs.
+/// The sources that must be complete before a step starts: its inputs and its base.
 fn sources(step: &Step) -> impl Iterator<Item = &Source> {
     step.operation.sources().into_iter().chain([&step.base])
 }

@@ -12,7 +12,7 @@ use rustix::fs::{XattrFlags, getxattr, setxattr};
 use crate::error::Error;
 use crate::resources::BuildResources;
 
-/// Returns a layer with the effect of these, which start with the lowest one. Blocks.
+/// Returns a single layer that is equivalent to `layers`, which start with the lowest. Blocks.
 pub(crate) fn squash(resources: &BuildResources, layers: &[LayerPin]) -> Result<LayerPin, Error> {
     let images = resources.images();
     let work = resources.work()?;
@@ -29,10 +29,12 @@ fn add_below(lower: &Path, merged: &Path) -> io::Result<()> {
     let source = lower.symlink_metadata()?;
     let modified = match merged.symlink_metadata() {
         Ok(higher) if !higher.is_dir() || is_opaque(merged) => return Ok(()),
-        // The directory has replaced a file or a whiteout, which hid everything below.
+        // A higher directory replaces this file or whiteout, which hid the layers below it. The
+        // directory must hide them now.
         Ok(_) if !source.is_dir() => return make_opaque(merged),
         Ok(higher) => higher.modified()?,
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        // No higher layer has this path.
         Err(_) if !source.is_dir() => return fs::hard_link(lower, merged),
         Err(_) => {
             fs::create_dir(merged)?;

@@ -25,9 +25,9 @@ pub(crate) struct PlanOptions {
     pub(crate) own_platform: Platform,
     /// Contexts with a name, which replace stages and images.
     pub(crate) contexts: BTreeMap<String, NamedContext>,
-    /// Network of programs that select none.
+    /// Network of `RUN` instructions without `--network`.
     pub(crate) network: Network,
-    /// `NAME:IP`
+    /// Additional entries of `/etc/hosts`: `NAME:IP` or `NAME:host-gateway`.
     pub(crate) hosts: Vec<String>,
     /// Files that are not in the context.
     pub(crate) ignore: Ignore,
@@ -77,18 +77,18 @@ pub(crate) struct Step {
     pub(crate) operation: Operation,
     /// Number of the stage.
     pub(crate) stage: usize,
-    /// Name of the stage, or its number.
+    /// Name of the stage, or `stage-N` if it has none. Empty for a download.
     pub(crate) stage_name: String,
-    /// Advice for the user if it runs.
+    /// Advice that the user sees if the step runs, but not if it is cached.
     pub(crate) note: Option<&'static str>,
 }
 
-/// The work of a step. Its serialized form is part of the key of the result. Sources are skipped,
+/// The work of a step. Its serialized form is part of the cache key. Sources are skipped,
 /// because the key contains their content instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) enum Operation {
     Run(Box<RunStep>),
-    /// One for the local files, and one for each URL.
+    /// A copy for the local sources, and another one for each URL.
     Copy(Vec<CopyStep>),
     /// Downloads files to a layer of their own, which other steps read.
     Fetch(Box<Remote>),
@@ -116,7 +116,7 @@ pub(crate) struct RunStep {
     /// The path and the text of a script from a here-document.
     pub(crate) script: Option<(String, String)>,
     pub(crate) env: Vec<String>,
-    /// Proxy settings do not change the result.
+    /// Proxy variables. They are not part of the cache key, so changing them repeats no step.
     #[serde(skip)]
     pub(crate) proxies: Vec<String>,
     pub(crate) cwd: String,
@@ -134,11 +134,13 @@ pub(crate) struct StepMount {
     #[serde(serialize_with = "kind_in_key")]
     pub(crate) kind: MountKind,
     pub(crate) target: String,
+    /// The file or directory of the source that is mounted.
     pub(crate) path: String,
     #[serde(skip)]
     pub(crate) from: Option<Source>,
     /// Identifies a secret or a cache. The content of a cache does not change the result.
     pub(crate) id: String,
+    /// The variable that receives a secret; empty for none.
     pub(crate) env: String,
     pub(crate) is_read_only: bool,
     pub(crate) is_required: bool,
@@ -155,11 +157,13 @@ pub(crate) struct CopyStep {
     #[serde(skip)]
     pub(crate) from: Source,
     pub(crate) sources: Vec<String>,
-    /// Files with these names and contents.
+    /// The name and content of each here-document.
     pub(crate) documents: Vec<(String, String)>,
     /// Absolute. Ends with a slash if it is a directory.
     pub(crate) destination: String,
+    /// The value of `--chown`, or empty.
     pub(crate) owner: String,
+    /// The value of `--chmod`, or empty.
     pub(crate) mode: String,
     pub(crate) excluded: Vec<String>,
     pub(crate) keeps_parents: bool,
@@ -182,7 +186,7 @@ pub(crate) struct HistoryText {
     pub(crate) step: Option<usize>,
 }
 
-// With other texts in the keys, builds would miss the results that earlier releases have stored.
+// The following texts are part of stored cache keys, so changing them invalidates the cache.
 
 fn network_in_key<S: Serializer>(network: &Network, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_str(match network {

@@ -12,8 +12,8 @@ use crate::client::{ContextFile, FileKind, Listing};
 pub const FILES_MAX: usize = 1_000_000;
 /// Longest path in bytes: the kernel's limit.
 const PATH_BYTES_MAX: usize = 4095;
-/// Precision of the kernel's times in nanoseconds. A file that was changed within this time before
-/// its listing can change again without another time.
+/// Upper bound for the granularity of file times, in nanoseconds. A file that changed this shortly
+/// before the listing can change again and keep its ctime.
 const CLOCK_TICK_NS: u64 = 50_000_000;
 
 /// A file in the copy of a context.
@@ -22,12 +22,12 @@ pub(crate) struct CopiedFile {
     pub(crate) file: ContextFile,
     /// Digest of the content of a file.
     pub(crate) digest: Option<Digest>,
-    /// Whether a later change must have another time.
+    /// Whether the ctime was old enough at the listing that any later change alters it.
     pub(crate) is_settled: bool,
 }
 
-/// The copy of a context, by path.
-pub(crate) type Copy = BTreeMap<String, CopiedFile>;
+/// The files in the copy of a context, by path.
+pub(crate) type Index = BTreeMap<String, CopiedFile>;
 
 /// Changes that turn a copy into the present context.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(crate) struct Changes {
 }
 
 /// Compares a listing with a copy. Afterwards, `copy` only contains the unchanged files.
-pub(crate) fn compare(copy: &mut Copy, listing: &Listing) -> Changes {
+pub(crate) fn compare(copy: &mut Index, listing: &Listing) -> Changes {
     let mut changes = Changes::default();
     let mut kept = Vec::new();
     for (number, file) in (0_u32..).zip(&listing.files) {
@@ -57,7 +57,7 @@ pub(crate) fn compare(copy: &mut Copy, listing: &Listing) -> Changes {
         }
         changes.changed.push(number);
     }
-    changes.removed.extend(std::mem::replace(copy, Copy::from_iter(kept)).into_keys());
+    changes.removed.extend(std::mem::replace(copy, Index::from_iter(kept)).into_keys());
     changes.removed.sort_unstable_by(|a, b| b.cmp(a));
     changes
 }
@@ -69,7 +69,7 @@ fn is_same(old: &CopiedFile, new: &ContextFile) -> bool {
 }
 
 /// The entry for a file that was transferred.
-pub(crate) fn copied(file: &ContextFile, digest: Option<Digest>, listed_at_ns: u64) -> CopiedFile {
+pub(crate) fn entry(file: &ContextFile, digest: Option<Digest>, listed_at_ns: u64) -> CopiedFile {
     CopiedFile {
         is_settled: file.changed_ns.saturating_add(CLOCK_TICK_NS) < listed_at_ns,
         file: file.clone(),
@@ -77,9 +77,9 @@ pub(crate) fn copied(file: &ContextFile, digest: Option<Digest>, listed_at_ns: u
     }
 }
 
-/// The further names of files with hard links, each with the first name. Files of different file
-/// systems can have the same inode number, so everything else must be equal too.
-pub(crate) fn links(copy: &Copy) -> Vec<(&str, &str)> {
+/// Pairs each additional name of a hard-linked file with its first name. Different file systems can
+/// reuse an inode number, so content, mode and time must be equal too.
+pub(crate) fn hard_links(copy: &Index) -> Vec<(&str, &str)> {
     let mut first_names = HashMap::with_capacity(copy.len());
     let mut links = Vec::new();
     for (path, CopiedFile { file, digest, .. }) in copy {
@@ -95,8 +95,8 @@ pub(crate) fn links(copy: &Copy) -> Vec<(&str, &str)> {
     links
 }
 
-/// Rejects a context without a file that the build needs. `paths` are its patterns; without any, it
-/// needs all.
+/// Fails if the build needs a file that the client could not list because of its name. `paths` are
+/// the patterns that the build needs; an empty list means all files.
 pub(crate) fn check_unlisted(listing: &Listing, paths: &[String]) -> Result<(), String> {
     let patterns: Vec<_> = paths.iter().filter_map(|path| PathPattern::new(path)).collect();
     for path in &listing.unlisted {
@@ -116,8 +116,8 @@ pub(crate) fn check(listing: &Listing) -> Result<(), String> {
             "the context has more than {FILES_MAX} files: add a .dockerignore file"
         ));
     }
-    let mut known = HashMap::with_capacity(listing.files.len() + 1);
-    known.insert("", true);
+    let mut is_directory_by_path = HashMap::with_capacity(listing.files.len() + 1);
+    is_directory_by_path.insert("", true);
     for file in &listing.files {
         let path = file.path.as_str();
         let refuse = |problem: &str| Err(format!("the context has the file {path:?}, {problem}"));
@@ -126,11 +126,11 @@ pub(crate) fn check(listing: &Listing) -> Result<(), String> {
             return refuse("whose path is invalid");
         }
         let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
-        if known.get(parent) != Some(&true) {
+        if is_directory_by_path.get(parent) != Some(&true) {
             return refuse("whose directory is not listed before it");
         }
         let is_directory = file.kind == FileKind::Directory;
-        if known.insert(path, is_directory).is_some() {
+        if is_directory_by_path.insert(path, is_directory).is_some() {
             return refuse("which is listed twice");
         }
         if file.mode & !0o7777 != 0 {
@@ -167,6 +167,7 @@ mod tests {
     #[test]
     fn only_changed_files_are_transferred() {
         let plain = || FileKind::File { size: 3 };
+        // The numbers are ctimes: `a/recent` changed just before the listing, and 0 is unknown.
         let old = listing(vec![
             file("a", FileKind::Directory, 5),
             file("a/gone", plain(), 5),
@@ -176,11 +177,11 @@ mod tests {
             file("unknown", plain(), 0),
         ]);
         let entries =
-            old.files.iter().map(|file| (file.path.clone(), copied(file, None, old.listed_at_ns)));
-        let mut copy: Copy = entries.collect();
+            old.files.iter().map(|file| (file.path.clone(), entry(file, None, old.listed_at_ns)));
+        let mut copy: Index = entries.collect();
         let mut files = old.files.clone();
         files.remove(1);
-        // A file with the same size and time was replaced.
+        // `a/gone` was removed, and a regular file replaces the symbolic link.
         files[3] = file("link", plain(), 6);
         let changes = compare(&mut copy, &listing(files));
         assert_eq!(changes.changed, [1, 3, 4]);
@@ -198,11 +199,11 @@ mod tests {
             ("e", "1", 0),
             ("f", "1", 0),
         ];
-        let copy = Copy::from(files.map(|(path, text, inode)| {
+        let copy = Index::from(files.map(|(path, text, inode)| {
             let file = ContextFile { inode, ..file(path, FileKind::File { size: 1 }, 5) };
-            (path.to_owned(), copied(&file, Some(Digest::of(text.as_bytes())), 0))
+            (path.to_owned(), entry(&file, Some(Digest::of(text.as_bytes())), 0))
         }));
-        assert_eq!(links(&copy), [("b", "a")]);
+        assert_eq!(hard_links(&copy), [("b", "a")]);
     }
 
     #[test]

@@ -22,6 +22,7 @@ pub(crate) enum Files {
 }
 
 impl Files {
+    /// A digest that changes whenever the files do.
     pub(crate) fn identity(&self) -> Digest {
         match self {
             Self::Layers(layers) => digest(&digests(layers)),
@@ -61,6 +62,7 @@ pub(crate) fn digests(layers: &[LayerPin]) -> Vec<Digest> {
     layers.iter().map(LayerPin::digest).collect()
 }
 
+/// The digest of a value's JSON form.
 pub(crate) fn digest(value: &impl Serialize) -> Digest {
     Digest::of(&serde_json::to_vec(value).expect("texts, lists and numbers become JSON"))
 }

@@ -10,8 +10,8 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, openat, statat};
 /// Maximum depth of nested directories.
 const DEPTH_MAX: usize = 256;
 
-/// A file of any type. A regular file is only opened on demand, because most are never read, or
-/// only once.
+/// A file of any type. For a regular file, only its metadata is read in advance, which saves
+/// opening the many files whose content is never needed.
 #[derive(Clone, Debug)]
 pub(crate) enum Found {
     Regular { directory: Arc<Node>, name: Vec<u8>, stat: Stat },
@@ -70,7 +70,7 @@ impl Found {
     }
 }
 
-/// Receives the path of a file below the start. Returns whether a directory is entered.
+/// Receives each file with its path relative to the start. Returns whether to enter a directory.
 pub(crate) type Visit<'a> = dyn FnMut(&[u8], &Found) -> io::Result<bool> + 'a;
 
 /// Visits everything below a directory in a fixed order, directories before their files. Follows no
@@ -89,8 +89,8 @@ fn enter(found: &Found, path: &mut Vec<u8>, depth: usize, visit: &mut Visit<'_>)
     }
     let directory = found.node()?;
     for name in directory.names()? {
-        let length = path.len();
-        if length > 0 {
+        let parent_length = path.len();
+        if parent_length > 0 {
             path.push(b'/');
         }
         path.extend_from_slice(&name);
@@ -98,7 +98,7 @@ fn enter(found: &Found, path: &mut Vec<u8>, depth: usize, visit: &mut Visit<'_>)
         if visit(path, &found)? {
             enter(&found, path, depth + 1, visit)?;
         }
-        path.truncate(length);
+        path.truncate(parent_length);
     }
     Ok(())
 }

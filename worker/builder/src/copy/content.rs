@@ -23,31 +23,32 @@ type Batch = Vec<(Found, Vec<u8>)>;
 
 impl Copier<'_> {
     /// Copies everything in a directory.
-    pub(super) fn content(&mut self, directory: &Found, destination: &str) -> Result<(), Error> {
+    pub(super) fn copy_content(&mut self, source: &Found, destination: &str) -> Result<(), Error> {
         let existing = self.target.open(destination, OFlags::PATH);
         if let Ok(existing) = existing
             && !Node::new(existing).is_ok_and(|node| node.is_directory())
         {
             return Err(Error::Refused(format!("cannot copy to non-directory: {destination}")));
         }
-        self.directory(destination)?;
-        let mut second = Copier::new(self.target, self.owner, "", &[])?;
-        second.mode.clone_from(&self.mode);
+        self.create_directories(destination)?;
+        let mut helper = Copier::new(self.target, self.owner, "", &[])?;
+        helper.mode.clone_from(&self.mode);
         let (batches, received) = sync_channel(1);
-        let work = move || received.iter().try_for_each(|batch| second.batch(batch));
+        let work = move || received.iter().try_for_each(|batch| helper.copy_batch(batch));
         std::thread::scope(|scope| {
             let thread = std::thread::Builder::new()
                 .spawn_scoped(scope, work)
                 .map_err(|error| Error::file("copy to", destination.as_ref(), error))?;
-            let own = self.share(directory, destination, &batches);
+            let own_result = self.walk_and_copy(source, destination, &batches);
             drop(batches);
-            let other = thread.join().unwrap_or_else(|panic| resume_unwind(panic));
-            other.and(own)
+            let helper_result = thread.join().unwrap_or_else(|panic| resume_unwind(panic));
+            helper_result.and(own_result)
         })
     }
 
-    /// Copies everything in a directory, except the files for which the second thread has time.
-    fn share(
+    /// Copies everything in a directory, but passes a batch to the second thread if its queue is
+    /// free.
+    fn walk_and_copy(
         &mut self,
         directory: &Found,
         destination: &str,
@@ -61,17 +62,17 @@ impl Copier<'_> {
                 return Ok(false);
             }
             let path = [destination.as_bytes(), b"/", path].concat();
-            let has_links = node.stat().st_nlink > 1 || self.linked.contains_key(&path);
+            let has_links = node.stat().st_nlink > 1 || self.inodes_by_path.contains_key(&path);
             if node.kind() == FileType::RegularFile && !has_links {
                 batch.push((node.clone(), path));
             } else {
-                result = self.entry(node, &path);
+                result = self.copy_entry(node, &path);
             }
             if batch.len() == BATCH_FILES_MAX {
                 match batches.try_send(std::mem::take(&mut batch)) {
                     Ok(()) => {}
-                    Err(TrySendError::Full(batch)) => result = self.batch(batch),
-                    // The second thread has failed, and returns the reason.
+                    Err(TrySendError::Full(batch)) => result = self.copy_batch(batch),
+                    // The second thread has failed. Joining it returns the reason.
                     Err(TrySendError::Disconnected(_)) => {
                         return Err(io::ErrorKind::Interrupted.into());
                     }
@@ -86,10 +87,10 @@ impl Copier<'_> {
         self.excluded = excluded;
         result?;
         walked.map_err(|error| Error::file("read", destination.as_ref(), error))?;
-        self.batch(batch)
+        self.copy_batch(batch)
     }
 
-    fn batch(&mut self, batch: Batch) -> Result<(), Error> {
-        batch.into_iter().try_for_each(|(node, path)| self.entry(&node, &path))
+    fn copy_batch(&mut self, batch: Batch) -> Result<(), Error> {
+        batch.into_iter().try_for_each(|(node, path)| self.copy_entry(&node, &path))
     }
 }

@@ -15,16 +15,16 @@ use crate::step::CopyStep;
 
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY);
 
-/// Creates the destination in the new layer, whose files are in `upper`. Returns this layer if the
-/// step can copy to it instead of `merged`.
-pub(crate) fn own_layer(
+/// Returns the new layer (the directory `upper`) if the step can copy to it directly instead of
+/// through the overlay `merged`. The destination then exists in that layer.
+pub(crate) fn direct_target(
     step: &CopyStep,
     source: &LayerMount,
     merged: &LayerMount,
     owner: Owner,
     upper: &Path,
 ) -> Result<Option<LayerMount>, Error> {
-    // A second source could follow a link of the first one to another directory.
+    // A second source could follow a symbolic link from the first one into a lower layer.
     let ([path], [], false) = (&step.sources[..], &step.documents[..], step.keeps_parents) else {
         return Ok(None);
     };
@@ -40,7 +40,7 @@ pub(crate) fn own_layer(
         return Ok(None);
     }
     let mut copier = Copier::of_step(step, merged, owner)?;
-    copier.directory(destination)?;
+    copier.create_directories(destination)?;
     copier.tree.finish()?;
     // Setting the same mode again makes overlayfs copy an existing directory to the new layer.
     let copied = merged
@@ -71,6 +71,7 @@ mod tests {
         let open = |name| LayerMount::directory(&dir.path().join(name)).unwrap();
         let source = open("source");
         let image = open("image");
+        // The upper directory `image` has the destination. `other` lacks it, as behind a link.
         for (sources, destination, upper, is_direct) in [
             (".", "/empty/", "image", true),
             ("a", "/new/below", "image", true),
@@ -87,7 +88,7 @@ mod tests {
                 destination: destination.to_owned(),
                 ..CopyStep::content_of("")
             };
-            let layer = own_layer(&step, &source, &image, None, &dir.path().join(upper));
+            let layer = direct_target(&step, &source, &image, None, &dir.path().join(upper));
             assert_eq!(layer.unwrap().is_some(), is_direct, "{step:?}");
         }
         assert!(!dir.path().join("image/name").exists());

@@ -12,7 +12,7 @@ use rustix::fs::OFlags;
 
 use crate::error::Error;
 
-/// Position of the mark in the first header of a tar archive.
+/// Position of the magic number `ustar` in the first header of a tar archive.
 const MAGIC: std::ops::Range<usize> = 257..262;
 /// Maximum size of an unpacked archive in bytes, which protects the disk.
 const BYTES_MAX: u64 = 64 << 30;
@@ -25,9 +25,10 @@ const CHECK_BYTES: u64 = 8 << 20;
 pub(crate) fn is_archive(mut file: &File) -> bool {
     let mut header = [0; 512];
     let read = decompress(file).and_then(|mut content| content.read_exact(&mut header));
-    // The oldest format has no mark, only the checksum of its header.
-    let first = TarReader::new(&header[..], "the file").next_entry();
-    let is_archive = read.is_ok() && (header[MAGIC] == *b"ustar" || matches!(first, Ok(Some(_))));
+    // The V7 format has no magic number, so a header with a valid checksum also counts.
+    let first_entry = TarReader::new(&header[..], "the file").next_entry();
+    let is_archive =
+        read.is_ok() && (header[MAGIC] == *b"ustar" || matches!(first_entry, Ok(Some(_))));
     file.rewind().is_ok() && is_archive
 }
 
@@ -44,9 +45,8 @@ pub(crate) fn unpack(
         .open(destination, OFlags::RDONLY | OFlags::DIRECTORY)
         .map_err(|errno| failed(errno.into()))?;
     let ids = Some(Ids::default());
-    let place = Path::new(destination);
     let what = format!("the archive {name}");
-    let mut tree = Tree::at(root, place, &what, ids, Replaced::Removed);
+    let mut tree = Tree::at(root, Path::new(destination), &what, ids, Replaced::Removed);
     let mut tar = TarReader::new(decompress(file).map_err(failed)?, &what);
     let mut buffer = vec![0; 128 << 10];
     let mut bytes = 0;
@@ -65,37 +65,37 @@ pub(crate) fn unpack(
         let names = confined(&path).map_err(|error| {
             Error::Refused(format!("the archive {name} has a file that {}", error.reason()))
         })?;
-        let Some((&last, parents)) = names.split_last() else {
+        let Some((&file_name, parents)) = names.split_last() else {
             continue;
         };
         // Replacing a link such as `/lib` would hide all files behind it.
-        if entry.kind == Kind::Directory && tree.is_link_to_directory(parents, last)? {
+        if entry.kind == Kind::Directory && tree.is_link_to_directory(parents, file_name)? {
             continue;
         }
         tree.enter(parents)?;
         if entry.kind != Kind::File {
-            tree.create_other(parents, last, &entry)?;
+            tree.create_other(parents, file_name, &entry)?;
             continue;
         }
-        let mut new = tree.file(last)?;
+        let mut output = tree.file(file_name)?;
         while tar.left() > 0 {
             let hole = tar.skip_hole();
             if hole > 0 {
-                let end = new.stream_position().map_err(failed)? + hole;
-                new.set_len(end).map_err(failed)?;
-                new.seek(io::SeekFrom::Start(end)).map_err(failed)?;
+                let end = output.stream_position().map_err(failed)? + hole;
+                output.set_len(end).map_err(failed)?;
+                output.seek(io::SeekFrom::Start(end)).map_err(failed)?;
                 bytes += hole;
             }
             let count = tar.read_part(&mut buffer)?;
-            new.write_all(&buffer[..count]).map_err(failed)?;
+            output.write_all(&buffer[..count]).map_err(failed)?;
             bytes += count as u64;
             check_size(name, bytes, files)?;
             if bytes >= next_check {
                 next_check = bytes + CHECK_BYTES;
-                check_disk(&new, name)?;
+                check_disk(&output, name)?;
             }
         }
-        tree.finish_file(&new, &entry)?;
+        tree.finish_file(&output, &entry)?;
     }
     Ok(tree.finish()?)
 }
@@ -110,7 +110,7 @@ fn check_size(name: &str, bytes: u64, files: u64) -> Result<(), Error> {
     }
 }
 
-/// A small archive can fill the disk, and the end of its build does not interrupt this thread.
+/// Fails if the disk is nearly full. The build's own check cannot interrupt this blocking thread.
 fn check_disk(file: &File, name: &str) -> Result<(), Error> {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     host_check::disk::shortage(path.as_ref()).map_or(Ok(()), |what| {

@@ -36,8 +36,8 @@ pub(crate) async fn context(job: &mut Job<'_>) -> Result<Option<Arc<Context>>, E
     };
     let resources = Arc::clone(job.resources);
     let path = job.request.dockerfile_path.clone();
-    let needs_file = job.request.dockerfile.is_empty();
-    let opened = blocking(move || open(fetched, &resources, &path, needs_file));
+    let needs_dockerfile = job.request.dockerfile.is_empty();
+    let opened = blocking(move || open(fetched, &resources, &path, needs_dockerfile));
     let (context, dockerfile, ignore) = opened.await?;
     if let Some(dockerfile) = dockerfile {
         job.client.dockerfile(&dockerfile).await;
@@ -48,11 +48,12 @@ pub(crate) async fn context(job: &mut Job<'_>) -> Result<Option<Arc<Context>>, E
 }
 
 async fn receive(job: &Job<'_>) -> Result<Option<Fetched>, Error> {
-    let number = job.internal();
+    let number = job.next_internal_number();
     let fetched = match &job.request.context {
         ContextSource::Files => return Ok(None),
         ContextSource::Archive => {
             let unpacking = async {
+                // The archive is the only file of the main context, whose name is empty.
                 let chunks = job.client.read("", vec![0]).await.map_err(Error::Client)?;
                 let fetched = Fetched::new(job.resources)?;
                 on_thread(move || fetched.unpack(FileReader::new(chunks)).map(|()| fetched)).await
@@ -73,19 +74,20 @@ async fn receive(job: &Job<'_>) -> Result<Option<Fetched>, Error> {
     fetched.map(Some)
 }
 
-/// Returns the context without its ignored files, the Dockerfile if it is needed, and the patterns.
+/// Returns the context without its ignored files, the Dockerfile at `path` if it is needed, and the
+/// text of the `.dockerignore` file.
 fn open(
     fetched: Fetched,
     resources: &BuildResources,
     path: &str,
-    needs_file: bool,
+    needs_dockerfile: bool,
 ) -> Result<(Context, Option<Vec<u8>>, String), Error> {
     let root = LayerMount::directory(&fetched.files)?;
     let path = if path.is_empty() { DOCKERFILE } else { path };
-    let dockerfile = needs_file
+    let dockerfile = needs_dockerfile
         .then(|| {
-            let lower = || read(&root, "dockerfile").filter(|_| path == DOCKERFILE);
-            let found = read(&root, path).or_else(lower);
+            let read_lowercase = || read(&root, "dockerfile").filter(|_| path == DOCKERFILE);
+            let found = read(&root, path).or_else(read_lowercase);
             found.ok_or_else(|| Error::Refused(format!("the context has no file {path}")))
         })
         .transpose()?;
@@ -95,13 +97,13 @@ fn open(
         Ignore::parse(&text).map_err(|problem| Error::Refused(format!("{IGNORE}: {problem}")))?;
     let removed = remove_ignored(&fetched, &ignore);
     removed.map_err(|error| Error::file("remove ignored files in", &fetched.files, error))?;
-    fetched.complete(resources)?;
+    fetched.normalize_times(resources)?;
     let all = selection::select(&root, ".")?;
     let identity = selection::digest(&root, &all, &Ignore::default(), &|_| None)?;
     Ok((Context::temporary(fetched.files, identity, fetched.work), dockerfile, text))
 }
 
-/// Reads a regular file. Links stay in the context.
+/// Reads a regular file. Symbolic links cannot lead out of the context.
 fn read(root: &LayerMount, path: &str) -> Option<Vec<u8>> {
     let node = Node::new(root.open(path, OFlags::PATH).ok()?).ok();
     let node = node.filter(|node| node.kind() == FileType::RegularFile)?;
@@ -121,7 +123,7 @@ fn remove_ignored(fetched: &Fetched, ignore: &Ignore) -> io::Result<()> {
     })?;
     for (path, is_directory) in ignored.into_iter().rev() {
         if is_directory {
-            // Fails if it has a file that is not ignored.
+            // The removal fails, as intended, if the directory contains a file that is not ignored.
             drop(std::fs::remove_dir(path));
         } else {
             std::fs::remove_file(path)?;

@@ -12,7 +12,7 @@ use rustix::fs::OFlags;
 use types::Platform;
 use zeroize::Zeroizing;
 
-use super::{Fetched, basic, secret_text};
+use super::{Fetched, basic_authorization, secret_text};
 use crate::error::Error;
 use crate::job::Job;
 use crate::plan::proxies;
@@ -22,7 +22,7 @@ use crate::step::{RunStep, StepMount};
 
 const SCRIPT: &str = include_str!("checkout.sh");
 /// Files of the node that git and ssh need, if they exist.
-const OF_NODE: [&str; 14] = [
+const NODE_PATHS: [&str; 14] = [
     "/usr",
     "/bin",
     "/lib",
@@ -52,27 +52,28 @@ pub(super) async fn check_out(
     mut fetched: Fetched,
     number: u32,
 ) -> Result<Fetched, Error> {
-    let program = program(job, remote, checkout, fetched.work.path()).await?;
+    let program = git_program(job, remote, checkout, fetched.work.path()).await?;
     if program.run(job, number).await?.failure.is_some() {
         return Err(Error::Refused("git has failed: see its output".to_owned()));
     }
-    let (commit, time) = commit(fetched.work.path())?;
+    let (commit, time) = read_commit(fetched.work.path())?;
     let expected = checkout.checksum.to_lowercase();
     if !commit.starts_with(&expected) {
         return Err(Error::Refused(format!("expected checksum to match {expected}, got {commit}")));
     }
-    fetched.files = directory(fetched.work.path(), &checkout.directory)?;
-    fetched.latest = Some(time);
+    fetched.files = subdirectory(fetched.work.path(), &checkout.directory)?;
+    fetched.time_limit = Some(time);
     Ok(fetched)
 }
 
-async fn program(
+async fn git_program(
     job: &Job<'_>,
     remote: &Remote,
     checkout: &Checkout,
     work: &Path,
 ) -> Result<Program, Error> {
     let reference = Some(&*checkout.reference).filter(|name| !name.is_empty());
+    // After its name, the script takes URL, reference, "with submodules" and "keep .git".
     let args = [
         "/bin/sh",
         "-c",
@@ -98,17 +99,18 @@ async fn program(
         ..RunStep::default()
     };
     let mut mounts = Mounts::new(job.resources.work()?);
-    mounts.of_node.extend(OF_NODE.into_iter().filter(|path| Path::new(path).exists()));
-    let at = |target: &str| StepMount {
+    mounts.node_paths.extend(NODE_PATHS.into_iter().filter(|path| Path::new(path).exists()));
+    let mount_at = |target: &str| StepMount {
         target: target.to_owned(),
         id: "default".to_owned(),
         ..StepMount::default()
     };
-    mounts.directories.push((at("/work"), work.to_owned()));
-    mounts.memory.push(at("/tmp"));
+    mounts.directories.push((mount_at("/work"), work.to_owned()));
+    mounts.tmpfs.push(mount_at("/tmp"));
     match remote.url.split_once("://") {
         Some((scheme @ ("http" | "https"), _)) => {
             if let Some(authorization) = authorization(job, remote).await? {
+                // The header is passed as a secret variable, so it is masked in the output.
                 let key =
                     format!("GIT_CONFIG_KEY_0=http.{scheme}://{}/.extraHeader", remote.authority());
                 step.env.extend(["GIT_CONFIG_COUNT=1".to_owned(), key]);
@@ -118,7 +120,8 @@ async fn program(
                 mounts.secrets.push((mount, Zeroizing::new(header.into_bytes())));
             }
         }
-        Some(_) | None => mounts.add_agent(job, &at("")).await?,
+        // Other URLs may use SSH. The empty target selects the default path of the socket.
+        Some(_) | None => mounts.add_agent(job, &mount_at("")).await?,
     }
     let layers = job.resources.images().layer_directories(&[])?;
     Ok(Program { step, layers, mounts })
@@ -127,18 +130,18 @@ async fn program(
 /// The authorization from the URL, or from the secrets with BuildKit's names.
 async fn authorization(job: &Job<'_>, remote: &Remote) -> Result<Option<Zeroizing<String>>, Error> {
     if let Some(login) = &remote.login {
-        return Ok(Some(basic(login)));
+        return Ok(Some(basic_authorization(login)));
     }
     let ids = |name: &str| [format!("{name}.{}", remote.host()), name.to_owned()];
     if let Some(header) = secret_text(job, &ids("GIT_AUTH_HEADER")).await? {
         return Ok(Some(header));
     }
     let token = secret_text(job, &ids("GIT_AUTH_TOKEN")).await?;
-    Ok(token.map(|token| basic(&format!("x-access-token:{}", *token))))
+    Ok(token.map(|token| basic_authorization(&format!("x-access-token:{}", *token))))
 }
 
 /// The commit that was checked out, with its time in seconds since the epoch.
-fn commit(work: &Path) -> Result<(String, i64), Error> {
+fn read_commit(work: &Path) -> Result<(String, i64), Error> {
     let failed = |error| Error::file("read the commit in", work, error);
     let file = LayerMount::directory(work)?.open("commit", OFlags::RDONLY | OFlags::NONBLOCK);
     let file = std::fs::File::from(file.map_err(|errno| failed(errno.into()))?);
@@ -148,8 +151,8 @@ fn commit(work: &Path) -> Result<(String, i64), Error> {
     Ok((commit.to_owned(), time.parse().unwrap_or_default()))
 }
 
-/// The path of a directory of the repository. Links could lead out of it.
-fn directory(work: &Path, directory: &str) -> Result<PathBuf, Error> {
+/// The path of a directory of the repository. Rejects symbolic links, which could lead out of it.
+fn subdirectory(work: &Path, directory: &str) -> Result<PathBuf, Error> {
     let mut path = work.to_owned();
     let names = directory.split('/').filter(|name| !matches!(*name, "" | "."));
     for name in [super::FILES].into_iter().chain(names) {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use dockerfile::{
-    Dockerfile, Error, Expander, Instruction, Lines, Located, Rule, Warning, parse_trigger,
+    Dockerfile, Error, Expander, Instruction, Lines, Located, Rule, Unset, Warning, parse_trigger,
 };
 use image::{ImageConfig, ImageParts};
 use types::Platform;
@@ -19,11 +19,11 @@ use super::names::{self, Found};
 use super::scope::{self, Scope};
 use crate::client::Position;
 use crate::platform::parse_platform;
-use crate::remote::split_login;
+use crate::remote::without_login;
 use crate::step::{CACHE_LABEL, HistoryText, ImageRequest, Operation, PlanOptions, Source, Step};
 
-/// Directories with programs, if the base image has no variable with them.
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// The value of `PATH` if the base image does not set it.
+const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Evaluates the stages that the target needs, each once.
 pub(super) struct Planner<'a> {
@@ -77,10 +77,11 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Evaluates the arguments before the first stage.
-    pub(super) fn arguments(&mut self) -> Result<(), Error> {
+    /// Evaluates the `ARG` instructions before the first stage twice: without the values of the
+    /// user for `default_args`, and then with them for `args`.
+    pub(super) fn evaluate_global_args(&mut self) -> Result<(), Error> {
         let platforms = scope::platforms(self.options, "");
-        for given in [&BTreeMap::new(), &self.options.args] {
+        for user_args in [&BTreeMap::new(), &self.options.args] {
             let mut scope = Scope::default();
             for at in &self.file.args {
                 let Instruction::Arg(definitions) = &at.value else {
@@ -88,7 +89,7 @@ impl<'a> Planner<'a> {
                 };
                 limits::check_variables(scope.count() + definitions.len(), at.lines)?;
                 for (name, default) in definitions {
-                    let value = match (given.get(name), default) {
+                    let value = match (user_args.get(name), default) {
                         (Some(value), _) => Some(value.clone()),
                         (None, Some(default)) => {
                             let lookup = |name: &str| {
@@ -109,21 +110,21 @@ impl<'a> Planner<'a> {
     }
 
     /// Evaluates a stage after those that it needs.
-    pub(super) fn stage(&mut self, number: usize) -> Result<Rc<StageState>, Error> {
+    pub(super) fn evaluate_stage(&mut self, number: usize) -> Result<Rc<StageState>, Error> {
         if let Some(known) = self.stages.get(&number) {
             return Ok(Rc::clone(known));
         }
         let stage = &self.file.stages[number];
         self.limits.enter_stage(stage.from.lines)?;
-        let mut state = self.base(number)?;
+        let mut state = self.initial_state(number)?;
         let inherited = state.history.iter().map(|entry| entry.created_by.len());
         self.limits.add_text(inherited.sum(), stage.from.lines)?;
         for trigger in std::mem::take(&mut state.config.on_build) {
             let trigger = parse_trigger(&trigger, stage.from.lines)?;
-            self.instruction(&mut state, &trigger)?;
+            self.apply_instruction(&mut state, &trigger)?;
         }
         for instruction in &stage.instructions {
-            self.instruction(&mut state, instruction)?;
+            self.apply_instruction(&mut state, instruction)?;
             let bytes = state.history.last().map_or(0, |entry| entry.created_by.len());
             self.limits.add_text(bytes, instruction.lines)?;
         }
@@ -134,15 +135,15 @@ impl<'a> Planner<'a> {
     }
 
     /// The state of a stage before its first instruction.
-    fn base(&mut self, number: usize) -> Result<StageState, Error> {
+    fn initial_state(&mut self, number: usize) -> Result<StageState, Error> {
         let from = &self.file.stages[number].from;
-        let name = self.base_word(&from.value.base, from)?;
-        self.check_default(from);
+        let name = self.expand_from_word(&from.value.base, from)?;
+        self.check_default_base(from);
         if name.is_empty() {
             let problem = format!("base name ({}) should not be blank", from.value.base);
             return Err(Error::new(from.lines, problem));
         }
-        let platform = match self.base_word(&from.value.platform, from)?.as_str() {
+        let platform = match self.expand_from_word(&from.value.platform, from)?.as_str() {
             "" => self.options.platform.clone(),
             text => parse_platform(text).map_err(|problem| Error::new(from.lines, problem))?,
         };
@@ -162,7 +163,7 @@ impl<'a> Planner<'a> {
                 return Ok(StageState {
                     number,
                     has_cmd: false,
-                    ..StageState::clone(&*self.stage(base)?)
+                    ..StageState::clone(&*self.evaluate_stage(base)?)
                 });
             }
             Found::Scratch => "/".clone_into(&mut state.config.working_dir),
@@ -175,7 +176,7 @@ impl<'a> Planner<'a> {
                 state.files = self.remote_context(&url, from.lines)?;
             }
             Found::Image(name) => {
-                let request = self.image(name, &platform, from.lines)?;
+                let request = self.request_image(name, &platform, from.lines)?;
                 if let Some(parts) = self.images.get(&request) {
                     state.config = parts.config.clone();
                     state.config.labels.remove(CACHE_LABEL);
@@ -185,7 +186,7 @@ impl<'a> Planner<'a> {
             }
         }
         if !state.config.env.iter().any(|variable| variable.starts_with("PATH=")) {
-            state.config.env.insert(0, format!("PATH={PATH}"));
+            state.config.env.insert(0, format!("PATH={DEFAULT_PATH}"));
         }
         for variable in &state.config.env {
             let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
@@ -194,8 +195,8 @@ impl<'a> Planner<'a> {
         Ok(state)
     }
 
-    /// Requests an image, unless it is known.
-    fn image(
+    /// Returns the request for an image, and adds it to `missing` unless the image is known.
+    fn request_image(
         &mut self,
         name: String,
         platform: &Platform,
@@ -214,25 +215,24 @@ impl<'a> Planner<'a> {
     }
 
     /// Expands a word of a `FROM` instruction.
-    fn base_word<T>(&mut self, text: &str, from: &Located<T>) -> Result<String, Error> {
+    fn expand_from_word<T>(&mut self, text: &str, from: &Located<T>) -> Result<String, Error> {
         let platforms = scope::platforms(self.options, "");
         let lookup = |name: &str| self.args.get(name).or_else(|| platforms.get(name)).cloned();
         let mut expander = Expander::new(self.file.escape, &lookup);
         let word = expander.word(text);
-        for unset in expander.unset {
-            let name = unset.0;
+        for Unset(name) in expander.unset {
             if !self.args.is_declared(&name) {
                 let known = self.args.names().chain(platforms.keys().map(String::as_str));
-                let known = proposal(&name, known);
-                let message = format!("FROM argument '{name}' is not declared{known}");
+                let hint = proposal(&name, known);
+                let message = format!("FROM argument '{name}' is not declared{hint}");
                 self.warn(Rule::UndefinedArgInFrom, from, message);
             }
         }
         word.map_err(|problem| Error::new(from.lines, problem))
     }
 
-    /// Warns if the stage has no base without arguments of the user.
-    fn check_default(&mut self, from: &Located<dockerfile::From>) {
+    /// Warns if `FROM` only names a valid image when the user passes build arguments.
+    fn check_default_base(&mut self, from: &Located<dockerfile::From>) {
         let base = &from.value.base;
         let platforms = scope::platforms(self.options, "");
         let lookup = |name: &str| {
@@ -263,13 +263,12 @@ impl<'a> Planner<'a> {
         let lookup = |name: &str| state.scope.get(name).cloned();
         let mut expander = Expander::new(self.file.escape, &lookup);
         let result = expansion(&mut expander);
-        for unset in expander.unset {
-            let name = unset.0;
+        for Unset(name) in expander.unset {
             if self.warnings.len() < limits::WARNINGS_MAX && !state.scope.is_declared(&name) {
                 let known = similar(&name, state.scope.names());
-                let known =
+                let hint =
                     known.map(|known| format!(" (did you mean ${known}?)")).unwrap_or_default();
-                let message = format!("Usage of undefined variable '${name}'{known}");
+                let message = format!("Usage of undefined variable '${name}'{hint}");
                 self.warn(Rule::UndefinedVar, at, message);
             }
         }
@@ -278,7 +277,7 @@ impl<'a> Planner<'a> {
         Ok(result)
     }
 
-    fn word(
+    fn expand_word(
         &mut self,
         state: &StageState,
         at: &Located<Instruction>,
@@ -287,17 +286,17 @@ impl<'a> Planner<'a> {
         self.expand(state, at, |expander| expander.word(text))
     }
 
-    fn words(
+    fn expand_words(
         &mut self,
         state: &StageState,
         at: &Located<Instruction>,
         texts: &[String],
     ) -> Result<Vec<String>, Error> {
-        texts.iter().map(|text| self.word(state, at, text)).collect()
+        texts.iter().map(|text| self.expand_word(state, at, text)).collect()
     }
 
     /// Adds a step to a stage, and its entry to the history.
-    fn step(
+    fn add_step(
         &mut self,
         state: &mut StageState,
         at: &Located<Instruction>,
@@ -307,7 +306,7 @@ impl<'a> Planner<'a> {
         let number = self.steps.len();
         let name = self.file.stages[state.number].from.value.name.clone();
         let title = at.title();
-        let words: Vec<String> = title.split(' ').map(|word| split_login(word).0).collect();
+        let words: Vec<String> = title.split(' ').map(without_login).collect();
         self.steps.push(Step {
             title: words.join(" ").into(),
             note: files::note(&at.value),
@@ -322,13 +321,14 @@ impl<'a> Planner<'a> {
 
     /// Completes the titles of the steps with their numbers, as in `[build 2/3] RUN make`.
     pub(super) fn number_steps(&mut self) {
+        // Counts and numbers start at 1, because `FROM` is the first instruction and has no step.
         let mut counts: BTreeMap<usize, usize> = BTreeMap::new();
-        let is_own = |step: &Step| !matches!(step.operation, Operation::Fetch(_));
-        for step in self.steps.iter().filter(|step| is_own(step)) {
+        let is_instruction = |step: &Step| !matches!(step.operation, Operation::Fetch(_));
+        for step in self.steps.iter().filter(|step| is_instruction(step)) {
             *counts.entry(step.stage).or_insert(1) += 1;
         }
         let mut numbers: BTreeMap<usize, usize> = BTreeMap::new();
-        for step in self.steps.iter_mut().filter(|step| is_own(step)) {
+        for step in self.steps.iter_mut().filter(|step| is_instruction(step)) {
             let number = numbers.entry(step.stage).or_insert(1);
             *number += 1;
             step.title.position = Some(Position {

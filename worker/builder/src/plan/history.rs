@@ -4,24 +4,25 @@ use std::time::Duration;
 
 use types::container_spec::Healthcheck;
 
-use crate::remote::split_login;
+use crate::remote::without_login;
 use crate::step::{CopyStep, RunStep};
 
-/// End of the entries with a layer.
-const MARK: &str = " # buildkit";
+/// Suffix of the entries for `RUN`, `COPY` and `ADD`.
+const SUFFIX: &str = " # buildkit";
 
+/// The entry for `RUN`, with the number and values of its build arguments: `RUN |1 A=b make`.
 pub(super) fn run(step: &RunStep, arguments: &[String]) -> String {
     let arguments = match arguments {
         [] => String::new(),
         all => format!("|{} {} ", all.len(), all.join(" ")),
     };
-    format!("RUN {arguments}{}{MARK}", step.args.join(" "))
+    format!("RUN {arguments}{}{SUFFIX}", step.args.join(" "))
 }
 
 /// The entry for `COPY` or `ADD`. `destination` is the path as the Dockerfile gives it, not the
 /// absolute path in `step`.
-pub(super) fn copy(name: &str, step: &CopyStep, destination: &str) -> String {
-    let mut text = name.to_owned();
+pub(super) fn copy(keyword: &str, step: &CopyStep, destination: &str) -> String {
+    let mut text = keyword.to_owned();
     if step.keeps_parents {
         text.push_str(" --parents");
     }
@@ -31,20 +32,20 @@ pub(super) fn copy(name: &str, step: &CopyStep, destination: &str) -> String {
         }
     }
     for source in &step.sources {
-        text.push_str(&format!(" {}", split_login(source).0));
+        text.push_str(&format!(" {}", without_login(source)));
     }
     for (name, _) in &step.documents {
         text.push_str(&format!(" <<{name}"));
     }
-    format!("{text} {destination}{MARK}")
+    format!("{text} {destination}{SUFFIX}")
 }
 
 /// `ENV a=b c=d`
 pub(super) fn pairs<'a>(
-    name: &str,
+    keyword: &str,
     pairs: impl IntoIterator<Item = (&'a String, Option<&'a str>)>,
 ) -> String {
-    let mut text = name.to_owned();
+    let mut text = keyword.to_owned();
     for (key, value) in pairs {
         text.push_str(&format!(" {key}"));
         text.extend(value.map(|value| format!("={value}")));
@@ -53,14 +54,14 @@ pub(super) fn pairs<'a>(
 }
 
 /// `CMD ["a" "b"]`
-pub(super) fn quoted(name: &str, words: &[String]) -> String {
+pub(super) fn quoted(keyword: &str, words: &[String]) -> String {
     let words: Vec<String> = words.iter().map(|word| go_quoted(word)).collect();
-    format!("{name} [{}]", words.join(" "))
+    format!("{keyword} [{}]", words.join(" "))
 }
 
 /// `VOLUME [/a /b]`
-pub(super) fn list(name: &str, words: &[String]) -> String {
-    format!("{name} [{}]", words.join(" "))
+pub(super) fn list(keyword: &str, words: &[String]) -> String {
+    format!("{keyword} [{}]", words.join(" "))
 }
 
 pub(super) fn healthcheck(check: &Healthcheck) -> String {
@@ -90,7 +91,7 @@ fn go_quoted(text: &str) -> String {
     quoted + "\""
 }
 
-/// `5m0s`, `1.5s`
+/// Formats a duration as Go does: `5m0s`, `1.5s`.
 fn go_duration(duration: Duration) -> String {
     let minutes = duration.as_secs() / 60;
     let seconds = duration.as_secs() % 60;

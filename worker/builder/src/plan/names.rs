@@ -17,17 +17,17 @@ pub(super) enum Found {
 
 /// Finds the base of a stage. Only earlier stages count.
 pub(super) fn base(file: &Dockerfile, options: &PlanOptions, stage: usize, name: &str) -> Found {
-    if let Some(context) = context(options, name) {
+    if let Some(context) = named_context(options, name) {
         return context;
     }
-    match earlier(file, stage, name) {
+    match earlier_stage(file, stage, name) {
         Some(found) => Found::Stage(found),
         None if name == "scratch" => Found::Scratch,
         None => Found::Image(name.to_owned()),
     }
 }
 
-/// Finds the source of a copy or mount, which can also be the number of a stage.
+/// Resolves the `from` of a copy or mount: a name, a stage number, or empty for the main context.
 ///
 /// # Errors
 /// If it is the name of a later stage, or of the stage itself.
@@ -40,10 +40,10 @@ pub(super) fn source(
     if name.is_empty() {
         return Ok(Found::Context(String::new()));
     }
-    if let Some(context) = context(options, name) {
+    if let Some(context) = named_context(options, name) {
         return Ok(context);
     }
-    if let Some(found) = earlier(file, stage, name) {
+    if let Some(found) = earlier_stage(file, stage, name) {
         return Ok(Found::Stage(found));
     }
     if let Ok(number) = name.parse::<usize>() {
@@ -53,15 +53,15 @@ pub(super) fn source(
             Err(format!("invalid stage {number}: it must be an earlier one"))
         };
     }
-    let own = &file.stages[stage].from.value.written_name;
+    let written_name = &file.stages[stage].from.value.written_name;
     let mut later = file.stages[stage..].iter();
     if later.any(|later| later.from.value.name.as_deref() == Some(&name.to_lowercase())) {
-        let own = match own.as_str() {
+        let current = match written_name.as_str() {
             "" => format!("stage-{stage}"),
-            own => own.to_owned(),
+            written => written.to_owned(),
         };
         return Err(format!(
-            "cannot copy from stage {name:?}, it needs to be defined before current stage {own:?}"
+            "cannot copy from stage {name:?}, it needs to be defined before current stage {current:?}"
         ));
     }
     Ok(match name {
@@ -70,13 +70,13 @@ pub(super) fn source(
     })
 }
 
-fn earlier(file: &Dockerfile, stage: usize, name: &str) -> Option<usize> {
+fn earlier_stage(file: &Dockerfile, stage: usize, name: &str) -> Option<usize> {
     let name = name.to_lowercase();
     let mut stages = file.stages[..stage].iter();
     stages.rposition(|stage| stage.from.value.name.as_deref() == Some(&name))
 }
 
-fn context(options: &PlanOptions, name: &str) -> Option<Found> {
+fn named_context(options: &PlanOptions, name: &str) -> Option<Found> {
     match options.contexts.get(name)? {
         NamedContext::Files => Some(Found::Context(name.to_owned())),
         NamedContext::Url(url) => Some(Found::Url(url.clone())),

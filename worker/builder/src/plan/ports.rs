@@ -8,15 +8,14 @@ const PORTS_MAX: usize = 3 * 65535;
 /// Ports with their protocols, and warnings.
 type Exposed = (Vec<String>, Vec<(Rule, String)>);
 
-/// Converts `80`, `443/udp`, `8000-8002` and `8080:80` to ports with a protocol. Also returns
-/// warnings.
+/// Converts `80`, `443/udp`, `8000-8002` and `8080:80` to single ports with a protocol.
 pub(super) fn exposed(words: &[String]) -> Result<Exposed, String> {
     let mut ports = Vec::new();
     let mut warnings = Vec::new();
     for word in words {
         let invalid = |problem: String| format!("invalid port: {word:?}: {problem}");
-        let (address, written) = word.split_once('/').unwrap_or((word, "tcp"));
-        let protocol = written.to_lowercase();
+        let (address, written_protocol) = word.split_once('/').unwrap_or((word, "tcp"));
+        let protocol = written_protocol.to_lowercase();
         if !["tcp", "udp", "sctp"].contains(&protocol.as_str()) {
             return Err(invalid(format!("invalid proto: {protocol}")));
         }
@@ -31,18 +30,18 @@ pub(super) fn exposed(words: &[String]) -> Result<Exposed, String> {
             }
             None => address,
         };
-        if protocol != written {
+        if protocol != written_protocol {
             let message =
                 format!("Defined protocol '{word}' in EXPOSE instruction should be lowercase");
             warnings.push((Rule::ExposeProtoCasing, message));
         }
         let (first, last) = range.split_once('-').unwrap_or((range, range));
-        let number = |text: &str| {
+        let parse_port = |text: &str| {
             let number = text.parse::<u16>().ok().filter(|number| *number > 0);
             number.ok_or_else(|| invalid(format!("invalid containerPort: {range}")))
         };
-        let first = number(first)?;
-        let last = number(last)?;
+        let first = parse_port(first)?;
+        let last = parse_port(last)?;
         if first > last {
             return Err(invalid(format!("invalid containerPort: {range}")));
         }

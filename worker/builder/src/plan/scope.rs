@@ -11,11 +11,11 @@ const PROXIES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy"
 /// The variables of a stage at an instruction.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Scope {
-    /// Values of `ENV` and `ARG`. The later instruction counts.
+    /// Values of `ENV` and `ARG`. A later instruction overrides an earlier one.
     values: BTreeMap<String, String>,
     /// Names of all values, in the order of their first appearance.
     order: Vec<String>,
-    /// Names of `ARG`, also without a value.
+    /// Names that `ARG` has declared, with or without a value.
     declared: Vec<String>,
 }
 
@@ -43,7 +43,7 @@ impl Scope {
         self.declared.iter().any(|declared| declared == name)
     }
 
-    /// Number of values and declarations.
+    /// Number of values or of declarations, whichever is greater.
     pub(super) fn count(&self) -> usize {
         self.order.len().max(self.declared.len())
     }
@@ -54,7 +54,7 @@ impl Scope {
         values.chain(self.declared.iter().map(String::len)).sum()
     }
 
-    /// Names of all variables, for proposals.
+    /// Names of all variables, to suggest one for a misspelled name.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.order.iter().map(String::as_str)
     }
@@ -67,12 +67,12 @@ impl Scope {
 
     /// Declared names with their present values, as the history shows them.
     pub(super) fn arguments(&self) -> Vec<String> {
-        let value = |name: &String| self.values.get(name).map_or("", |value| shown(name, value));
+        let value = |name: &String| self.values.get(name).map_or("", |value| redacted(name, value));
         let names = self.declared.iter();
         names.map(|name| format!("{name}={}", value(name))).collect()
     }
 
-    /// Proxy settings of the user that the file does not declare, in both spellings.
+    /// Proxy variables from `args`, in lower and upper case, except those that the stage sets.
     pub(super) fn proxies(&self, args: &BTreeMap<String, String>) -> Vec<String> {
         let mut proxies = Vec::new();
         for name in PROXIES {
@@ -90,8 +90,8 @@ impl Scope {
     }
 }
 
-/// The value of an argument in the history, which every user of the image can read.
-pub(super) fn shown<'a>(name: &str, value: &'a str) -> &'a str {
+/// Hides the value of a sensitive argument, because every user of the image can read its history.
+pub(super) fn redacted<'a>(name: &str, value: &'a str) -> &'a str {
     if dockerfile::is_sensitive(name) && !value.is_empty() { "****" } else { value }
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn proxies(args: &BTreeMap<String, String>) -> Vec<String> {
     Scope::default().proxies(args)
 }
 
-/// The variables that describe the platforms. Stages must declare them.
+/// The predefined arguments, such as `TARGETARCH`. A stage only sees those that it declares.
 pub(super) fn platforms(options: &PlanOptions, stage: &str) -> BTreeMap<String, String> {
     let mut values = BTreeMap::from([("TARGETSTAGE".to_owned(), stage.to_owned())]);
     let all = [("TARGET", &options.platform), ("BUILD", &options.own_platform)];

@@ -41,7 +41,7 @@ fn planned(text: &[u8], options: &PlanOptions) -> Result<Plan, Error> {
     }
 }
 
-/// The recorded builds without files are also checked here, because this needs no containers.
+/// Compares plans with what BuildKit produced for the cases in `tests/builds`, without containers.
 #[test]
 fn recorded_configurations_and_histories() {
     let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/builds");
@@ -53,6 +53,7 @@ fn recorded_configurations_and_histories() {
         };
         let expected = std::fs::read(case.join("expected.json")).unwrap();
         let expected: Value = serde_json::from_slice(&expected).unwrap();
+        // Skips the cases that have flags (`args`) or a second build (`again`), or that fail.
         if case.join("args").exists() || case.join("again").exists() || expected["exit"] != json!(0)
         {
             continue;
@@ -60,6 +61,7 @@ fn recorded_configurations_and_histories() {
         let case = case.display();
         let plan = planned(&text, &options()).unwrap_or_else(|error| panic!("{case}: {error}"));
         let mut config = serde_json::to_value(&plan.config).unwrap();
+        // The recordings omit the fields of a health check that are zero.
         if let Some(check) = config.get_mut("Healthcheck").and_then(Value::as_object_mut) {
             check.retain(|_, value| *value != json!(0));
         }
@@ -131,6 +133,7 @@ fn commands_need_no_json_after_an_own_or_inherited_shell() {
         ("FROM a AS b\nSHELL [\"s\"]\nFROM b", false),
         ("FROM a AS b\nSHELL [\"s\"]\nFROM a", true),
     ] {
+        // The directive turns the warning into an error.
         let text = format!("# check=error=true\n{stages}\nCMD serve");
         assert_eq!(planned(text.as_bytes(), &options()).is_err(), is_warned, "{stages}");
     }

@@ -16,7 +16,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::step::StepMount;
 
-/// Mode of a socket without its own.
+/// Mode of a socket whose mount specifies none.
 const SOCKET_MODE: u32 = 0o600;
 /// Maximum number of connections to a socket. Further ones wait.
 const CONNECTIONS_MAX: usize = 32;
@@ -36,17 +36,17 @@ impl AgentSocket {
         directory: &Path,
         number: usize,
         mount: &StepMount,
-        ids: Option<IdRange>,
+        userns_remap: Option<IdRange>,
     ) -> Result<Self, Error> {
         let name = format!("ssh_agent.{number}");
         let path = directory.join(&name);
         let failed = |error| Error::file("create the socket", &path, error);
-        // The address of a socket is too short for the complete path.
+        // The address of a Unix socket is limited to 108 bytes, which the full path can exceed.
         let parent = File::open(directory).map_err(failed)?;
         let address = format!("/proc/self/fd/{}/{name}", parent.as_raw_fd());
         let listener = UnixListener::bind(address).map_err(failed)?;
-        let uid = host_id(ids, mount.uid)?;
-        let gid = host_id(ids, mount.gid)?;
+        let uid = host_id(userns_remap, mount.uid)?;
+        let gid = host_id(userns_remap, mount.gid)?;
         std::os::unix::fs::chown(&path, Some(uid), Some(gid)).map_err(failed)?;
         let mode = Permissions::from_mode(mount.mode.unwrap_or(SOCKET_MODE));
         std::fs::set_permissions(&path, mode).map_err(failed)?;
@@ -75,7 +75,7 @@ impl AgentSocket {
     }
 }
 
-/// Connects programs to the client until this is dropped.
+/// Forwards connections on the sockets to the client's SSH agents, until the future is dropped.
 pub(super) async fn serve(sockets: &[AgentSocket], client: &dyn Client) -> Infallible {
     join_all(sockets.iter().map(|socket| socket.serve(client))).await;
     std::future::pending().await

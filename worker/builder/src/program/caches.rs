@@ -18,10 +18,10 @@ use types::Timestamp;
 use crate::error::Error;
 use crate::step::StepMount;
 
-/// Mode of a cache without its own.
+/// Mode of a cache whose mount specifies none.
 const CACHE_MODE: u32 = 0o755;
 
-/// Keeps a cache from being removed, and other steps out of one that is not shared.
+/// Prevents the removal of a cache, and also its use by other steps unless it is shared.
 pub(crate) type CacheLock = Box<dyn Any + Send + Sync>;
 
 /// The caches, by the hash of their ID, owner and mode.
@@ -51,16 +51,15 @@ impl Caches {
         Arc::clone(locks.entry(path).or_default())
     }
 
-    /// Waits until a step can use its caches. All steps lock them in the same order, so none waits
-    /// forever.
+    /// Locks the caches of a step. All steps lock them in the same order, which prevents deadlocks.
     pub(crate) async fn lock(&self, mounts: &[StepMount]) -> Vec<CacheLock> {
-        let mut wanted: BTreeMap<PathBuf, bool> = BTreeMap::new();
+        let mut exclusive_by_path: BTreeMap<PathBuf, bool> = BTreeMap::new();
         for mount in mounts.iter().filter(|mount| mount.kind == MountKind::Cache) {
             let is_exclusive = matches!(mount.sharing, Some(Sharing::Locked | Sharing::Private));
-            *wanted.entry(self.path(mount)).or_default() |= is_exclusive;
+            *exclusive_by_path.entry(self.path(mount)).or_default() |= is_exclusive;
         }
         let mut locks = Vec::new();
-        for (path, is_exclusive) in wanted {
+        for (path, is_exclusive) in exclusive_by_path {
             let lock = self.lock_of(path);
             let lock: CacheLock = if is_exclusive {
                 Box::new(lock.write_owned().await)
@@ -84,7 +83,7 @@ impl Caches {
         let new = work.join("cache");
         let failed = |error| Error::file("create the cache", &path, error);
         if let Ok(existing) = File::open(&path) {
-            // The time selects the caches that are removed first.
+            // The modification time records the last use, which decides the order of removal.
             drop(existing.set_modified(UNIX_EPOCH + Duration::from_nanos(Timestamp::now().0)));
             return Ok(path);
         }
@@ -94,10 +93,11 @@ impl Caches {
         std::os::unix::fs::chown(&new, Some(mount.uid), Some(mount.gid)).map_err(failed)?;
         let mode = Permissions::from_mode(mount.mode.unwrap_or(CACHE_MODE));
         std::fs::set_permissions(&new, mode).map_err(failed)?;
-        let here = rustix::fs::CWD;
+        let cwd = rustix::fs::CWD;
         let flags = rustix::fs::RenameFlags::NOREPLACE;
-        match rustix::fs::renameat_with(here, &new, here, &path, flags) {
+        match rustix::fs::renameat_with(cwd, &new, cwd, &path, flags) {
             Err(errno) if errno.kind() != ErrorKind::AlreadyExists => Err(failed(errno.into())),
+            // If another step has created the cache meanwhile, this step shares it.
             Ok(()) | Err(_) => Ok(path),
         }
     }
@@ -120,11 +120,11 @@ impl Caches {
     /// Removes unused caches until there is enough space. `is_enough` receives the time at which
     /// the next cache to remove was last used. Blocks.
     pub(crate) fn reclaim(&self, is_enough: &dyn Fn(Timestamp) -> bool) -> Result<(), Error> {
-        let used = |path: &PathBuf| {
+        let last_use = |path: &PathBuf| {
             let seconds = path.metadata().map_or(0, |metadata| metadata.mtime());
             Timestamp::from_secs(seconds.try_into().unwrap_or_default())
         };
-        let mut paths = self.list().into_iter().take_while(|path| !is_enough(used(path)));
+        let mut paths = self.list().into_iter().take_while(|path| !is_enough(last_use(path)));
         paths.try_for_each(|path| self.remove_unused(&path))
     }
 

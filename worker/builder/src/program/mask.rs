@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// Shorter texts are too common to hide them.
+/// Minimum length of a masked line. Shorter ones occur too often in ordinary output.
 const LEN_MIN: usize = 4;
 const REPLACEMENT: &[u8] = b"****";
 
 /// Replaces each line of the secrets in a stream.
 #[derive(Clone, Default)]
 pub(super) struct Mask<'a> {
-    /// The lines by their start, longest first.
+    /// The lines of the secrets by their first `LEN_MIN` bytes, longest first.
     lines: BTreeMap<Vec<u8>, Vec<&'a [u8]>>,
     /// Output that can be the start of a secret.
     held: Vec<u8>,
@@ -31,7 +31,8 @@ impl<'a> Mask<'a> {
         mask
     }
 
-    /// Returns what can be shown of the stream up to these bytes.
+    /// Masks the next bytes of the stream. Holds back a possible start of a secret, unless
+    /// `is_last`.
     pub(super) fn apply(&mut self, bytes: Vec<u8>, is_last: bool) -> Vec<u8> {
         if self.lines.is_empty() {
             return bytes;
@@ -39,23 +40,25 @@ impl<'a> Mask<'a> {
         let all = [std::mem::take(&mut self.held), bytes].concat();
         let mut shown = Vec::new();
         let mut rest = &all[..];
-        while let Some((&first, others)) = rest.split_first() {
+        while let Some((&byte, tail)) = rest.split_first() {
             let start = &rest[..rest.len().min(LEN_MIN)];
-            let mut similar = self
+            let mut candidates = self
                 .lines
                 .range::<[u8], _>((Bound::Included(start), Bound::Unbounded))
                 .take_while(|(key, _)| key.starts_with(start))
                 .flat_map(|(_, lines)| lines);
-            match similar.find(|line| rest.starts_with(line) || !is_last && line.starts_with(rest))
+            match candidates
+                .find(|line| rest.starts_with(line) || !is_last && line.starts_with(rest))
             {
+                // The output ends inside a possible secret, so the next bytes must decide.
                 Some(line) if line.len() > rest.len() => break,
                 Some(line) => {
                     shown.extend_from_slice(REPLACEMENT);
                     rest = &rest[line.len()..];
                 }
                 None => {
-                    shown.push(first);
-                    rest = others;
+                    shown.push(byte);
+                    rest = tail;
                 }
             }
         }

@@ -15,25 +15,25 @@ use super::caches::CacheLock;
 use crate::error::Error;
 use crate::step::StepMount;
 
-/// Mode of a secret without its own.
+/// Mode of a secret whose mount specifies none.
 const SECRET_MODE: u32 = 0o400;
-/// Mode of a program in a document.
+/// Mode of a script from a here-document.
 const SCRIPT_MODE: u32 = 0o755;
 
 /// The mounts of a step.
 pub(crate) struct Mounts {
     /// Bind mounts, each with the directories of its layers, topmost first.
     pub(crate) files: Vec<(StepMount, Vec<PathBuf>)>,
-    /// Directories in which the program writes.
+    /// Writable directories such as caches, each with its path on the node.
     pub(crate) directories: Vec<(StepMount, PathBuf)>,
-    pub(crate) memory: Vec<StepMount>,
+    pub(crate) tmpfs: Vec<StepMount>,
     pub(crate) secrets: Vec<(StepMount, Zeroizing<Vec<u8>>)>,
     pub(super) agents: Vec<AgentSocket>,
-    /// Read-only files of the node.
-    pub(crate) of_node: Vec<&'static str>,
+    /// Paths of the node that are bind-mounted read-only at the same place.
+    pub(crate) node_paths: Vec<&'static str>,
     /// The path and the text of a script from a here-document.
     pub(crate) script: Option<(String, String)>,
-    /// Caches that the step uses.
+    /// Locks of the caches that the step uses.
     pub(crate) locks: Vec<CacheLock>,
     scratch: RemoveOnDrop,
 }
@@ -51,10 +51,10 @@ impl Mounts {
         Self {
             files: Vec::new(),
             directories: Vec::new(),
-            memory: Vec::new(),
+            tmpfs: Vec::new(),
             secrets: Vec::new(),
             agents: Vec::new(),
-            of_node: Vec::new(),
+            node_paths: Vec::new(),
             script: None,
             locks: Vec::new(),
             scratch,
@@ -89,7 +89,7 @@ impl Mounts {
         for (mount, path) in &self.directories {
             spec.volumes.push(volume(mount, VolumeData::Directory(path.clone())));
         }
-        for mount in &self.memory {
+        for mount in &self.tmpfs {
             spec.mounts.push(RuntimeMount {
                 target: mount.target.clone(),
                 source: MountSource::Tmpfs { size_bytes: mount.size_bytes, mode: mount.mode },
@@ -97,12 +97,12 @@ impl Mounts {
             });
         }
         if let Some((target, text)) = &self.script {
-            // The script is not stored with the secrets, whose file system executes no programs.
+            // The script is not stored with the secrets, whose file system is mounted `noexec`.
             spec.mounts.push(bind(self.write_script(text)?, target));
         }
         let agents = self.agents.iter().map(|agent| bind(agent.path.clone(), &agent.target));
-        let of_node = self.of_node.iter().map(|path| bind(path.into(), path));
-        spec.mounts.extend(agents.chain(of_node));
+        let node_paths = self.node_paths.iter().map(|path| bind(path.into(), path));
+        spec.mounts.extend(agents.chain(node_paths));
         self.add_secrets(runtime, &mut secrets)?;
         Ok((secrets, spec))
     }
@@ -111,7 +111,6 @@ impl Mounts {
     fn add_secrets(&self, runtime: &Runtime, secrets: &mut ContainerSecrets) -> Result<(), Error> {
         let mut files = Vec::new();
         let mut targets = Vec::new();
-
         for (mount, value) in &self.secrets {
             if !mount.env.is_empty() {
                 let text = std::str::from_utf8(value).map_err(|_| {
@@ -152,13 +151,13 @@ impl Mounts {
         let files = self.files.iter().map(|(mount, _)| mount);
         let caches = self.directories.iter().map(|(mount, _)| mount);
         let secrets = self.secrets.iter().map(|(mount, _)| mount);
-        let all = files.chain(caches).chain(secrets).chain(&self.memory);
+        let all = files.chain(caches).chain(secrets).chain(&self.tmpfs);
         let agents = self.agents.iter().map(|agent| agent.target.as_str());
         all.map(|mount| mount.target.as_str()).chain(agents)
     }
 }
 
-/// A read-only mount of a file or directory.
+/// A read-only bind mount of a file or directory.
 fn bind(path: PathBuf, target: &str) -> RuntimeMount {
     RuntimeMount {
         target: target.to_owned(),
@@ -173,7 +172,7 @@ fn bind(path: PathBuf, target: &str) -> RuntimeMount {
     }
 }
 
-/// Creates the directories for a writable layer.
+/// Creates the upper directory, work directory and mount point of an overlay.
 pub(crate) fn make_work_directories(directory: &Path) -> Result<(), Error> {
     for (name, mode) in [("upper", 0o755), ("work", 0o700), ("rootfs", 0o700)] {
         let path = directory.join(name);

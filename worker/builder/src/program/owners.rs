@@ -17,15 +17,16 @@ const CAPABILITY: &str = "security.capability";
 /// is valid.
 const CAPABILITY_BYTES: usize = 20;
 
-/// Replaces the IDs of the host by those in the container, which images have.
+/// Maps the owners of all files from host IDs back to container IDs, which images store.
 pub(super) fn restore(layer: &Path, ids: Ids) -> io::Result<()> {
     let root = Node::at(rustix::fs::CWD, layer)?;
     let descriptors = Descriptors::open()?;
     restore_file(&root, ids, &descriptors)?;
-    let mut linked = BTreeSet::new();
+    let mut seen_inodes = BTreeSet::new();
     walk(&root.into(), &mut |_, node| {
         let stat = node.stat();
-        if node.is_directory() || stat.st_nlink < 2 || linked.insert(stat.st_ino) {
+        // A file with hard links is mapped only once: a second time would make root its owner.
+        if node.is_directory() || stat.st_nlink < 2 || seen_inodes.insert(stat.st_ino) {
             restore_file(&*node.node()?, ids, &descriptors)?;
         }
         Ok(true)
@@ -34,22 +35,22 @@ pub(super) fn restore(layer: &Path, ids: Ids) -> io::Result<()> {
 
 fn restore_file(node: &Node, ids: Ids, descriptors: &Descriptors) -> io::Result<()> {
     let stat = node.stat();
-    // The kernel creates whiteouts for root of the host.
-    let inner = |id: u32| id.checked_sub(ids.first).filter(|id| *id < ids.count).unwrap_or(0);
-    let uid = Uid::from_raw(inner(stat.st_uid));
-    let gid = Gid::from_raw(inner(stat.st_gid));
-    let change = || chownat(node, c"", Some(uid), Some(gid), AtFlags::EMPTY_PATH);
+    // IDs outside of the range become root: whiteouts, for example, belong to the host's root.
+    let unmap = |id: u32| id.checked_sub(ids.first).filter(|id| *id < ids.count).unwrap_or(0);
+    let uid = Uid::from_raw(unmap(stat.st_uid));
+    let gid = Gid::from_raw(unmap(stat.st_gid));
+    let change_owner = || chownat(node, c"", Some(uid), Some(gid), AtFlags::EMPTY_PATH);
     if node.kind() != FileType::RegularFile {
-        return Ok(change()?);
+        return Ok(change_owner()?);
     }
-    // A new owner removes capabilities and set-ID bits.
+    // `chown` clears capabilities and the setuid and setgid bits, so they are set again.
     let file = node.open_file(descriptors)?;
     let mut capability = [0; 2 * CAPABILITY_BYTES];
     let has_capability = fgetxattr(&file, CAPABILITY, &mut capability).is_ok();
-    change()?;
+    change_owner()?;
     fchmod(&file, Mode::from_raw_mode(stat.st_mode))?;
     if has_capability {
-        // The fourth byte is the revision.
+        // The fourth byte is the revision. Revision 2 is valid outside of this user namespace.
         capability[3] = 2;
         fsetxattr(&file, CAPABILITY, &capability[..CAPABILITY_BYTES], XattrFlags::empty())?;
     }

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::request::BuildRequest;
 use crate::step::RunStep;
 
-/// Name of the machine in a build, as in Docker.
+/// Default host name of the containers, as in BuildKit.
 const HOSTNAME: &str = "buildkitsandbox";
 /// If the node has no memory left, the kernel kills a build before a service.
 const OOM_SCORE_ADJ: i32 = 800;
@@ -37,7 +37,7 @@ pub(super) fn spec(step: &RunStep, request: &BuildRequest) -> Result<RuntimeSpec
         rlimits: request.ulimits.iter().map(rlimit).collect::<Result<_, _>>()?,
         resources: request.resources.clone(),
         oom_score_adj: OOM_SCORE_ADJ,
-        // The client receives the output.
+        // No log files are kept, because the client receives the output.
         log: LogOptions { files_max: 0, ..LogOptions::default() },
         ..RuntimeSpec::default()
     };
@@ -53,10 +53,10 @@ pub(super) fn hosts(step: &RunStep, gateway: Option<IpAddr>) -> Result<Vec<HostE
     let loopback = (step.network == Network::Host).then_some(Ipv4Addr::LOCALHOST.into());
     let mut entries = vec![];
     for text in &step.hosts {
-        let alias = host(text)?;
+        let alias = parse_host(text)?;
         let address = match alias.address {
             HostAddress::Ip(address) => Some(address),
-            // Without a way to the node, the name is unknown.
+            // If the program has no route to the node, `host-gateway` adds no entry.
             HostAddress::HostGateway => gateway.or(loopback),
         };
         let names = vec![alias.name];
@@ -67,7 +67,7 @@ pub(super) fn hosts(step: &RunStep, gateway: Option<IpAddr>) -> Result<Vec<HostE
 
 /// Rejects invalid settings before the first step runs.
 pub(crate) fn check(request: &BuildRequest) -> Result<(), Error> {
-    request.hosts.iter().try_for_each(|text| host(text).map(drop))?;
+    request.hosts.iter().try_for_each(|text| parse_host(text).map(drop))?;
     request.ulimits.iter().try_for_each(|limit| rlimit(limit).map(drop))
 }
 
@@ -83,7 +83,7 @@ fn remove_protection(spec: &mut RuntimeSpec) {
     spec.resources.devices = [DeviceKind::Character, DeviceKind::Block].map(all).to_vec();
 }
 
-fn host(text: &str) -> Result<HostAlias, Error> {
+fn parse_host(text: &str) -> Result<HostAlias, Error> {
     let entry = text.split_once([':', '=']).and_then(|(name, address)| {
         let address: HostAddress = address.trim_matches(['[', ']']).parse().ok()?;
         let is_name = !name.is_empty() && name.chars().all(|char| char.is_ascii_graphic());

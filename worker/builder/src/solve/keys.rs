@@ -1,4 +1,4 @@
-//! Keys of steps: digests of everything that determines their results.
+//! Cache keys of steps: digests of everything that determines their results.
 
 use std::sync::Arc;
 
@@ -14,6 +14,7 @@ use crate::step::{CopyStep, Operation, RunStep, Source, Step, StepMount};
 use crate::view::{Files, digest, digests};
 
 impl Solver<'_> {
+    /// `inputs` has the files of each source of the operation, in the same order.
     pub(super) async fn key(
         &self,
         step: &Step,
@@ -24,15 +25,15 @@ impl Solver<'_> {
         match &step.operation {
             Operation::Copy(copies) => {
                 for (copy, files) in copies.iter().zip(inputs) {
-                    let selected = self.selection(copy, files).await;
-                    contents.push(selected.map_err(|error| self.explain(copy, error))?);
+                    let selected = self.selection_digest(copy, files).await;
+                    contents.push(selected.map_err(|error| self.explain_missing(copy, error))?);
                 }
             }
             Operation::Run(run) => {
                 let mounts: Vec<&StepMount> =
                     run.mounts.iter().filter(|mount| mount.from.is_some()).collect();
                 for (mount, files) in mounts.into_iter().zip(inputs) {
-                    contents.push(self.mounted(mount, files).await?);
+                    contents.push(self.mount_digest(mount, files).await?);
                 }
                 contents.extend(self.keyed_secrets(run).await?);
             }
@@ -42,22 +43,22 @@ impl Solver<'_> {
     }
 
     /// Digest of the files that a program sees in a mount.
-    async fn mounted(&self, mount: &StepMount, files: &Files) -> Result<Digest, Error> {
+    async fn mount_digest(&self, mount: &StepMount, files: &Files) -> Result<Digest, Error> {
         let path = mount.path.as_str();
         let is_root = path.split('/').all(|name| matches!(name, "" | "."));
-        // A copy would select other files with such a path.
+        // A mount takes wildcards and `..` differently from a copy, so the whole source is hashed.
         let is_special = is_pattern(path) || path.split('/').any(|name| name == "..");
         if mount.kind != MountKind::Bind || is_root || is_special {
             return Ok(files.identity());
         }
         let copy =
             CopyStep { from: mount.from.clone().unwrap_or_default(), ..CopyStep::content_of(path) };
-        let selected = self.selection(&copy, files).await;
-        selected.map_err(|error| self.explain(&copy, error))
+        let selected = self.selection_digest(&copy, files).await;
+        selected.map_err(|error| self.explain_missing(&copy, error))
     }
 
     /// Digest of the files that a copy selects. Other files of the same source do not change it.
-    async fn selection(&self, copy: &CopyStep, files: &Files) -> Result<Digest, Error> {
+    async fn selection_digest(&self, copy: &CopyStep, files: &Files) -> Result<Digest, Error> {
         let cache = &self.job.resources.cache;
         let selectors = (&copy.sources, &copy.excluded, copy.keeps_parents);
         let key = digest(&(files.identity(), selectors));
@@ -78,8 +79,8 @@ impl Solver<'_> {
         Ok(selected)
     }
 
-    /// Says where a missing file was looked for, and which line of `.dockerignore` leaves it out.
-    fn explain(&self, copy: &CopyStep, error: Error) -> Error {
+    /// Adds to the error for a missing file where it was expected, or the `.dockerignore` line.
+    fn explain_missing(&self, copy: &CopyStep, error: Error) -> Error {
         let Error::Missing { path, proposal } = error else {
             return error;
         };

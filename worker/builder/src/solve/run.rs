@@ -15,7 +15,7 @@ use crate::program::{Mounts, Program};
 use crate::step::{CopyStep, RunStep, StepMount};
 use crate::view::Files;
 
-/// A program that has failed.
+/// The state of a failed program, from which the debugging shell starts.
 pub(super) struct Failed {
     step: RunStep,
     /// The files of the stage when the program ended.
@@ -32,9 +32,10 @@ impl Solver<'_> {
         number: u32,
     ) -> Result<LayerPin, Error> {
         let base = Files::Layers(layers.clone());
-        let program = self.program(step, &base, &inputs).await?;
+        let program = self.prepare_program(step, &base, &inputs).await?;
         let completion = self.completion().without_mounts(program.mounts.targets());
         let mut ended = program.run(self.job, number).await?;
+        // The layer of a failed program is only stored if the user wants a shell in it.
         let failure = match ended.failure.take() {
             Some(error) if self.job.request.shell.is_none() => return Err(error),
             failure => failure,
@@ -42,9 +43,9 @@ impl Solver<'_> {
         let resources = Arc::clone(self.job.resources);
         let added = blocking(move || {
             ended.restore_owners()?;
-            completion.run(&ended.layer, &base.open(&resources)?)?;
+            completion.apply(&ended.layer, &base.open(&resources)?)?;
             let layer = resources.images().add_layer(&ended.layer)?;
-            // `ended` is returned, because dropping it spawns an async task that removes its
+            // `ended` leaves this thread, because its drop spawns the async removal of the
             // container.
             Ok::<_, Error>((layer, ended))
         });
@@ -67,15 +68,15 @@ impl Solver<'_> {
             return;
         };
         let shell = async {
-            let program = self.program(&failed.step, &failed.files, &failed.inputs).await?;
+            let program = self.prepare_program(&failed.step, &failed.files, &failed.inputs).await?;
             program.shell(self.job, options).await
         };
-        // An error of the shell is only shown in its step. The build fails with the error of the
-        // program.
-        drop(self.job.step(self.job.internal(), "[internal] shell".to_owned(), shell).await);
+        // An error of the shell is only shown in its step: the build reports the program's error.
+        let number = self.job.next_internal_number();
+        drop(self.job.step(number, "[internal] shell".to_owned(), shell).await);
     }
 
-    async fn program(
+    async fn prepare_program(
         &self,
         step: &RunStep,
         base: &Files,
@@ -98,9 +99,9 @@ impl Solver<'_> {
                     mounts.files.push((mount.clone(), files.directories(resources)?))
                 }
                 (MountKind::Cache, files) => self.add_cache(&mut mounts, mount, files).await?,
-                (MountKind::Tmpfs, _) => mounts.memory.push(mount.clone()),
+                (MountKind::Tmpfs, _) => mounts.tmpfs.push(mount.clone()),
                 (MountKind::Ssh, _) => mounts.add_agent(self.job, mount).await?,
-                // The plan gives each of these mounts a source.
+                // The plan gives every bind mount a source.
                 (MountKind::Bind, None) => {}
                 (MountKind::Secret, _) => match self.job.secret(&mount.id).await? {
                     Some(value) => mounts.secrets.push((mount.clone(), value)),
@@ -138,8 +139,8 @@ impl Solver<'_> {
         Ok(())
     }
 
-    /// Mounts a copy of files. Unlike an overlay, the runtime can give it to the users of a user
-    /// namespace.
+    /// Mounts a copy of the files for a writable bind mount. In a user namespace, the runtime can
+    /// map the owners of a plain directory, but not those of an overlay.
     async fn add_copy(
         &self,
         mounts: &mut Mounts,

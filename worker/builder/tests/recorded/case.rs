@@ -1,4 +1,8 @@
-//! A recorded build.
+//! Replays a build of `tests/builds`, and compares it with BuildKit's result in `expected.json`.
+//!
+//! Optional files of a case: `args` has flags of `docker build`, one word per line, and `env` the
+//! variables for them. The script `setup` prepares the context. The script `again` changes it for a
+//! second build, which takes its flags from `args2` if that exists.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -31,7 +35,7 @@ impl Case {
         }
     }
 
-    /// Runs the build, or the second one. Returns all differences.
+    /// Runs the builds of the case, and returns how the last one differs from the recording.
     pub(crate) async fn run(&self, node: &Node) -> Vec<String> {
         let context = tempfile::tempdir().unwrap();
         let context = context.path().join(&self.name);
@@ -40,12 +44,11 @@ impl Case {
         for file in OWN_FILES {
             drop(std::fs::remove_file(context.join(file)));
         }
-        self.script("setup", &context);
-        let (client, mut built) = self.build(node, &context, "args").await;
-        let mut client = client;
+        self.run_script("setup", &context);
+        let (mut client, mut built) = self.build(node, &context, "args").await;
         if self.directory.join("again").exists() {
             built.expect("the first build");
-            self.script("again", &context);
+            self.run_script("again", &context);
             let args = if self.directory.join("args2").exists() { "args2" } else { "args" };
             (client, built) = self.build(node, &context, args).await;
         }
@@ -59,16 +62,16 @@ impl Case {
                 problems.extend(found.into_iter().map(|problem| format!("{part}: {problem}")));
             }
         };
-        check("warnings", self.warnings(&client));
-        check("steps", self.steps(&client));
+        check("warnings", self.compare_warnings(&client));
+        check("steps", self.compare_steps(&client));
         match (&built, self.expected["exit"] == json!(0) || self.is_check()) {
             (Ok(built), true) => {
                 if let Some(image) = built.image {
-                    check("files", self.files(node, image));
-                    check("config", self.config(node, image));
+                    check("files", self.compare_files(node, image));
+                    check("config", self.compare_config(node, image));
                 }
             }
-            (Err(error), false) => check("error", self.error(error)),
+            (Err(error), false) => check("error", self.compare_error(error)),
             (Ok(_), false) => check("error", vec!["the build succeeds".to_owned()]),
             (Err(error), true) => {
                 let output = String::from_utf8_lossy(&client.output.lock()).into_owned();
@@ -78,11 +81,12 @@ impl Case {
         problems
     }
 
+    /// Whether the case uses `--check`, for which the printed output was recorded.
     fn is_check(&self) -> bool {
         self.expected.get("output").is_some()
     }
 
-    fn script(&self, name: &str, context: &Path) {
+    fn run_script(&self, name: &str, context: &Path) {
         let script = self.directory.join(name);
         if script.exists() {
             let ran = Command::new("sh").arg("-e").arg(script).current_dir(context).status();
@@ -126,11 +130,11 @@ impl Case {
                             request.platform = Some(swarm_builder::parse_platform(value).unwrap());
                         }
                         "--build-arg" => {
-                            let given = value
+                            let setting = value
                                 .contains('=')
                                 .then(|| rest.to_owned())
                                 .or_else(|| env.get(name).cloned());
-                            request.args.extend(given.map(|given| (name.to_owned(), given)));
+                            request.args.extend(setting.map(|text| (name.to_owned(), text)));
                         }
                         "--build-context" => {
                             let context = match rest.strip_prefix("docker-image://") {
@@ -151,8 +155,8 @@ impl Case {
                 }
             }
         }
-        let own = context.join(format!("{file}.dockerignore"));
-        let ignore = std::fs::read_to_string(own)
+        let specific_ignore = context.join(format!("{file}.dockerignore"));
+        let ignore = std::fs::read_to_string(specific_ignore)
             .or_else(|_| std::fs::read_to_string(context.join(".dockerignore")));
         request.ignore = ignore.unwrap_or_default();
         client.ignore = Ignore::parse(&request.ignore).unwrap();
@@ -161,12 +165,13 @@ impl Case {
         (client, built)
     }
 
-    fn warnings(&self, client: &CaseClient) -> Vec<String> {
+    fn compare_warnings(&self, client: &CaseClient) -> Vec<String> {
         let mut expected: Vec<String> =
             { self.expected["warnings"].as_array().into_iter().flatten() }
                 .map(|warning| warning["text"].as_str().unwrap().to_owned())
                 .collect();
         if let Some(output) = self.expected["output"].as_str() {
+            // A printed warning has three lines: the rule, the message, and `FILE:LINE`.
             let parts: Vec<&str> = output.split("\nWARNING: ").skip(1).collect();
             expected.extend(parts.iter().map(|part| {
                 let lines: Vec<&str> = part.lines().collect();
@@ -187,12 +192,12 @@ impl Case {
         }
     }
 
-    fn steps(&self, client: &CaseClient) -> Vec<String> {
+    fn compare_steps(&self, client: &CaseClient) -> Vec<String> {
         let steps = self.expected["second"]["steps"].as_array().into_iter().flatten();
         let found = client.steps.lock();
         let mut problems = Vec::new();
         for step in steps {
-            // A single stage has no name here.
+            // BuildKit sometimes calls a single stage `stage-0`, which this builder omits.
             let name = step["name"].as_str().unwrap().replace("[stage-0 ", "[");
             let found = found.get(&name).or_else(|| found.get(&name.replacen('[', "[stage-0 ", 1)));
             let is_cached = step["cached"] == json!(true);
@@ -203,8 +208,9 @@ impl Case {
         problems
     }
 
-    fn files(&self, node: &Node, image: image::ImageId) -> Vec<String> {
+    fn compare_files(&self, node: &Node, image: image::ImageId) -> Vec<String> {
         let parts = node.images.parts(image).unwrap();
+        // The imported base image is recognized by its command or its empty history entry.
         let has_base = self.expected["config"]["Cmd"] == json!(["sh"])
             || parts.history.first().is_some_and(|entry| entry.created_by.is_empty());
         let new = &parts.layers[if has_base { BASE_LAYERS } else { 0 }..];
@@ -227,10 +233,11 @@ impl Case {
         problems
     }
 
-    fn config(&self, node: &Node, image: image::ImageId) -> Vec<String> {
+    fn compare_config(&self, node: &Node, image: image::ImageId) -> Vec<String> {
         let parts = node.images.parts(image).unwrap();
         let mut problems = Vec::new();
         let mut found = serde_json::to_value(&parts.config).unwrap();
+        // The recordings omit the fields of a health check that are zero.
         if let Some(check) = found.get_mut("Healthcheck").and_then(Value::as_object_mut) {
             check.retain(|_, value| *value != json!(0));
         }
@@ -264,7 +271,7 @@ impl Case {
         problems
     }
 
-    fn error(&self, error: &Error) -> Vec<String> {
+    fn compare_error(&self, error: &Error) -> Vec<String> {
         let text = self.expected["error"].as_str().unwrap();
         let (_, message) = text.rsplit_once("failed to solve: ").unwrap();
         let marked: Vec<usize> = text
@@ -275,6 +282,7 @@ impl Case {
         let lines =
             error.lines().map_or_else(Vec::new, |lines| (lines.first..=lines.last).collect());
         let found = failure::chain(error);
+        // `ROOT` stands for BuildKit's temporary directory, which messages here do not have.
         let message = message.replace("ROOT", "");
         if found == message && (marked.is_empty() || lines == marked) {
             Vec::new()

@@ -27,30 +27,30 @@ impl CaseClient {
         let mut files = Vec::new();
         let ignore = if context.is_empty() { self.ignore.clone() } else { Ignore::default() };
         if let Some(directory) = self.contexts.get(context) {
-            add(directory, "", &ignore, &mut files);
+            list_directory(directory, "", &ignore, &mut files);
         }
         files
     }
 }
 
-fn add(directory: &Path, parent: &str, ignore: &Ignore, files: &mut Vec<ContextFile>) {
+fn list_directory(directory: &Path, parent: &str, ignore: &Ignore, files: &mut Vec<ContextFile>) {
     let entries = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap());
     let mut names: Vec<_> = entries.map(|entry| entry.file_name().into_string().unwrap()).collect();
     names.sort_unstable();
     for name in names {
         let path = if parent.is_empty() { name.clone() } else { format!("{parent}/{name}") };
-        let full = directory.join(&name);
-        let metadata = full.symlink_metadata().unwrap();
+        let full_path = directory.join(&name);
+        let metadata = full_path.symlink_metadata().unwrap();
         let kind = if metadata.is_dir() {
             FileKind::Directory
         } else if metadata.is_symlink() {
-            let target = std::fs::read_link(&full).unwrap();
+            let target = std::fs::read_link(&full_path).unwrap();
             FileKind::Symlink { target: target.into_os_string().into_string().unwrap() }
         } else {
             FileKind::File { size: metadata.len() }
         };
         let is_ignored = ignore.line(&path).is_some();
-        let before = files.len();
+        let count_before = files.len();
         if !is_ignored || metadata.is_dir() {
             files.push(ContextFile {
                 path: path.clone(),
@@ -63,8 +63,9 @@ fn add(directory: &Path, parent: &str, ignore: &Ignore, files: &mut Vec<ContextF
             });
         }
         if metadata.is_dir() {
-            add(&full, &path, ignore, files);
-            if is_ignored && files.len() == before + 1 {
+            list_directory(&full_path, &path, ignore, files);
+            // An ignored directory is only listed if an exception matches a file inside it.
+            if is_ignored && files.len() == count_before + 1 {
                 files.pop();
             }
         }

@@ -12,11 +12,12 @@ fn client(node: &Node, script: &str) -> CaseClient {
     CaseClient { contexts: [(String::new(), context)].into(), ..CaseClient::default() }
 }
 
-/// The words that the programs of a build print.
+/// Runs `script` in the context (`:` does nothing), builds, and returns the output of the `RUN`
+/// steps on one line. Cached steps print nothing.
 async fn printed(node: &Node, script: &str, dockerfile: &str) -> String {
     let client = client(node, script);
     node.build(request(dockerfile), &client).await.unwrap();
-    let text = client.text();
+    let text = client.output_text();
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
@@ -49,7 +50,7 @@ async fn root_and_the_user_of_a_working_directory_need_no_entry() {
     let client = client(&node, "echo 1 >f");
     let image = node.build(request(text), &client).await.unwrap();
     assert_eq!(node.files(image), ["app/f 644 0:0 1"]);
-    assert!(client.text().contains("USER does not exist yet"));
+    assert!(client.output_text().contains("USER does not exist yet"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,6 +86,7 @@ async fn hard_links_of_the_context_stay_until_a_name_is_replaced() {
         COPY d /d
         COPY d e /both/
         RUN stat -c %h /d/a && cat /both/a /both/c";
+    // `/d/a` has two links. `e/a` replaces `/both/a`, while `/both/c` keeps the old content.
     assert_eq!(printed(&node, script, text).await, "2 2 1");
 }
 
@@ -98,6 +100,7 @@ async fn large_directories_are_copied_completely_and_share_no_files() {
         COPY --chown=7:8 --chmod=750 d /d
         RUN --mount=source=d,target=/source diff -r /source /d
         RUN find /d -type f | xargs stat -c '%u:%g %a %Y %h' | uniq -c && stat -c %Y /d/a /d/b";
+    // All 602 files have the same owner, mode and time, and one link. Directories keep their time.
     assert_eq!(printed(&node, script, text).await, "602 7:8 750 1000 1 1000 1000");
 }
 
@@ -105,6 +108,7 @@ async fn large_directories_are_copied_completely_and_share_no_files() {
 async fn any_file_of_a_large_directory_can_fail_the_copy() {
     let Some(node) = Node::new() else { return };
     let client = client(&node, "touch $(seq 100 400)");
+    // `WORKDIR` creates a directory in the way of a file of the first, second or last batch.
     for name in [100, 250, 400] {
         let text = format!("FROM scratch\nWORKDIR /{name}\nCOPY . /");
         let error = node.build(request(&text), &client).await.unwrap_err();

@@ -2,15 +2,14 @@
 
 const ROWS: &str = include_str!("../../../../tests/conformance/differences.txt");
 
-/// Each case with a part of its result that differs.
+/// Each case with the part of its result that differs, from lines like `  at builds/CASE: PART`.
 fn differences() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let places = ROWS.lines();
-    places.filter_map(|line| line.strip_prefix("  at builds/")?.split_once(": "))
+    ROWS.lines().filter_map(|line| line.strip_prefix("  at builds/")?.split_once(": "))
 }
 
 /// Whether a part of a case may differ.
 pub(crate) fn is_intended(case: &str, part: &str) -> bool {
-    differences().any(|(name, of)| name == case && of == part)
+    differences().any(|(listed_case, listed_part)| listed_case == case && listed_part == part)
 }
 
 #[test]

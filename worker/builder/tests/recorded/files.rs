@@ -6,8 +6,15 @@ use std::path::Path;
 
 use serde_json::Value;
 
-/// A file as the recording describes it: type, mode, owner, and text or target.
-type Described = (String, String, String, Option<String>);
+/// A file as the recording describes it.
+#[derive(Debug)]
+pub(crate) struct Described {
+    kind: String,
+    mode: String,
+    owner: String,
+    /// The text, or the target of a symbolic link. Not compared if the recording has none.
+    content: Option<String>,
+}
 
 /// Files by path.
 type Files = BTreeMap<String, Described>;
@@ -19,6 +26,7 @@ pub(crate) fn recorded(layers: &Value) -> Files {
     {
         let text = |key: &str| entry[key].as_str().map(str::to_owned);
         let path = text("path").unwrap();
+        // A whiteout removes a path of the lower layers.
         if let Some((parent, hidden)) = path.rsplit_once("/.wh.") {
             let hidden = format!("{parent}/{hidden}");
             files.retain(|path, _| *path != hidden && !path.starts_with(&format!("{hidden}/")));
@@ -31,7 +39,7 @@ pub(crate) fn recorded(layers: &Value) -> Files {
             content = None;
         }
         let owner = format!("{}:{}", entry["uid"], entry["gid"]);
-        files.insert(path, (kind, text("mode").unwrap(), owner, content));
+        files.insert(path, Described { kind, mode: text("mode").unwrap(), owner, content });
     }
     files
 }
@@ -40,17 +48,18 @@ pub(crate) fn recorded(layers: &Value) -> Files {
 pub(crate) fn built(layers: &[std::path::PathBuf]) -> Files {
     let mut files = Files::new();
     for layer in layers {
-        add(layer, "", &mut files);
+        add_directory(layer, "", &mut files);
     }
     files
 }
 
-fn add(directory: &Path, parent: &str, files: &mut Files) {
+fn add_directory(directory: &Path, parent: &str, files: &mut Files) {
     for entry in std::fs::read_dir(directory).unwrap() {
         let entry = entry.unwrap();
         let path = format!("{parent}/{}", entry.file_name().into_string().unwrap());
         let metadata = entry.metadata().unwrap();
         let kind = metadata.file_type();
+        // In overlayfs, a whiteout is a character device.
         if kind.is_char_device() {
             files.retain(|old, _| *old != path && !old.starts_with(&format!("{path}/")));
             continue;
@@ -66,9 +75,9 @@ fn add(directory: &Path, parent: &str, files: &mut Files) {
         };
         let mode = format!("{:04o}", metadata.mode() & 0o7777);
         let owner = format!("{}:{}", metadata.uid(), metadata.gid());
-        files.insert(path.clone(), (kind.to_owned(), mode, owner, content));
+        files.insert(path.clone(), Described { kind: kind.to_owned(), mode, owner, content });
         if metadata.is_dir() {
-            add(&entry.path(), &path, files);
+            add_directory(&entry.path(), &path, files);
         }
     }
 }
@@ -79,16 +88,17 @@ pub(crate) fn compare(recorded: &Files, built: &Files) -> Vec<String> {
     for (path, expected) in recorded {
         let found = built.get(path);
         let is_same = found.is_some_and(|found| {
-            (&found.0, &found.1, &found.2) == (&expected.0, &expected.1, &expected.2)
-                && (expected.3.is_none() || found.3 == expected.3)
+            (&found.kind, &found.mode, &found.owner)
+                == (&expected.kind, &expected.mode, &expected.owner)
+                && (expected.content.is_none() || found.content == expected.content)
         });
-        let is_implied = found.is_none() && expected.0 == "dir";
+        let is_implied = found.is_none() && expected.kind == "dir";
         if !is_same && !is_implied {
             problems.push(format!("{path}: expected {expected:?}, found {found:?}"));
         }
     }
     for (path, found) in built {
-        if found.0 != "dir" && !recorded.contains_key(path) {
+        if found.kind != "dir" && !recorded.contains_key(path) {
             problems.push(format!("{path}: unexpected {found:?}"));
         }
     }

@@ -1,4 +1,4 @@
-//! Builds that want too much, and clients that disappear.
+//! Builds that exceed limits, and builds that are canceled.
 
 use swarm_builder::BuildRequest;
 use test_machine::eventually;
@@ -35,11 +35,11 @@ async fn huge_builds_are_refused() {
         let error = node.build(request(&text), &CaseClient::default()).await.unwrap_err();
         assert!(error.contains(expected), "{expected}: {error}");
     }
-    let mut hungry: BuildRequest = request(
+    let mut memory_limited: BuildRequest = request(
         "FROM busybox\nRUN [\"dd\", \"if=/dev/zero\", \"of=/dev/null\", \"bs=200M\", \"count=1\"]",
     );
-    hungry.resources.memory_bytes = Some(16 << 20);
-    let error = node.build(hungry, &CaseClient::default()).await.unwrap_err();
+    memory_limited.resources.memory_bytes = Some(16 << 20);
+    let error = node.build(memory_limited, &CaseClient::default()).await.unwrap_err();
     assert!(error.contains("out of memory"), "{error}");
 }
 
@@ -50,10 +50,11 @@ async fn canceled_builds_leave_nothing() {
     let text =
         "FROM busybox\nRUN --mount=type=cache,target=/c,sharing=locked echo started && sleep 1000";
     let started = async {
-        while client.text().is_empty() {
+        while client.output_text().is_empty() {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
     };
+    // Dropping the future cancels the build once its program runs.
     tokio::select! {
         built = node.build(request(text), &client) => panic!("{built:?}"),
         () = started => {}

@@ -1,6 +1,6 @@
 //! Builds that were recorded with BuildKit: each must have the same files, configuration, history,
-//! warnings and errors here. `tests/builds` has their Dockerfiles, contexts and results. The
-//! modules with tests cover what was not recorded.
+//! warnings and errors here. `tests/builds` has their Dockerfiles, contexts and results. Tests in
+//! the modules cover what was not recorded.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod case;
@@ -51,10 +51,10 @@ impl Drop for Node {
 impl Node {
     /// `None` if this machine cannot run containers.
     fn new() -> Option<Self> {
-        has_containers().then(|| Self::with(None))
+        has_containers().then(|| Self::with_userns_remap(None))
     }
 
-    fn with(userns_remap: Option<IdRange>) -> Self {
+    fn with_userns_remap(userns_remap: Option<IdRange>) -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let dir = tempfile::tempdir().unwrap();
@@ -92,15 +92,16 @@ fn cases() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/builds")
 }
 
-/// The program that `cargo build -p swarm-shim` creates.
+/// The program that `cargo build -p swarm-shim` creates, next to the `deps` directory of this test.
 fn shim() -> PathBuf {
     let directory = std::env::var_os("SWARM_BIN_DIR").map(PathBuf::from).unwrap_or_else(|| {
-        let own = std::env::current_exe().unwrap();
-        own.ancestors().nth(2).unwrap().to_owned()
+        let test_program = std::env::current_exe().unwrap();
+        test_program.ancestors().nth(2).unwrap().to_owned()
     });
     directory.join("swarm-shim")
 }
 
+/// The variable `BUILD_CASE` selects the cases whose names contain its value.
 #[tokio::test(flavor = "multi_thread")]
 async fn recorded_builds_have_the_same_result() {
     let Some(node) = Node::new() else { return };

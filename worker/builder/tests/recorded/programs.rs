@@ -1,4 +1,5 @@
-//! Secrets, mounts, privileges and layers of programs.
+//! Secrets, mounts, privileges and layers of `RUN` steps. Expected files are written as `PATH MODE
+//! UID:GID TEXT`.
 
 use runtime::user_namespace::IdRange;
 use swarm_builder::BuildRequest;
@@ -24,18 +25,22 @@ async fn secrets_are_in_no_layer_history_log_or_cache_file() {
             ..request(text)
         };
         let image = node.build(request, &client).await.unwrap();
-        (node.files(image), client.text())
+        (node.files(image), client.output_text())
     };
     let (files, log) = build(SECRET, &["a"]).await;
     assert_eq!(files, ["length 644 0:0 18"]);
-    // The two streams arrive in any order.
+    // Standard output and standard error each show the secret as `****`, in any order.
     assert_eq!(log.replace('\n', ""), "********");
-    // The container has the argument until it is removed.
+    // The files of the container contain the build argument until it is removed in the background.
     let search = format!("grep -rlsF -D skip {SECRET} . || true");
     let is_nowhere = || Ok(shell(node.dir.path(), &search).is_empty());
     test_machine::eventually("the secret is in no file", is_nowhere).unwrap();
-    assert_eq!(build("second", &["a"]).await.0, ["length 644 0:0 6"]);
-    assert_eq!(build("third", &[]).await.0, build("another", &[]).await.0);
+    // A new value only runs the step again if the secret is part of the cache key.
+    let (keyed_files, _) = build("second", &["a"]).await;
+    assert_eq!(keyed_files, ["length 644 0:0 6"]);
+    let (unkeyed_files, _) = build("third", &[]).await;
+    let (cached_files, _) = build("another", &[]).await;
+    assert_eq!(unkeyed_files, cached_files);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,7 +55,7 @@ async fn user_namespaces_do_not_change_the_image() {
         USER app
         RUN echo own >/tmp/own";
     let mut images = Vec::new();
-    for node in [plain, Node::with(Some(IdRange::default()))] {
+    for node in [plain, Node::with_userns_remap(Some(IdRange::default()))] {
         let request = BuildRequest {
             args: [("SOURCE_DATE_EPOCH".to_owned(), "1000".to_owned())].into(),
             ..request(text)
@@ -104,12 +109,14 @@ async fn options_reach_programs_and_layers() {
     assert_eq!(node.files(image), expected);
     let parts = node.images.parts(image).unwrap();
     let described = parts.history.iter().filter(|entry| !entry.empty_layer);
+    // The base layer and the squashed one, each with one history entry.
     assert_eq!((parts.layers.len(), described.count()), (2, 2));
     let error = node.build(request(text), &client).await.unwrap_err();
     assert!(error.contains("--allow security.insecure"), "{error}");
 
     assert!(node.builder.usage().bytes > 0, "only the cache has the merged layers");
-    node.images.reclaim(&[], &|_| true, &|| false).unwrap();
+    let has_enough_space = || false;
+    node.images.reclaim(&[], &|_| true, &has_enough_space).unwrap();
     assert_eq!(node.images.pinned_bytes(), 0, "a full disk removes the cache first");
     assert_eq!(node.files(image), expected);
 }

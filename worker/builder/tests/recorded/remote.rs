@@ -1,4 +1,5 @@
-//! Downloads and git repositories, from a web server of the test.
+//! Downloads and git repositories, from a web server of the test. Expected files are written as
+//! `PATH MODE UID:GID TEXT`.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -13,7 +14,8 @@ use crate::Node;
 use crate::client::CaseClient;
 use crate::trial::{request, shell};
 
-/// Serves files on loopback. Those below `/private` need the login `user:hidden`.
+/// Serves files on loopback, and redirects `/moved` to `/a.txt`. Files below `/private` need the
+/// login `user:hidden`.
 struct Server {
     url: String,
     files: tempfile::TempDir,
@@ -57,7 +59,7 @@ async fn serve(listener: TcpListener, root: PathBuf) {
     }
 }
 
-/// Only this network reaches the server.
+/// A request with the host's network, without which a build cannot reach loopback.
 fn with_host_network(dockerfile: &str) -> BuildRequest {
     BuildRequest { network: Network::Host, ..request(dockerfile) }
 }
@@ -87,8 +89,9 @@ async fn downloads_are_added_and_used_as_contexts() {
     let shown = format!("{:?} {:?}", node.images.parts(image), client.steps.lock());
     assert!(!shown.contains("hidden"), "{shown}");
     let layer = node.images.layers(&image).unwrap().pop().unwrap();
-    assert_eq!(shell(&layer, "stat -c %Y pinned"), "1445412480");
+    assert_eq!(shell(&layer, "stat -c %Y pinned"), "1445412480", "the time of Last-Modified");
     assert_eq!(node.build(downloads.clone(), &client).await, Ok(image));
+    // After a change on the server, only the download with a checksum stays cached.
     shell(server.files.path(), "echo b >a.txt");
     let files = node.files(node.build(downloads, &client).await.unwrap());
     assert_eq!([&files[0], &files[3]], ["d/moved 644 7:7 b", "pinned 600 0:0 a"]);
@@ -127,15 +130,15 @@ async fn repositories_are_added_and_used_as_contexts() {
         mkdir sub; echo 1 >sub/f; ln -s .. out; printf 'FROM scratch\\nCOPY sub /x' >Dockerfile
         git add .; git commit -qm 1; git tag v1; echo 2 >sub/f; git commit -qam 2
         git clone -q --bare . ../private/r.git; git -C ../private/r.git update-server-info; git rev-parse v1";
-    let first = shell(server.files.path(), script);
+    let first_commit = shell(server.files.path(), script);
     let url = format!("{}/private/r.git", server.url.replace("//", "//user:hidden@"));
     let text = format!(
         "FROM scratch
         ADD --checksum={} {url}#v1:sub /tag
         ADD {url}?ref={}&subdir=sub /commit
         ADD --keep-git-dir {url} /all",
-        &first[..8],
-        &first[..10]
+        &first_commit[..8],
+        &first_commit[..10]
     );
     let image = node.build(with_host_network(&text), &client).await.unwrap();
     let files = node.files(image);

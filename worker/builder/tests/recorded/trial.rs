@@ -1,4 +1,4 @@
-//! Builds that a test describes itself.
+//! Helpers for tests that bring their own Dockerfile instead of a recorded case.
 
 use std::path::Path;
 
@@ -15,13 +15,13 @@ pub(crate) fn request(dockerfile: &str) -> BuildRequest {
 }
 
 impl CaseClient {
-    pub(crate) fn text(&self) -> String {
+    pub(crate) fn output_text(&self) -> String {
         String::from_utf8_lossy(&self.output.lock()).into_owned()
     }
 }
 
 impl Node {
-    /// An error has the output of the programs.
+    /// Builds an image. The text of an error also contains the output of the programs.
     pub(crate) async fn build(
         &self,
         request: BuildRequest,
@@ -29,11 +29,12 @@ impl Node {
     ) -> Result<ImageId, String> {
         match self.builder.build(request, client).await {
             Ok(built) => Ok(built.image.unwrap()),
-            Err(error) => Err(format!("{}\n{}", failure::chain(&error), client.text())),
+            Err(error) => Err(format!("{}\n{}", failure::chain(&error), client.output_text())),
         }
     }
 
-    /// The files of an image as `PATH MODE UID:GID TEXT`, without those in `/bin`.
+    /// The regular files of an image as `PATH MODE UID:GID TEXT`, except those in `/bin` and
+    /// `/etc`.
     pub(crate) fn files(&self, image: ImageId) -> Vec<String> {
         let mut archive = Vec::new();
         let mut files = Vec::new();

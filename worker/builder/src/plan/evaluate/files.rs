@@ -12,12 +12,12 @@ use crate::plan::names::{self, Found};
 use crate::remote::{Remote, RemoteKind};
 use crate::step::{CopyStep, Operation, RunStep, Source, Step, StepMount};
 
-/// Directory of secrets without a target.
+/// Directory for secrets whose mount names no target.
 const SECRETS: &str = "/run/secrets";
 
 impl Planner<'_> {
     /// Finds the files that a copy or mount uses, and evaluates their stage.
-    fn source(
+    fn resolve_source(
         &mut self,
         state: &StageState,
         at: &Located<Instruction>,
@@ -27,24 +27,24 @@ impl Planner<'_> {
         Ok(match found.map_err(|problem| Error::new(at.lines, problem))? {
             Found::Context(name) => Source::Context(name),
             Found::Url(url) => self.remote_context(&url, at.lines)?,
-            Found::Stage(stage) => self.stage(stage)?.files.clone(),
+            Found::Stage(stage) => self.evaluate_stage(stage)?.files.clone(),
             Found::Scratch => Source::Scratch,
             Found::Image(name) => {
                 let platform = self.options.platform.clone();
-                Source::Image(self.image(name, &platform, at.lines)?)
+                Source::Image(self.request_image(name, &platform, at.lines)?)
             }
         })
     }
 
-    pub(super) fn copy(
+    pub(super) fn plan_copy(
         &mut self,
-        name: &str,
+        keyword: &str,
         state: &mut StageState,
         at: &Located<Instruction>,
         copy: &Copy,
     ) -> Result<(), Error> {
-        let from = self.source(state, at, &copy.from)?;
-        let sources = self.words(state, at, &copy.sources)?;
+        let from = self.resolve_source(state, at, &copy.from)?;
+        let sources = self.expand_words(state, at, &copy.sources)?;
         if from == Source::Context(String::new()) {
             self.check_ignored(at, &sources);
         }
@@ -58,8 +58,8 @@ impl Planner<'_> {
             };
             documents.push((document.name.clone(), content));
         }
-        let destination = self.word(state, at, &copy.destination)?;
-        let mode = self.word(state, at, &copy.mode)?;
+        let destination = self.expand_word(state, at, &copy.destination)?;
+        let mode = self.expand_word(state, at, &copy.mode)?;
         if !mode.is_empty() {
             FileMode::parse(&mode).map_err(|problem| Error::new(at.lines, problem))?;
         }
@@ -68,16 +68,16 @@ impl Planner<'_> {
             sources,
             documents,
             destination: copy_target(&state.config.working_dir, &destination),
-            owner: self.word(state, at, &copy.owner)?,
+            owner: self.expand_word(state, at, &copy.owner)?,
             mode,
             excluded: copy.excluded.clone(),
             keeps_parents: copy.keeps_parents,
-            unpacks: name == "ADD" && copy.unpacks.unwrap_or(true),
+            unpacks: keyword == "ADD" && copy.unpacks.unwrap_or(true),
         };
-        let created_by = history::copy(name, &step, &destination);
+        let created_by = history::copy(keyword, &step, &destination);
         let mut copies = vec![step];
-        if name == "ADD" {
-            let checksum = self.word(state, at, &copy.checksum)?;
+        if keyword == "ADD" {
+            let checksum = self.expand_word(state, at, &copy.checksum)?;
             let remote = self.remote_copies(&mut copies[0], copy, &checksum, at.lines)?;
             copies.extend(remote);
         }
@@ -85,12 +85,11 @@ impl Planner<'_> {
             // Without local sources, the context need not be transferred for this step.
             copies[0].from = Source::Scratch;
         }
-        self.step(state, at, Operation::Copy(copies), created_by);
+        self.add_step(state, at, Operation::Copy(copies), created_by);
         Ok(())
     }
 
-    /// Removes the URLs from the sources of an `ADD`, and returns a copy of their downloads for
-    /// each.
+    /// Removes the URLs from the sources of an `ADD`, and returns a copy step for each download.
     fn remote_copies(
         &mut self,
         local: &mut CopyStep,
@@ -109,13 +108,14 @@ impl Planner<'_> {
                 local.sources.push(source);
                 continue;
             };
+            // A download is the only file of its layer, whereas a repository is a whole tree.
             let mut selected = "*";
             if let RemoteKind::Git(checkout) = &mut remote.kind {
                 checkout.keeps_git_directory |= copy.keeps_git_directory;
                 selected = ".";
             }
             copies.push(CopyStep {
-                from: self.fetch(remote, lines)?,
+                from: self.add_download(remote, lines)?,
                 sources: vec![selected.to_owned()],
                 destination: local.destination.clone(),
                 owner: local.owner.clone(),
@@ -136,11 +136,11 @@ impl Planner<'_> {
 
     pub(super) fn remote_context(&mut self, url: &str, lines: Lines) -> Result<Source, Error> {
         let remote = Remote::context(url).map_err(|problem| Error::new(lines, problem))?;
-        self.fetch(remote, lines)
+        self.add_download(remote, lines)
     }
 
-    /// Adds a step that downloads files, unless there is one.
-    fn fetch(&mut self, remote: Remote, lines: Lines) -> Result<Source, Error> {
+    /// Adds a step that downloads files, or reuses an identical one.
+    fn add_download(&mut self, remote: Remote, lines: Lines) -> Result<Source, Error> {
         let title = format!("[internal] download {}", remote.url);
         let operation = Operation::Fetch(Box::new(remote));
         if let Some(known) = self.steps.iter().position(|step| step.operation == operation) {
@@ -159,7 +159,7 @@ impl Planner<'_> {
         Ok(Source::Step(self.steps.len() - 1))
     }
 
-    /// Warns about files that the context does not have.
+    /// Warns about sources that `.dockerignore` excludes.
     fn check_ignored(&mut self, at: &Located<Instruction>, sources: &[String]) {
         for source in sources {
             let path = joined("", source);
@@ -172,7 +172,7 @@ impl Planner<'_> {
         }
     }
 
-    pub(super) fn run(
+    pub(super) fn plan_run(
         &mut self,
         state: &mut StageState,
         at: &Located<Instruction>,
@@ -195,7 +195,7 @@ impl Planner<'_> {
         let mounts = run
             .mounts
             .iter()
-            .map(|mount| self.mount(state, at, mount))
+            .map(|mount| self.plan_mount(state, at, mount))
             .collect::<Result<Vec<_>, _>>()?;
         let (args, script) = run.program(&state.shell());
         let step = RunStep {
@@ -213,11 +213,11 @@ impl Planner<'_> {
         };
         self.limits.add_text(state.scope.bytes(), at.lines)?;
         let created_by = history::run(&step, &state.scope.arguments());
-        self.step(state, at, Operation::Run(Box::new(step)), created_by);
+        self.add_step(state, at, Operation::Run(Box::new(step)), created_by);
         Ok(())
     }
 
-    fn mount(
+    fn plan_mount(
         &mut self,
         state: &StageState,
         at: &Located<Instruction>,
@@ -225,7 +225,7 @@ impl Planner<'_> {
     ) -> Result<StepMount, Error> {
         let mut options = options.clone();
         for value in options.values_mut() {
-            *value = self.word(state, at, value.as_str())?;
+            *value = self.expand_word(state, at, value.as_str())?;
         }
         let fail = |problem: String| Error::new(at.lines, problem);
         let mount = options.mount().map_err(fail)?;
@@ -247,10 +247,10 @@ impl Planner<'_> {
             MountKind::Secret => {
                 if id.is_empty() {
                     // The option `source` is an old name of `id`.
-                    let of_target = base_name(&target);
+                    let target_name = base_name(&target);
                     id = Some(std::mem::take(&mut path))
                         .filter(|name| !name.is_empty())
-                        .unwrap_or(of_target);
+                        .unwrap_or(target_name);
                 }
                 if target.is_empty() && mount.env.is_empty() {
                     target = format!("{SECRETS}/{}", base_name(&id));
@@ -264,7 +264,7 @@ impl Planner<'_> {
             MountKind::Cache => !mount.from.is_empty(),
             MountKind::Tmpfs | MountKind::Secret | MountKind::Ssh => false,
         };
-        let from = has_files.then(|| self.source(state, at, &mount.from));
+        let from = has_files.then(|| self.resolve_source(state, at, &mount.from));
         Ok(StepMount {
             kind: mount.kind,
             target,
@@ -283,16 +283,16 @@ impl Planner<'_> {
     }
 }
 
-/// Advice about an instruction that is valid, but often a mistake.
+/// Returns advice for a `RUN` with a here-document of several lines that lacks `set -e`.
 pub(super) fn note(instruction: &Instruction) -> Option<&'static str> {
     let Instruction::Run(run) = instruction else {
         return None;
     };
     let (args, script) = run.program(&[]);
     let text = args.last()?;
-    let is_script = matches!(&run.documents[..], [only] if only.content() == *text);
+    let is_here_document = matches!(&run.documents[..], [only] if only.content() == *text);
     let ignores_errors = script.is_none() && text.lines().count() > 1 && !text.contains("set -");
-    (is_script && ignores_errors).then_some(
+    (is_here_document && ignores_errors).then_some(
         "note: without `set -e`, only the last command of this script can fail the build",
     )
 }

@@ -1,4 +1,4 @@
-//! Limits of plans: variables and stages let a small file describe a huge one.
+//! Limits of plans, because variables and stages let a small Dockerfile expand to a huge plan.
 
 use dockerfile::{Error, Lines};
 

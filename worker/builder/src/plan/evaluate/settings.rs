@@ -7,11 +7,11 @@ use super::{Planner, StageState, limits};
 use crate::plan::{history, ports, scope};
 use crate::step::{HistoryText, Operation};
 
-/// Program for commands in text form.
+/// Default shell for commands in shell form.
 const SHELL: [&str; 2] = ["/bin/sh", "-c"];
 
 impl StageState {
-    /// The program that runs commands in text form.
+    /// The program that runs commands in shell form.
     pub(super) fn shell(&self) -> Vec<String> {
         match self.config.shell.as_slice() {
             [] => SHELL.map(str::to_owned).to_vec(),
@@ -19,14 +19,15 @@ impl StageState {
         }
     }
 
-    fn note(&mut self, created_by: String) {
+    /// Adds an entry without a layer to the image history.
+    fn record(&mut self, created_by: String) {
         self.history.push(HistoryText { created_by, step: None });
     }
 
     fn set_env(&mut self, name: &str, value: &str) {
         let prefix = format!("{name}=");
         let variable = prefix.clone() + value;
-        // An image can have a name twice, and the last one counts.
+        // The environment of an image can set a variable twice, and the last value applies.
         let mut variables = self.config.env.iter_mut();
         match variables.rfind(|old| old.starts_with(&prefix)) {
             Some(old) => *old = variable,
@@ -38,73 +39,72 @@ impl StageState {
 
 impl Planner<'_> {
     /// Applies an instruction to a stage.
-    pub(super) fn instruction(
+    pub(super) fn apply_instruction(
         &mut self,
         state: &mut StageState,
         at: &Located<Instruction>,
     ) -> Result<(), Error> {
         match &at.value {
-            Instruction::Add(copy) => self.copy("ADD", state, at, copy)?,
-            Instruction::Copy(copy) => self.copy("COPY", state, at, copy)?,
-            Instruction::Run(run) => self.run(state, at, run)?,
-            Instruction::WorkDir(path) => self.work_dir(state, at, path)?,
-            Instruction::Arg(definitions) => self.arg(state, at, definitions)?,
+            Instruction::Add(copy) => self.plan_copy("ADD", state, at, copy)?,
+            Instruction::Copy(copy) => self.plan_copy("COPY", state, at, copy)?,
+            Instruction::Run(run) => self.plan_run(state, at, run)?,
+            Instruction::WorkDir(path) => self.set_work_dir(state, at, path)?,
+            Instruction::Arg(definitions) => self.declare_args(state, at, definitions)?,
             Instruction::Env { pairs, .. } => {
                 limits::check_variables(state.scope.count() + pairs.len(), at.lines)?;
-                let pairs = self.pairs(state, at, pairs)?;
+                let pairs = self.expand_pairs(state, at, pairs)?;
                 for (name, value) in &pairs {
                     state.set_env(name, value);
                 }
-                state.note(history::pairs("ENV", pairs.iter().map(|(k, v)| (k, Some(&**v)))));
+                state.record(history::pairs("ENV", pairs.iter().map(|(k, v)| (k, Some(&**v)))));
             }
             Instruction::Label { pairs, .. } => {
-                let pairs = self.pairs(state, at, pairs)?;
-                state.note(history::pairs("LABEL", pairs.iter().map(|(k, v)| (k, Some(&**v)))));
+                let pairs = self.expand_pairs(state, at, pairs)?;
+                state.record(history::pairs("LABEL", pairs.iter().map(|(k, v)| (k, Some(&**v)))));
                 state.config.labels.extend(pairs);
             }
             Instruction::Cmd(command) => {
-                state.config.cmd = self.command(state, at, command);
+                state.config.cmd = self.command_args(state, at, command);
                 state.has_cmd = true;
-                state.note(history::quoted("CMD", &state.config.cmd));
+                state.record(history::quoted("CMD", &state.config.cmd));
             }
             Instruction::Entrypoint(command) => {
-                state.config.entrypoint = self.command(state, at, command);
+                state.config.entrypoint = self.command_args(state, at, command);
                 if !state.has_cmd {
-                    // The command of the base image contains arguments for the entrypoint of that
-                    // image.
+                    // The inherited `CMD` was meant for the old entrypoint, so it is dropped.
                     state.config.cmd.clear();
                 }
-                state.note(history::quoted("ENTRYPOINT", &state.config.entrypoint));
+                state.record(history::quoted("ENTRYPOINT", &state.config.entrypoint));
             }
             Instruction::Expose(texts) => self.expose(state, at, texts)?,
             Instruction::Healthcheck(check) => {
                 state.config.healthcheck = Some((**check).clone());
-                state.note(history::healthcheck(check));
+                state.record(history::healthcheck(check));
             }
             Instruction::Maintainer(author) => {
                 state.author.clone_from(author);
-                state.note(format!("MAINTAINER {author}"));
+                state.record(format!("MAINTAINER {author}"));
             }
             Instruction::OnBuild(trigger) => state.config.on_build.push(trigger.clone()),
             Instruction::Shell(shell) => {
                 state.config.shell.clone_from(shell);
-                state.note(history::list("SHELL", shell));
+                state.record(history::list("SHELL", shell));
             }
             Instruction::StopSignal(text) => {
-                let signal = self.word(state, at, text)?;
+                let signal = self.expand_word(state, at, text)?;
                 if signal.parse::<Signal>().is_err() {
                     return Err(Error::new(at.lines, format!("invalid signal: {signal}")));
                 }
-                state.note(format!("STOPSIGNAL {signal}"));
+                state.record(format!("STOPSIGNAL {signal}"));
                 state.config.stop_signal = signal;
             }
             Instruction::User(text) => {
-                state.config.user = self.word(state, at, text)?;
-                state.note(format!("USER {}", state.config.user));
+                state.config.user = self.expand_word(state, at, text)?;
+                state.record(format!("USER {}", state.config.user));
             }
             Instruction::Volume(paths) => {
-                let paths = self.words(state, at, paths)?;
-                state.note(history::list("VOLUME", &paths));
+                let paths = self.expand_words(state, at, paths)?;
+                state.record(history::list("VOLUME", &paths));
                 insert_all(&mut state.config.volumes, paths);
             }
         }
@@ -113,7 +113,7 @@ impl Planner<'_> {
 
     /// The arguments of `CMD` or `ENTRYPOINT`. Warns if the default shell would receive the
     /// program's signals.
-    fn command(
+    fn command_args(
         &mut self,
         state: &StageState,
         at: &Located<Instruction>,
@@ -130,7 +130,7 @@ impl Planner<'_> {
         command.with_shell(&state.shell())
     }
 
-    fn pairs(
+    fn expand_pairs(
         &mut self,
         state: &StageState,
         at: &Located<Instruction>,
@@ -139,26 +139,26 @@ impl Planner<'_> {
         pairs
             .iter()
             .map(|(name, value)| {
-                let name = self.word(state, at, name)?;
-                Ok((name, self.word(state, at, value)?))
+                let name = self.expand_word(state, at, name)?;
+                Ok((name, self.expand_word(state, at, value)?))
             })
             .collect()
     }
 
-    fn arg(
+    fn declare_args(
         &mut self,
         state: &mut StageState,
         at: &Located<Instruction>,
         definitions: &[(String, Option<String>)],
     ) -> Result<(), Error> {
-        let name = self.file.stages[state.number].from.value.name.clone();
-        let platforms = scope::platforms(self.options, name.as_deref().unwrap_or_default());
+        let stage_name = self.file.stages[state.number].from.value.name.clone();
+        let platforms = scope::platforms(self.options, stage_name.as_deref().unwrap_or_default());
         limits::check_variables(state.scope.count() + definitions.len(), at.lines)?;
         let mut values = Vec::new();
         for (name, default) in definitions {
             let value = match (self.options.args.get(name), default) {
                 (Some(value), _) => Some(value.clone()),
-                (None, Some(default)) => Some(self.word(state, at, default)?),
+                (None, Some(default)) => Some(self.expand_word(state, at, default)?),
                 (None, None) => {
                     let global = self.args.get(name).filter(|_| self.args.is_declared(name));
                     global.or_else(|| platforms.get(name)).cloned()
@@ -166,9 +166,9 @@ impl Planner<'_> {
             };
             values.push((name.clone(), value));
         }
-        state.note(history::pairs(
+        state.record(history::pairs(
             "ARG",
-            values.iter().map(|(k, v)| (k, v.as_ref().map(|v| scope::shown(k, v)))),
+            values.iter().map(|(k, v)| (k, v.as_ref().map(|v| scope::redacted(k, v)))),
         ));
         for (name, value) in values {
             state.scope.declare(&name, value);
@@ -196,18 +196,18 @@ impl Planner<'_> {
         for (rule, message) in warnings {
             self.warn(rule, at, message);
         }
-        state.note(history::list("EXPOSE", &ports));
+        state.record(history::list("EXPOSE", &ports));
         insert_all(&mut state.config.exposed_ports, ports);
         Ok(())
     }
 
-    fn work_dir(
+    fn set_work_dir(
         &mut self,
         state: &mut StageState,
         at: &Located<Instruction>,
         text: &str,
     ) -> Result<(), Error> {
-        let path = self.word(state, at, text)?;
+        let path = self.expand_word(state, at, text)?;
         let path = if path.starts_with('/') {
             path
         } else {
@@ -222,13 +222,14 @@ impl Planner<'_> {
         state.has_work_dir = true;
         state.config.working_dir.clone_from(&path);
         let created_by = format!("WORKDIR {path}");
+        // The root directory always exists, so no step has to create it.
         if path.trim_matches('/').is_empty() {
-            state.note(created_by);
+            state.record(created_by);
             return Ok(());
         }
         let user = state.config.user.clone();
         let operation = Operation::WorkDir { path, user };
-        self.step(state, at, operation, created_by);
+        self.add_step(state, at, operation, created_by);
         Ok(())
     }
 }

@@ -11,10 +11,10 @@ use types::container_spec::Signal;
 use crate::container::{Activity, Goal, LocalContainer, State};
 use crate::containers::register;
 use crate::entry::Entry;
-use crate::step::step;
+use crate::step::crash_point;
 use crate::{Error, LocalContainers, names};
 
-/// Maximum time between the exit of a program and the end of its container.
+/// Time limit for the end of a container to be recorded after its program has exited.
 const ENDING_MAX: Duration = Duration::from_secs(10);
 
 /// Settings of a stop that override those of the container.
@@ -33,9 +33,9 @@ impl LocalContainers {
         let entry = self.entry(key)?;
         let stopped = async move {
             let was_running = this.stop_entry(&entry, options).await?;
-            entry.confirm().await.map(|()| was_running)
+            entry.flush().await.map(|()| was_running)
         };
-        self.complete(stopped).await
+        self.run_to_completion(stopped).await
     }
 
     /// Stops a container if it runs, and starts it.
@@ -43,14 +43,14 @@ impl LocalContainers {
         let this = self.clone();
         let entry = self.entry(key)?;
         let restarted = async move {
-            entry.is_restarted.store(true, Ordering::Relaxed);
+            entry.has_manual_restart.store(true, Ordering::Relaxed);
             let was_running = this.stop_entry(&entry, options).await?;
-            entry.is_restarted.store(was_running, Ordering::Relaxed);
+            entry.has_manual_restart.store(was_running, Ordering::Relaxed);
             this.start_entry(&entry).await?;
             this.report(&entry.get(), "restart");
             Ok(())
         };
-        self.complete(restarted).await
+        self.run_to_completion(restarted).await
     }
 
     pub(crate) async fn stop_entry(
@@ -60,7 +60,7 @@ impl LocalContainers {
     ) -> Result<bool, Error> {
         entry.resumed().await;
         let mut was_restarting = false;
-        let begin = |container: &mut LocalContainer| {
+        let request_stop = |container: &mut LocalContainer| {
             if matches!(container.status.goal, Goal::Removed { .. }) {
                 return Err(container.conflict("is being removed"));
             }
@@ -72,12 +72,12 @@ impl LocalContainers {
             container.status.finish(Activity::Restarting);
             Ok(())
         };
-        entry.insist(begin).await?;
-        step();
+        entry.save_best_effort(request_stop).await?;
+        crash_point();
         // The new goal cancels a start that has begun.
         entry.until(|container| container.status.activity != Activity::Starting).await;
         let container = entry.get();
-        let Some(found) = self.running_container(&container).await? else {
+        let Some(running) = self.running_container(&container).await? else {
             if was_restarting {
                 self.report(&container, "stop");
             }
@@ -86,12 +86,12 @@ impl LocalContainers {
         let signal = options.signal.unwrap_or_else(|| container.stop_signal());
         let grace = options.grace.unwrap_or_else(|| container.spec.task.container.stop_grace());
         if container.status.is_paused {
-            thaw(entry, &found).await?;
+            unpause(entry, &running).await?;
         }
-        let number = signal.number();
-        self.report_with(&container, "kill", |event| event.with("signal", number));
-        found.stop(number, grace).await?;
-        step();
+        let signal_number = signal.number();
+        self.report_with(&container, "kill", |event| event.with("signal", signal_number));
+        running.stop(signal_number, grace).await?;
+        crash_point();
         entry.ended(&container).await;
         self.report(&container, "stop");
         Ok(true)
@@ -104,56 +104,56 @@ impl LocalContainers {
         let entry = self.entry(key)?;
         let killed = async move {
             let container = entry.get();
-            let is_final = signal == Signal::KILL || signal == container.stop_signal();
+            let prevents_restart = signal == Signal::KILL || signal == container.stop_signal();
             // The program can exit on its own at any point below, and its restart policy then plans
-            // another run. A final signal must prevent that run too, which only a stop does.
+            // another run. A signal cannot cancel that run, so these cases fall back to a stop.
             let stop = async || {
                 this.stop_entry(&entry, StopOptions { signal: Some(signal), grace: None }).await?;
-                entry.confirm().await
+                entry.flush().await
             };
-            if is_final && container.state() == State::Restarting {
+            if prevents_restart && container.state() == State::Restarting {
                 return stop().await;
             }
             let has_restarted =
-                || is_final && entry.get().restart_count() > container.restart_count();
-            let found = match this.running_container(&container).await? {
-                Some(found) => found,
+                || prevents_restart && entry.get().restart_count() > container.restart_count();
+            let running = match this.running_container(&container).await? {
+                Some(running) => running,
                 None if has_restarted() => return stop().await,
                 None => return Err(container.conflict("is not running")),
             };
-            if is_final {
+            if prevents_restart {
                 entry.is_killed.store(true, Ordering::Relaxed);
             }
-            let number = signal.number();
-            this.report_with(&container, "kill", |event| event.with("signal", number));
-            match found.signal(number).await {
-                Err(runtime::Error::Ended(_)) if is_final => return stop().await,
+            let signal_number = signal.number();
+            this.report_with(&container, "kill", |event| event.with("signal", signal_number));
+            match running.signal(signal_number).await {
+                Err(runtime::Error::Ended(_)) if prevents_restart => return stop().await,
                 Err(runtime::Error::Ended(_)) => return Err(container.conflict("is not running")),
                 sent => sent?,
             }
-            if is_final && container.status.is_paused {
-                thaw(&entry, &found).await?;
+            if prevents_restart && container.status.is_paused {
+                unpause(&entry, &running).await?;
             }
             if signal == Signal::KILL {
                 entry.ended(&container).await;
-                entry.confirm().await?;
+                entry.flush().await?;
             }
             if has_restarted() { stop().await } else { Ok(()) }
         };
-        self.complete(killed).await
+        self.run_to_completion(killed).await
     }
 
-    /// Stops or continues all processes of a running container.
+    /// Pauses or unpauses all processes of a running container.
     pub async fn set_paused(&self, key: &str, is_paused: bool) -> Result<(), Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
         let paused = async move {
             let _busy = entry.busy.lock().await;
             let container = entry.get();
-            let found = this.running_container(&container).await?;
-            // During an export, continuing the container would let it write to the volume, and the
-            // end of the export would undo a pause by the user.
-            if found.as_ref().is_some_and(|found| found.is_held()) {
+            let running = this.running_container(&container).await?;
+            // The export of a volume has paused the container. Unpausing would let it write to the
+            // volume, and a pause by the user would be undone at the end of the export.
+            if running.as_ref().is_some_and(|running| running.is_held()) {
                 return Err(container.conflict("is paused for the export of a volume"));
             }
             match (container.state(), is_paused) {
@@ -162,14 +162,14 @@ impl LocalContainers {
                 (State::Running, false) => return Err(container.conflict("is not paused")),
                 _ => return Err(container.conflict("is not running")),
             }
-            if let Some(found) = found {
-                found.set_paused(is_paused).await?;
+            if let Some(running) = running {
+                running.set_paused(is_paused).await?;
             }
             entry.note(|container| container.status.is_paused = is_paused).await;
             this.report(&container, if is_paused { "pause" } else { "unpause" });
-            entry.confirm().await
+            entry.flush().await
         };
-        self.complete(paused).await
+        self.run_to_completion(paused).await
     }
 
     /// Changes the name of a container.
@@ -179,8 +179,8 @@ impl LocalContainers {
         let name = names::parse(name)?;
         let renamed = async move {
             let _busy = entry.busy.lock().await;
-            let before = entry.get().name.clone();
-            if name == before {
+            let old_name = entry.get().name.clone();
+            if name == old_name {
                 let problem = format!("container {name} already has this name: choose another one");
                 return Err(Error::Invalid(problem));
             }
@@ -194,28 +194,29 @@ impl LocalContainers {
             };
             let saved = entry.save(rename).await;
             let unused = match saved {
-                Ok(()) => &before,
+                Ok(()) => &old_name,
                 Err(_) => &name,
             };
             this.index().names.remove(unused);
             saved?;
             let renamed = entry.get();
-            let old = format!("/{before}");
+            let old = format!("/{old_name}");
             this.report_with(&renamed, "rename", |event| event.with("oldName", old));
             register(&this.shared.executor, &renamed)?;
-            this.rename_links(&before, &name).await?;
+            this.rename_links(&old_name, &name).await?;
             // Networks of the swarm also know the container by its name.
-            let adjusted = this.adjust(&renamed).await;
-            // A container loses its networks a moment before its end is known.
-            if adjusted.is_err()
+            let applied = this.apply_networks(&renamed).await;
+            // An exiting container loses its networks a moment before its end is recorded. If the
+            // end follows soon, that explains the error, and the rename has succeeded.
+            if applied.is_err()
                 && renamed.is_running()
                 && timeout(ENDING_MAX, entry.ended(&renamed)).await.is_ok()
             {
                 return Ok(());
             }
-            adjusted
+            applied
         };
-        self.complete(renamed).await
+        self.run_to_completion(renamed).await
     }
 
     /// Removes a link, given as `CONTAINER/ALIAS`. Both containers remain.
@@ -232,16 +233,16 @@ impl LocalContainers {
             let _busy = entry.busy.lock().await;
             let remove = |container: &mut LocalContainer| {
                 let links = &mut container.spec.links;
-                let before = links.len();
+                let count_before = links.len();
                 links.retain(|link| !link.ends_with(&suffix));
-                if links.len() < before { Ok(()) } else { Err(missing) }
+                if links.len() < count_before { Ok(()) } else { Err(missing) }
             };
             entry.save(remove).await?;
             let container = entry.get();
             this.set_host(&container, &alias, None).await;
             register(&this.shared.executor, &container)
         };
-        self.complete(unlinked).await
+        self.run_to_completion(unlinked).await
     }
 
     /// The runtime's handle of a container; `None` if its program does not run.
@@ -258,8 +259,8 @@ impl LocalContainers {
     }
 }
 
-/// Continues a paused container, so that it receives a signal.
-async fn thaw(entry: &Entry, container: &Container) -> Result<(), Error> {
+/// Unpauses a container, because frozen processes cannot handle a signal.
+async fn unpause(entry: &Entry, container: &Container) -> Result<(), Error> {
     match container.set_paused(false).await {
         // With cgroup version 2, SIGKILL also ends a paused container.
         Ok(()) | Err(runtime::Error::Ended(_)) => {}

@@ -22,7 +22,7 @@ use crate::{Error, restart};
 /// Version of the stored containers.
 const VERSION: u32 = 1;
 
-/// Number of spaces at the end of a file, which keep room for its status on a full disk.
+/// Number of spaces appended to a container's file, so that its status can grow on a full disk.
 const PADDING_BYTES: usize = 512;
 
 /// A local container.
@@ -67,7 +67,7 @@ pub struct Status {
     pub added_networks: Vec<String>,
     #[serde(skip)]
     pub(crate) activity: Activity,
-    /// Number of runs since the daemon started.
+    /// Number of runs since the daemon started. Waiters use it to tell one run from the next.
     #[serde(skip)]
     pub(crate) runs: u64,
     /// Delay before the next restart.
@@ -108,14 +108,14 @@ pub(crate) enum Activity {
     None,
     /// An earlier daemon has started the container, and it may have ended since.
     Resuming,
-    /// Its program will start as soon as everything is ready.
+    /// The container is being prepared, and its program has not started yet.
     Starting,
-    /// It waits for the next run.
+    /// The container waits for the delay of its restart policy.
     Restarting,
     Removing,
-    /// Its removal has failed.
+    /// The removal of the container has failed.
     Dead,
-    /// It no longer exists.
+    /// The container no longer exists.
     Removed,
 }
 
@@ -158,7 +158,7 @@ impl LocalContainer {
         Ok(container)
     }
 
-    /// Writes a file. Blocks.
+    /// Replaces the file atomically, and syncs it to disk if `is_durable` is set. Blocks.
     pub(crate) fn write(&self, path: &Path, is_durable: bool) -> io::Result<()> {
         let mut text = serde_json::to_vec(self)?;
         text.resize(text.len() + PADDING_BYTES, b' ');
@@ -171,18 +171,19 @@ impl LocalContainer {
         }
     }
 
-    /// Changes the status in an existing file, which needs no free space. It is not atomic, so only
-    /// the bytes from the first difference are written: the status is at the end. Blocks.
+    /// Overwrites the file in place, which works on a full disk. This is not atomic, so writing
+    /// starts at the first changed byte: usually only the status, at the end of the file, differs.
+    /// Blocks.
     pub(crate) fn overwrite(&self, path: &Path) -> io::Result<()> {
         let mut file = std::fs::File::options().read(true).write(true).open(path)?;
         let mut old = Vec::new();
         let mut new = serde_json::to_vec(self)?;
         file.read_to_end(&mut old)?;
-        // If the file cannot grow, its content remains valid.
+        // Grow the file with spaces first: if that fails, it still contains the old, valid JSON.
         file.write_all(&vec![b' '; new.len().saturating_sub(old.len())])?;
         new.resize(new.len().max(old.trim_ascii_end().len()), b' ');
-        let same = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
-        file.write_all_at(&new[same..], same as u64)?;
+        let common_len = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
+        file.write_all_at(&new[common_len..], common_len as u64)?;
         file.sync_data()
     }
 
@@ -191,12 +192,12 @@ impl LocalContainer {
         container_id(self.id)
     }
 
-    /// The start of its ID, which is also its default hostname.
+    /// The short ID of the container, which is also its default hostname.
     pub(crate) fn short_id(&self) -> String {
         short_id(&self.container_id()).to_owned()
     }
 
-    /// The hostname of the container, unless it has that of the node.
+    /// The configured hostname, or else the short ID. It does not consider shared namespaces.
     pub fn hostname(&self) -> String {
         match self.spec.task.container.hostname.as_str() {
             "" => self.short_id(),
@@ -212,6 +213,7 @@ impl LocalContainer {
             _ if matches!(status.goal, Goal::Removed { .. }) => State::Removing,
             Activity::Removing | Activity::Removed => State::Removing,
             Activity::Restarting => State::Restarting,
+            // A start by the restart policy shows as restarting until the program runs.
             Activity::Starting if status.restart_count > 0 => State::Restarting,
             _ if self.is_running() && status.is_paused => State::Paused,
             _ if self.is_running() => State::Running,
@@ -286,7 +288,7 @@ impl LocalContainer {
             },
             desired_state: TaskState::Running,
             attachments: vec![],
-            // The node chooses the ports: see `ContainerNetworks`.
+            // Host ports of local containers are allocated by the node: see `ContainerNetworks`.
             host_ports: vec![],
         }
     }

@@ -16,10 +16,10 @@ use crate::Error;
 use crate::container::{Goal, LocalContainer};
 use crate::entry::Entry;
 
-/// Suffix of the files.
+/// Suffix of the file of a container, after its task ID.
 const SUFFIX: &str = ".json";
 
-/// Maximum number of containers in a message.
+/// Maximum number of containers that the error for an ambiguous ID prefix lists.
 const CANDIDATES_MAX: usize = 5;
 
 /// The local containers of the node. Clones share all state.
@@ -31,7 +31,7 @@ pub struct LocalContainers {
 pub(crate) struct Shared {
     pub(crate) dir: PathBuf,
     pub(crate) executor: ContainerExecutor,
-    /// Notified when the file of a container lacks a change.
+    /// Notified when a change could not be written to the file of a container, to start retries.
     pub(crate) unwritten: Arc<Notify>,
     index: Mutex<Index>,
     tasks: Arc<TaskGroup>,
@@ -45,7 +45,8 @@ pub(crate) struct Index {
 }
 
 impl LocalContainers {
-    /// Reads the containers in `dir`, which is created if missing. Those that run continue. Blocks.
+    /// Reads the containers in `dir`, which is created if missing. Blocks. Running containers are
+    /// not touched; [`Self::resume`] supervises them again.
     ///
     /// # Errors
     /// If the directory cannot be read. A file that cannot be read is logged, and the files of its
@@ -115,7 +116,7 @@ impl LocalContainers {
         self.index().entries.values().cloned().collect()
     }
 
-    /// Finds a container by its complete ID, its name, or the start of its ID, in this order.
+    /// Finds a container by its full ID, its name, or an ID prefix, in this order.
     pub(crate) fn entry(&self, key: &str) -> Result<Arc<Entry>, Error> {
         let index = self.index();
         if let Some(entry) = key.parse::<TaskId>().ok().and_then(|id| index.entries.get(&id)) {
@@ -123,27 +124,27 @@ impl LocalContainers {
         }
         let ids: Vec<(TaskId, String)> =
             index.entries.keys().map(|id| (*id, container_id(*id))).collect();
-        let is_id = |(id, long): &&(TaskId, String)| id.as_str() == key || long == key;
+        let is_id = |(id, docker_id): &&(TaskId, String)| id.as_str() == key || docker_id == key;
         let name = key.strip_prefix('/').unwrap_or(key);
         let found = ids.iter().find(is_id).map(|(id, _)| *id);
         if let Some(id) = found.or_else(|| index.names.get(name).copied()) {
             let entry = index.entries.get(&id).cloned();
             return entry.ok_or_else(|| Error::Unknown(key.to_owned()));
         }
-        // Only Docker's ID is matched by its start. Users never see the task ID, so a mistyped name
-        // must not select a container by it.
-        let is_start = |long: &String| !key.is_empty() && long.starts_with(key);
-        let matches = ids.iter().filter(|(_, long)| is_start(long));
+        // Only Docker's ID is matched by prefix. Users never see the task ID, so a mistyped name
+        // must not select a container through a prefix of it.
+        let has_prefix = |docker_id: &String| !key.is_empty() && docker_id.starts_with(key);
+        let matches = ids.iter().filter(|(_, docker_id)| has_prefix(docker_id));
         let found: Vec<&Arc<Entry>> = matches.filter_map(|(id, _)| index.entries.get(id)).collect();
         if found.is_empty() {
             return Err(Error::Unknown(key.to_owned()));
         }
-        // Lists also show the containers of tasks, and the user may mean one of them.
-        let all = self.shared.executor.container_images().into_keys();
-        let tasks: Vec<String> = all
+        // Users also see the containers of service tasks, so a match there makes the key ambiguous.
+        let all_ids = self.shared.executor.container_images().into_keys();
+        let tasks: Vec<String> = all_ids
             .filter(|id| !index.entries.contains_key(id))
             .map(container_id)
-            .filter(is_start)
+            .filter(has_prefix)
             .collect();
         match found[..] {
             [entry] if tasks.is_empty() => Ok(Arc::clone(entry)),
@@ -159,7 +160,7 @@ impl LocalContainers {
         }
     }
 
-    /// Reports something that has happened to a container.
+    /// Emits an event, such as `start` or `rename`, for a container.
     pub(crate) fn report(&self, container: &LocalContainer, action: &str) {
         self.report_with(container, action, |event| event);
     }
@@ -169,11 +170,11 @@ impl LocalContainers {
         &self,
         container: &LocalContainer,
         action: &str,
-        complete: impl FnOnce(Event) -> Event,
+        add_attributes: impl FnOnce(Event) -> Event,
     ) {
         let executor = &self.shared.executor;
         let event = executor.event(&container.task(), Some(container.image), action);
-        executor.report(complete(event));
+        executor.report(add_attributes(event));
     }
 
     /// Runs a task until it ends or the daemon stops.
@@ -189,8 +190,9 @@ impl LocalContainers {
         });
     }
 
-    /// Completes a change, even if its client disconnects.
-    pub(crate) async fn complete<T: Send + 'static>(
+    /// Runs a change in a background task and waits for it, so that it completes even if the client
+    /// disconnects.
+    pub(crate) async fn run_to_completion<T: Send + 'static>(
         &self,
         change: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
@@ -203,7 +205,7 @@ impl LocalContainers {
     }
 }
 
-/// Registers the name and the resources of an existing container.
+/// Makes the executor aware of an existing container: its names, networks, image and volumes.
 pub(crate) fn register(
     executor: &ContainerExecutor,
     container: &LocalContainer,

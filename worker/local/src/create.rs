@@ -18,9 +18,9 @@ use volume::NewVolume;
 use crate::container::{Goal, LocalContainer};
 use crate::entry::Entry;
 use crate::limits::check_limits;
-use crate::run::repeated;
+use crate::run::retry_temporary;
 use crate::sharing::own_options;
-use crate::step::step;
+use crate::step::crash_point;
 use crate::{Error, LocalContainers, names};
 
 /// Result of creating a container.
@@ -44,11 +44,15 @@ impl LocalContainers {
             name => Some(names::parse(name)?),
         };
         let this = self.clone();
-        self.complete(async move { this.make(name, spec).await }).await
+        self.run_to_completion(async move { this.try_create(name, spec).await }).await
     }
 
-    async fn make(&self, name: Option<String>, mut spec: LocalSpec) -> Result<Created, Error> {
-        check(&spec)?;
+    async fn try_create(
+        &self,
+        name: Option<String>,
+        mut spec: LocalSpec,
+    ) -> Result<Created, Error> {
+        check_spec(&spec)?;
         let id = TaskId::generate(&mut OsRandom);
         let images = self.shared.executor.images().clone();
         let image_name = spec.task.container.image.clone();
@@ -95,7 +99,7 @@ impl LocalContainers {
         blocking(move || names.into_iter().filter_map(resolve).collect()).await
     }
 
-    /// Reserves a name, or a random one.
+    /// Reserves the name for container `id` and returns it. `None` reserves a random name.
     pub(crate) fn reserve_name(&self, name: Option<String>, id: TaskId) -> Result<String, Error> {
         let names = &mut self.index().names;
         let name =
@@ -107,7 +111,7 @@ impl LocalContainers {
         Ok(name)
     }
 
-    /// Creates everything on disk.
+    /// Creates the container's file, directories and volumes, and rolls back after an error.
     async fn store(&self, container: LocalContainer) -> Result<(), Error> {
         let id = container.id;
         let path = self.path(id);
@@ -118,25 +122,25 @@ impl LocalContainers {
         let entry = Entry::new(path, container, Arc::clone(&self.shared.unwritten));
         // If this daemon ends before the container is complete, the next daemon removes it.
         let incomplete = Goal::Removed { with_volumes: true };
-        entry.draft(|container| container.status.goal = incomplete).await;
-        step();
+        entry.note_without_sync(|container| container.status.goal = incomplete).await;
+        crash_point();
         let executor = &self.shared.executor;
         executor.networks().set_container(id, networks);
         let stored = async {
             executor.create_local(Arc::clone(&task), options).await?;
-            step();
+            crash_point();
             for mount in &task.spec.container.mounts {
                 if mount.kind == MountKind::Volume {
                     executor.volumes().create(new_volume(mount)).await?;
                 }
             }
-            repeated(|| executor.fill_local_volumes(&task, image)).await?;
-            step();
-            let complete = |container: &mut LocalContainer| {
+            retry_temporary(|| executor.fill_local_volumes(&task, image)).await?;
+            crash_point();
+            let mark_created = |container: &mut LocalContainer| {
                 container.status.goal = Goal::Created;
                 Ok(())
             };
-            entry.save(complete).await
+            entry.save(mark_created).await
         };
         let stored = stored.await;
         if stored.is_err() {
@@ -146,18 +150,19 @@ impl LocalContainers {
             entry.remove_file().await?;
             return stored;
         }
-        step();
+        crash_point();
         self.report(&entry.get(), "create");
         self.index().entries.insert(id, Arc::new(entry));
         Ok(())
     }
 
-    /// Mounts of other containers, in the form `CONTAINER[:ro|:rw]`.
+    /// The mounts that `--volumes-from` inherits. Each entry has the form `CONTAINER[:ro|:rw]`.
     fn mounts_of(&self, containers: &[String]) -> Result<Vec<Mount>, Error> {
         let mut mounts: Vec<Mount> = vec![];
         for text in containers {
             let (key, is_read_only) = match text.rsplit_once(':') {
                 Some((key, "ro")) => (key, true),
+                // The SELinux relabeling options `z` and `Z` are accepted, but have no effect here.
                 Some((key, "rw" | "z" | "Z")) => (key, false),
                 Some((_, mode)) => {
                     return Err(Error::Invalid(format!("invalid mode for volumes-from: {mode}")));
@@ -165,16 +170,16 @@ impl LocalContainers {
                 None => (text.as_str(), false),
             };
             let other = self.entry(key)?.get();
-            let others = other
+            let inheritable = other
                 .spec
                 .task
                 .container
                 .mounts
                 .iter()
                 .filter(|mount| mount.kind != MountKind::Tmpfs);
-            for mut mount in others.cloned() {
+            for mut mount in inheritable.cloned() {
                 mount.read_only |= is_read_only;
-                // Only the image of the other container fills an inherited volume.
+                // `nocopy` keeps the new container's image from populating an inherited volume.
                 mount.volume.no_copy = mount.kind == MountKind::Volume;
                 // As in Docker, the last container wins if several have a mount at the same path.
                 let target = plain_path(&mount.target);
@@ -204,7 +209,7 @@ fn with_tag(name: &Text<ImageName>) -> String {
 }
 
 /// Checks settings that exclude each other, with Docker's texts.
-fn check(spec: &LocalSpec) -> Result<(), Error> {
+fn check_spec(spec: &LocalSpec) -> Result<(), Error> {
     check_limits(spec)?;
     check_values(spec).map_err(Error::Invalid)?;
     let policy = spec.restart;
@@ -238,7 +243,7 @@ fn check(spec: &LocalSpec) -> Result<(), Error> {
     invalid(&format!("conflicting options: {problem} and {mode}"))
 }
 
-/// Checks the values that only the start would use.
+/// Rejects invalid values at creation that would otherwise only make the start fail.
 fn check_values(spec: &LocalSpec) -> Result<(), String> {
     let container = &spec.task.container;
     let shares_network = matches!(spec.network_mode, NetworkMode::Host | NetworkMode::Container(_));
@@ -250,7 +255,7 @@ fn check_values(spec: &LocalSpec) -> Result<(), String> {
     }
     let mut subpaths =
         (container.mounts.iter()).flat_map(|mount| [&mount.volume.subpath, &mount.image.subpath]);
-    if let Some(path) = subpaths.find(|path| has_parent(path)) {
+    if let Some(path) = subpaths.find(|path| has_dot_dot(path)) {
         return Err(format!("the subpath {path:?} must not contain \"..\""));
     }
     let mut protected =
@@ -263,29 +268,28 @@ fn check_values(spec: &LocalSpec) -> Result<(), String> {
     }
 }
 
-fn has_parent(path: &str) -> bool {
+fn has_dot_dot(path: &str) -> bool {
     path.split('/').any(|part| part == "..")
 }
 
 /// Adds what the container gets from its image and from other containers, so that it does not
 /// change later.
 fn complete_spec(id: TaskId, spec: &mut LocalSpec, image: &ImageConfig, inherited: Vec<Mount>) {
-    let reaches_node = spec.pid_mode == PidMode::Host || spec.ipc_mode == IpcMode::Host;
+    let uses_host_namespaces = spec.pid_mode == PidMode::Host || spec.ipc_mode == IpcMode::Host;
     let TaskSpec { container, .. } = Arc::make_mut(&mut spec.task);
-    // The default label would deny the access to the node's namespaces.
+    // The default SELinux label would deny access to the node's PID or IPC namespace.
     let label = &mut container.privileges.selinux;
-    label.disable |= reaches_node && *label == SelinuxContext::default();
+    label.disable |= uses_host_namespaces && *label == SelinuxContext::default();
     // As in Docker, an invalid signal of an image has no effect.
     if container.stop_signal.is_empty() && image.stop_signal.parse::<Signal>().is_ok() {
         container.stop_signal = image.stop_signal.as_str().into();
     }
     for mount in &mut container.mounts {
-        if mount.target.starts_with('/') && has_parent(&mount.target) {
+        if mount.target.starts_with('/') && has_dot_dot(&mount.target) {
             mount.target = clean_path(&mount.target).into();
         }
     }
-    // A volume without a name only requires some volume at its path, so an inherited one replaces
-    // it.
+    // An anonymous volume only requires some volume at its path, so an inherited mount replaces it.
     container.mounts.retain(|own| {
         let is_inherited = |other: &Mount| plain_path(&other.target) == plain_path(&own.target);
         let is_anonymous = own.kind == MountKind::Volume && own.source.is_empty();
@@ -362,6 +366,7 @@ mod tests {
         let mounts = &spec.task.container.mounts;
         let named: Vec<_> =
             mounts.iter().map(|mount| (&*mount.target, mount.source.len())).collect();
+        // The numbers are lengths of volume names: `mine`, `shared`, and 64 if anonymous.
         assert_eq!(named, [("/data/", 4), ("/new", 64), ("/cache", 6), ("/own", 64)]);
         let is_anonymous = |mount: &Mount| mount.volume.labels.contains_key(ANONYMOUS_LABEL);
         let anonymous: Vec<_> = mounts.iter().map(is_anonymous).collect();
@@ -402,7 +407,7 @@ mod tests {
                 Some("maximum retry count"),
             ),
         ] {
-            let found = check(&spec).err().map(|error| error.to_string());
+            let found = check_spec(&spec).err().map(|error| error.to_string());
             let is_expected = match (&found, expected) {
                 (Some(found), Some(expected)) => found.contains(expected),
                 (found, expected) => found.is_none() && expected.is_none(),

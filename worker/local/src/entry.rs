@@ -17,13 +17,14 @@ type Result<T> = std::result::Result<T, Error>;
 
 /// How a change reaches the file of its container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Writing {
+enum WriteMode {
     /// The change fails unless it is on disk.
     Required,
-    /// The change also takes effect if it cannot be written. [`Entry::confirm`] tries again.
-    Attempted,
+    /// The change also takes effect if it cannot be written. [`Entry::flush`] tries again.
+    BestEffort,
     /// The write does not wait for the disk, so a power loss can leave an empty file.
     Volatile,
+    /// The change is only made in memory.
     Skipped,
 }
 
@@ -32,20 +33,20 @@ enum Writing {
 pub(crate) struct Entry {
     path: PathBuf,
     state: watch::Sender<Arc<LocalContainer>>,
-    /// True while the file lacks a change. Locked during each change, so that the file ends up with
-    /// the latest state.
+    /// True while the latest change could not be written to the file. Locked during each change, so
+    /// that the file ends up with the latest state.
     is_unwritten: tokio::sync::Mutex<bool>,
-    /// Notified when the file lacks a change.
+    /// Notified when a write has failed, so that a background task retries it.
     unwritten: Arc<Notify>,
-    /// Locked while the container starts or is removed.
+    /// Serializes starts, removals and changes of settings. Stops and kills do not take this lock.
     pub(crate) busy: tokio::sync::Mutex<()>,
     /// Clients that connect to the program of the next run before it starts.
     attaching: Mutex<Vec<oneshot::Sender<PreparedRun>>>,
     /// Whether a user has killed the present run.
     pub(crate) is_killed: AtomicBool,
-    /// Whether a user restarts the container, so that its end does not remove it.
-    pub(crate) is_restarted: AtomicBool,
-    /// Whether a copy has made the directories of a container that was never started.
+    /// Whether a user is restarting the container, so that the stop must not trigger `auto_remove`.
+    pub(crate) has_manual_restart: AtomicBool,
+    /// Whether a file copy has already created the directories that the first start would create.
     pub(crate) is_prepared: AtomicBool,
 }
 
@@ -59,7 +60,7 @@ impl Entry {
             busy: tokio::sync::Mutex::default(),
             attaching: Mutex::default(),
             is_killed: AtomicBool::new(false),
-            is_restarted: AtomicBool::new(false),
+            has_manual_restart: AtomicBool::new(false),
             is_prepared: AtomicBool::new(false),
         }
     }
@@ -79,7 +80,7 @@ impl Entry {
         let _ = self.watch().wait_for(|container| is_met(container)).await;
     }
 
-    /// Waits for the end of a run, also if the next one has begun since.
+    /// Waits for the end of the run that the snapshot `run` shows, even if a later run has begun.
     pub(crate) async fn ended(&self, run: &LocalContainer) {
         let runs = run.status.runs;
         self.until(|now| !now.status.is_running || now.status.runs != runs).await;
@@ -98,15 +99,15 @@ impl Entry {
         &self,
         change: impl FnOnce(&mut LocalContainer) -> Result<()>,
     ) -> Result<()> {
-        self.change(change, Writing::Required, || {}).await
+        self.change(change, WriteMode::Required, || {}).await
     }
 
     /// Like [`Self::save`], but the change also takes effect if the disk is full.
-    pub(crate) async fn insist(
+    pub(crate) async fn save_best_effort(
         &self,
         change: impl FnOnce(&mut LocalContainer) -> Result<()>,
     ) -> Result<()> {
-        self.change(change, Writing::Attempted, || {}).await
+        self.change(change, WriteMode::BestEffort, || {}).await
     }
 
     /// Notes what has happened to the container, also if the disk is full.
@@ -122,46 +123,46 @@ impl Entry {
         change: impl FnOnce(&mut LocalContainer),
         report: impl FnOnce(),
     ) {
-        self.apply(change, Writing::Attempted, report).await;
+        self.apply(change, WriteMode::BestEffort, report).await;
     }
 
-    /// Like [`Self::note`] for a new container, which may be lost with the power.
-    pub(crate) async fn draft(&self, change: impl FnOnce(&mut LocalContainer)) {
-        self.apply(change, Writing::Volatile, || {}).await;
+    /// Like [`Self::note`], but without waiting for the disk: a power loss can lose the change.
+    pub(crate) async fn note_without_sync(&self, change: impl FnOnce(&mut LocalContainer)) {
+        self.apply(change, WriteMode::Volatile, || {}).await;
     }
 
     /// Changes the container only in memory, for state that the next daemon does not need.
-    pub(crate) async fn set(&self, change: impl FnOnce(&mut LocalContainer)) {
-        self.apply(change, Writing::Skipped, || {}).await;
+    pub(crate) async fn set_in_memory(&self, change: impl FnOnce(&mut LocalContainer)) {
+        self.apply(change, WriteMode::Skipped, || {}).await;
     }
 
     async fn apply(
         &self,
         change: impl FnOnce(&mut LocalContainer),
-        writing: Writing,
+        mode: WriteMode,
         report: impl FnOnce(),
     ) {
         let change = |container: &mut LocalContainer| {
             change(container);
             Ok(())
         };
-        // Only `change` can fail.
-        let _ = self.change(change, writing, report).await;
+        // This cannot fail: the closure succeeds, and no caller passes `WriteMode::Required`.
+        let _ = self.change(change, mode, report).await;
     }
 
     async fn change(
         &self,
         change: impl FnOnce(&mut LocalContainer) -> Result<()>,
-        writing: Writing,
+        mode: WriteMode,
         report: impl FnOnce(),
     ) -> Result<()> {
         let mut is_unwritten = self.is_unwritten.lock().await;
         let mut container = LocalContainer::clone(&self.get());
         change(&mut container)?;
         let container = Arc::new(container);
-        if writing != Writing::Skipped && !container.is_removed() {
-            match self.write(&container, writing).await {
-                Err(error) if writing == Writing::Required => return Err(error.into()),
+        if mode != WriteMode::Skipped && !container.is_removed() {
+            match self.write(&container, mode).await {
+                Err(error) if mode == WriteMode::Required => return Err(error.into()),
                 Err(error) => {
                     tracing::warn!(container = container.name, %error, "failed to record a container");
                     *is_unwritten = true;
@@ -177,12 +178,12 @@ impl Entry {
         Ok(())
     }
 
-    /// Makes sure that the next daemon knows all changes.
-    pub(crate) async fn confirm(&self) -> Result<()> {
+    /// Retries the last write if it has failed, so that the next daemon knows all changes.
+    pub(crate) async fn flush(&self) -> Result<()> {
         let mut is_unwritten = self.is_unwritten.lock().await;
         let container = self.get();
         if *is_unwritten {
-            let written = self.write(&container, Writing::Attempted).await;
+            let written = self.write(&container, WriteMode::BestEffort).await;
             written.map_err(|source| Error::Unrecorded { name: container.name.clone(), source })?;
             *is_unwritten = false;
         }
@@ -192,13 +193,13 @@ impl Entry {
     async fn write(
         &self,
         container: &Arc<LocalContainer>,
-        writing: Writing,
+        mode: WriteMode,
     ) -> std::result::Result<(), FileError> {
         let path = self.path.clone();
         let container = Arc::clone(container);
         let written = blocking(move || {
-            let mut written = container.write(&path, writing != Writing::Volatile);
-            if writing == Writing::Attempted {
+            let mut written = container.write(&path, mode != WriteMode::Volatile);
+            if mode == WriteMode::BestEffort {
                 // Overwriting needs no free space. If it fails too, the first error names the
                 // cause.
                 written = written.or_else(|error| container.overwrite(&path).or(Err(error)));

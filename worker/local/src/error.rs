@@ -11,7 +11,7 @@ pub enum Error {
     #[error("{key:?} matches several containers: {candidates}")]
     Ambiguous {
         key: String,
-        /// Their names.
+        /// Names of the matching containers, separated by commas.
         candidates: String,
     },
     #[error(
@@ -40,7 +40,7 @@ pub enum Error {
     #[error("{reason}")]
     Start {
         reason: String,
-        /// As in a shell; `None` if the container was not created.
+        /// As in a shell, such as 127 for a missing program; `None` if no container was created.
         exit_code: Option<i32>,
     },
     /// The networks or ports are invalid.

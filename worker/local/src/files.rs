@@ -7,7 +7,7 @@ use containers::ContainerFiles;
 use runtime::Container;
 use runtime::files::{FileMounts, FileRequest};
 
-use crate::run::repeated;
+use crate::run::retry_temporary;
 use crate::{Error, LocalContainers};
 
 impl LocalContainers {
@@ -26,38 +26,41 @@ impl LocalContainers {
             if stopped.is_running() {
                 return Ok(container.into());
             }
-            // A new container is prepared only once, because that waits for all copies to it.
+            // The directories of a container that has never run are created only for the first
+            // copy, because creating them waits for all other copies to the container.
             let is_prepared = entry.is_prepared.load(Ordering::Relaxed);
-            let is_new = stopped.status.started_at == 0 && !is_prepared;
+            let needs_preparation = stopped.status.started_at == 0 && !is_prepared;
             let executor = &this.shared.executor;
             let task = Arc::new(stopped.task());
-            let files = repeated(|| executor.local_files(&task, stopped.image, is_new)).await?;
+            let files =
+                retry_temporary(|| executor.local_files(&task, stopped.image, needs_preparation))
+                    .await?;
             entry.is_prepared.store(true, Ordering::Relaxed);
             Ok(files)
         };
-        self.complete(opened).await
+        self.run_to_completion(opened).await
     }
 
-    /// Creates the requested working directory of a container that has never run. Docker does so at
-    /// the creation, but here that would cost each run a process.
+    /// Creates the working directory of a container that has never run. Docker does this when it
+    /// creates the container; here it happens on demand, because it needs a helper process.
     pub async fn make_working_dir(&self, container: &Container) -> Result<(), Error> {
         let entry = self.entry(container.id())?;
-        let new = entry.get();
-        let cwd = new.spec.task.container.dir.to_string();
+        let stored = entry.get();
+        let cwd = stored.spec.task.container.dir.to_string();
         let is_prepared = entry.is_prepared.load(Ordering::Relaxed);
-        if cwd.is_empty() || new.status.started_at > 0 || is_prepared {
+        if cwd.is_empty() || stored.status.started_at > 0 || is_prepared {
             return Ok(());
         }
-        let layers = container.clone().with_mounts(FileMounts::default());
+        let without_mounts = container.clone().with_mounts(FileMounts::default());
         let made = async move {
             let _busy = entry.busy.lock().await;
             if entry.get().status.started_at == 0 {
-                let mut transfer = layers.transfer_files(&FileRequest::Prepare { cwd })?;
-                // The start reports a directory that cannot be created.
+                let mut transfer = without_mounts.transfer_files(&FileRequest::Prepare { cwd })?;
+                // If the directory cannot be created, the start of the container reports the error.
                 drop(transfer.finish().await);
             }
             Ok::<_, Error>(())
         };
-        self.complete(made).await
+        self.run_to_completion(made).await
     }
 }

@@ -14,7 +14,7 @@ use crate::container::LocalContainer;
 const HOSTS_BYTES_MAX: u64 = 1 << 20;
 
 impl LocalContainers {
-    /// Changes the text of the file, if the container runs.
+    /// Edits the container's `/etc/hosts`, if the container runs. A failure is only logged.
     pub(crate) async fn change_hosts(
         &self,
         container: &LocalContainer,
@@ -33,7 +33,7 @@ impl LocalContainers {
 
 /// Changes the text of a file in place. Blocks.
 fn rewrite(path: &Path, change: impl FnOnce(&str) -> String) -> io::Result<()> {
-    // Several linked containers can start at the same time.
+    // Linked containers that start at the same time would overwrite each other's changes.
     static REWRITING: Mutex<()> = Mutex::new(());
     let _rewriting = REWRITING.lock();
     let mut text = String::new();
@@ -46,8 +46,8 @@ fn rewrite(path: &Path, change: impl FnOnce(&str) -> String) -> io::Result<()> {
     if changed == text {
         return Ok(());
     }
-    // The container has mounted this file, so it must be changed in place. It is shortened last, so
-    // that programs never find it empty.
+    // The file is bind-mounted into the container, so a rename would not reach it. It is truncated
+    // last, so that programs never find it empty.
     let mut file = std::fs::File::options().write(true).open(path)?;
     file.write_all(changed.as_bytes())?;
     file.set_len(changed.len() as u64)
@@ -57,9 +57,9 @@ pub(crate) fn line(entry: &HostEntry) -> String {
     format!("{}\t{}", entry.address, entry.names.join(" "))
 }
 
-/// Replaces the lines of the `old` entries. Those that a program of the container has written stay.
+/// Replaces the lines of the `old` entries with those of `new`, and keeps all other lines.
 pub(crate) fn replaced(hosts: &str, old: &[HostEntry], new: &[HostEntry]) -> String {
-    let own: Vec<String> = old.iter().chain(new).map(line).collect();
-    let kept = hosts.lines().map(str::to_owned).filter(|text| !own.contains(text));
+    let managed_lines: Vec<String> = old.iter().chain(new).map(line).collect();
+    let kept = hosts.lines().map(str::to_owned).filter(|text| !managed_lines.contains(text));
     kept.chain(new.iter().map(line)).map(|text| text + "\n").collect()
 }

@@ -3,13 +3,14 @@
 //! [`LocalContainers`] stores what users have requested, one file for each container, and drives
 //! the same controllers as the agent. A container keeps its files when it ends, and can start
 //! again. Its task has no service (see [`Task::is_local`](types::Task::is_local)), so that
-//! everything below works as for other tasks.
+//! the executor and the runtime treat it like any other task.
 //!
 //! | spawned task | ends |
 //! |---|---|
 //! | supervisor of a container: waits for its end and restarts it | with the last run |
-//! | change that a user has requested | when it is complete, also without the user |
+//! | change that a user has requested | when it is complete, even if the client disconnects |
 
+// The test fixture shared with `worker/containers` refers to that crate by this name.
 #[cfg(test)]
 extern crate containers as swarm_containers;
 

@@ -12,8 +12,8 @@ use crate::sharing::own_options;
 use crate::{Error, LocalContainers};
 
 impl LocalContainers {
-    /// Changes the restart policy and the resources of a container, also while it runs. Nothing has
-    /// changed after an error. `change` also receives the period of the CPU time.
+    /// Changes the restart policy and the resources of a container, also while it runs. `change`
+    /// edits the resources and the CPU period in microseconds. Nothing has changed after an error.
     pub async fn update(
         &self,
         key: &str,
@@ -24,8 +24,8 @@ impl LocalContainers {
         let entry = self.entry(key)?;
         let updated = async move {
             let _busy = entry.busy.lock().await;
-            let before = entry.get();
-            let mut container = LocalContainer::clone(&before);
+            let old = entry.get();
+            let mut container = LocalContainer::clone(&old);
             if let Some(restart) = restart {
                 if container.spec.auto_remove && restart.condition != RestartCondition::No {
                     let problem = "is removed at its end, so its restart policy cannot change";
@@ -35,17 +35,17 @@ impl LocalContainers {
             }
             let spec = &mut container.spec;
             change(&mut Arc::make_mut(&mut spec.task).resources, &mut spec.cpu_period_us);
-            if spec.task != before.spec.task || spec.cpu_period_us != before.spec.cpu_period_us {
-                this.check_update(&before, &mut container).await?;
+            if spec.task != old.spec.task || spec.cpu_period_us != old.spec.cpu_period_us {
+                this.check_update(&old, &mut container).await?;
             }
             this.apply_update(&entry, container).await?;
             this.report(&entry.get(), "update");
             Ok(())
         };
-        self.complete(updated).await
+        self.run_to_completion(updated).await
     }
 
-    /// Replaces fields that only descriptions show.
+    /// Records settings that have no effect, but that `inspect` shows as the client sent them.
     pub async fn note_requested(&self, key: &str, fields: Requested) -> Result<(), Error> {
         let entry = self.entry(key)?;
         let noted = async move {
@@ -54,37 +54,39 @@ impl LocalContainers {
             entry.note(add).await;
             Ok(())
         };
-        self.complete(noted).await
+        self.run_to_completion(noted).await
     }
 
     /// Refuses new limits that would have no effect.
     async fn check_update(
         &self,
-        before: &LocalContainer,
-        after: &mut LocalContainer,
+        old: &LocalContainer,
+        new: &mut LocalContainer,
     ) -> Result<(), Error> {
-        check_limits(&after.spec)?;
-        for limit in self.discard_unsupported(after).await? {
-            // Only a new limit is refused: an earlier version may have accepted an unsupported one.
-            let mut earlier = before.spec.task.resources.clone();
-            discard(limit, &mut earlier);
-            if earlier == before.spec.task.resources {
+        check_limits(&new.spec)?;
+        for limit in self.discard_unsupported(new).await? {
+            // Refuse a limit only if the container did not have it yet: an earlier version of the
+            // daemon may have accepted an unsupported limit.
+            let mut old_without_limit = old.spec.task.resources.clone();
+            discard(limit, &mut old_without_limit);
+            if old_without_limit == old.spec.task.resources {
                 return Err(Error::Invalid(format!("{limit}: omit this limit")));
             }
         }
         Ok(())
     }
 
-    async fn apply_update(&self, entry: &Entry, after: LocalContainer) -> Result<(), Error> {
+    /// Updates the cgroup of a running container and saves the spec. An error restores the cgroup.
+    async fn apply_update(&self, entry: &Entry, new: LocalContainer) -> Result<(), Error> {
         let executor = &self.shared.executor;
-        let before = entry.get();
-        let changes_cgroup = before.is_running();
+        let old = entry.get();
+        let changes_cgroup = old.is_running();
         let applied = async {
             if changes_cgroup {
-                executor.update_local(&after.task(), after.spec.cpu_period_us).await?;
+                executor.update_local(&new.task(), new.spec.cpu_period_us).await?;
             }
-            let update = |present: &mut LocalContainer| {
-                present.spec = after.spec;
+            let update = |stored: &mut LocalContainer| {
+                stored.spec = new.spec;
                 Ok(())
             };
             entry.save(update).await
@@ -92,10 +94,9 @@ impl LocalContainers {
         let applied = applied.await;
         if applied.is_err()
             && changes_cgroup
-            && let Err(error) =
-                executor.update_local(&before.task(), before.spec.cpu_period_us).await
+            && let Err(error) = executor.update_local(&old.task(), old.spec.cpu_period_us).await
         {
-            let name = &before.name;
+            let name = &old.name;
             tracing::warn!(container = name, %error, "failed to restore the limits of a container");
         }
         applied
@@ -135,6 +136,7 @@ pub(crate) fn check_limits(spec: &LocalSpec) -> Result<(), Error> {
     }
     let resources = &spec.task.resources;
     let problem = match resources.limits.memory_bytes {
+        // Zero means no memory limit.
         0 => return Ok(()),
         1..MEMORY_LIMIT_MIN => {
             format!("Minimum memory limit allowed is {}MB", MEMORY_LIMIT_MIN >> 20)

@@ -21,8 +21,8 @@ use crate::{Error, LocalContainers, hosts};
 
 impl LocalContainer {
     fn has_links_on_default_bridge(&self) -> bool {
-        let is_on_it = |networks: ContainerNetworks| networks.is_on_default_bridge();
-        !self.spec.links.is_empty() && self.networks().is_ok_and(is_on_it)
+        let is_on_bridge = |networks: ContainerNetworks| networks.is_on_default_bridge();
+        !self.spec.links.is_empty() && self.networks().is_ok_and(is_on_bridge)
     }
 }
 
@@ -30,19 +30,20 @@ impl LocalContainers {
     /// Checks that linked containers can be reached, and replaces their IDs by their names. On
     /// user-defined networks, the linked containers may be created later.
     pub(crate) fn resolve_links(&self, spec: &mut LocalSpec) -> Result<(), Error> {
-        let own = ContainerNetworks::new(vec![], spec, &[])?;
+        let own_networks = ContainerNetworks::new(vec![], spec, &[])?;
         for link in &mut spec.links {
             let (key, alias) = split_link(link);
             // A name such as `db` can mean a container that does not exist yet, although it also
             // matches the start of an existing ID.
-            let is_later = own.has_user_defined_network() && key.len() < SHORT_ID_LEN;
-            if is_later && self.linked(key).is_none() {
+            let may_be_created_later =
+                own_networks.has_user_defined_network() && key.len() < SHORT_ID_LEN;
+            if may_be_created_later && self.find_by_name(key).is_none() {
                 *link = format!("{key}:{alias}");
                 continue;
             }
             let other = match self.get(key) {
                 Ok(other) => other,
-                Err(Error::Unknown(_)) if own.has_user_defined_network() => {
+                Err(Error::Unknown(_)) if own_networks.has_user_defined_network() => {
                     *link = format!("{key}:{alias}");
                     continue;
                 }
@@ -51,8 +52,8 @@ impl LocalContainers {
                     return Err(Error::Invalid(problem));
                 }
             };
-            let reached = self.network_owner(&other).networks()?;
-            if !own.has_user_defined_network() && !reached.is_on_default_bridge() {
+            let target_networks = self.network_owner(&other).networks()?;
+            if !own_networks.has_user_defined_network() && !target_networks.is_on_default_bridge() {
                 return Err(Error::Invalid(format!(
                     "Cannot link to /{}, as it does not belong to the default network",
                     other.name
@@ -82,10 +83,11 @@ impl LocalContainers {
             return vec![];
         }
         let links = owner.spec.links.iter().map(|link| split_link(link));
-        links.filter_map(|(name, alias)| Some((alias, self.linked(name)?))).collect()
+        links.filter_map(|(name, alias)| Some((alias, self.find_by_name(name)?))).collect()
     }
 
-    /// The container whose interfaces this one uses.
+    /// The container whose network namespace `container` uses through `--network container:NAME`,
+    /// or else `container` itself.
     fn network_owner(&self, container: &Arc<LocalContainer>) -> Arc<LocalContainer> {
         let mut owner = Arc::clone(container);
         // Each step leads to an older container, so that no cycle is followed.
@@ -98,9 +100,9 @@ impl LocalContainers {
         owner
     }
 
-    /// The container with exactly this name. The name of a removed container must not match the
-    /// start of an ID.
-    fn linked(&self, name: &str) -> Option<Arc<LocalContainer>> {
+    /// The container with exactly this name. Unlike `get`, it matches no ID prefix, which would let
+    /// a link to a removed container such as `db` point to an unrelated one.
+    fn find_by_name(&self, name: &str) -> Option<Arc<LocalContainer>> {
         self.get(name).ok().filter(|found| found.name == name)
     }
 
@@ -113,12 +115,13 @@ impl LocalContainers {
         Some(HostEntry { address, names })
     }
 
-    /// The facts that the next run of a container learns about the linked containers that run.
+    /// The `/etc/hosts` entries and environment variables for links to running containers.
     pub(crate) async fn link_settings(&self, container: &LocalContainer) -> LinkSettings {
         let mut settings = LinkSettings::default();
 
         // A link for a user-defined network must not reveal the variables of the other container.
-        let has_variables = container.networks().is_ok_and(|own| !own.has_user_defined_network());
+        let has_variables =
+            container.networks().is_ok_and(|own_networks| !own_networks.has_user_defined_network());
         for (alias, other) in self.bridge_links(container) {
             let Some(entry) = self.host_entry(alias, &other) else {
                 continue;
@@ -136,7 +139,7 @@ impl LocalContainers {
         settings
     }
 
-    /// Gives the new address of a container that has started to those that are linked to it.
+    /// Writes the address of `started` into `/etc/hosts` of each container that links to it.
     pub(crate) async fn announce_address(&self, started: &LocalContainer) {
         for entry in self.entries() {
             let container = entry.get();
@@ -180,7 +183,7 @@ impl LocalContainers {
                 }
                 Ok(())
             };
-            if entry.insist(rename).await.is_ok() && !entry.get().is_removed() {
+            if entry.save_best_effort(rename).await.is_ok() && !entry.get().is_removed() {
                 register(&self.shared.executor, &entry.get())?;
             }
         }
@@ -190,11 +193,11 @@ impl LocalContainers {
 
 /// Replaces the line of a link. Lines of `--add-host` have only one name, and stay.
 fn with_line(hosts: &str, alias: &str, line: Option<&HostEntry>) -> String {
-    let is_of_link = |line: &str| {
+    let is_link_line = |line: &str| {
         let mut names = line.split_ascii_whitespace().skip(1);
         names.next() == Some(alias) && names.next().is_some()
     };
-    let kept = hosts.lines().filter(|line| !is_of_link(line)).map(str::to_owned);
+    let kept = hosts.lines().filter(|line| !is_link_line(line)).map(str::to_owned);
     let added = line.map(hosts::line);
     kept.chain(added).map(|line| line + "\n").collect()
 }

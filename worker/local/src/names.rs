@@ -7,7 +7,7 @@ use crate::Error;
 /// Number of random names that are tried before a number is appended.
 const ATTEMPTS_MAX: u32 = 8;
 
-/// Longest name, which is also a DNS label with a suffix and part of file names.
+/// Longest name in bytes. It is limited because names appear in DNS and in file names.
 const BYTES_MAX: usize = 255;
 
 const ADJECTIVES: [&str; 64] = [
@@ -54,13 +54,13 @@ pub(crate) fn generate(random: &mut impl RandomSource, is_taken: impl Fn(&str) -
     }
 }
 
-/// Checks the name that a user has chosen. Docker's API writes it with a slash.
+/// Checks the name that a user has chosen, and strips the leading slash that Docker's API uses.
 pub(crate) fn parse(name: &str) -> Result<String, Error> {
     let plain = name.strip_prefix('/').unwrap_or(name);
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
     let is_valid = (2..=BYTES_MAX).contains(&plain.len())
         && plain.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && plain.bytes().all(fits);
+        && plain.bytes().all(is_allowed);
     if is_valid { Ok(plain.to_owned()) } else { Err(Error::InvalidName(name.to_owned())) }
 }
 
@@ -81,6 +81,7 @@ mod tests {
         let free = generate(&mut Zeros, |_| false);
         assert_eq!(free, "agile_agnesi");
         assert_eq!(parse(&free).unwrap(), free);
+        // The first eight attempts all yield the same name, so the appended numbers start at 8.
         let next = generate(&mut Zeros, |name| ["agile_agnesi", "agile_agnesi8"].contains(&name));
         assert_eq!(next, "agile_agnesi9");
     }

@@ -8,7 +8,7 @@ use crate::{Error, LocalContainers, hosts};
 
 impl LocalContainer {
     /// Whether its user has chosen `--network none`.
-    fn is_on_none(&self) -> bool {
+    fn has_mode_none(&self) -> bool {
         self.spec.network_mode == NetworkMode::None && !self.status.is_disconnected
     }
 
@@ -39,7 +39,7 @@ impl LocalContainer {
         if !names.contains(&hostname) {
             names.push(hostname);
         }
-        // The spec contains the ports of the image.
+        // No ports of the image are passed, because the creation has copied them into the spec.
         Ok(ContainerNetworks::new(names, &self.spec, &[])?)
     }
 }
@@ -53,6 +53,7 @@ impl LocalContainers {
         endpoint: NetworkEndpoint,
         links: Vec<String>,
     ) -> Result<(), Error> {
+        // A temporary spec lets `resolve_links` check the links against the new network alone.
         let mut linked =
             LocalSpec { networks: vec![endpoint.clone()], links, ..LocalSpec::default() };
         if !linked.links.is_empty() {
@@ -60,7 +61,7 @@ impl LocalContainers {
         }
         let links = linked.links;
         let change = move |networks: &Networks, container: &LocalContainer| {
-            if container.is_on_none() {
+            if container.has_mode_none() {
                 return Err(LocalNetworkError::Invalid(format!(
                     "container {} has the network mode none, which excludes other networks: \
                      disconnect it from network none first",
@@ -79,7 +80,8 @@ impl LocalContainers {
     pub async fn disconnect(&self, key: &str, network: &str) -> Result<(), Error> {
         let network = network.to_owned();
         let change = move |networks: &Networks, container: &LocalContainer| {
-            if NetworkMode::new(&network) == NetworkMode::None && container.is_on_none() {
+            // The spec stays, but saving it sets `is_disconnected`, which permits other networks.
+            if NetworkMode::new(&network) == NetworkMode::None && container.has_mode_none() {
                 return Ok(container.spec.clone());
             }
             networks.disconnected(&container.spec, &network)
@@ -98,12 +100,12 @@ impl LocalContainers {
         let entry = self.entry(key)?;
         let changed = async move {
             let _busy = entry.busy.lock().await;
-            let before = entry.get();
-            let spec = change(this.shared.executor.networks(), &before)?;
-            let added = before.added_networks(&spec)?;
-            let mut after = LocalContainer::clone(&before);
-            after.spec = spec.clone();
-            let mut changed = this.adjust(&after).await;
+            let old_container = entry.get();
+            let spec = change(this.shared.executor.networks(), &old_container)?;
+            let added = old_container.added_networks(&spec)?;
+            let mut new_container = LocalContainer::clone(&old_container);
+            new_container.spec = spec.clone();
+            let mut changed = this.apply_networks(&new_container).await;
             if changed.is_ok() {
                 let save = |container: &mut LocalContainer| {
                     container.status.is_disconnected = spec.network_mode == NetworkMode::None;
@@ -114,9 +116,9 @@ impl LocalContainers {
                 changed = entry.save(save).await;
             }
             if changed.is_err()
-                && let Err(error) = this.adjust(&before).await
+                && let Err(error) = this.apply_networks(&old_container).await
             {
-                let name = &before.name;
+                let name = &old_container.name;
                 let error = failure::chain(&error);
                 tracing::warn!(
                     container = name,
@@ -126,7 +128,7 @@ impl LocalContainers {
             }
             changed
         };
-        self.complete(changed).await
+        self.run_to_completion(changed).await
     }
 
     /// Names of the containers on networks of the swarm.
@@ -134,8 +136,8 @@ impl LocalContainers {
         let networks = self.shared.executor.networks();
         let containers = self.entries().into_iter().map(|entry| entry.get());
         let connected = containers.filter(|container| {
-            let without = networks.without_swarm(&container.spec);
-            matches!(without, Ok(Some(_)))
+            let reduced_spec = networks.without_swarm(&container.spec);
+            matches!(reduced_spec, Ok(Some(_)))
         });
         connected.map(|container| container.name.clone()).collect()
     }
@@ -144,8 +146,8 @@ impl LocalContainers {
     pub async fn leave_swarm(&self) {
         for container in self.on_swarm() {
             let change = |networks: &Networks, container: &LocalContainer| {
-                let without = networks.without_swarm(&container.spec)?;
-                Ok(without.unwrap_or_else(|| container.spec.clone()))
+                let reduced_spec = networks.without_swarm(&container.spec)?;
+                Ok(reduced_spec.unwrap_or_else(|| container.spec.clone()))
             };
             if let Err(error) = self.change_networks(&container, change).await {
                 let error = failure::chain(&error);
@@ -158,8 +160,8 @@ impl LocalContainers {
         }
     }
 
-    /// Applies the networks of a container, also if it runs.
-    pub(crate) async fn adjust(&self, container: &LocalContainer) -> Result<(), Error> {
+    /// Registers the networks of a container, and updates its interfaces and hosts file if it runs.
+    pub(crate) async fn apply_networks(&self, container: &LocalContainer) -> Result<(), Error> {
         let executor = &self.shared.executor;
         let task = container.task();
         let old = executor.own_hosts(&task);

@@ -30,12 +30,12 @@ impl LocalContainers {
         containers
     }
 
-    /// Finds a container by name, ID, or the start of its ID.
+    /// Finds a container by name, ID or ID prefix.
     pub fn get(&self, key: &str) -> Result<Arc<LocalContainer>, Error> {
         Ok(self.entry(key)?.get())
     }
 
-    /// The state of a container with its changes, also after it was removed.
+    /// Subscribes to the state of a container. The receiver also sees the removal.
     pub fn watch(&self, key: &str) -> Result<watch::Receiver<Arc<LocalContainer>>, Error> {
         Ok(self.entry(key)?.watch())
     }
@@ -55,16 +55,16 @@ impl LocalContainers {
     /// Waits for an event, and returns the result of the last run.
     pub async fn wait(&self, key: &str, condition: WaitCondition) -> Result<Exit, Error> {
         let mut state = self.watch(key)?;
-        let before = state.borrow().status.finished_at;
+        let last_finished_at = state.borrow().status.finished_at;
         let is_met = |container: &Arc<LocalContainer>| {
             let status = &container.status;
             match condition {
                 _ if container.is_removed() => true,
                 WaitCondition::NotRunning => {
                     let is_idle = !status.is_running && container.state() != State::Restarting;
-                    is_idle || status.finished_at > before
+                    is_idle || status.finished_at > last_finished_at
                 }
-                WaitCondition::NextExit => status.finished_at > before,
+                WaitCondition::NextExit => status.finished_at > last_finished_at,
                 WaitCondition::Removed => false,
             }
         };
@@ -73,9 +73,8 @@ impl LocalContainers {
         Ok(container.map_or_else(|_| Exit::default(), |container| container.status.exit.clone()))
     }
 
-    /// Removes all containers that do not run and match the filters `label`, `label!` and `until`,
-    /// with a time or a duration until now. Returns their IDs, and the size of their files in
-    /// bytes.
+    /// Removes the stopped containers that match the filters `label`, `label!` and `until` (a time,
+    /// or a duration before `now`). Returns their IDs, and the size of their files in bytes.
     pub async fn prune(
         &self,
         filters: &[Filter],
@@ -109,7 +108,7 @@ impl LocalContainers {
         Ok((removed, reclaimed_bytes))
     }
 
-    /// Whether the filters select a container. It also has the labels of its image.
+    /// Whether the filters select a container. The labels of its image count as its own.
     async fn is_selected(
         &self,
         container: &LocalContainer,
@@ -122,8 +121,8 @@ impl LocalContainers {
             // The unreadable image may have a label that protects the container.
             return false;
         }
-        let own = container.spec.task.container.labels.clone();
-        let labels = config.unwrap_or_default().labels_with(own);
+        let own_labels = container.spec.task.container.labels.clone();
+        let labels = config.unwrap_or_default().labels_with(own_labels);
         selection.matches(&labels, Timestamp(container.created_at))
     }
 }

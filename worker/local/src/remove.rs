@@ -9,11 +9,11 @@ use types::volume::ANONYMOUS_LABEL;
 
 use crate::container::{Activity, Goal, LocalContainer, State};
 use crate::entry::Entry;
-use crate::step::step;
+use crate::step::crash_point;
 use crate::{Error, LocalContainers};
 
-/// Time for the end of a killed container.
-const END_MAX: Duration = Duration::from_secs(10);
+/// Time limit for a killed container to end, after which the removal proceeds anyway.
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Settings of a removal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,11 +30,11 @@ impl LocalContainers {
         let this = self.clone();
         let entry = self.entry(key)?;
         let removal = async move { this.remove_entry(&entry, options).await };
-        self.complete(removal).await
+        self.run_to_completion(removal).await
     }
 
-    /// Removes a container in the background, because it has ended.
-    pub(crate) fn discard(&self, entry: &Arc<Entry>) {
+    /// Removes a container that was created with `--rm` and has ended, in the background.
+    pub(crate) fn auto_remove(&self, entry: &Arc<Entry>) {
         let this = self.clone();
         let entry = Arc::clone(entry);
         self.spawn("removal of a container", async move {
@@ -62,7 +62,7 @@ impl LocalContainers {
     ) -> Result<(), Error> {
         let RemoveOptions { force, with_volumes } = options;
         entry.resumed().await;
-        let begin = |container: &mut LocalContainer| {
+        let mark_removing = |container: &mut LocalContainer| {
             if container.status.activity == Activity::Removing {
                 return Err(Error::Removing(container.name.clone()));
             }
@@ -81,43 +81,44 @@ impl LocalContainers {
             container.status.activity = Activity::Removing;
             Ok(())
         };
-        entry.insist(begin).await?;
-        step();
+        entry.save_best_effort(mark_removing).await?;
+        crash_point();
         let removed = self.remove_marked(entry, with_volumes).await;
         let activity = match removed {
             Ok(()) => Activity::Removed,
             Err(_) => Activity::Dead,
         };
-        entry.set(|container| container.status.activity = activity).await;
+        entry.set_in_memory(|container| container.status.activity = activity).await;
         removed
     }
 
+    /// Kills and deletes a container whose goal is already `Goal::Removed`.
     async fn remove_marked(&self, entry: &Arc<Entry>, with_volumes: bool) -> Result<(), Error> {
         // The new goal cancels a start that has begun, which then unlocks `busy`.
         let _busy = entry.busy.lock().await;
         let container = entry.get();
         let executor = &self.shared.executor;
         if container.status.is_running
-            && let Some(found) = executor.runtime().attach(container.id.as_str()).await?
+            && let Some(running) = executor.runtime().attach(container.id.as_str()).await?
         {
             if container.status.is_paused {
-                found.set_paused(false).await?;
+                running.set_paused(false).await?;
             }
-            // The exit code is recorded for clients that wait. An error means that the container
-            // has just ended.
-            drop(found.kill().await);
+            // A failed kill means that the container has just ended. In both cases, wait until the
+            // end is recorded, so that waiting clients receive the exit code.
+            drop(running.kill().await);
             let ended = entry.until(|container| !container.status.is_running);
-            let _ = tokio::time::timeout(END_MAX, ended).await;
-            step();
+            let _ = tokio::time::timeout(KILL_TIMEOUT, ended).await;
+            crash_point();
         }
         executor.remove_local(&Arc::new(container.task())).await?;
-        step();
+        crash_point();
         if with_volumes {
             self.remove_anonymous_volumes(&container.spec.task).await;
         }
-        step();
+        crash_point();
         entry.remove_file().await?;
-        step();
+        crash_point();
         self.report(&container, "destroy");
         // This disconnects the clients that wait for the next run.
         entry.attaching().clear();
@@ -130,7 +131,7 @@ impl LocalContainers {
         Ok(())
     }
 
-    /// Removes the volumes without a name, except those that other containers use.
+    /// Removes the anonymous volumes, except those that other containers use.
     pub(crate) async fn remove_anonymous_volumes(&self, spec: &TaskSpec) {
         for mount in &spec.container.mounts {
             let labels = &mount.volume.labels;

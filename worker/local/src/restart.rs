@@ -14,7 +14,8 @@ const STABLE_AFTER: Duration = Duration::from_secs(10);
 
 /// Whether a container starts again after the end of a run.
 pub(crate) fn is_due(policy: RestartPolicy, status: &Status) -> bool {
-    let may_retry = policy.max_retries == 0 || status.restart_count < policy.max_retries;
+    let is_unlimited = policy.max_retries == 0;
+    let may_retry = is_unlimited || status.restart_count < policy.max_retries;
     status.goal == Goal::Running
         && match policy.condition {
             RestartCondition::No => false,
@@ -23,15 +24,16 @@ pub(crate) fn is_due(policy: RestartPolicy, status: &Status) -> bool {
         }
 }
 
-/// Whether a container that has ended starts with the daemon.
+/// Whether a container that has ended starts when the daemon starts. With the policy `always`, it
+/// does so even if a user had stopped it.
 pub(crate) fn is_due_with_daemon(policy: RestartPolicy, status: &Status) -> bool {
     let was_stopped = status.goal == Goal::Stopped;
     is_due(policy, status) || (was_stopped && policy.condition == RestartCondition::Always)
 }
 
 /// The delay before the next run, after a run of this duration.
-pub(crate) fn next_delay(last: Duration, run: Duration) -> Duration {
-    if run >= STABLE_AFTER { DELAY_MIN } else { (last * 2).clamp(DELAY_MIN, DELAY_MAX) }
+pub(crate) fn next_delay(last_delay: Duration, run_time: Duration) -> Duration {
+    if run_time >= STABLE_AFTER { DELAY_MIN } else { (last_delay * 2).clamp(DELAY_MIN, DELAY_MAX) }
 }
 
 #[cfg(test)]
@@ -47,6 +49,7 @@ mod tests {
     fn policies_decide_after_each_end() {
         use Goal::{Created, Running, Stopped};
         use RestartCondition::{Always, No, OnFailure, UnlessStopped};
+        // The pair is: restarts after its exit, starts with the daemon.
         for (condition, goal, code, expected) in [
             (No, Running, 1, (false, false)),
             (OnFailure, Running, 1, (true, true)),

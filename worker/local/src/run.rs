@@ -13,17 +13,18 @@ use types::Timestamp;
 
 use crate::container::{Activity, Exit, Goal, LocalContainer, State, Status};
 use crate::entry::Entry;
-use crate::step::step;
+use crate::step::crash_point;
 use crate::{Error, LocalContainers};
 
 /// Time for which a start waits for something temporary, such as a volume that another container
 /// fills.
-const START_MAX: Duration = Duration::from_mins(1);
-const START_PAUSE: Duration = Duration::from_millis(200);
+const RETRY_TIMEOUT: Duration = Duration::from_mins(1);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum time for which clients delay a program while they connect to it.
 const ATTACH_MAX: Duration = Duration::from_secs(5);
 
-/// A container whose program starts when this is dropped.
+/// A created container whose program waits for clients to attach. It starts when each client has
+/// dropped its `PreparedRun`, or after a time limit.
 #[derive(Debug)]
 pub struct PreparedRun {
     pub container: Container,
@@ -35,7 +36,7 @@ impl LocalContainers {
     pub async fn start(&self, key: &str) -> Result<bool, Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
-        self.complete(async move { this.start_entry(&entry).await }).await
+        self.run_to_completion(async move { this.start_entry(&entry).await }).await
     }
 
     /// Waits for the next start of a container, so that a client can connect to the program before
@@ -60,23 +61,28 @@ impl LocalContainers {
             State::Removing | State::Dead => return Err(container.conflict("is being removed")),
             State::Created | State::Exited => {}
         }
-        let begun = self.begin(entry, 0).await;
+        let begun = self.begin_run(entry, 0).await;
         if begun.is_err() && container.spec.auto_remove {
-            self.discard(entry);
+            self.auto_remove(entry);
         }
         begun.map(|()| true)
     }
 
-    /// Begins a run. The caller has locked `busy`.
-    pub(crate) async fn begin(&self, entry: &Arc<Entry>, restart_count: u32) -> Result<(), Error> {
-        let before = entry.get().status.clone();
-        let is_continued =
-            before.goal == Goal::Running || entry.is_restarted.load(Ordering::Relaxed);
+    /// Begins a run. `restart_count` is 0 for a start by a user, and positive for a start by the
+    /// restart policy. The caller has locked `busy`.
+    pub(crate) async fn begin_run(
+        &self,
+        entry: &Arc<Entry>,
+        restart_count: u32,
+    ) -> Result<(), Error> {
+        let previous = entry.get().status.clone();
+        let keeps_ports =
+            previous.goal == Goal::Running || entry.has_manual_restart.load(Ordering::Relaxed);
         let start = |container: &mut LocalContainer| {
             if matches!(container.status.goal, Goal::Removed { .. }) {
                 return Err(container.conflict("is being removed"));
             }
-            // A stop becomes visible only when it is on disk, so the caller may have missed it.
+            // A stop that was still being written was invisible when the caller decided to restart.
             if restart_count > 0 && container.status.goal != Goal::Running {
                 return Err(container.conflict("was stopped"));
             }
@@ -84,26 +90,26 @@ impl LocalContainers {
                 goal: Goal::Running,
                 is_running: true,
                 started_at: Timestamp::now().0,
-                finished_at: before.finished_at,
+                finished_at: previous.finished_at,
                 restart_count,
                 activity: Activity::Starting,
-                is_disconnected: before.is_disconnected,
-                runs: before.runs + 1,
-                delay: before.delay,
+                is_disconnected: previous.is_disconnected,
+                runs: previous.runs + 1,
+                delay: previous.delay,
                 // Until the program runs, the container shows how it ended before.
-                exit: before.exit.clone(),
+                exit: previous.exit.clone(),
                 ..Status::default()
             };
             Ok(())
         };
         entry.save(start).await?;
-        step();
+        crash_point();
         entry.is_killed.store(false, Ordering::Relaxed);
-        entry.is_restarted.store(false, Ordering::Relaxed);
+        entry.has_manual_restart.store(false, Ordering::Relaxed);
         let container = entry.get();
         let launched = async {
             let options = self.options(&container).await?;
-            let networks = container.networks()?.keeping_ports(is_continued);
+            let networks = container.networks()?.keeping_ports(keeps_ports);
             let executor = &self.shared.executor;
             executor.networks().check_existence(&networks)?;
             executor.networks().set_container(container.id, networks);
@@ -121,12 +127,12 @@ impl LocalContainers {
                 if restart_count == 0 || status.goal == Goal::Running {
                     status.exit = exit;
                 }
-                status.started_at = before.started_at;
-                status.added_networks.clone_from(&before.added_networks);
+                status.started_at = previous.started_at;
+                status.added_networks.clone_from(&previous.added_networks);
                 status.ports.clear();
-                // A user may have stopped it in the meantime.
+                // Restore the previous goal, unless a user has stopped the container meanwhile.
                 if status.goal == Goal::Running {
-                    status.goal = before.goal;
+                    status.goal = previous.goal;
                 }
                 status.finish(Activity::Starting);
             };
@@ -154,7 +160,7 @@ impl LocalContainers {
                 container.status.exit = Exit::default();
                 container.status.finish(Activity::Starting);
             };
-            entry.set(running).await;
+            entry.set_in_memory(running).await;
             self.report(&entry.get(), "start");
             self.supervise(entry, controller);
             self.announce_address(&entry.get()).await;
@@ -190,8 +196,8 @@ impl LocalContainers {
         entry: &Arc<Entry>,
         controller: &dyn Controller,
     ) -> Result<(), executor::Error> {
-        repeated(|| controller.prepare()).await?;
-        step();
+        retry_temporary(|| controller.prepare()).await?;
+        crash_point();
         // The next daemon must know the published ports as soon as the program runs.
         let ports = controller.status().map(|status| status.ports);
         if let Some(ports) = ports.filter(|ports| !ports.is_empty()) {
@@ -203,32 +209,34 @@ impl LocalContainers {
             && let Ok(Some(container)) = runtime.attach(entry.get().id.as_str()).await
         {
             // Nothing is ever sent: the channel closes when all clients have dropped their senders.
-            let (delay, mut connected) = mpsc::channel(1);
+            let (delay, mut all_attached) = mpsc::channel(1);
             for client in waiting {
                 let run = PreparedRun { container: container.clone(), _delay: delay.clone() };
                 // The client may have disconnected.
                 drop(client.send(run));
             }
             drop(delay);
-            let _ = tokio::time::timeout(ATTACH_MAX, connected.recv()).await;
+            let _ = tokio::time::timeout(ATTACH_MAX, all_attached.recv()).await;
         }
-        repeated(|| controller.start()).await?;
-        step();
+        retry_temporary(|| controller.start()).await?;
+        crash_point();
         Ok(())
     }
 }
 
 /// Repeats a request while something temporary prevents it.
-pub(crate) async fn repeated<T, F>(mut request: impl FnMut() -> F) -> Result<T, executor::Error>
+pub(crate) async fn retry_temporary<T, F>(
+    mut request: impl FnMut() -> F,
+) -> Result<T, executor::Error>
 where
     F: Future<Output = Result<T, executor::Error>>,
 {
-    let deadline = Instant::now() + START_MAX;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
         match request().await {
             Err(executor::Error::Temporary(_)) if Instant::now() < deadline => {}
             result => return result,
         }
-        tokio::time::sleep(START_PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }

@@ -8,7 +8,8 @@ use crate::container::LocalContainer;
 use crate::{Error, LocalContainers};
 
 impl LocalContainers {
-    /// Checks the modes, and replaces names in them by IDs, so that they remain valid.
+    /// Checks the namespace modes, and replaces container names in them by IDs, which survive
+    /// renames.
     pub(crate) fn resolve_sharing(&self, spec: &mut LocalSpec) -> Result<(), Error> {
         for key in spec.namespace_owners() {
             *key = self.entry(key)?.get().container_id();
@@ -23,8 +24,7 @@ impl LocalContainers {
         Ok(())
     }
 
-    /// Makes the namespace of a new container private by default, and refuses one that is private
-    /// to another.
+    /// Makes the IPC namespace private by default, and refuses to join one that is not shareable.
     fn resolve_ipc(&self, spec: &mut LocalSpec) -> Result<(), Error> {
         if spec.ipc_mode == IpcMode::Unset {
             spec.ipc_mode = IpcMode::Private;
@@ -42,12 +42,12 @@ impl LocalContainers {
         Ok(())
     }
 
-    /// The properties of the next run that a service cannot have.
+    /// The options of the next run that only local containers have, such as joined namespaces.
     pub(crate) async fn options(&self, container: &LocalContainer) -> Result<LocalOptions, Error> {
         let spec = &container.spec;
         let mut network = None;
         if let NetworkMode::Container(key) = &spec.network_mode {
-            let other = self.running(key).await?;
+            let other = self.require_running(key).await?;
             network =
                 Some(SharedNetwork { namespace: namespace(&other, "net"), etc: other.etc_dir() });
         }
@@ -71,10 +71,10 @@ impl LocalContainers {
     }
 
     async fn join(&self, key: &str, kind: &str) -> Result<Namespace, Error> {
-        Ok(Namespace::Join(namespace(&self.running(key).await?, kind)))
+        Ok(Namespace::Join(namespace(&self.require_running(key).await?, kind)))
     }
 
-    /// The hostname of a container, unless it is that of the node.
+    /// The hostname to set in a container. It is empty if the container uses that of the node.
     pub(crate) fn hostname(&self, container: &LocalContainer) -> String {
         let spec = &container.spec;
         if spec.uts_mode == HostMode::Host || spec.network_mode == NetworkMode::Host {
@@ -89,7 +89,7 @@ impl LocalContainers {
     }
 
     /// The runtime's handle of a running container.
-    async fn running(&self, key: &str) -> Result<runtime::Container, Error> {
+    async fn require_running(&self, key: &str) -> Result<runtime::Container, Error> {
         let other = self.entry(key)?.get();
         self.running_container(&other).await?.ok_or_else(|| Error::Conflict {
             name: other.name.clone(),
@@ -98,9 +98,9 @@ impl LocalContainers {
     }
 }
 
-/// The properties that do not depend on other containers.
+/// The options of a run that do not depend on other containers.
 pub(crate) fn own_options(container: &LocalContainer) -> LocalOptions {
-    // The complete pattern makes sure that a new option has an effect.
+    // The pattern has no `..`, so that a new field of `LocalSpec` cannot be forgotten here.
     let LocalSpec {
         auto_remove,
         privileged,
@@ -131,7 +131,7 @@ pub(crate) fn own_options(container: &LocalContainer) -> LocalOptions {
         links: _,
         // The supervisor applies the restart policy.
         restart: _,
-        // Only descriptions show the requested fields.
+        // These settings have no effect, and only `inspect` shows them.
         requested: _,
     } = &container.spec;
     LocalOptions {

@@ -39,31 +39,31 @@ const WAIT_PAUSE: Duration = Duration::from_secs(1);
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Exit code of a container that was lost with its machine, as in Docker.
-const LOST: i32 = 255;
+const LOST_EXIT_CODE: i32 = 255;
 
 impl LocalContainers {
     /// Continues with the containers of an earlier daemon: supervises those that run, and starts
     /// those that their restart policy wants. Requires an async runtime.
     pub fn resume(&self) {
-        self.spawn("files of containers", self.clone().repeat_writes());
+        self.spawn("files of containers", self.clone().retry_failed_writes());
         for entry in self.entries() {
             let this = self.clone();
             self.spawn("container", async move {
                 if let Err(error) = this.resume_entry(&entry).await {
-                    log(&entry, &error);
+                    log_failure(&entry, &error);
                 }
             });
         }
     }
 
-    /// Writes the changes that the disk has refused, as soon as it accepts them.
-    async fn repeat_writes(self) {
+    /// Retries failed writes of container files until they succeed, as when a full disk has space.
+    async fn retry_failed_writes(self) {
         loop {
             self.shared.unwritten.notified().await;
             tokio::time::sleep(WRITE_PAUSE).await;
             for entry in self.entries() {
-                // The first failure was logged.
-                if entry.confirm().await.is_err() {
+                // The error is not logged, because `Entry` has logged the original failure.
+                if entry.flush().await.is_err() {
                     self.shared.unwritten.notify_one();
                 }
             }
@@ -80,9 +80,9 @@ impl LocalContainers {
         if status.is_running {
             let adopted = self.adopt(entry).await;
             if !matches!(adopted, Ok(true)) {
-                self.end(entry, None).await;
+                self.end_run(entry, None).await;
             }
-            entry.set(|container| container.status.finish(Activity::Resuming)).await;
+            entry.set_in_memory(|container| container.status.finish(Activity::Resuming)).await;
             return adopted.map(drop);
         }
         if restart::is_due_with_daemon(policy, status) {
@@ -90,10 +90,10 @@ impl LocalContainers {
                 container.status.goal = Goal::Running;
                 container.status.activity = Activity::Restarting;
             };
-            entry.set(restart).await;
+            entry.set_in_memory(restart).await;
             self.restart_later(entry).await;
         } else if container.spec.auto_remove && status.goal != Goal::Created {
-            self.discard(entry);
+            self.auto_remove(entry);
         }
         Ok(())
     }
@@ -115,7 +115,7 @@ impl LocalContainers {
                 if container.status.goal != Goal::Running {
                     return Ok(false);
                 }
-                self.begin(entry, container.status.restart_count).await?;
+                self.begin_run(entry, container.status.restart_count).await?;
             }
             Phase::Running => self.supervise(entry, controller),
         }
@@ -124,7 +124,7 @@ impl LocalContainers {
             let entry = Arc::clone(entry);
             self.spawn("container", async move {
                 if let Err(error) = this.stop_entry(&entry, StopOptions::default()).await {
-                    log(&entry, &error);
+                    log_failure(&entry, &error);
                 }
             });
         }
@@ -138,7 +138,7 @@ impl LocalContainers {
         let is_adopted = entry.get().status.activity == Activity::Resuming;
         self.spawn("container", async move {
             let ended = async {
-                // The result is in the runtime's files.
+                // Other results of `wait` are ignored: `end_run` reads the exit from the runtime.
                 while let Err(executor::Error::Temporary(problem)) = controller.wait().await {
                     let name = &entry.get().name;
                     tracing::warn!(container = name, problem, "failed to wait for a container");
@@ -150,11 +150,11 @@ impl LocalContainers {
                 never = this.watch_memory(&entry, is_adopted) => match never {},
             }
             let code = controller.status().and_then(|status| status.exit_code);
-            this.end(&entry, code).await;
+            this.end_run(&entry, code).await;
         });
     }
 
-    /// Reports processes that the kernel kills for lack of memory while the container continues.
+    /// Reports OOM kills of processes in the container for as long as it runs.
     async fn watch_memory(&self, entry: &Entry, is_adopted: bool) -> Infallible {
         let runtime = self.shared.executor.runtime();
         let id = entry.get().id;
@@ -163,33 +163,33 @@ impl LocalContainers {
         };
         let killed = |container: &mut LocalContainer| container.status.exit.is_oom_killed = true;
         let mut kills = found.oom_kills().await;
-        // The earlier daemon has already reported the kills up to now.
+        // The earlier daemon has reported the past OOM kills, so they only set the flag.
         if is_adopted && kills.take_new() {
-            entry.set(killed).await;
+            entry.set_in_memory(killed).await;
         }
         loop {
             kills.next().await;
-            entry.set(killed).await;
+            entry.set_in_memory(killed).await;
             self.report(&entry.get(), "oom");
         }
     }
 
-    /// Records the end of a run, and does what follows. `code` is the exit code that the shim has
-    /// sent.
-    async fn end(&self, entry: &Arc<Entry>, code: Option<i32>) {
+    /// Records the end of a run, and then restarts or removes the container if its settings say so.
+    /// `code` is the exit code that the shim has sent.
+    async fn end_run(&self, entry: &Arc<Entry>, code: Option<i32>) {
         let exit = self.exit_status(entry, code).await;
         let container = entry.get();
         if exit.oom_killed && !container.status.exit.is_oom_killed {
             self.report(&container, "oom");
         }
-        let run = exit.finished_at_ns.saturating_sub(container.status.started_at);
-        let run = Duration::from_nanos(run);
+        let run_time = exit.finished_at_ns.saturating_sub(container.status.started_at);
+        let run_time = Duration::from_nanos(run_time);
         let executor = &self.shared.executor;
         executor.report_unmounts(container.id);
-        let die = executor
+        let die_event = executor
             .event(&container.task(), Some(container.image), "die")
             .with("exitCode", exit.code)
-            .with("execDuration", run.as_secs());
+            .with("execDuration", run_time.as_secs());
         let is_killed = entry.is_killed.load(Ordering::Relaxed);
         let ended = |container: &mut LocalContainer| {
             let policy = container.spec.restart;
@@ -206,19 +206,20 @@ impl LocalContainers {
             if is_killed && status.goal == Goal::Running {
                 status.goal = Goal::Stopped;
             }
-            status.restart_if_due(policy, run);
+            status.restart_if_due(policy, run_time);
         };
-        // Compose inspects the container at this event, to learn whether it restarts.
+        // At the `die` event, Compose inspects the container to learn whether it restarts. So the
+        // event and the new state must become visible together.
         let report = || {
             let time = Timestamp::now();
-            executor.report(Event { time, ..die });
+            executor.report(Event { time, ..die_event });
         };
         entry.note_and_report(ended, report).await;
         let container = entry.get();
         if container.state() == State::Restarting {
             self.restart_later(entry).await;
-        } else if container.spec.auto_remove && !entry.is_restarted.load(Ordering::Relaxed) {
-            self.discard(entry);
+        } else if container.spec.auto_remove && !entry.has_manual_restart.load(Ordering::Relaxed) {
+            self.auto_remove(entry);
         }
     }
 
@@ -228,9 +229,9 @@ impl LocalContainers {
         let status = found.and_then(|found| found.map_or(Ok(None), |found| found.exit_status()));
         match status {
             Ok(Some(status)) => status,
-            // The machine has crashed, or the disk is full.
+            // The shim has stored no exit status: the machine has crashed, or the disk is full.
             Ok(None) | Err(_) => ExitStatus {
-                code: code.unwrap_or(LOST),
+                code: code.unwrap_or(LOST_EXIT_CODE),
                 finished_at_ns: Timestamp::now().0,
                 ..ExitStatus::default()
             },
@@ -253,24 +254,24 @@ impl LocalContainers {
             if !is_waiting(&container) {
                 return;
             }
-            let Err(error) = self.begin(entry, container.restart_count()).await else {
+            let Err(error) = self.begin_run(entry, container.restart_count()).await else {
                 return;
             };
             if entry.get().status.goal != Goal::Running {
                 return;
             }
-            log(entry, &error);
+            log_failure(entry, &error);
             // A failed start counts like a failed run.
             let failed = |container: &mut LocalContainer| {
                 let policy = container.spec.restart;
                 container.status.restart_if_due(policy, Duration::ZERO);
             };
-            entry.set(failed).await;
+            entry.set_in_memory(failed).await;
         }
     }
 }
 
-fn log(entry: &Arc<Entry>, error: &Error) {
+fn log_failure(entry: &Arc<Entry>, error: &Error) {
     let name = &entry.get().name;
     let error = failure::chain(error);
     tracing::error!(container = name, error, "failed to continue with a container");

@@ -47,7 +47,7 @@ impl Node {
     }
 
     fn local(&self) -> &LocalContainers {
-        &self.daemon.as_ref().unwrap().0
+        self.daemon.as_ref().map(|(local, _)| local).unwrap()
     }
 
     /// Ends the daemon without notice, and starts the next one.
@@ -62,7 +62,7 @@ impl Node {
         self.local().resume();
     }
 
-    /// Process of a running container.
+    /// PID of a running container's program.
     async fn pid(&self, name: &str) -> i32 {
         self.handle(name).await.pid()
     }
@@ -93,19 +93,19 @@ impl Node {
     }
 
     /// Checks that nothing is left of removed containers.
-    fn check_clean(&self, what: &str) {
-        assert!(self.local().list().is_empty(), "{what}");
-        assert!(self.machine.containers().is_empty(), "{what}");
-        assert!(self.machine.files("records").is_empty(), "{what}");
+    fn check_clean(&self, context: &str) {
+        assert!(self.local().list().is_empty(), "{context}");
+        assert!(self.machine.containers().is_empty(), "{context}");
+        assert!(self.machine.files("records").is_empty(), "{context}");
         let files = std::fs::read_dir(self.machine.dir.path().join("local")).unwrap();
-        assert_eq!(files.count(), 0, "{what}");
-        assert!(self.machine.volumes().list().is_empty(), "{what}");
-        assert!(!self.machine.executor().image_in_use(&self.machine.image), "{what}");
+        assert_eq!(files.count(), 0, "{context}");
+        assert!(self.machine.volumes().list().is_empty(), "{context}");
+        assert!(!self.machine.executor().image_in_use(&self.machine.image), "{context}");
     }
 }
 
 /// Changes the task of a spec.
-fn with(mut spec: LocalSpec, change: impl FnOnce(&mut TaskSpec)) -> LocalSpec {
+fn with_task(mut spec: LocalSpec, change: impl FnOnce(&mut TaskSpec)) -> LocalSpec {
     change(Arc::make_mut(&mut spec.task));
     spec
 }
@@ -114,7 +114,7 @@ fn with(mut spec: LocalSpec, change: impl FnOnce(&mut TaskSpec)) -> LocalSpec {
 fn spec(script: &str) -> LocalSpec {
     LocalSpec {
         task: sh(1, script).spec,
-        // The default bridge would be created on this machine.
+        // With the default mode, the test would create a bridge on the host.
         network_mode: NetworkMode::None,
         ..LocalSpec::default()
     }
@@ -177,7 +177,8 @@ async fn restart_policies_survive_the_daemon() {
     until("the last attempt", is_over).await;
     let failing = local.get("failing").unwrap();
     assert_eq!((failing.status.restart_count, failing.status.exit.code), (2, 3));
-    // A container that has crashed starts again, but not one that a user has killed.
+    // After a restart of the daemon, `always` starts again although a user has killed it. `stopped`
+    // stays stopped, and `steady` keeps running.
     let options = StopOptions { grace: Some(Duration::ZERO), ..StopOptions::default() };
     local.stop("stopped", options).await.unwrap();
     local.kill("always", Signal::KILL).await.unwrap();
@@ -242,11 +243,11 @@ async fn names_and_prefixes_select_one_container() {
     assert_eq!(local.get(&ids[1][..12]).unwrap().container_id(), ids[0]);
     assert_eq!(local.get(&ids[1][..13]).unwrap().container_id(), ids[1]);
     assert!(matches!(local.get("same"), Err(Error::Unknown(_))));
-    // Users never see the ID of its task.
-    let hidden = local.get(&ids[1]).unwrap().id;
-    let removed = local.remove(&hidden.as_str()[..20], FORCE_WITH_VOLUMES).await;
+    // Users never see the task ID, so a prefix of it selects nothing.
+    let task_id = local.get(&ids[1]).unwrap().id;
+    let removed = local.remove(&task_id.as_str()[..20], FORCE_WITH_VOLUMES).await;
     assert!(matches!(removed, Err(Error::Unknown(_))), "{removed:?}");
-    // Sixteen digits are not enough for eighteen containers.
+    // Of eighteen IDs, at least two start with the same hex digit.
     let digits = (0..16).map(|digit| local.get(&format!("{digit:x}")));
     assert!(digits.into_iter().any(|found| matches!(found, Err(Error::Ambiguous { .. }))));
     let removals = ids.iter().map(|id| local.remove(id, RemoveOptions::default()));
@@ -262,7 +263,7 @@ async fn stop_that_cannot_be_recorded_fails_and_is_recorded_later() {
     local.resume();
     local.create("db", spec("exec sleep 1000")).await.unwrap();
     local.start("db").await.unwrap();
-    // No write can replace or change a directory.
+    // A directory in place of the container's file makes every write fail.
     let path = local.path(local.get("db").unwrap().id);
     std::fs::remove_file(&path).unwrap();
     std::fs::create_dir(&path).unwrap();
@@ -275,7 +276,7 @@ async fn stop_that_cannot_be_recorded_fails_and_is_recorded_later() {
     let mut stored = LocalContainer::read(&path).unwrap();
     assert_eq!(stored.status.goal, Goal::Stopped);
 
-    // The status can become longer than the padding, and shorter.
+    // Overwriting in place works if the status outgrows the padding, and if it shrinks again.
     for length in [2000, 0] {
         stored.status.exit.error = "x".repeat(length);
         stored.overwrite(&path).unwrap();

@@ -1,11 +1,10 @@
 //! Links the program as a static executable at a fixed address.
 //!
-//! A static-pie relocates itself at start, which dirties pages the process would then keep; and the
-//! daemon holds the program in memory, of which symbols and line tables would be most.
+//! A static PIE relocates itself at start, and the pages that it dirties stay in memory.
 
 fn main() {
-    // The proxy uses this script too. If the path did not exist for it, cargo would build it every
-    // time.
+    // The crate of the proxy shares this script, so the path must be valid from both crates. With a
+    // missing path, cargo would rebuild the crate every time.
     println!("cargo:rerun-if-changed=../datapath/build.rs");
     let static_glibc = std::env::var("CARGO_CFG_TARGET_ENV").as_deref() == Ok("gnu")
         && std::env::var("CARGO_CFG_TARGET_FEATURE")
@@ -14,7 +13,7 @@ fn main() {
         // The last of the conflicting options wins over the `-static-pie` the compiler passes.
         println!("cargo:rustc-link-arg-bins=-no-pie");
         println!("cargo:rustc-link-arg-bins=-static");
-        // The daemon holds the program in memory; symbols and line tables would be most of it.
+        // Strip the program: the daemon holds it in memory, and symbols would be most of its size.
         println!("cargo:rustc-link-arg-bins=-s");
     }
 }

@@ -1,4 +1,4 @@
-//! The variables that describe a linked container, as in Docker.
+//! The environment variables that describe a linked container, as in Docker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -40,8 +40,8 @@ impl Link<'_> {
         let name = |(protocol, number): (Protocol, u16)| {
             format!("PORT_{number}_{}", protocol.to_string().to_uppercase())
         };
-        let first = ports.first().map(|port| format!("PORT={}", url(*port)));
-        let mut variables: Vec<String> = first.into_iter().collect();
+        let first_port = ports.first().map(|port| format!("PORT={}", url(*port)));
+        let mut variables: Vec<String> = first_port.into_iter().collect();
         let ranges = ports.chunk_by(|(protocol, number), (next_protocol, next_number)| {
             protocol == next_protocol && number.checked_add(1) == Some(*next_number)
         });
@@ -58,11 +58,12 @@ impl Link<'_> {
             }
             if let &[start, .., end] = range {
                 let key = name(start);
+                let [start_number, end_number] = [start, end].map(|(_, number)| number);
                 variables.extend([
                     format!("{key}_START={}", url(start)),
-                    format!("{key}_PORT_START={}", start.1),
+                    format!("{key}_PORT_START={start_number}"),
                     format!("{key}_END={}", url(end)),
-                    format!("{key}_PORT_END={}", end.1),
+                    format!("{key}_PORT_END={end_number}"),
                 ]);
             }
         }
@@ -108,6 +109,7 @@ mod tests {
         ] {
             assert!(variables.iter().any(|found| found == expected), "{expected}: {variables:?}");
         }
+        // Four for each of the three ports, four for the TCP range, and PORT, NAME and ENV_KEY.
         assert_eq!(variables.len(), 19, "{variables:?}");
     }
 }

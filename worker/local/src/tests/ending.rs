@@ -7,7 +7,7 @@ use test_machine::{until, with_timeout};
 use types::container_spec::Signal;
 use types::local::{LocalSpec, RestartCondition, RestartPolicy};
 
-use super::{FORCE_WITH_VOLUMES, Node, spec, with};
+use super::{FORCE_WITH_VOLUMES, Node, spec, with_task};
 use crate::{Error, State, StopOptions};
 
 /// A container that fails and restarts forever.
@@ -51,7 +51,7 @@ async fn restart_does_not_undo_a_stop_that_waits_for_the_disk() {
     local.start("job").await.unwrap();
     let entry = local.entry("job").unwrap();
     with_timeout(entry.until(|job| job.state() == State::Restarting)).await;
-    // The stop remains in its write for as long as it is not polled.
+    // Polled only once, the stop stays in the middle of its write while the restart begins.
     let mut stop = pin!(local.stop_entry(&entry, StopOptions::default()));
     if futures::poll!(&mut stop).is_pending() {
         let has_begun =
@@ -70,7 +70,7 @@ async fn kill_ends_a_crashing_container_in_each_phase() {
     let local = node.local();
     local.create("job", crashing()).await.unwrap();
     let entry = local.entry("job").unwrap();
-    // From its first run to the end of its second one.
+    // Kill after 0 to 5 state changes, which span the first run to the end of the second one.
     for changes in 0..6 {
         local.start("job").await.unwrap();
         let mut state = entry.watch();
@@ -79,7 +79,7 @@ async fn kill_ends_a_crashing_container_in_each_phase() {
         }
         local.kill("job", Signal::KILL).await.unwrap();
         assert_eq!(entry.get().state(), State::Exited, "{changes}");
-        entry.set(|job| job.status.delay = Duration::ZERO).await;
+        entry.set_in_memory(|job| job.status.delay = Duration::ZERO).await;
     }
     node.clear().await;
 }
@@ -99,9 +99,9 @@ async fn second_removal_has_the_text_of_docker() {
 #[tokio::test]
 async fn missing_container_is_an_invalid_setting() {
     let Some(node) = Node::new() else { return };
-    let heir = LocalSpec { volumes_from: vec!["missing".to_owned()], ..spec("true") };
-    let guest = LocalSpec { pid_mode: "container:missing".parse().unwrap(), ..spec("true") };
-    for spec in [heir, guest] {
+    let inheriting_volumes = LocalSpec { volumes_from: vec!["missing".to_owned()], ..spec("true") };
+    let joining_pid = LocalSpec { pid_mode: "container:missing".parse().unwrap(), ..spec("true") };
+    for spec in [inheriting_volumes, joining_pid] {
         let created = node.local().create("", spec).await;
         assert!(matches!(created, Err(Error::Invalid(_))), "{created:?}");
     }
@@ -110,8 +110,9 @@ async fn missing_container_is_an_invalid_setting() {
 #[tokio::test]
 async fn killed_child_is_noticed_while_the_container_runs() {
     let Some(node) = Node::new() else { return };
+    // The subshell doubles a string until the OOM killer ends it, and its parent continues.
     let script = "(a=x; while :; do a=$a$a; done); exec sleep 1000";
-    let hungry = with(spec(script), |task| {
+    let hungry = with_task(spec(script), |task| {
         task.resources.limits.memory_bytes = 20 << 20;
     });
     let local = node.local();
@@ -126,17 +127,19 @@ async fn killed_child_is_noticed_while_the_container_runs() {
 #[tokio::test]
 async fn privileged_container_has_all_capabilities() {
     let Some(node) = Node::new() else { return };
-    let mut sets = vec![];
+    let mut capability_sets = vec![];
     for (name, dropped) in [("all", vec![]), ("dropping", vec!["NET_RAW".into()])] {
         let script = spec("grep CapEff /proc/self/status");
         let privileged = LocalSpec {
             privileged: true,
-            ..with(script, |task| task.container.capability_drop = dropped.into_iter().collect())
+            ..with_task(script, |task| {
+                task.container.capability_drop = dropped.into_iter().collect()
+            })
         };
         node.local().create(name, privileged).await.unwrap();
-        sets.push(node.output(name).await);
+        capability_sets.push(node.output(name).await);
     }
-    assert_eq!(sets[0].len(), 1);
-    assert_eq!(sets[0], sets[1]);
+    assert_eq!(capability_sets[0].len(), 1);
+    assert_eq!(capability_sets[0], capability_sets[1]);
     node.clear().await;
 }

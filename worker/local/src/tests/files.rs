@@ -9,7 +9,7 @@ use test_machine::until;
 use types::container_spec::{Mount, MountKind};
 use types::local::LocalSpec;
 
-use super::{Node, spec, with};
+use super::{Node, spec, with_task};
 
 fn volume(source: &str, target: &str) -> Mount {
     Mount {
@@ -21,7 +21,7 @@ fn volume(source: &str, target: &str) -> Mount {
 }
 
 fn mounting(script: &str, mounts: &[Mount]) -> LocalSpec {
-    with(spec(script), |task| task.container.mounts = mounts.to_vec())
+    with_task(spec(script), |task| task.container.mounts = mounts.to_vec())
 }
 
 impl Node {
@@ -33,7 +33,7 @@ impl Node {
     /// Copies the file `copy`, which contains the name of its directory, to a container.
     async fn copy(&self, name: &str, dir: &str) -> Result<(), runtime::Error> {
         let files = self.local().files(self.handle(name).await).await.unwrap();
-        // Clients look at the target first.
+        // Like real clients, stat the target first.
         files.container().describe_file(dir.to_owned()).await?;
         let mut archive = tar::Builder::new(Vec::new());
         let mut header = tar::Header::new_gnu();
@@ -51,7 +51,7 @@ impl Node {
             owner: String::new(),
         })?;
         let archive = archive.into_inner().unwrap();
-        // A process that refuses the request does not read.
+        // If the helper process refuses the request, this write fails, and `finish` has the reason.
         drop(transfer.take_input().unwrap().write_all(&archive));
         transfer.finish().await
     }
@@ -72,14 +72,14 @@ async fn copies_reach_the_mounts_of_new_containers() {
         let mut bind = volume(bound.to_str().unwrap(), "/bind");
         bind.kind = MountKind::Bind;
         bind.bind.create_mountpoint = true;
-        let mut of_plugin = volume("remote", "/remote");
-        of_plugin.volume.driver_config.name = "nas".to_owned();
-        let mounts = [volume("data", "/new/data"), bind, of_plugin];
+        let mut plugin_volume = volume("remote", "/remote");
+        plugin_volume.volume.driver_config.name = "nas".to_owned();
+        let mounts = [volume("data", "/new/data"), bind, plugin_volume];
         let script = "cat /new/data/copy /bind/copy /remote/copy copy";
         let spec = LocalSpec {
-            // The runtime stores no mounts for it.
+            // This round also covers `auto_remove`, for which the runtime stores no mounts.
             auto_remove: has_user_namespaces,
-            ..with(mounting(script, &mounts), |task| {
+            ..with_task(mounting(script, &mounts), |task| {
                 task.container.dir = "/work".into();
                 task.container.user = "1000".to_owned();
             })
@@ -113,7 +113,7 @@ async fn read_only_container_accepts_copies_only_in_volumes() {
     let Some(node) = Node::new() else { return };
     let script = "for file in /etc/hosts /etc/hostname /etc/resolv.conf /data/copy; do \
                   touch $file 2> /dev/null && echo $file; done";
-    let spec = with(mounting(script, &[volume("", "/data")]), |task| {
+    let spec = with_task(mounting(script, &[volume("", "/data")]), |task| {
         task.container.read_only = true;
     });
     node.local().create("job", spec).await.unwrap();
@@ -138,6 +138,7 @@ async fn empty_volumes_receive_the_files_of_their_own_image() {
     assert!(node.volume_dir("filled").join("passwd").exists());
     node.output("first").await;
 
+    // A container that inherits the volumes sees their files, and does not populate them again.
     let mode = || node.volume_dir("empty").metadata().unwrap().mode();
     let before = mode();
     let heir = LocalSpec {
@@ -150,17 +151,19 @@ async fn empty_volumes_receive_the_files_of_their_own_image() {
     let inherited = local.get("heir").unwrap().spec.task.clone();
     assert!(inherited.container.mounts.iter().all(|mount| mount.volume.no_copy));
 
-    // The image has no such directory, but the layer of the container has its mount point.
+    // The image lacks `/absent`, so the volume keeps its owner instead of taking that of the mount
+    // point.
     std::os::unix::fs::chown(node.volume_dir("empty"), Some(1000), None).unwrap();
     let owner = mounting("stat -c %u /absent", &[volume("empty", "/absent")]);
     local.create("owner", owner).await.unwrap();
     assert_eq!(node.output("owner").await, ["1000"]);
 
+    // An empty subpath of a volume is populated too.
     std::fs::create_dir(node.volume_dir("empty").join("conf")).unwrap();
-    let mut part = volume("empty", "/etc");
-    part.volume.subpath = "conf".to_owned();
-    let part = mounting("ls /etc/passwd", &[part]);
-    local.create("part", part).await.unwrap();
+    let mut with_subpath = volume("empty", "/etc");
+    with_subpath.volume.subpath = "conf".to_owned();
+    let with_subpath = mounting("ls /etc/passwd", &[with_subpath]);
+    local.create("part", with_subpath).await.unwrap();
     assert_eq!(node.output("part").await, ["/etc/passwd"]);
     node.clear().await;
 }

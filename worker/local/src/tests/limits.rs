@@ -5,11 +5,12 @@ use std::time::Duration;
 use types::local::LocalSpec;
 use types::resources::{BlockIoKind, BlockIoLimit, ResourceRequirements};
 
-use super::{Node, spec, with};
+use super::{Node, spec, with_task};
 
 type Change = fn(&mut ResourceRequirements);
 
-fn of_no_disk(new: &mut ResourceRequirements, _: &mut Option<u64>) {
+/// An update with a valid PID limit and an invalid I/O limit, of which neither may take effect.
+fn throttle_dev_null(new: &mut ResourceRequirements, _: &mut Option<u64>) {
     new.limits.pids = 30;
     new.block_io.limits = vec![BlockIoLimit {
         path: "/dev/null".to_owned(),
@@ -22,25 +23,27 @@ fn of_no_disk(new: &mut ResourceRequirements, _: &mut Option<u64>) {
 async fn limits_are_applied_or_refused() {
     let Some(node) = Node::new() else { return };
     let local = node.local();
-    let limited = with(spec("exec sleep 1000"), |task| {
+    let limited = with_task(spec("exec sleep 1000"), |task| {
         task.resources.limits.pids = 20;
         task.resources.reservations.memory_bytes = 20 << 20;
         task.resources.block_io.weight = 500;
     });
     let warnings = local.create("db", limited).await.unwrap().warnings;
+    // Depending on the host, the I/O weight and the reservation are discarded, each with a warning.
     let kept = local.get("db").unwrap().spec.task.resources.clone();
     let is_reserved = kept.reservations.memory_bytes > 0;
     let discarded = usize::from(kept.block_io.weight == 0) + usize::from(!is_reserved);
     assert_eq!(warnings.len(), discarded, "{warnings:?}");
     local.start("db").await.unwrap();
     let running = node.handle("db").await;
+    // Prints the PID limit and then the memory reservation, with cgroup v1 or v2.
     let script = "cd /sys/fs/cgroup; \
                   cat pids/pids.max memory/memory.soft_limit_in_bytes pids.max memory.low 2> /dev/null";
     let read = ["sh", "-c", script].map(str::to_owned);
     let limits = async || running.exec(&read, Duration::from_mins(1)).await.unwrap().output;
-    let before = limits().await;
-    assert!(before.starts_with("20\n"), "{before}");
-    assert_eq!(before.ends_with("\n20971520\n"), is_reserved, "{before}");
+    let initial_limits = limits().await;
+    assert!(initial_limits.starts_with("20\n"), "{initial_limits}");
+    assert_eq!(initial_limits.ends_with("\n20971520\n"), is_reserved, "{initial_limits}");
 
     let refusals: [(Change, &str); 2] = [
         (|new| new.cpu.cpuset_cpus = "9999".to_owned(), "is not available"),
@@ -49,22 +52,23 @@ async fn limits_are_applied_or_refused() {
             "less than memory reservation",
         ),
     ];
-    for (change, words) in refusals {
-        let new = with(spec("true"), |task| change(&mut task.resources));
+    for (change, expected_text) in refusals {
+        let new = with_task(spec("true"), |task| change(&mut task.resources));
         let created = local.create("new", new).await.unwrap_err();
         let updated = local.update("db", None, move |new, _| change(new)).await.unwrap_err();
         for refused in [created, updated] {
-            assert!(refused.to_string().contains(words), "{refused}");
+            assert!(refused.to_string().contains(expected_text), "{refused}");
         }
     }
-    let refused = local.update("db", None, of_no_disk).await.unwrap_err();
+    let refused = local.update("db", None, throttle_dev_null).await.unwrap_err();
     assert!(refused.to_string().contains("not a block device"), "{refused}");
-    assert_eq!(limits().await, before);
+    assert_eq!(limits().await, initial_limits);
 
+    // Zero lifts the PID limit, and the reservation stays.
     local.update("db", None, |new, _| new.limits.pids = 0).await.unwrap();
-    let after = limits().await;
-    assert!(!after.starts_with("20\n"), "{after}");
-    assert_eq!(after.lines().last(), before.lines().last());
+    let updated_limits = limits().await;
+    assert!(!updated_limits.starts_with("20\n"), "{updated_limits}");
+    assert_eq!(updated_limits.lines().last(), initial_limits.lines().last());
     node.clear().await;
     node.check_clean("removed");
 }
@@ -89,11 +93,11 @@ async fn cgroup_namespace_can_be_that_of_the_node() {
     let Some(node) = Node::new() else { return };
     let own = std::fs::read_link("/proc/self/ns/cgroup").unwrap();
     for (name, mode, is_shared) in [("private", "", false), ("host", "host", true)] {
-        let looking = LocalSpec {
+        let probe = LocalSpec {
             cgroupns_mode: mode.parse().unwrap(),
             ..spec("readlink /proc/self/ns/cgroup")
         };
-        node.local().create(name, looking).await.unwrap();
+        node.local().create(name, probe).await.unwrap();
         let seen = node.output(name).await;
         assert_eq!(seen[0] == own.to_str().unwrap(), is_shared, "{seen:?}");
     }
@@ -105,10 +109,10 @@ async fn cgroups_are_writable_on_request() {
     let Some(node) = Node::new() else { return };
     for (name, expected) in [("default", "ro"), ("writable", "rw")] {
         let script = spec("grep '^[^ ]* [^ ]* cgroup' /proc/mounts | head -n 1");
-        let looking = with(script, |task| {
+        let probe = with_task(script, |task| {
             task.container.privileges.writable_cgroups = expected == "rw";
         });
-        node.local().create(name, looking).await.unwrap();
+        node.local().create(name, probe).await.unwrap();
         let seen = node.output(name).await;
         assert!(seen[0].contains(&format!(" {expected},")), "{seen:?}");
     }

@@ -1,5 +1,5 @@
-//! Embedded DNS for sandboxes: records ([`zone`]), responses ([`answer`]), sockets ([`server`]) and
-//! upstream queries ([`forward`]).
+//! Embedded DNS for sandboxes (the network namespaces of containers): records ([`zone`]), responses
+//! ([`answer`]), sockets ([`server`]) and upstream queries ([`forward`]).
 
 pub mod answer;
 pub mod forward;

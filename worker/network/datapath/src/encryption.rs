@@ -8,12 +8,12 @@ use anyhow::{Context, Result, bail};
 use datapath_client::TunnelStatus;
 use tunnel::{DesiredTunnels, Tunnel};
 
-/// Tunnel of the encrypted networks. Its threads and devices end with it, which leaves these
-/// networks no path out of the node.
+/// Owner of the tunnel of the encrypted networks. Dropping it stops the tunnel's threads and
+/// removes its devices, so the traffic of these networks can no longer leave the node.
 #[derive(Default)]
 pub struct Encryption {
     running: RefCell<Option<Running>>,
-    /// Devices of the previous process, for the next tunnel.
+    /// Devices that the previous process has handed over, by name, until [`Self::set`] uses them.
     adopted: RefCell<Vec<(String, OwnedFd)>>,
 }
 
@@ -26,7 +26,8 @@ impl Encryption {
     /// Applies the desired tunnels.
     ///
     /// # Errors
-    /// If the port is in use or a device cannot be created. The other networks work.
+    /// If the port is in use, or if a device cannot be created. The failure of one device does not
+    /// affect the other networks.
     pub fn set(&self, desired: DesiredTunnels) -> Result<()> {
         let mut running = self.running.borrow_mut();
         if desired.networks.is_empty() {
@@ -69,7 +70,7 @@ impl Encryption {
     /// process can adopt. Sessions with other nodes cannot be handed over and start again.
     pub fn take(&self) -> Option<(DesiredTunnels, Vec<(String, OwnedFd)>)> {
         let Running { tunnel, desired } = self.running.take()?;
-        // Without the devices, the successor creates new ones and queued frames are lost.
+        // If the devices cannot be extracted, the successor creates new ones and loses the frames.
         Some((desired, tunnel.into_devices().unwrap_or_default()))
     }
 

@@ -8,7 +8,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 /// Stack of the thread that enters a namespace; it only makes system calls.
 const STACK_BYTES: usize = 64 << 10;
 
-/// Identity of a namespace.
+/// Identifies a namespace: two descriptors refer to the same one if device and inode are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     device: u64,

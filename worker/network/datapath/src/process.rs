@@ -24,7 +24,7 @@ use tokio_util::task::TaskTracker;
 use crate::dns;
 use state::ProcessState;
 
-/// One of the last processes that the OOM killer selects: without it, DNS fails on the whole node.
+/// Makes the OOM killer select this process almost last: without it, DNS fails on the whole node.
 const OOM_SCORE_ADJ: i16 = -999;
 
 /// How long the process waits for a daemon when no container needs it.
@@ -34,7 +34,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval for retrying the lock, and delay after reaching the limit of open files.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Options {
@@ -85,10 +85,10 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> Result<()> {
         return detach::start_again(PROGRAM).context("failed to start in the background");
     }
     write_panics(&options.socket);
-    let first = detach::detach(PROGRAM, OOM_SCORE_ADJ)?;
+    let daemon_connection = detach::detach(PROGRAM, OOM_SCORE_ADJ)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let local = LocalSet::new();
-    local.block_on(&runtime, run(options, first))
+    local.block_on(&runtime, run(options, daemon_connection))
 }
 
 /// Writes panics to a file for diagnosis.
@@ -100,20 +100,20 @@ fn write_panics(socket: &Path) {
     }));
 }
 
-async fn run(options: Options, first: UnixStream) -> Result<()> {
+async fn run(options: Options, daemon_connection: UnixStream) -> Result<()> {
     detach::ignore_signals()?;
-    let mut first = Channel::new(tokio::net::UnixStream::from_std(first)?);
-    let process = match Process::begin(&options).await {
+    let mut daemon_connection = Channel::new(tokio::net::UnixStream::from_std(daemon_connection)?);
+    let process = match Process::start(&options).await {
         Ok(process) => process,
         Err(error) => {
-            refuse(&mut first, &error).await;
+            refuse(&mut daemon_connection, &error).await;
             return Err(error);
         }
     };
-    process.serve(first).await
+    process.serve(daemon_connection).await
 }
 
-/// Sends the daemon the reason for the failure.
+/// Answers the daemon's first request with the reason why this process cannot start.
 async fn refuse(channel: &mut Channel, error: &anyhow::Error) {
     let Ok(Some(frame)) = channel.receive().await else {
         return;
@@ -135,14 +135,14 @@ struct Process {
 }
 
 impl Process {
-    async fn begin(options: &Options) -> Result<Self> {
+    async fn start(options: &Options) -> Result<Self> {
         let socket = &options.socket;
         let mut seed = [0; 32];
         getrandom::fill(&mut seed).context("failed to get random numbers")?;
         let state = Rc::new(ProcessState::new(dns::Server::new(seed), options.release.clone()));
-        // If two processes start at once, one of them gives up here. A predecessor releases the
-        // lock later.
-        let early = if options.takes_over {
+        // If two processes start at once, one of them gives up here. A successor must take the lock
+        // later, because its predecessor holds the lock until the handover is complete.
+        let early_lock = if options.takes_over {
             None
         } else {
             Some(lock(socket)?.context("another process is using the socket")?)
@@ -158,7 +158,7 @@ impl Process {
         if let Some(predecessor) = predecessor {
             predecessor.dismiss().await;
         }
-        let lock = match early {
+        let lock = match early_lock {
             Some(lock) => lock,
             None => wait_for_lock(socket).await?,
         };
@@ -166,12 +166,12 @@ impl Process {
     }
 
     /// Serves until it is stopped, replaced or no longer needed.
-    async fn serve(self, first: Channel) -> Result<()> {
+    async fn serve(self, daemon_connection: Channel) -> Result<()> {
         let connections = TaskTracker::new();
-        let mut watching = tokio::task::JoinSet::new();
+        let mut peer_watcher = tokio::task::JoinSet::new();
         let state = Rc::clone(&self.state);
-        watching.spawn_local(async move { state.watch_peers().await });
-        connections.spawn_local(connection::serve(Rc::clone(&self.state), first));
+        peer_watcher.spawn_local(async move { state.watch_peers().await });
+        connections.spawn_local(connection::serve(Rc::clone(&self.state), daemon_connection));
         let mut idle_since = Instant::now();
         loop {
             if !connections.is_empty() || self.state.is_needed() {
@@ -184,8 +184,8 @@ impl Process {
                         let serve = connection::serve(Rc::clone(&self.state), channel);
                         connections.spawn_local(serve);
                     }
-                    Ok(_) => {}
-                    Err(_) => sleep(PAUSE).await,
+                    Ok(_untrusted) => {}
+                    Err(_) => sleep(RETRY_DELAY).await,
                 },
                 () = self.state.ended() => break,
                 // Nothing signals that the last daemon has disconnected, so this timer checks it.
@@ -242,7 +242,7 @@ async fn wait_for_lock(socket: &Path) -> Result<File> {
         if Instant::now() > deadline {
             bail!("the replaced process does not exit");
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 

@@ -44,9 +44,9 @@ impl Datapath {
     #[must_use]
     pub fn new(options: Options) -> (Self, Service) {
         let (commands, queue) = mpsc::channel(COMMANDS_MAX);
-        let (events, peers) = watch::channel(PeerStates::new());
-        let (made, connections) = watch::channel(0);
-        let service = Service::new(options, queue, events, made);
+        let (peers_sender, peers) = watch::channel(PeerStates::new());
+        let (connections_sender, connections) = watch::channel(0);
+        let service = Service::new(options, queue, peers_sender, connections_sender);
         let handle = Self { commands, peers, connections };
         (handle, service)
     }
@@ -78,7 +78,7 @@ impl Datapath {
         self.request(|reply| Command::SetNetwork { records, reply }).await
     }
 
-    /// Changes some record sets of a known network.
+    /// Adds or replaces `sets` in a known network, and deletes the sets of the `removed` owners.
     ///
     /// # Errors
     /// If the process cannot be reached. The change is sent later.
@@ -116,8 +116,8 @@ impl Datapath {
     /// a previous daemon continue; without networks all tunnels stop.
     ///
     /// # Errors
-    /// If the process cannot be reached, bind the port or create a device. It serves the networks
-    /// for which this succeeded.
+    /// If the process cannot be reached, or if it fails to bind the port or to create a device. The
+    /// networks whose devices exist are served nevertheless.
     pub async fn set_tunnel(&self, desired: Arc<tunnel::DesiredTunnels>) -> Result<(), Error> {
         self.request(|reply| Command::SetTunnel { desired, reply }).await
     }
@@ -142,7 +142,7 @@ impl Datapath {
         self.request(Command::Repeat).await
     }
 
-    /// Returns the state of the process; `None` if none is needed.
+    /// Returns the state of the process; `None` if no process runs and none is needed.
     pub async fn status(&self) -> Result<Option<Status>, Error> {
         self.request(Command::Status).await
     }
@@ -157,8 +157,7 @@ impl Datapath {
         self.peers.clone()
     }
 
-    /// Number of processes connected to so far. Each new process starts with what its predecessor
-    /// handed over.
+    /// Number of connections made so far. A change means that the process may be a new one.
     pub fn connections(&self) -> watch::Receiver<u64> {
         self.connections.clone()
     }

@@ -17,10 +17,10 @@ const SETS_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Desired {
     sandboxes: BTreeMap<SandboxId, (Arc<OwnedFd>, SandboxView)>,
-    networks: BTreeMap<NetworkId, Names>,
+    networks: BTreeMap<NetworkId, DesiredNetwork>,
     gossip: Option<GossipView>,
     /// Whether gossip was cleared explicitly.
-    is_gossip_over: bool,
+    is_gossip_cleared: bool,
     /// `None` until set: the tunnels of a previous daemon continue until then.
     tunnel: Option<Arc<tunnel::DesiredTunnels>>,
     /// Whether the daemon has declared everything, so that the process may remove the rest.
@@ -28,7 +28,7 @@ pub(crate) struct Desired {
 }
 
 #[derive(Debug, Default)]
-struct Names {
+struct DesiredNetwork {
     name: String,
     sets: HashMap<String, RecordSet>,
 }
@@ -41,14 +41,15 @@ pub(crate) struct PendingRequest {
     pub(crate) descriptor: Option<Arc<OwnedFd>>,
 }
 
-/// Subject of a request. Of several consecutive requests with the same subject, only the last
-/// response matters.
+/// The setting that a request changes. Of several consecutive requests with the same subject, only
+/// the last response matters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Subject {
     Sandbox(SandboxId),
     Network(NetworkId),
     Gossip,
     Tunnel,
+    /// The process as a whole.
     Whole,
 }
 
@@ -59,10 +60,10 @@ fn pending_request(subject: Subject, kind: RequestKind) -> PendingRequest {
 impl Desired {
     /// Whether a process is needed.
     pub(crate) fn needs_process(&self) -> bool {
-        let carries = |tunnel: &Arc<tunnel::DesiredTunnels>| !tunnel.networks.is_empty();
+        let has_networks = |tunnel: &Arc<tunnel::DesiredTunnels>| !tunnel.networks.is_empty();
         !self.sandboxes.is_empty()
             || self.gossip.is_some()
-            || self.tunnel.as_ref().is_some_and(carries)
+            || self.tunnel.as_ref().is_some_and(has_networks)
     }
 
     pub(crate) fn set_sandbox(
@@ -86,20 +87,21 @@ impl Desired {
         let NetworkRecords { network, name, sets } = records;
         let known = self.networks.remove(&network);
         let is_new = known.is_none();
-        let mut before = known.unwrap_or_default();
-        let mut now = HashMap::with_capacity(sets.len());
+        let mut old = known.unwrap_or_default();
+        let mut new_sets = HashMap::with_capacity(sets.len());
         let mut changed = Vec::new();
         for set in sets {
-            if before.sets.remove(&set.owner).as_ref() != Some(&set) {
+            if old.sets.remove(&set.owner).as_ref() != Some(&set) {
                 changed.push(Set::from(&set));
             }
-            now.insert(set.owner.clone(), set);
+            new_sets.insert(set.owner.clone(), set);
         }
-        let removed = before.sets.into_keys().collect();
-        // The process may have older records from the previous daemon.
-        let retain = (is_new && self.is_complete).then(|| owners(&now));
+        let removed = old.sets.into_keys().collect();
+        // `complete` did not cover a network that is set afterwards, so this request must remove
+        // the records that the previous daemon may have left in it.
+        let retain = (is_new && self.is_complete).then(|| owners(&new_sets));
         let requests = network_requests(network, &name, changed, removed, retain);
-        self.networks.insert(network, Names { name, sets: now });
+        self.networks.insert(network, DesiredNetwork { name, sets: new_sets });
         requests
     }
 
@@ -110,18 +112,18 @@ impl Desired {
         sets: Vec<RecordSet>,
         removed: Vec<String>,
     ) -> Vec<PendingRequest> {
-        let names = self.networks.entry(network).or_default();
+        let records = self.networks.entry(network).or_default();
         for owner in &removed {
-            names.sets.remove(owner);
+            records.sets.remove(owner);
         }
         let mut changed = Vec::new();
         for set in sets {
-            if names.sets.get(&set.owner) != Some(&set) {
+            if records.sets.get(&set.owner) != Some(&set) {
                 changed.push(Set::from(&set));
-                names.sets.insert(set.owner.clone(), set);
+                records.sets.insert(set.owner.clone(), set);
             }
         }
-        network_requests(network, &names.name, changed, removed, None)
+        network_requests(network, &records.name, changed, removed, None)
     }
 
     pub(crate) fn remove_network(&mut self, network: NetworkId) -> PendingRequest {
@@ -132,14 +134,15 @@ impl Desired {
     pub(crate) fn set_gossip(&mut self, view: GossipView) -> PendingRequest {
         let request = pending_request(Subject::Gossip, RequestKind::SetGossip(Gossip::from(&view)));
         self.gossip = Some(view);
-        self.is_gossip_over = false;
+        self.is_gossip_cleared = false;
         request
     }
 
-    /// Clears gossip. Before the configuration is complete there is nothing to send.
+    /// Clears gossip. The `Retain` request that stops it also removes undeclared sandboxes and
+    /// networks, so it is returned only once the configuration is complete.
     pub(crate) fn clear_gossip(&mut self) -> Option<PendingRequest> {
         self.gossip = None;
-        self.is_gossip_over = true;
+        self.is_gossip_cleared = true;
         self.is_complete.then(|| self.retain_request())
     }
 
@@ -149,13 +152,14 @@ impl Desired {
         request
     }
 
-    /// Returns the requests that remove everything else, which the previous daemon configured.
+    /// Marks the configuration as complete, and returns the requests that remove whatever only the
+    /// previous daemon has configured.
     pub(crate) fn complete(&mut self) -> Vec<PendingRequest> {
         self.is_complete = true;
         let mut requests = vec![];
-        for (network, names) in &self.networks {
-            let retain = Some(owners(&names.sets));
-            requests.extend(network_requests(*network, &names.name, vec![], vec![], retain));
+        for (network, records) in &self.networks {
+            let retain = Some(owners(&records.sets));
+            requests.extend(network_requests(*network, &records.name, vec![], vec![], retain));
         }
         requests.push(self.retain_request());
         requests
@@ -166,10 +170,10 @@ impl Desired {
     pub(crate) fn all_requests(&self) -> Vec<PendingRequest> {
         // The tunnel comes first: packets wait for it, while DNS clients have other servers.
         let mut all: Vec<PendingRequest> = self.tunnel.iter().map(tunnel_request).collect();
-        for (network, names) in &self.networks {
-            let sets = names.sets.values().map(Set::from).collect();
-            let retain = Some(owners(&names.sets));
-            all.extend(network_requests(*network, &names.name, sets, Vec::new(), retain));
+        for (network, records) in &self.networks {
+            let sets = records.sets.values().map(Set::from).collect();
+            let retain = Some(owners(&records.sets));
+            all.extend(network_requests(*network, &records.name, sets, Vec::new(), retain));
         }
         for (id, (namespace, view)) in &self.sandboxes {
             all.push(sandbox_request(id, namespace, view));
@@ -189,7 +193,7 @@ impl Desired {
             networks: self.networks.keys().map(ToString::to_string).collect(),
             // A restarted daemon learns the gossip peers only from the managers. Stopping gossip
             // until then would make the other nodes consider this node dead.
-            gossip: !self.is_gossip_over,
+            gossip: !self.is_gossip_cleared,
         };
         pending_request(Subject::Whole, RequestKind::Retain(retain))
     }
@@ -212,8 +216,9 @@ fn sandbox_request(id: &SandboxId, namespace: &Arc<OwnedFd>, view: &SandboxView)
     }
 }
 
-/// Sends at least one message, so that there is a response to wait for and the network's name is
-/// known. The last message removes old records, after their replacements have arrived.
+/// Splits changes into requests. There is at least one, so that the caller has a response to wait
+/// for and the process learns the network's name. Only the last request removes records, so their
+/// replacements arrive first.
 fn network_requests(
     network: NetworkId,
     name: &str,
@@ -229,18 +234,18 @@ fn network_requests(
         retain: None,
     };
     let mut messages = Vec::new();
-    let mut part = Vec::new();
+    let mut batch = Vec::new();
     let mut bytes = 0;
     for set in sets {
         let length = set.encoded_len();
-        if bytes + length > SETS_BYTES_MAX && !part.is_empty() {
-            messages.push(message(std::mem::take(&mut part)));
+        if bytes + length > SETS_BYTES_MAX && !batch.is_empty() {
+            messages.push(message(std::mem::take(&mut batch)));
             bytes = 0;
         }
         bytes += length;
-        part.push(set);
+        batch.push(set);
     }
-    messages.push(Network { removed, retain, ..message(part) });
+    messages.push(Network { removed, retain, ..message(batch) });
     messages
         .into_iter()
         .map(|message| pending_request(Subject::Network(network), RequestKind::SetNetwork(message)))

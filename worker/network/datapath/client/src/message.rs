@@ -38,7 +38,7 @@ pub enum RequestKind {
     RemoveNetwork(String),
     #[prost(message, tag = "7")]
     SetGossip(Gossip),
-    /// Remove all other sandboxes and networks.
+    /// Remove the sandboxes and networks that are not listed.
     #[prost(message, tag = "8")]
     Retain(Retain),
     #[prost(message, tag = "9")]
@@ -56,7 +56,7 @@ pub enum RequestKind {
     /// Set the encrypted networks.
     #[prost(message, tag = "13")]
     SetTunnel(Tunnel),
-    /// During a handover, before the tunnel: one of its devices, by name. Carries its descriptor.
+    /// Only in a handover, before `SetTunnel`: the name of a tunnel device. Carries its descriptor.
     #[prost(string, tag = "14")]
     AdoptDevice(String),
 }
@@ -139,12 +139,11 @@ pub struct Sandbox {
     pub dns_port: u32,
 }
 
+/// The ports on which DNS listens in a sandbox.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Bound {
-    /// For UDP.
     #[prost(uint32, tag = "1")]
     pub udp: u32,
-    /// For TCP.
     #[prost(uint32, tag = "2")]
     pub tcp: u32,
 }
@@ -246,6 +245,7 @@ pub struct Peers {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[prost(skip_debug)]
 pub struct Tunnel {
+    /// The number of this node among the nodes with tunnels, from 1.
     #[prost(uint32, tag = "1")]
     pub index: u32,
     /// This node's private keys of 32 bytes, the preferred one first.
@@ -253,14 +253,14 @@ pub struct Tunnel {
     pub keys: Vec<Vec<u8>>,
     #[prost(message, repeated, tag = "3")]
     pub peers: Vec<TunnelPeer>,
-    /// The networks, a segment each.
+    /// The encrypted networks. Each is one VXLAN segment.
     #[prost(message, repeated, tag = "4")]
     pub networks: Vec<TunnelNetwork>,
 }
 
 impl std::fmt::Debug for Tunnel {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Without the keys.
+        // The private keys must not appear in logs.
         f.debug_struct("Tunnel")
             .field("index", &self.index)
             .field("peers", &self.peers)
@@ -314,7 +314,7 @@ pub struct NeighborEntry {
 /// State of the tunnels. The counters start with the tunnel.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TunnelStatus {
-    /// Network identifiers of the segments.
+    /// VXLAN network identifiers of the encrypted networks.
     #[prost(uint32, repeated, tag = "1")]
     pub vnis: Vec<u32>,
     /// Indices of the nodes with a session.
@@ -340,12 +340,14 @@ pub struct TunnelStatus {
     pub failed: u64,
 }
 
+/// The IDs of the sandboxes and networks to keep.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Retain {
     #[prost(string, repeated, tag = "1")]
     pub sandboxes: Vec<String>,
     #[prost(string, repeated, tag = "2")]
     pub networks: Vec<String>,
+    /// Whether gossip continues.
     #[prost(bool, tag = "3")]
     pub gossip: bool,
 }

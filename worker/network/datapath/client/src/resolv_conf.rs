@@ -46,6 +46,7 @@ impl ResolvConf {
     #[must_use]
     pub fn for_sandbox(host: &Self, user: &Self) -> Self {
         let mut conf = Self { servers: vec![DNS_ADDRESS.into()], ..Self::without_us(host, user) };
+        // As in Docker: with `ndots:0`, a name such as `web` is tried before the search domains.
         if conf.ndots().is_none() {
             conf.options.push("ndots:0".to_owned());
         }
@@ -81,8 +82,8 @@ impl ResolvConf {
     ///
     /// The user's servers are queried from the sandbox, because they can be on one of its networks,
     /// or a program in the container. The node's servers are queried from the node, and only for
-    /// sandboxes that can reach external networks (`is_outward`): otherwise they would leak
-    /// external names.
+    /// sandboxes that can reach external networks (`is_outward`): otherwise DNS queries
+    /// would let data leave an internal network.
     #[must_use]
     pub fn forwarding(host: &Self, user: &Self, is_outward: bool) -> Forwarding {
         let (servers, origin) = match (user.servers.is_empty(), is_outward) {
@@ -91,10 +92,10 @@ impl ResolvConf {
             (true, false) => (&[][..], QueryNamespace::Sandbox),
         };
         // The embedded server must not query itself.
-        let others = servers.iter().filter(|server| **server != DNS_ADDRESS);
+        let upstream = servers.iter().filter(|server| **server != DNS_ADDRESS);
         let conf = Self::without_us(host, user);
         Forwarding {
-            servers: others
+            servers: upstream
                 .take(SERVERS_MAX)
                 .map(|server| SocketAddr::new(*server, PORT))
                 .collect(),
@@ -131,9 +132,9 @@ mod tests {
     #[test]
     fn sandbox_uses_our_server_and_the_hosts_search_list() {
         let host = ResolvConf::parse("nameserver 10.0.0.2\nsearch corp.example\noptions edns0");
-        let none = ResolvConf::default();
+        let unset = ResolvConf::default();
         assert_eq!(
-            ResolvConf::for_sandbox(&host, &none),
+            ResolvConf::for_sandbox(&host, &unset),
             ResolvConf::parse("nameserver 127.0.0.11\nsearch corp.example\noptions edns0 ndots:0")
         );
         let user = ResolvConf {
@@ -154,19 +155,19 @@ mod tests {
     #[test]
     fn servers_are_queried_where_they_are_configured() {
         let host = ResolvConf::parse("nameserver 127.0.0.53\nnameserver 10.0.0.2\noptions ndots:3");
-        let none = ResolvConf::default();
+        let unset = ResolvConf::default();
         let user = ResolvConf::parse(
             "nameserver 127.0.0.1\nnameserver 127.0.0.11\nnameserver 10.1.0.9\noptions ndots:0",
         );
         let node = QueryNamespace::Node;
         let sandbox = QueryNamespace::Sandbox;
-        let hosts = &["127.0.0.53", "10.0.0.2"][..];
-        let users = &["127.0.0.1", "10.1.0.9"][..];
+        let host_servers = &["127.0.0.53", "10.0.0.2"][..];
+        let user_servers = &["127.0.0.1", "10.1.0.9"][..];
         for (user, is_outward, servers, origin, keeps_single_labels) in [
-            (&none, true, hosts, node, true),
-            (&none, false, &[], sandbox, true),
-            (&user, true, users, sandbox, false),
-            (&user, false, users, sandbox, false),
+            (&unset, true, host_servers, node, true),
+            (&unset, false, &[], sandbox, true),
+            (&user, true, user_servers, sandbox, false),
+            (&user, false, user_servers, sandbox, false),
         ] {
             let forwarding = ResolvConf::forwarding(&host, user, is_outward);
             let addresses: Vec<_> =

@@ -1,4 +1,4 @@
-//! DNS configuration of a sandbox.
+//! DNS configuration of a sandbox, which is the network namespace of a container.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -65,8 +65,8 @@ pub struct Forwarding {
     pub servers: Vec<SocketAddr>,
     /// Namespace from which queries are sent.
     pub origin: QueryNamespace,
-    /// Whether names with a single label are not forwarded: with `ndots` above 0 the client tries
-    /// its search list.
+    /// Whether unknown names with a single label fail instead of being forwarded. It is set if
+    /// `ndots` is above 0, so that the client continues with its search list.
     pub keeps_single_labels: bool,
 }
 
@@ -84,8 +84,6 @@ pub enum QueryNamespace {
 /// Bound DNS ports of a sandbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BoundPorts {
-    /// For UDP.
     pub udp: u16,
-    /// For TCP.
     pub tcp: u16,
 }

@@ -99,6 +99,7 @@ pub struct Service {
     commands: mpsc::Receiver<Command>,
     peers: watch::Sender<PeerStates>,
     connections: watch::Sender<u64>,
+    /// The executable in memory, loaded at the first attempt to connect.
     program: Option<Arc<DetachedProgram>>,
     desired: Desired,
     channel: Option<Channel>,
@@ -141,7 +142,7 @@ impl Service {
 
     async fn serve(&mut self) {
         // A process started by a previous daemon may exist.
-        self.establish().await;
+        self.connect_and_resend().await;
         loop {
             let must_connect = self.channel.is_none() && self.desired.needs_process();
             tokio::select! {
@@ -156,7 +157,7 @@ impl Service {
                         self.disconnect();
                     }
                 },
-                () = sleep_until(self.retry_at), if must_connect => self.establish().await,
+                () = sleep_until(self.retry_at), if must_connect => self.connect_and_resend().await,
             }
         }
     }
@@ -195,14 +196,14 @@ impl Service {
                 (vec![self.desired.set_tunnel(desired)], Waiter::Done(reply))
             }
             Command::Complete(reply) => (self.desired.complete(), Waiter::Done(reply)),
-            Command::Repeat(reply) => (self.repetition(), Waiter::Done(reply)),
+            Command::Repeat(reply) => (self.requests_to_repeat(), Waiter::Done(reply)),
             Command::Status(reply) => {
-                (vec![whole(RequestKind::Status(Empty {}))], Waiter::Status(reply))
+                (vec![global_request(RequestKind::Status(Empty {}))], Waiter::Status(reply))
             }
             Command::End(reply) => {
                 self.desired = Desired::default();
                 self.peers.send_replace(PeerStates::new());
-                (vec![whole(RequestKind::End(Empty {}))], Waiter::Done(reply))
+                (vec![global_request(RequestKind::End(Empty {}))], Waiter::Done(reply))
             }
         };
         if self.channel.is_some() {
@@ -219,15 +220,15 @@ impl Service {
         let subject = last.map_or(Subject::Whole, |request| request.subject);
         self.pending.insert(self.last_id, (subject, vec![waiter]));
         if self.retry_at <= Instant::now() {
-            self.establish().await;
+            self.connect_and_resend().await;
         }
     }
 
     /// The complete configuration, followed by a status request whose response arrives after all
     /// others.
-    fn repetition(&self) -> Vec<PendingRequest> {
+    fn requests_to_repeat(&self) -> Vec<PendingRequest> {
         let mut requests = self.desired.all_requests();
-        requests.push(whole(RequestKind::Status(Empty {})));
+        requests.push(global_request(RequestKind::Status(Empty {})));
         requests
     }
 
@@ -263,6 +264,7 @@ impl Service {
 
     fn handle_message(&mut self, response: Response) {
         match (response.id, response.kind) {
+            // ID 0 marks an event, which answers no request.
             (0, Some(ResponseKind::Peers(peers))) => match peers.parse() {
                 Ok(states) => {
                     self.peers.send_if_modified(|known| {
@@ -300,7 +302,7 @@ impl Service {
     }
 
     /// Connects to the process, starts it if needed, and sends the configuration.
-    async fn establish(&mut self) {
+    async fn connect_and_resend(&mut self) {
         match self.connect().await {
             Ok(None) => {}
             Ok(Some(channel)) => {
@@ -348,22 +350,24 @@ impl Service {
         }
         let mut requests = self.desired.all_requests();
         requests.reverse();
-        // Of several requests with the same subject, the last one takes over the waiting callers.
-        // So they are assigned in reverse order, and sent in the original one.
-        let mut last = Vec::new();
+        // The callers that wait for a subject must get the response to its last request. So they
+        // are assigned to the requests in reverse order, and the requests are sent in the original
+        // one.
+        let mut assigned = Vec::new();
         for request in requests {
             let waiters = waiting.remove(&request.subject).unwrap_or_default();
-            last.push((request, waiters));
+            assigned.push((request, waiters));
         }
-        for (request, waiters) in last.into_iter().rev() {
+        for (request, waiters) in assigned.into_iter().rev() {
             self.send_request(request, waiters).await?;
         }
         for waiter in waiting.into_values().flatten() {
-            // Settings that are no longer desired are not sent again. The retain request removes
-            // them, and status requests are repeated.
+            // No request was sent for these callers. A status request is repeated; any other caller
+            // waits for a setting that is no longer desired, which the `Retain` request removes.
             match waiter {
                 Waiter::Status(_) => {
-                    self.send_request(whole(RequestKind::Status(Empty {})), vec![waiter]).await?;
+                    self.send_request(global_request(RequestKind::Status(Empty {})), vec![waiter])
+                        .await?;
                 }
                 Waiter::Done(_) | Waiter::Bound(_) => waiter.respond(&ResponseKind::Done(Empty {})),
             }
@@ -373,7 +377,7 @@ impl Service {
 
     /// Opens a connection and exchanges `Hello`. `None` if no process exists and none is needed.
     async fn connect(&mut self) -> Result<Option<Channel>, String> {
-        let program = self.load().await.map_err(|error| failure::chain(&error))?;
+        let program = self.load_program().await.map_err(|error| failure::chain(&error))?;
         let stream = match fd_socket::connect(&self.options.socket) {
             Ok(stream) => stream,
             Err(error) if is_not_listening(&error) => {
@@ -395,7 +399,7 @@ impl Service {
         Ok(Some(channel))
     }
 
-    async fn load(&mut self) -> Result<Arc<DetachedProgram>, Error> {
+    async fn load_program(&mut self) -> Result<Arc<DetachedProgram>, Error> {
         if let Some(program) = &self.program {
             return Ok(Arc::clone(program));
         }
@@ -447,6 +451,7 @@ impl Waiter {
                 let status = status.clone().parse().map(Some);
                 drop(reply.send(status.map_err(|error| refused(&error.to_string()))));
             }
+            // The service has answered by itself, because no process runs.
             (Self::Status(reply), _) => drop(reply.send(Ok(None))),
         }
     }
@@ -461,7 +466,7 @@ impl Waiter {
 }
 
 /// A request that concerns the whole process.
-fn whole(kind: RequestKind) -> PendingRequest {
+fn global_request(kind: RequestKind) -> PendingRequest {
     PendingRequest { subject: Subject::Whole, kind, descriptor: None }
 }
 

@@ -9,7 +9,7 @@ use crate::{PeerStates, SandboxId, TunnelStatus};
 /// State of the datapath process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// Sandboxes with DNS, in order.
+    /// The sandboxes in which DNS is served, sorted by ID.
     pub sandboxes: Vec<SandboxId>,
     /// The DNS records of each network: their owners, with [`crate::RecordSet::fingerprint`].
     pub networks: BTreeMap<NetworkId, BTreeMap<String, u64>>,

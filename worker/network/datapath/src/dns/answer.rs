@@ -62,22 +62,22 @@ pub fn answer(
         return Outcome::Ignore;
     }
     if query.metadata.op_code != OpCode::Query {
-        return refuse(&query, ResponseCode::NotImp);
+        return error_reply(&query, ResponseCode::NotImp);
     }
     let [question] = &*query.queries else {
-        return refuse(&query, ResponseCode::FormErr);
+        return error_reply(&query, ResponseCode::FormErr);
     };
     if query.edns.as_ref().is_some_and(|edns| edns.version() != 0) {
-        return refuse(&query, ResponseCode::BADVERS);
+        return error_reply(&query, ResponseCode::BADVERS);
     }
     match records(question, view, zone, random) {
         Some(answers) => {
             let mut reply = response(&query, ResponseCode::NoError);
             reply.metadata.authoritative = true;
             reply.answers = answers;
-            encode(reply, limit(&query, transport))
+            encode(reply, size_limit(&query, transport))
         }
-        None if is_local_only(question, view) => refuse(&query, ResponseCode::NXDomain),
+        None if is_local_only(question, view) => error_reply(&query, ResponseCode::NXDomain),
         None => Outcome::Forward,
     }
 }
@@ -86,12 +86,13 @@ pub fn answer(
 #[must_use]
 pub fn failure(packet: &[u8]) -> Outcome {
     match Message::from_vec(packet) {
-        Ok(query) => refuse(&query, ResponseCode::ServFail),
+        Ok(query) => error_reply(&query, ResponseCode::ServFail),
         Err(_) => malformed(packet),
     }
 }
 
-/// Creates the records for a question about a local name; none if it has no records of that type.
+/// The records that answer a question: `None` if the name is unknown here, and an empty list if the
+/// name exists but has no records of the requested type.
 fn records(
     question: &Query,
     view: &SandboxView,
@@ -143,7 +144,7 @@ fn address_records(
     addresses.into_iter().map(record).collect()
 }
 
-/// Whether an unknown name must not be forwarded, because the client tries its search list.
+/// Whether an unknown name gets NXDOMAIN at once, so that the client tries its search list.
 fn is_local_only(question: &Query, view: &SandboxView) -> bool {
     view.forwarding.keeps_single_labels
         && question.name().num_labels() == 1
@@ -165,14 +166,14 @@ fn response(query: &Message, code: ResponseCode) -> Message {
     reply
 }
 
-fn refuse(query: &Message, code: ResponseCode) -> Outcome {
+fn error_reply(query: &Message, code: ResponseCode) -> Outcome {
     // Repeats at most one question, so that a flood of rejected queries costs little.
     let mut reply = response(query, code);
     reply.queries.truncate(1);
     encode(reply, UDP_BYTES_DEFAULT)
 }
 
-/// Creates a format error for a packet that resembles a query.
+/// Answers an unparsable packet with FORMERR, provided that it has the header of a query.
 fn malformed(packet: &[u8]) -> Outcome {
     let Some(header) = packet.first_chunk::<HEADER_BYTES>() else {
         return Outcome::Ignore;
@@ -183,13 +184,13 @@ fn malformed(packet: &[u8]) -> Outcome {
     }
     let mut reply = [0; HEADER_BYTES];
     reply[..2].copy_from_slice(&header[..2]);
-    // Copies the opcode and the recursion flag, and sets the format error.
+    // Byte 2: QR (response), with the opcode and RD of the query. Byte 3: RA, and code 1 (FORMERR).
     reply[2] = 0x80 | header[2] & 0x79;
     reply[3] = 0x80 | 1;
     Outcome::Reply(reply.to_vec())
 }
 
-fn limit(query: &Message, transport: Transport) -> usize {
+fn size_limit(query: &Message, transport: Transport) -> usize {
     match (transport, &query.edns) {
         (Transport::Tcp, _) => usize::from(u16::MAX),
         (Transport::Udp, None) => UDP_BYTES_DEFAULT,
@@ -206,11 +207,11 @@ fn encode(mut reply: Message, limit: usize) -> Outcome {
         match reply.to_vec() {
             Ok(bytes) if bytes.len() <= limit => return Outcome::Reply(bytes),
             Ok(bytes) if !reply.answers.is_empty() => {
-                // The records of one response have similar lengths.
+                // Estimate how many records to drop, assuming that all have about the same length.
                 let count = reply.answers.len();
                 let surplus = (bytes.len() - limit) * count / (bytes.len() - HEADER_BYTES);
-                let fits = count.saturating_sub(surplus.max(1));
-                reply.answers.truncate(fits);
+                let kept_count = count.saturating_sub(surplus.max(1));
+                reply.answers.truncate(kept_count);
                 reply.metadata.truncation = true;
             }
             // Only a question that cannot be encoded remains.

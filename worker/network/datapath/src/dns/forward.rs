@@ -21,11 +21,11 @@ use crate::namespace;
 pub const SERVER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Maximum number of concurrent queries, as in Docker, in total and per sandbox.
-const QUESTIONS_MAX: usize = 1024;
-const SANDBOX_QUESTIONS_MAX: usize = 256;
+const QUERIES_MAX: usize = 1024;
+const SANDBOX_QUERIES_MAX: usize = 256;
 
-/// How long a server that did not respond is asked last. Only one query in this time waits for it.
-const SILENCE_PAUSE: Duration = Duration::from_secs(5);
+/// How long a server that has timed out is tried after all other servers.
+const DEMOTION: Duration = Duration::from_secs(5);
 
 /// Response codes after which the next server is tried. They are the low half of byte 3 of the
 /// header.
@@ -40,33 +40,33 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { all: std::sync::Arc::new(Semaphore::new(QUESTIONS_MAX)) }
+        Self { all: std::sync::Arc::new(Semaphore::new(QUERIES_MAX)) }
     }
 }
 
 /// Forwards the queries of one sandbox.
 #[derive(Debug)]
 pub struct Forwarder {
-    /// In the order of `resolv.conf`, which has a meaning: the first one can know internal names.
+    /// In the order of `resolv.conf`, because only the first server may know internal names.
     servers: Vec<Server>,
     /// The namespace from which queries are sent, if not the node's.
     namespace: Option<Rc<OwnedFd>>,
     limits: Limits,
-    own: std::sync::Arc<Semaphore>,
+    sandbox_permits: std::sync::Arc<Semaphore>,
 }
 
 #[derive(Debug)]
 struct Server {
     address: SocketAddr,
     /// While the server does not respond: the time until which other servers are tried first.
-    last_until: Cell<Option<Instant>>,
+    demoted_until: Cell<Option<Instant>>,
 }
 
 /// Permission for one concurrent query.
 #[derive(Debug)]
 pub struct Permit {
     _all: OwnedSemaphorePermit,
-    _own: OwnedSemaphorePermit,
+    _sandbox: OwnedSemaphorePermit,
 }
 
 impl Forwarder {
@@ -75,7 +75,7 @@ impl Forwarder {
     pub fn new(forwarding: &Forwarding, namespace: &Rc<OwnedFd>, limits: &Limits) -> Self {
         let servers = forwarding.servers.iter().take(SERVERS_MAX);
         let server =
-            |address: &SocketAddr| Server { address: *address, last_until: Cell::new(None) };
+            |address: &SocketAddr| Server { address: *address, demoted_until: Cell::new(None) };
         Self {
             servers: servers.map(server).collect(),
             namespace: match forwarding.origin {
@@ -83,7 +83,7 @@ impl Forwarder {
                 QueryNamespace::Sandbox => Some(Rc::clone(namespace)),
             },
             limits: limits.clone(),
-            own: std::sync::Arc::new(Semaphore::new(SANDBOX_QUESTIONS_MAX)),
+            sandbox_permits: std::sync::Arc::new(Semaphore::new(SANDBOX_QUERIES_MAX)),
         }
     }
 
@@ -93,7 +93,7 @@ impl Forwarder {
             return None;
         }
         Some(Permit {
-            _own: std::sync::Arc::clone(&self.own).try_acquire_owned().ok()?,
+            _sandbox: std::sync::Arc::clone(&self.sandbox_permits).try_acquire_owned().ok()?,
             _all: std::sync::Arc::clone(&self.limits.all).try_acquire_owned().ok()?,
         })
     }
@@ -110,36 +110,37 @@ impl Forwarder {
         _permit: &Permit,
     ) -> Option<Vec<u8>> {
         let question = question(packet)?;
-        let mut last = None;
+        let mut last_failure = None;
         for server in self.ordered(Instant::now()) {
-            let mut ours = packet.to_vec();
-            ours[..2].copy_from_slice(&random.random::<[u8; 2]>());
-            if server.last_until.get().is_some() {
-                server.pause(Instant::now());
+            let mut upstream_query = packet.to_vec();
+            upstream_query[..2].copy_from_slice(&random.random::<[u8; 2]>());
+            // Renew a demotion first, so that concurrent queries do not also wait for this server.
+            if server.demoted_until.get().is_some() {
+                server.demote(Instant::now());
             }
-            let exchange = self.query_server(server.address, &ours, question, transport);
+            let exchange = self.query_server(server.address, &upstream_query, question, transport);
             let mut reply = match timeout_at(Instant::now() + SERVER_TIMEOUT, exchange).await {
                 Ok(Ok(reply)) => reply,
                 Ok(Err(_)) => continue,
                 Err(_) => {
-                    server.pause(Instant::now());
+                    server.demote(Instant::now());
                     continue;
                 }
             };
-            server.last_until.set(None);
+            server.demoted_until.set(None);
             reply[..2].copy_from_slice(&packet[..2]);
             if !matches!(reply[3] & 0xf, SERVER_FAILURE | REFUSED) {
                 return Some(reply);
             }
-            last = Some(reply);
+            last_failure = Some(reply);
         }
-        last
+        last_failure
     }
 
     /// The servers in the order in which a new query tries them.
     fn ordered(&self, now: Instant) -> Vec<&Server> {
         let mut servers: Vec<&Server> = self.servers.iter().collect();
-        servers.sort_by_key(|server| server.last_until.get().is_some_and(|until| until > now));
+        servers.sort_by_key(|server| server.demoted_until.get().is_some_and(|until| until > now));
         servers
     }
 
@@ -164,7 +165,7 @@ impl Forwarder {
     ) -> io::Result<Vec<u8>> {
         // A separate socket per query: its random port makes spoofed responses harder.
         let open = move || {
-            let socket = std::net::UdpSocket::bind((any(server), 0))?;
+            let socket = std::net::UdpSocket::bind((wildcard_address(server), 0))?;
             socket.set_nonblocking(true)?;
             Ok(socket)
         };
@@ -185,6 +186,7 @@ impl Forwarder {
                 // Larger than our buffer: let the client repeat the query over TCP.
                 reply.truncate(HEADER_BYTES + question.len());
                 reply[2] |= TRUNCATED;
+                // The counts of answer, authority and additional records.
                 reply[6..HEADER_BYTES].fill(0);
             } else {
                 reply.truncate(count);
@@ -226,8 +228,8 @@ impl Forwarder {
 }
 
 impl Server {
-    fn pause(&self, now: Instant) {
-        self.last_until.set(Some(now + SILENCE_PAUSE));
+    fn demote(&self, now: Instant) {
+        self.demoted_until.set(Some(now + DEMOTION));
     }
 }
 
@@ -235,7 +237,7 @@ const HEADER_BYTES: usize = 12;
 /// The truncation flag, in byte 2 of the header.
 const TRUNCATED: u8 = 0x02;
 
-fn any(server: SocketAddr) -> IpAddr {
+fn wildcard_address(server: SocketAddr) -> IpAddr {
     match server {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
@@ -253,11 +255,11 @@ fn question(packet: &[u8]) -> Option<&[u8]> {
             64.. => return None,
         }
     }
-    // Name, type and class.
+    // The zero byte that ends the name is followed by type and class, of two bytes each.
     packet.get(HEADER_BYTES..at + 5)
 }
 
-/// Whether a packet is the response to our query: same ID, same question.
+/// Whether `reply` has the ID of `packet`, the response flag (0x80) and the expected question.
 fn is_answer(reply: &[u8], packet: &[u8], expected: &[u8]) -> bool {
     reply.len() >= HEADER_BYTES
         && reply[..2] == packet[..2]
@@ -281,8 +283,8 @@ mod tests {
             ordered.iter().map(|server| server.address).collect()
         };
         assert_eq!(order(now), servers);
-        forwarder.servers[0].pause(now);
+        forwarder.servers[0].demote(now);
         assert_eq!(order(now), [servers[1], servers[2], servers[0]]);
-        assert_eq!(order(now + SILENCE_PAUSE), servers);
+        assert_eq!(order(now + DEMOTION), servers);
     }
 }

@@ -20,7 +20,7 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    /// Listens in a namespace.
+    /// Listens on [`DNS_ADDRESS`] in a network namespace. Port 0 lets the kernel choose.
     pub fn open(namespace: &OwnedFd, port: u16) -> io::Result<Self> {
         namespace::within(namespace, || {
             let udp = socket(Type::DGRAM, Protocol::UDP, port)?;
@@ -45,7 +45,7 @@ fn socket(kind: Type, protocol: Protocol, port: u16) -> io::Result<Socket> {
         // Connections of an earlier process may still exist.
         socket.set_reuse_address(true)?;
     }
-    // The loopback interface may still be down.
+    // `IP_FREEBIND` permits binding while the loopback interface is still down.
     socket.set_freebind_v4(true)?;
     socket.bind(&SockAddr::from(SocketAddr::from((DNS_ADDRESS, port))))?;
     Ok(socket)

@@ -30,7 +30,7 @@ pub fn name(text: &str) -> Option<Name> {
     Name::from_labels(text.split('.').map(str::as_bytes)).ok()
 }
 
-/// Returns the address of a reverse lookup name.
+/// Parses a reverse lookup name, such as `2.0.0.10.in-addr.arpa`. The inverse of [`reverse`].
 #[must_use]
 pub fn reversed(key: &str) -> Option<IpAddr> {
     if let Some(digits) = key.strip_suffix(".in-addr.arpa") {
@@ -44,6 +44,7 @@ pub fn reversed(key: &str) -> Option<IpAddr> {
     let digits = key.strip_suffix(".ip6.arpa")?;
     let mut value = 0_u128;
     let mut labels = digits.rsplit('.');
+    // Each of the 32 hex digits of the address is a label of its own.
     for _ in 0..32 {
         let label = labels.next()?;
         if label.len() != 1 {
@@ -85,7 +86,7 @@ mod tests {
             let address: IpAddr = address.parse().unwrap();
             assert_eq!(reversed(&reverse(address)), Some(address));
         }
-        for odd in [
+        for invalid in [
             "in-addr.arpa",
             "1.2.3.in-addr.arpa",
             "1.2.3.4.5.in-addr.arpa",
@@ -93,7 +94,7 @@ mod tests {
             "x.ip6.arpa",
             "web",
         ] {
-            assert_eq!(reversed(odd), None, "{odd}");
+            assert_eq!(reversed(invalid), None, "{invalid}");
         }
     }
 

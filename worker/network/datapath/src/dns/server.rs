@@ -22,7 +22,7 @@ use crate::namespace::Identity;
 const BATCH_MAX: usize = 32;
 
 /// Longest query in bytes; longer packets are invalid.
-const QUESTION_BYTES_MAX: usize = 4096;
+const QUERY_BYTES_MAX: usize = 4096;
 
 /// DNS server for all sandboxes of the node. Clones share all state.
 #[derive(Clone)]
@@ -83,7 +83,7 @@ impl Server {
             shared: Rc::new(Shared {
                 zone: RefCell::default(),
                 random: RefCell::new(StdRng::from_seed(seed)),
-                buffer: RefCell::new(vec![0; QUESTION_BYTES_MAX]),
+                buffer: RefCell::new(vec![0; QUERY_BYTES_MAX]),
                 sandboxes: RefCell::default(),
                 limits: Limits::default(),
                 tasks: TaskTracker::new(),
@@ -113,7 +113,7 @@ impl Server {
             known.set_view(view, &self.shared.limits);
             return Ok(known.ports);
         }
-        // Release the port first.
+        // The new sockets may need the port of the old ones, so stop those first.
         self.remove(&id);
         let sockets = Sockets::open(&namespace, view.dns_port)?;
         self.add(id, view, namespace, sockets)
@@ -141,16 +141,15 @@ impl Server {
             end: CancellationToken::new(),
         });
         let ports = sandbox.ports;
-        for is_udp in [true, false] {
+        for transport in [Transport::Udp, Transport::Tcp] {
             let shared = Rc::clone(&self.shared);
             let sandbox = Rc::clone(&sandbox);
             self.shared.tasks.spawn_local(async move {
                 let end = sandbox.end.clone();
                 let serve = async {
-                    if is_udp {
-                        shared.serve_udp(&sandbox).await;
-                    } else {
-                        tcp::serve(&shared, &sandbox).await;
+                    match transport {
+                        Transport::Udp => shared.serve_udp(&sandbox).await,
+                        Transport::Tcp => tcp::serve(&shared, &sandbox).await,
                     }
                 };
                 tokio::select! {
@@ -160,9 +159,9 @@ impl Server {
                 }
             });
         }
-        let before = self.shared.sandboxes.borrow_mut().insert(id, sandbox);
-        if let Some(before) = before {
-            before.end.cancel();
+        let replaced = self.shared.sandboxes.borrow_mut().insert(id, sandbox);
+        if let Some(replaced) = replaced {
+            replaced.end.cancel();
         }
         Ok(ports)
     }
@@ -174,13 +173,13 @@ impl Server {
         }
     }
 
-    /// The sandboxes, in order.
+    /// The IDs of the served sandboxes, sorted.
     pub fn sandboxes(&self) -> Vec<SandboxId> {
         self.shared.sandboxes.borrow().keys().cloned().collect()
     }
 
-    /// Stops listening and returns the state for another process. Queries that wait in the sockets
-    /// are answered there, received ones here.
+    /// Stops listening and returns the state for a successor process. The successor answers the
+    /// queries that still wait in the sockets, and this process those that it has already read.
     pub fn hand_over(&self) -> io::Result<Vec<SandboxHandover>> {
         let sandboxes = self.shared.sandboxes.borrow();
         let hand_over = |(id, sandbox): (&SandboxId, &Rc<Sandbox>)| {
@@ -277,7 +276,7 @@ impl Shared {
     async fn serve_udp(self: &Rc<Self>, sandbox: &Rc<Sandbox>) {
         while sandbox.udp.readable().await.is_ok() {
             for _ in 0..BATCH_MAX {
-                if !self.take_packet(sandbox) {
+                if !self.handle_packet(sandbox) {
                     break;
                 }
             }
@@ -285,12 +284,12 @@ impl Shared {
         }
     }
 
-    /// Handles one packet. Returns whether there was one.
-    fn take_packet(self: &Rc<Self>, sandbox: &Rc<Sandbox>) -> bool {
+    /// Handles one UDP packet. Returns whether more packets may be waiting.
+    fn handle_packet(self: &Rc<Self>, sandbox: &Rc<Sandbox>) -> bool {
         let mut buffer = self.buffer.borrow_mut();
         let (length, from) = match sandbox.udp.try_recv_from(&mut buffer) {
             Ok(received) => received,
-            // The kernel reports that the receiver of an earlier response has closed its socket.
+            // `ConnectionRefused` only concerns an earlier response, so reading can continue.
             Err(error) => return error.kind() == ErrorKind::ConnectionRefused,
         };
         match self.answer(sandbox, &buffer[..length], Transport::Udp) {

@@ -1,4 +1,4 @@
-//! DNS over TCP.
+//! DNS over TCP, where each message is preceded by its length in two bytes.
 
 use std::io;
 use std::rc::Rc;
@@ -17,14 +17,14 @@ const CONNECTIONS_MAX: usize = 64;
 /// Idle timeout of a connection (RFC 7766 recommends a few seconds).
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Delay after reaching the limit of open files.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Delay after `accept` has failed, usually at the limit of open files.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Accepts connections until dropped.
 pub(super) async fn serve(shared: &Rc<Shared>, sandbox: &Rc<Sandbox>) {
     loop {
         let Ok((stream, _)) = sandbox.tcp.accept().await else {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
         if sandbox.connections.get() >= CONNECTIONS_MAX {
@@ -34,7 +34,7 @@ pub(super) async fn serve(shared: &Rc<Shared>, sandbox: &Rc<Sandbox>) {
         let shared = Rc::clone(shared);
         let sandbox = Rc::clone(sandbox);
         shared.tasks().clone().spawn_local(async move {
-            // An error means that the client has closed the connection.
+            // After a timeout or an I/O error, closing the connection is all that remains to do.
             let _ = serve_connection(&shared, &sandbox, stream).await;
             sandbox.connections.set(sandbox.connections.get() - 1);
         });
@@ -48,14 +48,14 @@ async fn serve_connection(
     mut stream: TcpStream,
 ) -> io::Result<()> {
     loop {
-        let question = tokio::select! {
-            question = timeout(IDLE_TIMEOUT, receive(&mut stream)) => question??,
+        let query = tokio::select! {
+            query = timeout(IDLE_TIMEOUT, receive(&mut stream)) => query??,
             () = sandbox.end.cancelled() => return Ok(()),
         };
-        let outcome = match shared.answer(sandbox, &question, Transport::Tcp) {
+        let outcome = match shared.answer(sandbox, &query, Transport::Tcp) {
             Outcome::Forward => {
                 let forwarder = Shared::forwarder(sandbox);
-                shared.forward(&forwarder, &question, Transport::Tcp).await
+                shared.forward(&forwarder, &query, Transport::Tcp).await
             }
             outcome @ (Outcome::Reply(_) | Outcome::Ignore) => outcome,
         };
@@ -72,7 +72,7 @@ async fn serve_connection(
 
 async fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let length = stream.read_u16().await?;
-    let mut question = vec![0; usize::from(length)];
-    stream.read_exact(&mut question).await?;
-    Ok(question)
+    let mut query = vec![0; usize::from(length)];
+    stream.read_exact(&mut query).await?;
+    Ok(query)
 }

@@ -23,6 +23,7 @@ pub struct Zone {
 struct NetworkZone {
     /// Name of the network, in lower case.
     name: String,
+    /// By owner, which is the ID of a service or of a container without a service.
     sets: HashMap<Rc<str>, Rc<RecordSet>>,
     by_name: HashMap<Box<str>, Vec<RecordRef>>,
     by_address: HashMap<IpAddr, Vec<RecordRef>>,
@@ -73,7 +74,7 @@ impl Zone {
         }
     }
 
-    /// Removes the sets of all other owners.
+    /// Removes the sets whose owners are not in `owners`.
     pub fn retain_owners(&mut self, network: NetworkId, owners: &HashSet<String>) {
         if let Some(network) = self.networks.get_mut(&network) {
             let is_gone = |owner: &&Rc<str>| !owners.contains(&***owner);
@@ -88,7 +89,7 @@ impl Zone {
         self.networks.remove(&network);
     }
 
-    /// Removes all other networks.
+    /// Removes the networks for which `keep` returns false.
     pub fn retain_networks(&mut self, keep: impl Fn(NetworkId) -> bool) {
         self.networks.retain(|network, _| keep(*network));
     }
@@ -98,15 +99,15 @@ impl Zone {
         self.down = down;
     }
 
-    /// Resolves a lower-case name for a sandbox on `networks`. The first network that knows it
-    /// answers; `None` if none does.
+    /// Resolves a lower-case name, with or without the suffix `.NETWORK`, for a sandbox on
+    /// `networks`. The first network that knows the name answers; `None` if none does.
     pub fn find(&self, networks: &[NetworkId], name: &str) -> Option<Found> {
         let mut known = networks.iter().filter_map(|id| self.networks.get(id));
         known.find_map(|network| {
             let found = network.find(name, &self.down);
             found.or_else(|| {
-                let short = name.strip_suffix(&*network.name)?.strip_suffix('.')?;
-                network.find(short, &self.down)
+                let unqualified = name.strip_suffix(&*network.name)?.strip_suffix('.')?;
+                network.find(unqualified, &self.down)
             })
         })
     }
@@ -125,7 +126,7 @@ impl Zone {
         networks.map(|(id, network)| (*id, network.sets.iter().map(set).collect())).collect()
     }
 
-    /// All records, for another process.
+    /// All records, for the handover to a successor process.
     pub fn records(&self) -> Vec<NetworkRecords> {
         let records = |(id, network): (&NetworkId, &NetworkZone)| NetworkRecords {
             network: *id,
@@ -189,7 +190,7 @@ impl NetworkZone {
         (!refs.is_empty()).then(|| self.collect_addresses(&refs, ServiceAnswer::Tasks, down))
     }
 
-    /// Collects the addresses of several positions: owners can share an alias.
+    /// Collects the addresses of all `refs`. There are several if services share an alias.
     fn collect_addresses(
         &self,
         refs: &[RecordRef],
@@ -208,7 +209,7 @@ impl NetworkZone {
                 }
                 None if answer == ServiceAnswer::Tasks || set.virtual_ips.is_empty() => {
                     found.is_virtual = false;
-                    found.addresses.extend(serving(set, down));
+                    found.addresses.extend(serving_addresses(set, down));
                 }
                 None => found.addresses.extend(&set.virtual_ips),
             }
@@ -232,7 +233,7 @@ impl NetworkZone {
 
 /// Addresses of the tasks behind a service name. Tasks on dead nodes are left out, unless all nodes
 /// are dead: then this node is more likely the partitioned one.
-fn serving(set: &RecordSet, down: &HashSet<NodeId>) -> Vec<IpAddr> {
+fn serving_addresses(set: &RecordSet, down: &HashSet<NodeId>) -> Vec<IpAddr> {
     let is_up = |task: &&TaskRecord| task.node.is_none_or(|node| !down.contains(&node));
     let serving = || set.tasks.iter().filter(|task| task.is_serving);
     let mut addresses: Vec<_> =

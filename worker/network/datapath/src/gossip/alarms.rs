@@ -20,7 +20,7 @@ use super::swim::TimerEvent;
 pub(super) struct Alarms {
     /// By due time, and by a serial number that keeps alarms with equal times in order.
     pending: BTreeMap<(Instant, u64), TimerEvent>,
-    count: u64,
+    last_serial: u64,
     timer: AsyncFd<OwnedFd>,
     /// The time for which the timer is set.
     set_for: Option<Instant>,
@@ -32,32 +32,33 @@ impl Alarms {
         let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
         // SAFETY: an OwnedFd keeps its descriptor open and the same for as long as it lives.
         let timer = unsafe { AsyncFd::register(timer) }?;
-        Ok(Self { pending: BTreeMap::new(), count: 0, timer, set_for: None })
+        Ok(Self { pending: BTreeMap::new(), last_serial: 0, timer, set_for: None })
     }
 
     pub(super) fn add(&mut self, at: Instant, alarm: TimerEvent) {
-        self.count += 1;
-        self.pending.insert((at, self.count), alarm);
+        self.last_serial += 1;
+        self.pending.insert((at, self.last_serial), alarm);
     }
 
     /// Removes the earliest alarm, if it is due.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<TimerEvent> {
         let first = self.pending.first_entry();
-        Some(first.filter(|entry| entry.key().0 <= now)?.remove())
+        Some(first.filter(|entry| matches!(entry.key(), (due_at, _) if *due_at <= now))?.remove())
     }
 
-    /// Waits for the first alarm that cannot wait for another event. May return earlier. Cancel
-    /// safe.
+    /// Waits until an alarm is due, but may return earlier. Alarms for which `can_wait` is true
+    /// cause no wake-up: the caller handles them at the next one. Cancel safe.
     pub(super) async fn wait(&mut self, can_wait: impl Fn(&TimerEvent) -> bool) -> io::Result<()> {
         let next = self.pending.iter().find(|(_, alarm)| !can_wait(alarm));
         if let Some(((at, _), _)) = next
             && self.set_for != Some(*at)
         {
             // Zero would stop the timer.
-            let left = at.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
+            let remaining =
+                at.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
             let times = Itimerspec {
                 it_interval: Timespec::default(),
-                it_value: left.try_into().map_err(io::Error::other)?,
+                it_value: remaining.try_into().map_err(io::Error::other)?,
             };
             timerfd_settime(self.timer.get_ref(), TimerfdTimerFlags::empty(), &times)?;
             self.set_for = Some(*at);

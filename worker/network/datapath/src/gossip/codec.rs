@@ -1,8 +1,8 @@
 //! Encoding of packets before encryption.
 //!
 //! Numbers are big-endian. An identity consists of the node ID (25 characters), its generation (8
-//! bytes) and its address (family 4 or 6, address, port). A message consists of its number and its
-//! fields.
+//! bytes) and its address (family 4 or 6, address, port). A message consists of a tag byte for its
+//! kind, and then its probe number and the identity of a third node, if it has them.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -12,10 +12,10 @@ use types::id::ID_LEN;
 
 use super::identity::Identity;
 
-/// Longest identity in bytes.
+/// Longest identity in bytes: node ID, generation, family, IPv6 address and port.
 pub const IDENTITY_BYTES_MAX: usize = ID_LEN + 8 + 1 + 16 + 2;
 
-/// Longest member in bytes.
+/// Longest member in bytes: identity, incarnation and state.
 const MEMBER_BYTES_MAX: usize = IDENTITY_BYTES_MAX + 2 + 1;
 
 /// Encoding and decoding errors.
@@ -45,7 +45,7 @@ impl foca::Codec<Identity> for Codec {
         put_identity(src, &mut bytes);
         bytes.put_u16(*src_incarnation);
         put_identity(dst, &mut bytes);
-        let (number, probe, identity) = match message {
+        let (tag, probe, identity) = match message {
             Message::Ping(probe) => (1, Some(*probe), None),
             Message::Ack(probe) => (2, Some(*probe), None),
             Message::PingReq { target, probe_number } => (3, Some(*probe_number), Some(target)),
@@ -62,7 +62,7 @@ impl foca::Codec<Identity> for Codec {
             Message::Broadcast => (10, None, None),
             Message::TurnUndead => (11, None, None),
         };
-        bytes.put_u8(number);
+        bytes.put_u8(tag);
         bytes.extend(probe);
         if let Some(identity) = identity {
             put_identity(identity, &mut bytes);
@@ -74,14 +74,14 @@ impl foca::Codec<Identity> for Codec {
         let src = take_identity(&mut buf)?;
         let src_incarnation = buf.try_get_u16().map_err(|_| Error::Short)?;
         let dst = take_identity(&mut buf)?;
-        let number = byte(&mut buf)?;
-        let message = match number {
+        let tag = byte(&mut buf)?;
+        let message = match tag {
             1 => Message::Ping(byte(&mut buf)?),
             2 => Message::Ack(byte(&mut buf)?),
             3..=6 => {
                 let probe_number = byte(&mut buf)?;
                 let identity = take_identity(&mut buf)?;
-                match number {
+                match tag {
                     3 => Message::PingReq { target: identity, probe_number },
                     4 => Message::IndirectPing { origin: identity, probe_number },
                     5 => Message::IndirectAck { target: identity, probe_number },
@@ -123,7 +123,7 @@ impl foca::Codec<Identity> for Codec {
     }
 }
 
-/// The trait requires that a failed write leaves the buffer unchanged.
+/// Writes all bytes or none: [`foca::Codec`] requires that a failed write changes nothing.
 fn put(bytes: &[u8], mut buf: impl BufMut) -> Result<(), Error> {
     if buf.remaining_mut() < bytes.len() {
         return Err(Error::Full);
@@ -185,7 +185,7 @@ mod tests {
     fn identity() -> impl Strategy<Value = Identity> {
         (any::<u128>(), any::<u64>(), any::<SocketAddr>()).prop_map(
             |(node, generation, address)| {
-                // The flow label and the scope are local to this node.
+                // The IPv6 flow label and scope ID are not encoded, so clear them.
                 let address = SocketAddr::new(address.ip(), address.port());
                 Identity::new(NodeId::from_number(node), generation, address)
             },
@@ -230,9 +230,9 @@ mod tests {
             let mut bytes = Vec::new();
             Codec.encode_member(&member, &mut bytes).unwrap();
             prop_assert_eq!(Codec.decode_member(&bytes[..]).unwrap(), member.clone());
-            let mut little = [0; 20];
-            prop_assert_eq!(Codec.encode_member(&member, &mut little[..]), Err(Error::Full));
-            prop_assert_eq!(little, [0; 20]);
+            let mut too_small = [0; 20];
+            prop_assert_eq!(Codec.encode_member(&member, &mut too_small[..]), Err(Error::Full));
+            prop_assert_eq!(too_small, [0; 20]);
         }
 
         #[test]

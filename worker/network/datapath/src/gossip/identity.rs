@@ -9,12 +9,12 @@ use types::NodeId;
 /// the initial generation.
 const GENERATION_STEP: u64 = 1000;
 
-/// A renewal after this pause starts again with [`GENERATION_STEP`]. A node whose generation is
-/// still too low is rejected at every contact, which is much sooner.
+/// After this time without a renewal, the step falls back to [`GENERATION_STEP`]. A node whose
+/// generation is still too low renews much sooner, because peers reject it at every contact.
 const STEP_RESET_AFTER: Duration = Duration::from_secs(10);
 
-/// A step uses at most one in this many of the remaining generations. That is still thousands of
-/// years, and leaves room for two million renewals without a pause.
+/// A step is at most the remaining range of `u64` divided by this number, so that doubling cannot
+/// exhaust the range: it lasts for two million renewals in a row.
 const STEP_DIVISOR: u64 = 1 << 16;
 
 /// An incarnation of a node.
@@ -85,12 +85,13 @@ mod tests {
     fn node_rejoins_after_its_clock_was_set_back() {
         let address = "10.0.0.1:7946".parse().unwrap();
         let remembered = Identity::new(NodeId::from_number(1), 1_800_000_000_000, address);
-        let mut back = Identity::new(NodeId::from_number(1), 1_000_000, address);
+        let mut set_back = Identity::new(NodeId::from_number(1), 1_000_000, address);
         let mut refusals = 0;
-        while !back.win_addr_conflict(&remembered) {
-            back = back.renew().unwrap();
+        while !set_back.win_addr_conflict(&remembered) {
+            set_back = set_back.renew().unwrap();
             refusals += 1;
         }
+        // Doubling steps close a gap of 57 years after about 31 renewals.
         assert!(refusals < 40, "{refusals}");
     }
 
@@ -102,6 +103,7 @@ mod tests {
             identity = identity.renew_at(start + Duration::from_secs(second)).unwrap();
             identity.generation
         });
+        // The steps are 1000, 2000 and 4000, and after the pause 1000 and 2000 again.
         assert_eq!(generations, [1000, 3000, 7000, 8000, 10_000]);
     }
 

@@ -12,15 +12,16 @@ use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
 /// Bytes that encryption adds.
-pub const OVERHEAD_BYTES: usize = HEADER_BYTES + NONCE_BYTES + 16;
+pub const OVERHEAD_BYTES: usize = HEADER_BYTES + NONCE_BYTES + TAG_BYTES;
 
-/// Shortest key in bytes, the length of Swarm's keys.
+/// Shortest key in bytes, which is the length of gossip keys in Docker's swarm mode.
 pub const KEY_BYTES_MIN: usize = 16;
 
 const VERSION: u8 = 1;
 const HINT_BYTES: usize = 4;
 const HEADER_BYTES: usize = 1 + HINT_BYTES;
 const NONCE_BYTES: usize = 24;
+const TAG_BYTES: usize = 16;
 
 #[derive(Default)]
 pub struct Keyring {
@@ -81,12 +82,12 @@ impl Keyring {
         if header[0] != VERSION {
             return None;
         }
-        let fits = |key: &&Key| key.hint == header[1..];
+        let has_hint = |key: &&Key| key.hint == header[1..];
         let open = |key: &Key| {
             let payload = Payload { msg: sealed, aad: header };
             key.cipher.decrypt(&XNonce::from(*nonce), payload).ok()
         };
-        self.keys.iter().filter(fits).find_map(open)
+        self.keys.iter().filter(has_hint).find_map(open)
     }
 }
 
@@ -104,7 +105,7 @@ mod tests {
     #[test]
     fn nodes_communicate_during_key_rotation() {
         let mut random = StdRng::seed_from_u64(1);
-        // Previous, primary, next: during a rotation, nodes differ by at most one step.
+        // Three steps of a rotation; the first key encrypts. Nodes differ by at most one step.
         let steps = [ring(&[2, 1, 3]), ring(&[2, 3, 1]), ring(&[3, 2, 4])];
         for pair in steps.windows(2) {
             for (from, to) in [(&pair[0], &pair[1]), (&pair[1], &pair[0])] {

@@ -53,7 +53,7 @@ pub struct Gossip {
     advertise: SocketAddr,
     changes: mpsc::Sender<(Vec<Peer>, Keyring)>,
     view: GossipView,
-    /// A duplicate of the service's socket, for a successor.
+    /// A duplicate of the service's socket, for the handover to a successor process.
     socket: OwnedFd,
     _end: DropGuard,
 }
@@ -68,7 +68,8 @@ struct Service {
 }
 
 impl Gossip {
-    /// Starts gossip and sends the state of the peers to `states`.
+    /// Starts gossip and sends the state of the peers to `states`. `socket` is an already bound
+    /// socket to reuse; without one, `view.listen` is bound.
     pub fn start(
         view: GossipView,
         socket: Option<OwnedFd>,
@@ -77,26 +78,26 @@ impl Gossip {
         tasks: &TaskTracker,
     ) -> Result<Self, Error> {
         let keys = Keyring::new(&view.keys)?;
-        let listen = |source| Error::Listen { address: view.listen, source };
+        let listen_error = |source| Error::Listen { address: view.listen, source };
         let socket = match socket {
             Some(socket) => std::net::UdpSocket::from(socket),
-            None => std::net::UdpSocket::bind(view.listen).map_err(listen)?,
+            None => std::net::UdpSocket::bind(view.listen).map_err(listen_error)?,
         };
-        socket.set_nonblocking(true).map_err(listen)?;
-        let copy = socket.as_fd().try_clone_to_owned().map_err(listen)?;
-        let socket = UdpSocket::from_std(socket).map_err(listen)?;
+        socket.set_nonblocking(true).map_err(listen_error)?;
+        let socket_copy = socket.as_fd().try_clone_to_owned().map_err(listen_error)?;
+        let socket = UdpSocket::from_std(socket).map_err(listen_error)?;
         // Milliseconds since 1970, so that the generation exceeds that of every earlier process on
         // this node.
-        let since = Timestamp::now().since(Timestamp::default());
-        let generation = u64::try_from(since.as_millis()).unwrap_or_default();
+        let unix_time = Timestamp::now().since(Timestamp::default());
+        let generation = u64::try_from(unix_time.as_millis()).unwrap_or_default();
         let identity = Identity::new(view.node, generation, view.advertise);
         let mut random = StdRng::from_seed(seed);
         let mut swim = Swim::new(identity, random.random());
         swim.set_peers(&view.peers);
         let (changes, queue) = mpsc::channel(CHANGES_MAX);
         let end = CancellationToken::new();
-        let service =
-            Service { swim, keys, socket, random, alarms: Alarms::new().map_err(listen)?, states };
+        let alarms = Alarms::new().map_err(listen_error)?;
+        let service = Service { swim, keys, socket, random, alarms, states };
         let token = end.clone();
         tasks.spawn_local(async move {
             tokio::select! {
@@ -110,7 +111,7 @@ impl Gossip {
             advertise: view.advertise,
             changes,
             view,
-            socket: copy,
+            socket: socket_copy,
             _end: end.drop_guard(),
         })
     }
@@ -153,14 +154,15 @@ impl Service {
                     if readable.is_err() {
                         return;
                     }
-                    self.take_packets();
+                    self.receive_packets();
                 }
                 due = self.alarms.wait(|alarm| self.swim.can_wait(alarm)) => {
                     if due.is_err() {
                         return;
                     }
-                    // After a pause of this process, the response to a probe may be waiting.
-                    self.take_packets();
+                    // If this process was stalled, the response to a probe may be waiting in the
+                    // socket. Read it before the timer declares the probe failed.
+                    self.receive_packets();
                 }
             }
             self.handle_timers();
@@ -168,7 +170,7 @@ impl Service {
         }
     }
 
-    fn take_packets(&mut self) {
+    fn receive_packets(&mut self) {
         let mut buffer = [0; BUFFER_BYTES];
         for _ in 0..BATCH_MAX {
             match self.socket.try_recv_from(&mut buffer) {
@@ -177,7 +179,7 @@ impl Service {
                         self.swim.receive(&content);
                     }
                 }
-                // The kernel reports that an earlier packet was rejected.
+                // This error only concerns a packet sent earlier, so reading can continue.
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
                 Err(_) => return,
             }

@@ -31,7 +31,7 @@ pub const PROBE_PERIOD: Duration = Duration::from_millis(200);
 /// Time limit for a direct response before other nodes probe as well.
 const PROBE_RTT: Duration = Duration::from_millis(70);
 
-/// Time for a suspected node to object.
+/// Time for a suspected node to refute the suspicion.
 pub const SUSPICION: Duration = Duration::from_millis(400);
 
 /// Interval for spreading news, while there is any.
@@ -47,7 +47,7 @@ const CALLS_MAX: usize = 4;
 const PACKET_BYTES_MAX: usize = 1200;
 
 /// How long a dead incarnation is remembered.
-const REMEMBERED: Duration = Duration::from_secs(24 * 60 * 60);
+const DEAD_MEMBER_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimerEvent {
@@ -76,7 +76,7 @@ pub struct Swim {
     peers: BTreeMap<NodeId, SocketAddr>,
     effects: Vec<Effect>,
     /// Whether a [`TimerEvent::PeerChanges`] is scheduled.
-    spreads_changes: bool,
+    is_spread_scheduled: bool,
     /// Whether a node came or went since the last [`Self::take_changes`].
     has_changed: bool,
     /// Position in `silent` of the peer that is contacted next.
@@ -84,7 +84,7 @@ pub struct Swim {
     /// Peers that are dead or have not answered yet.
     silent: Vec<Identity>,
     /// The target and the number of the last probe, until the target has answered.
-    unanswered: Option<(NodeId, u8)>,
+    pending_probe: Option<(NodeId, u8)>,
 }
 
 impl Swim {
@@ -98,11 +98,11 @@ impl Swim {
             runtime: AccumulatingRuntime::new(),
             peers: BTreeMap::new(),
             effects: Vec::new(),
-            spreads_changes: false,
+            is_spread_scheduled: false,
             has_changed: true,
             next_call: 0,
             silent: Vec::new(),
-            unanswered: None,
+            pending_probe: None,
         };
         swim.effects.push(Effect::CallBack(Duration::ZERO, TimerEvent::Call));
         swim
@@ -116,12 +116,12 @@ impl Swim {
             .filter(|peer| peer.node != self.node)
             .map(|peer| (peer.node, peer.address))
             .collect();
-        // Errors here and below mean an invalid packet or a late timer event. Neither changes the
-        // state.
+        // In this file, errors of foca are ignored: they mean an invalid packet or a late timer
+        // event, and neither changes the state.
         let _ = self.foca.set_config(config(peers.len() + 1));
         self.peers = peers;
         self.note_change();
-        self.collect();
+        self.collect_effects();
     }
 
     /// Handles a received message.
@@ -130,23 +130,25 @@ impl Swim {
             return;
         };
         if let Message::Ack(number) = header.message {
-            self.unanswered.take_if(|probe| *probe == (header.src.node, number));
+            self.pending_probe.take_if(|probe| *probe == (header.src.node, number));
         }
         let is_valid = self.foca.handle_data(content, &mut self.runtime).is_ok();
-        // With a new generation, foca ignores packets for the old one, and sends no probes until it
-        // applies updates. Nodes that renew together would never hear each other, or notice a
-        // failure.
+        // After this node has renewed its generation, foca ignores packets addressed to the old
+        // one, and sends no probes until it applies an update. Nodes that renew at the same time
+        // would thus never find each other again, or notice a failure. So record the sender as
+        // alive here.
         let sender = foca::Member::new(header.src, header.src_incarnation, foca::State::Alive);
         let updates = (is_valid && header.dst.node == self.node).then_some(sender);
-        let _ = self.foca.apply_many(updates.into_iter(), true, &mut self.runtime);
-        self.collect();
+        let broadcast = true;
+        let _ = self.foca.apply_many(updates.into_iter(), broadcast, &mut self.runtime);
+        self.collect_effects();
     }
 
     /// Whether a timer event would send nothing now, so that it can be delivered with the next
     /// event.
     pub fn can_wait(&self, alarm: &TimerEvent) -> bool {
         match alarm {
-            TimerEvent::Protocol(Timer::SendIndirectProbe { .. }) => self.unanswered.is_none(),
+            TimerEvent::Protocol(Timer::SendIndirectProbe { .. }) => self.pending_probe.is_none(),
             TimerEvent::Call => self.silent.is_empty(),
             TimerEvent::Protocol(_) | TimerEvent::PeerChanges => false,
         }
@@ -159,18 +161,18 @@ impl Swim {
                 let _ = self.foca.handle_timer(timer, &mut self.runtime);
             }
             TimerEvent::PeerChanges => {
-                self.spreads_changes = false;
+                self.is_spread_scheduled = false;
                 if self.foca.updates_backlog() > 0 {
                     let _ = self.foca.gossip(&mut self.runtime);
                 }
             }
             TimerEvent::Call => {
-                self.call();
+                self.contact_silent_peers();
                 let effect = Effect::CallBack(CALL_PERIOD, TimerEvent::Call);
                 self.effects.push(effect);
             }
         }
-        self.collect();
+        self.collect_effects();
     }
 
     /// Returns the effects since the last call.
@@ -193,7 +195,7 @@ impl Swim {
     fn liveness(&self) -> HashMap<NodeId, Liveness> {
         let member = |member: &foca::Member<Identity>| {
             let liveness = match member.state() {
-                // A suspected node can still object.
+                // A suspected node counts as up, because it can still refute the suspicion.
                 foca::State::Alive | foca::State::Suspect => Liveness::Up,
                 foca::State::Down => Liveness::Down,
             };
@@ -211,12 +213,13 @@ impl Swim {
             .peers
             .iter()
             .filter(|(node, _)| is_silent(node))
+            // The generation of a silent peer is unknown, so 0 stands in for it.
             .map(|(node, address)| Identity::new(*node, 0, *address))
             .collect();
     }
 
-    /// Contacts some dead nodes; they respond with the nodes that they know.
-    fn call(&mut self) {
+    /// Contacts the next silent peers in turn; they respond with the nodes that they know.
+    fn contact_silent_peers(&mut self) {
         let count = self.silent.len().min(CALLS_MAX);
         for index in 0..count {
             let callee = self.silent[(self.next_call + index) % self.silent.len()];
@@ -226,7 +229,7 @@ impl Swim {
     }
 
     /// Converts foca's pending notifications, packets and timers to effects.
-    fn collect(&mut self) {
+    fn collect_effects(&mut self) {
         if std::iter::from_fn(|| self.runtime.to_notify()).count() > 0 {
             self.note_change();
         }
@@ -234,9 +237,9 @@ impl Swim {
             if let Ok(Message::Ping(number)) =
                 Codec.decode_header(&*content).map(|header| header.message)
             {
-                self.unanswered = Some((to.node, number));
+                self.pending_probe = Some((to.node, number));
             }
-            // The managers have the latest address.
+            // Prefer the address from the managers, which can be newer than the one from gossip.
             let address = self.peers.get(&to.node).copied().unwrap_or(to.address);
             self.effects.push(Effect::Send(address, content.to_vec()));
         }
@@ -244,8 +247,8 @@ impl Swim {
             let alarm = TimerEvent::Protocol(timer);
             self.effects.push(Effect::CallBack(after, alarm));
         }
-        if !self.spreads_changes && self.foca.updates_backlog() > 0 {
-            self.spreads_changes = true;
+        if !self.is_spread_scheduled && self.foca.updates_backlog() > 0 {
+            self.is_spread_scheduled = true;
             self.effects.push(Effect::CallBack(CHANGES_PERIOD, TimerEvent::PeerChanges));
         }
     }
@@ -264,7 +267,7 @@ fn config(nodes: usize) -> Config {
         suspect_to_down_after: SUSPICION,
         max_transmissions: NonZeroU8::new(transmissions).unwrap_or(NonZeroU8::MAX),
         max_packet_size: NonZeroUsize::new(packet_bytes).expect("the overhead is less"),
-        remove_down_after: Some(REMEMBERED),
+        remove_down_after: Some(DEAD_MEMBER_RETENTION),
         notify_down_members: true,
         ..Config::simple()
     }

@@ -10,6 +10,9 @@ use fd_socket::{Channel, Frame};
 use super::state::ProcessState;
 use super::take_over;
 
+/// ID of a response that answers no request.
+const EVENT_ID: u64 = 0;
+
 /// Serves a connection until it closes.
 pub(super) async fn serve(state: Rc<ProcessState>, mut channel: Channel) {
     // After an error or an invalid message the client must reconnect.
@@ -31,14 +34,15 @@ async fn serve_requests(state: &Rc<ProcessState>, channel: &mut Channel) -> io::
     }
     let welcome = Hello { protocol: PROTOCOL, release: state.release().to_owned() };
     send_response(channel, request.id, ResponseKind::Welcome(welcome)).await?;
-    let connection = state.register_daemon();
+    let connection_number = state.register_daemon();
     let mut peers = state.peers();
+    // A new daemon receives the current states at once, without waiting for a change.
     peers.mark_changed();
     loop {
         tokio::select! {
             frame = channel.receive() => {
                 let Some(frame) = frame? else { return Ok(()) };
-                let answer = handle_request(state, connection, frame).await?;
+                let answer = handle_request(state, connection_number, frame).await?;
                 channel.send(&answer, &[]).await?;
             }
             changed = peers.changed() => {
@@ -46,7 +50,7 @@ async fn serve_requests(state: &Rc<ProcessState>, channel: &mut Channel) -> io::
                     return Ok(());
                 }
                 let states = Peers::from(&*peers.borrow_and_update());
-                send_response(channel, 0, ResponseKind::Peers(states)).await?;
+                send_response(channel, EVENT_ID, ResponseKind::Peers(states)).await?;
             }
             () = state.ended() => return Ok(()),
         }
@@ -55,14 +59,14 @@ async fn serve_requests(state: &Rc<ProcessState>, channel: &mut Channel) -> io::
 
 async fn handle_request(
     state: &ProcessState,
-    connection: u64,
+    connection_number: u64,
     frame: Frame,
 ) -> io::Result<Response> {
     let Request { id, kind } = frame.decode()?;
     let response = match kind {
         None => ResponseKind::Refused(String::from("this release does not support the request")),
         // A later daemon has connected, and the earlier daemon must not undo its changes.
-        Some(_) if !state.is_latest_daemon(connection) => {
+        Some(_) if !state.is_latest_daemon(connection_number) => {
             ResponseKind::Refused(String::from("another daemon controls this process"))
         }
         Some(kind) => state

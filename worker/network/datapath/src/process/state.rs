@@ -58,8 +58,8 @@ impl ProcessState {
         self.latest_daemon.get()
     }
 
-    pub(super) fn is_latest_daemon(&self, number: u64) -> bool {
-        self.latest_daemon.get() == number
+    pub(super) fn is_latest_daemon(&self, connection_number: u64) -> bool {
+        self.latest_daemon.get() == connection_number
     }
 
     pub(super) fn peers(&self) -> watch::Receiver<PeerStates> {
@@ -89,7 +89,7 @@ impl ProcessState {
         self.end.cancelled().await;
     }
 
-    /// Forwards the gossip state to DNS.
+    /// Keeps DNS informed about the nodes that gossip considers dead.
     pub(super) async fn watch_peers(&self) {
         let mut peers = self.peers.subscribe();
         while peers.changed().await.is_ok() {
@@ -103,7 +103,7 @@ impl ProcessState {
         }
     }
 
-    /// Waits for queries that were received before the stop.
+    /// Stops gossip, the tunnel and DNS, and waits until the received queries are answered.
     pub(super) async fn finish(&self) {
         drop(self.gossip.take());
         drop(self.encryption.take());
@@ -146,7 +146,7 @@ impl ProcessState {
         done
     }
 
-    /// Serves a sandbox, with only its namespace or also with the sockets of a previous process.
+    /// Serves a sandbox. `descriptors` has its namespace, and in a handover also its DNS sockets.
     fn set_sandbox(&self, sandbox: Sandbox, descriptors: Vec<OwnedFd>) -> Result<ResponseKind> {
         let (id, view) = sandbox.parse()?;
         let mut descriptors = descriptors.into_iter();
@@ -184,15 +184,15 @@ impl ProcessState {
         {
             return Ok(running.change(view)?);
         }
-        // Keep the socket if only the description of this node has changed.
-        let kept = match &*gossip {
+        // If only the node's ID or advertised address has changed, the socket can be reused.
+        let current_socket = match &*gossip {
             Some(running) if running.view().listen == view.listen => Some(running.socket()?),
             Some(_) | None => None,
         };
         let mut seed = [0; 32];
         getrandom::fill(&mut seed)?;
         let states = self.peers.clone();
-        let started = Gossip::start(view, socket.or(kept), seed, states, &self.tasks)?;
+        let started = Gossip::start(view, socket.or(current_socket), seed, states, &self.tasks)?;
         *gossip = Some(started);
         Ok(())
     }
@@ -235,7 +235,7 @@ impl ProcessState {
         }
     }
 
-    /// Stops serving and returns the state for another process.
+    /// Stops serving, and returns the requests and descriptors that recreate this state elsewhere.
     pub(super) fn hand_over(&self) -> Result<Vec<(Request, Vec<OwnedFd>)>> {
         let request = |kind| Request { id: 0, kind: Some(kind) };
         let mut items = Vec::new();
@@ -248,6 +248,7 @@ impl ProcessState {
                 sets,
                 ..Network::default()
             };
+            // The first message creates the network, even if it has no sets.
             items.push((request(RequestKind::SetNetwork(message(Vec::new()))), Vec::new()));
             for set in &sets {
                 let kind = RequestKind::SetNetwork(message(vec![Set::from(set)]));

@@ -32,7 +32,7 @@ use super::state::ProcessState;
 /// Time limit for the handover; after it the predecessor continues.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The process that is being replaced. It continues if this value is dropped without
+/// The process that is being replaced. It resumes serving if this value is dropped without
 /// [`Self::dismiss`].
 pub(super) struct Predecessor {
     channel: Channel,
@@ -56,7 +56,7 @@ pub(super) async fn take_over(socket: &Path, state: &Rc<ProcessState>) -> Result
                 Some(ResponseKind::Refused(reason)) => {
                     bail!("the process to replace rejected the request: {reason}")
                 }
-                // A later release that is replaced by an earlier one can send unknown items.
+                // In a downgrade, the predecessor can send items that this release does not know.
                 Some(_) | None => {}
             }
         }
@@ -83,7 +83,7 @@ async fn send(channel: &mut Channel, kind: RequestKind) -> io::Result<()> {
 /// this process continues.
 pub(super) async fn hand_over(state: &Rc<ProcessState>, channel: &mut Channel) -> io::Result<()> {
     let items = state.hand_over().map_err(io::Error::other)?;
-    let result = timeout(TIMEOUT, offer(&items, channel)).await;
+    let result = timeout(TIMEOUT, send_items(&items, channel)).await;
     if matches!(result, Ok(Ok(()))) {
         state.end_as_replaced();
         return Ok(());
@@ -98,7 +98,8 @@ pub(super) async fn hand_over(state: &Rc<ProcessState>, channel: &mut Channel) -
     result?
 }
 
-async fn offer(
+/// Sends all items and `HandedOver`, and waits for `TakenOver` from the successor.
+async fn send_items(
     items: &[(Request, Vec<std::os::fd::OwnedFd>)],
     channel: &mut Channel,
 ) -> io::Result<()> {

@@ -15,7 +15,7 @@ use crate::machine::{Daemon, Machine, PROGRAM};
 
 const DEVICE: &str = "sw-t4097";
 
-/// Two connected nodes.
+/// Two connected nodes: node 1 (`here`) runs the process under test, and node 2 (`there`) its peer.
 struct Cable {
     here: Namespace,
     there: Namespace,
@@ -36,7 +36,8 @@ impl Cable {
         !self.device().is_empty()
     }
 
-    /// Interface index and counters of the device, which differ after it was recreated.
+    /// Interface index and name of the device; empty if it is missing. Recreating changes the
+    /// index.
     fn device(&self) -> String {
         let link = self.here.ip(&format!("-o link show dev {DEVICE}")).unwrap_or_default();
         link.split('<').next().unwrap_or_default().to_owned()
@@ -53,22 +54,22 @@ fn run_in(namespace: &Namespace, work: impl AsyncFnOnce() + Send) {
     namespace.inside(inside).unwrap();
 }
 
-/// Desired tunnels of the node with this index.
+/// Desired tunnels of node 1 or 2, with the other node as its only peer.
 fn desired(index: u32, keys: &[PrivateKey; 2]) -> DesiredTunnels {
     let other = 3 - index;
-    let last = |index| u8::try_from(index).unwrap();
-    let key = |index: u32| &keys[usize::from(last(index)) - 1];
-    let station = |of: u32| NeighborEntry {
-        mac: [2, 0x42, 10, 0, 1, last(of)],
-        addresses: vec![[10, 0, 1, last(of)].into()],
-        peer: (of != index).then_some(of),
+    let last_octet = |index| u8::try_from(index).unwrap();
+    let key = |index: u32| &keys[usize::from(last_octet(index)) - 1];
+    let neighbor = |owner: u32| NeighborEntry {
+        mac: [2, 0x42, 10, 0, 1, last_octet(owner)],
+        addresses: vec![[10, 0, 1, last_octet(owner)].into()],
+        peer: (owner != index).then_some(owner),
     };
     DesiredTunnels {
         index,
         keys: vec![key(index).clone()],
         peers: vec![PeerNode {
             index: other,
-            address: Subnet::NODES.address(last(other)).into(),
+            address: Subnet::NODES.address(last_octet(other)).into(),
             port: tunnel::PORT,
             keys: vec![key(other).public()],
         }],
@@ -76,7 +77,7 @@ fn desired(index: u32, keys: &[PrivateKey; 2]) -> DesiredTunnels {
             vni: 4097,
             device: DEVICE.to_owned(),
             mtu: 1390,
-            neighbors: vec![station(1), station(2)],
+            neighbors: vec![neighbor(1), neighbor(2)],
         }],
     }
 }
@@ -96,11 +97,11 @@ fn encrypted_networks_survive_process_replacement() {
         return;
     }
     let cable = Cable::new();
-    run_in(&cable.here, async || replace(&cable).await);
+    run_in(&cable.here, async || replace_each_process(&cable).await);
 }
 
 /// Starts the tunnel of the other node.
-fn start_other(cable: &Cable, keys: &[PrivateKey; 2]) -> Tunnel {
+fn start_peer(cable: &Cable, keys: &[PrivateKey; 2]) -> Tunnel {
     let start = || {
         let tunnel = Tunnel::start(tunnel::PORT)?;
         assert!(tunnel.update(&desired(2, keys)).is_empty());
@@ -109,9 +110,9 @@ fn start_other(cable: &Cable, keys: &[PrivateKey; 2]) -> Tunnel {
     cable.there.inside(start).unwrap()
 }
 
-async fn replace(cable: &Cable) {
+async fn replace_each_process(cable: &Cable) {
     let keys = [PrivateKey::generate(), PrivateKey::generate()];
-    let other = start_other(cable, &keys);
+    let other = start_peer(cable, &keys);
     let machine = Machine::new();
     let daemon = machine.daemon();
     daemon.handle.set_tunnel(Arc::new(desired(1, &keys))).await.unwrap();
@@ -120,7 +121,7 @@ async fn replace(cable: &Cable) {
     assert_eq!(status(&daemon).await.unwrap().vnis, [4097]);
     let pid = machine.process().unwrap();
     daemon.stop().await;
-    // The next daemon needs some time to learn the desired tunnels.
+    // A new daemon learns the desired tunnels late, so they must outlast its `complete`.
     let daemon = machine.daemon();
     daemon.handle.complete().await.unwrap();
     assert!(is_ready(&daemon).await && cable.has_device());
@@ -137,7 +138,8 @@ async fn replace(cable: &Cable) {
     assert!(cable.has_device());
     daemon.stop().await;
 
-    let before = machine.process().unwrap();
+    // A changed program counts as a new release, whose process takes over the device.
+    let old_pid = machine.process().unwrap();
     let device = cable.device();
     let program = machine.path("next");
     std::fs::copy(PROGRAM, &program).unwrap();
@@ -146,12 +148,13 @@ async fn replace(cable: &Cable) {
     drop(file);
     let daemon = machine.daemon_with(&program);
     until("the successor", async || {
-        machine.process().is_some_and(|now| now != before) && is_ready(&daemon).await
+        machine.process().is_some_and(|now| now != old_pid) && is_ready(&daemon).await
     })
     .await;
-    until("the previous process to exit", async || test_kill_process(before).is_err()).await;
+    until("the previous process to exit", async || test_kill_process(old_pid).is_err()).await;
     assert_eq!(cable.device(), device, "the same device in its namespace");
 
+    // Without networks, the tunnel stops and removes its device.
     daemon.handle.set_tunnel(Arc::new(DesiredTunnels::default())).await.unwrap();
     assert_eq!(status(&daemon).await, None);
     assert!(!cable.has_device());
@@ -168,13 +171,13 @@ fn failed_encrypted_network_does_not_affect_others() {
         let keys = [PrivateKey::generate(), PrivateKey::generate()];
         let machine = Machine::new();
         let daemon = machine.daemon();
-        let mut two = desired(1, &keys);
-        let mut odd = two.networks[0].clone();
-        odd.vni = 4098;
-        odd.device = "name-with-more-than-15-bytes".to_owned();
-        two.networks.push(odd);
+        let mut two_networks = desired(1, &keys);
+        let mut invalid = two_networks.networks[0].clone();
+        invalid.vni = 4098;
+        invalid.device = "name-with-more-than-15-bytes".to_owned();
+        two_networks.networks.push(invalid);
         let set = |desired| daemon.handle.set_tunnel(Arc::new(desired));
-        let error = set(two).await.unwrap_err();
+        let error = set(two_networks).await.unwrap_err();
         assert!(error.to_string().contains("name-with-more-than-15-bytes"), "{error}");
         assert!(cable.has_device());
         // Another process uses the port.

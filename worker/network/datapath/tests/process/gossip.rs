@@ -24,7 +24,7 @@ struct Node {
 }
 
 /// Nodes on one network.
-struct Wire {
+struct Cluster {
     network: Network,
     nodes: Vec<Node>,
 }
@@ -78,7 +78,7 @@ impl Drop for Node {
     }
 }
 
-impl Wire {
+impl Cluster {
     fn new(size: usize) -> Self {
         let network = Network::new().unwrap();
         let start = |node| {
@@ -100,27 +100,29 @@ impl Wire {
         }
     }
 
-    async fn set(&self, node: usize, keys: &[u8]) {
+    /// Configures gossip on a node. Each number in `keys` stands for one key; the first encrypts.
+    async fn set_keys(&self, node: usize, keys: &[u8]) {
         let view = self.view(node, keys);
         self.nodes[node].handle.set_gossip(view).await.unwrap();
     }
 
-    /// Waits until some nodes see another one in this state. Returns how long it took.
-    async fn wait(&mut self, of: usize, by: &[usize], liveness: Liveness) -> Duration {
+    /// Waits until all `observers` see `subject` in this state. Returns how long it took.
+    async fn wait(&mut self, subject: usize, observers: &[usize], liveness: Liveness) -> Duration {
         let start = Instant::now();
-        for by in by {
-            let seen = |states: &PeerStates| states.get(&id(of)) == Some(&liveness);
-            let wait = self.nodes[*by].peers.wait_for(seen);
+        for observer in observers {
+            let seen = |states: &PeerStates| states.get(&id(subject)) == Some(&liveness);
+            let wait = self.nodes[*observer].peers.wait_for(seen);
             let waited = tokio::time::timeout(TIMEOUT, wait).await;
-            assert!(waited.is_ok(), "{of} is not {liveness:?} for {by}");
+            assert!(waited.is_ok(), "{subject} is not {liveness:?} for {observer}");
         }
         start.elapsed()
     }
 
     async fn wait_all_up(&mut self) {
-        for of in 0..self.nodes.len() {
-            let by: Vec<_> = (0..self.nodes.len()).filter(|by| *by != of).collect();
-            self.wait(of, &by, Liveness::Up).await;
+        for subject in 0..self.nodes.len() {
+            let observers: Vec<_> =
+                (0..self.nodes.len()).filter(|observer| *observer != subject).collect();
+            self.wait(subject, &observers, Liveness::Up).await;
         }
     }
 }
@@ -130,27 +132,27 @@ async fn nodes_detect_failure_and_recovery() {
     if !has_namespaces() {
         return;
     }
-    let mut wire = Wire::new(4);
+    let mut cluster = Cluster::new(4);
     for node in 0..4 {
-        wire.set(node, &[1]).await;
+        cluster.set_keys(node, &[1]).await;
     }
-    wire.wait_all_up().await;
-    // Disconnect the cable.
-    wire.network.hub().ip("link set v4 down").unwrap();
-    let took = wire.wait(3, &[0, 1, 2], Liveness::Down).await;
+    cluster.wait_all_up().await;
+    // Disconnect node 3. It is machine 4 of the network, whose port on the bridge is `v4`.
+    cluster.network.hub().ip("link set v4 down").unwrap();
+    let took = cluster.wait(3, &[0, 1, 2], Liveness::Down).await;
     println!("a disconnected node was detected after {took:?}");
-    wire.wait(0, &[3], Liveness::Down).await;
-    wire.network.hub().ip("link set v4 up").unwrap();
-    wire.wait_all_up().await;
+    cluster.wait(0, &[3], Liveness::Down).await;
+    cluster.network.hub().ip("link set v4 up").unwrap();
+    cluster.wait_all_up().await;
     // Kill the process; its daemon starts another one.
-    let pid = wire.nodes[2].machine.process().unwrap();
+    let pid = cluster.nodes[2].machine.process().unwrap();
     kill_process(pid, Signal::KILL).unwrap();
-    wire.wait_all_up().await;
+    cluster.wait_all_up().await;
     // Nodes without the right keys are ignored and considered dead.
-    wire.set(1, &[9]).await;
-    wire.wait(1, &[0, 2, 3], Liveness::Down).await;
-    wire.set(1, &[1]).await;
-    wire.wait_all_up().await;
+    cluster.set_keys(1, &[9]).await;
+    cluster.wait(1, &[0, 2, 3], Liveness::Down).await;
+    cluster.set_keys(1, &[1]).await;
+    cluster.wait_all_up().await;
 }
 
 #[tokio::test]
@@ -158,12 +160,12 @@ async fn key_rotation_keeps_all_nodes_alive() {
     if !has_namespaces() {
         return;
     }
-    let mut wire = Wire::new(3);
+    let mut cluster = Cluster::new(3);
     for node in 0..3 {
-        wire.set(node, &[1]).await;
+        cluster.set_keys(node, &[1]).await;
     }
-    wire.wait_all_up().await;
-    let watches: Vec<_> = wire.nodes.iter().map(|node| node.peers.clone()).collect();
+    cluster.wait_all_up().await;
+    let watches: Vec<_> = cluster.nodes.iter().map(|node| node.peers.clone()).collect();
     let mut watching = tokio::task::JoinSet::new();
     for mut watch in watches {
         watching.spawn(async move {
@@ -172,18 +174,18 @@ async fn key_rotation_keeps_all_nodes_alive() {
             let _ = watch.wait_for(is_down).await;
         });
     }
-    // Previous, primary, next: each node receives the change at another time.
+    // Each list is [primary, previous, next]. The nodes receive it at different times.
     for keys in [[1, 1, 2], [2, 1, 3], [3, 2, 4], [4, 3, 5]] {
         for node in 0..3 {
-            wire.set(node, &keys).await;
+            cluster.set_keys(node, &keys).await;
             // Not a wait for a condition: nodes stay one step apart for a while.
             tokio::time::sleep(Duration::from_millis(300)).await;
         }
     }
     assert!(watching.try_join_next().is_none(), "a node was considered dead");
     // The last keys are in use: a node with only the first ones is ignored.
-    wire.set(0, &[1]).await;
-    wire.wait(0, &[1, 2], Liveness::Down).await;
+    cluster.set_keys(0, &[1]).await;
+    cluster.wait(0, &[1, 2], Liveness::Down).await;
 }
 
 #[tokio::test]
@@ -191,14 +193,14 @@ async fn address_of_another_host_is_rejected() {
     if !has_namespaces() {
         return;
     }
-    let wire = Wire::new(1);
-    let mut view = wire.view(0, &[1]);
+    let cluster = Cluster::new(1);
+    let mut view = cluster.view(0, &[1]);
     view.listen = "10.98.0.1:7946".parse().unwrap();
-    let error = wire.nodes[0].handle.set_gossip(view.clone()).await.unwrap_err();
+    let error = cluster.nodes[0].handle.set_gossip(view.clone()).await.unwrap_err();
     assert!(error.to_string().contains("10.98.0.1:7946"), "{error}");
     view.listen = address(0);
     view.keys = vec![GossipKey(vec![1; 3].into())];
-    let error = wire.nodes[0].handle.set_gossip(view).await.unwrap_err();
+    let error = cluster.nodes[0].handle.set_gossip(view).await.unwrap_err();
     assert!(error.to_string().contains("3 bytes"), "{error}");
-    wire.set(0, &[1]).await;
+    cluster.set_keys(0, &[1]).await;
 }

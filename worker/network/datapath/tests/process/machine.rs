@@ -30,7 +30,7 @@ pub(crate) fn new_namespace() -> Arc<OwnedFd> {
     Arc::new(namespace.fd().try_clone_to_owned().unwrap())
 }
 
-/// A socket directory, and the guarantee that the process is killed.
+/// A directory for the socket of the datapath process. Dropping it kills the process.
 pub(crate) struct Machine {
     dir: TempDir,
 }
@@ -48,6 +48,7 @@ impl Machine {
         self.dir.path().join(name)
     }
 
+    /// The PID of the process that listens on the socket.
     pub(crate) fn process(&self) -> Option<Pid> {
         let stream = fd_socket::connect(&self.socket()).ok()?;
         let peer = rustix::net::sockopt::socket_peercred(&stream).ok()?;
@@ -94,16 +95,21 @@ impl Daemon {
     }
 
     /// Sets the records of one service, see [`records`].
-    pub(crate) async fn publish(&self, network: u128, name: &str, service: &str, tasks: u8) {
-        let records = records(network, name, service, tasks);
+    pub(crate) async fn publish(&self, network: u128, name: &str, service: &str, task_count: u8) {
+        let records = records(network, name, service, task_count);
         self.handle.set_network(records).await.unwrap();
     }
 
-    pub(crate) async fn add(&self, id: &str, networks: &[u128], namespace: &Arc<OwnedFd>) {
-        self.add_with(id, view(networks), namespace).await;
+    pub(crate) async fn add_sandbox(&self, id: &str, networks: &[u128], namespace: &Arc<OwnedFd>) {
+        self.add_sandbox_with(id, view(networks), namespace).await;
     }
 
-    pub(crate) async fn add_with(&self, id: &str, view: SandboxView, namespace: &Arc<OwnedFd>) {
+    pub(crate) async fn add_sandbox_with(
+        &self,
+        id: &str,
+        view: SandboxView,
+        namespace: &Arc<OwnedFd>,
+    ) {
         let id: SandboxId = id.parse().unwrap();
         let set = self.handle.set_sandbox(id, Arc::clone(namespace), view);
         let ports = with_timeout(set).await.unwrap();
@@ -119,8 +125,9 @@ pub(crate) fn view(networks: &[u128]) -> SandboxView {
     }
 }
 
-/// Records of one service with a virtual IP and some tasks.
-pub(crate) fn records(network: u128, name: &str, service: &str, tasks: u8) -> NetworkRecords {
+/// Records of one service in network number N: its virtual IP is 10.N.0.1, and its task I has the
+/// name `SERVICE.I` and the addresses 10.N.1.I and fd00::1:I.
+pub(crate) fn records(network: u128, name: &str, service: &str, task_count: u8) -> NetworkRecords {
     let n = u8::try_from(network).unwrap();
     let task = |i: u8| TaskRecord {
         names: vec![format!("{service}.{i}")],
@@ -136,7 +143,7 @@ pub(crate) fn records(network: u128, name: &str, service: &str, tasks: u8) -> Ne
             version: 1,
             names: vec![service.to_owned()],
             virtual_ips: vec![[10, n, 0, 1].into()],
-            tasks: (1..=tasks).map(task).collect(),
+            tasks: (1..=task_count).map(task).collect(),
         }],
     }
 }

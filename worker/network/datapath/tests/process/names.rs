@@ -1,4 +1,5 @@
-//! DNS responses to programs in sandboxes.
+//! DNS responses to programs in sandboxes. `publish(1, "front", "web", 3)` gives network 1, named
+//! `front`, a service `web` at 10.1.0.1 with three tasks from 10.1.1.1 on.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -24,7 +25,7 @@ async fn names_are_resolved_in_the_sandbox() {
     let daemon = machine.daemon();
     let namespace = new_namespace();
     daemon.publish(1, "front", "web", 3).await;
-    daemon.add("a", &[1], &namespace).await;
+    daemon.add_sandbox("a", &[1], &namespace).await;
     assert_eq!(addresses(&namespace, "web"), ["10.1.0.1"]);
     assert_eq!(addresses(&namespace, "WEB.front."), ["10.1.0.1"]);
     assert_eq!(addresses(&namespace, "tasks.web"), ["10.1.1.1", "10.1.1.2", "10.1.1.3"]);
@@ -57,10 +58,10 @@ async fn large_responses_use_tcp() {
     let daemon = machine.daemon();
     let namespace = new_namespace();
     daemon.publish(1, "front", "web", 200).await;
-    daemon.add("a", &[1], &namespace).await;
+    daemon.add_sandbox("a", &[1], &namespace).await;
     let all = query("tasks.web", RecordType::A);
-    let cut = resolve(&namespace, &all);
-    assert!(cut.metadata.truncation && !cut.answers.is_empty());
+    let truncated = resolve(&namespace, &all);
+    assert!(truncated.metadata.truncation && !truncated.answers.is_empty());
     assert_eq!(resolve_tcp(&namespace, &all).answers.len(), 200);
 }
 
@@ -75,8 +76,8 @@ async fn names_are_visible_only_on_their_network() {
     let b = new_namespace();
     daemon.publish(1, "front", "web", 1).await;
     daemon.publish(2, "back", "db", 1).await;
-    daemon.add("a", &[1], &a).await;
-    daemon.add("b", &[2], &b).await;
+    daemon.add_sandbox("a", &[1], &a).await;
+    daemon.add_sandbox("b", &[2], &b).await;
     let code = |namespace, name: &str, record_type| {
         resolve(namespace, &query(name, record_type)).metadata.response_code
     };
@@ -89,15 +90,15 @@ async fn names_are_visible_only_on_their_network() {
     assert_eq!(code(&a, pointer, RecordType::PTR), ResponseCode::ServFail);
     assert_eq!(code(&b, pointer, RecordType::PTR), ResponseCode::NoError);
     // A sandbox that joins a network resolves its names immediately.
-    daemon.add("a", &[1, 2], &a).await;
+    daemon.add_sandbox("a", &[1, 2], &a).await;
     assert_eq!(addresses(&a, "db"), ["10.2.0.1"]);
     daemon.handle.remove_network(types::NetworkId::from_number(2)).await.unwrap();
     assert_eq!(code(&a, "db", RecordType::A), ResponseCode::ServFail);
 }
 
-/// Starts an upstream server that returns one address for every name, and fails for this one.
-/// Returns its port.
-fn outside(address: [u8; 4], broken: &'static str) -> (std::thread::JoinHandle<()>, u16) {
+/// Starts an upstream server that answers `failing_name` with SERVFAIL and every other name with
+/// `address`. It exits after a query for `last.example`. Returns its thread and its port.
+fn upstream(address: [u8; 4], failing_name: &'static str) -> (std::thread::JoinHandle<()>, u16) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let port = socket.local_addr().unwrap().port();
@@ -108,7 +109,7 @@ fn outside(address: [u8; 4], broken: &'static str) -> (std::thread::JoinHandle<(
             let name = query.queries[0].name().clone();
             let is_last = name.to_string() == "last.example.";
             let mut reply = query.into_response();
-            if name.to_string() == broken {
+            if name.to_string() == failing_name {
                 reply.metadata.response_code = ResponseCode::ServFail;
             } else {
                 let answer = RData::A(A::from(std::net::Ipv4Addr::from(address)));
@@ -131,23 +132,23 @@ async fn other_names_are_forwarded_to_host_nameservers() {
     let machine = Machine::new();
     let daemon = machine.daemon();
     let namespace = new_namespace();
-    let (server, port) = outside([192, 0, 2, 7], "");
+    let (server, port) = upstream([192, 0, 2, 7], "");
     // No server listens at the first address.
     let closed = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let servers = vec![closed, ([127, 0, 0, 1], port).into()];
     let forwarding =
         |origin| Forwarding { servers: servers.clone(), origin, keeps_single_labels: false };
-    let mut seen = view(&[1]);
-    seen.forwarding = forwarding(QueryNamespace::Node);
-    daemon.add_with("a", seen.clone(), &namespace).await;
+    let mut sandbox_view = view(&[1]);
+    sandbox_view.forwarding = forwarding(QueryNamespace::Node);
+    daemon.add_sandbox_with("a", sandbox_view.clone(), &namespace).await;
     assert_eq!(addresses(&namespace, "example.org"), ["192.0.2.7"]);
     // An internal sandbox cannot reach the node's loopback interface.
-    seen.forwarding = forwarding(QueryNamespace::Sandbox);
-    daemon.add_with("a", seen.clone(), &namespace).await;
+    sandbox_view.forwarding = forwarding(QueryNamespace::Sandbox);
+    daemon.add_sandbox_with("a", sandbox_view.clone(), &namespace).await;
     let inside = resolve(&namespace, &query("example.org", RecordType::A));
     assert_eq!(inside.metadata.response_code, ResponseCode::ServFail);
-    seen.forwarding = forwarding(QueryNamespace::Node);
-    daemon.add_with("a", seen, &namespace).await;
+    sandbox_view.forwarding = forwarding(QueryNamespace::Node);
+    daemon.add_sandbox_with("a", sandbox_view, &namespace).await;
     assert_eq!(addresses(&namespace, "last.example"), ["192.0.2.7"]);
     server.join().unwrap();
 }
@@ -160,17 +161,18 @@ async fn failure_for_one_name_does_not_change_the_order_of_servers() {
     let machine = Machine::new();
     let daemon = machine.daemon();
     let namespace = new_namespace();
-    let internal = outside([10, 0, 0, 7], "broken.example.");
-    let public = outside([192, 0, 2, 7], "");
-    let mut seen = view(&[1]);
-    let ports = [internal.1, public.1];
-    seen.forwarding.servers = ports.map(|port| ([127, 0, 0, 1], port).into()).to_vec();
-    daemon.add_with("a", seen.clone(), &namespace).await;
+    let internal = upstream([10, 0, 0, 7], "broken.example.");
+    let public = upstream([192, 0, 2, 7], "");
+    let mut sandbox_view = view(&[1]);
+    let ports = [&internal, &public].map(|(_, port)| *port);
+    sandbox_view.forwarding.servers = ports.map(|port| ([127, 0, 0, 1], port).into()).to_vec();
+    daemon.add_sandbox_with("a", sandbox_view.clone(), &namespace).await;
     assert_eq!(addresses(&namespace, "broken.example"), ["192.0.2.7"]);
     assert_eq!(addresses(&namespace, "wiki.example"), ["10.0.0.7"]);
+    // Make each server exit.
     for (server, port) in [internal, public] {
-        seen.forwarding.servers = vec![([127, 0, 0, 1], port).into()];
-        daemon.add_with("a", seen.clone(), &namespace).await;
+        sandbox_view.forwarding.servers = vec![([127, 0, 0, 1], port).into()];
+        daemon.add_sandbox_with("a", sandbox_view.clone(), &namespace).await;
         addresses(&namespace, "last.example");
         server.join().unwrap();
     }
@@ -192,7 +194,7 @@ async fn port_conflict_is_reported() {
     };
     let error = set(53).await.unwrap_err().to_string();
     assert!(error.contains("sandbox a") && error.contains("in use"), "{error}");
-    // A sandbox that redirects port 53 uses another port.
+    // Port 0 lets the kernel choose a free port, as for a sandbox that redirects port 53.
     let ports = set(0).await.unwrap();
     assert!(ports.udp != 53 && ports.udp != 0);
     drop(taken);
@@ -214,7 +216,7 @@ async fn dig_resolves_names() {
     let daemon = machine.daemon();
     let namespace = new_namespace();
     daemon.publish(1, "front", "web", 2).await;
-    daemon.add("a", &[1], &namespace).await;
+    daemon.add_sandbox("a", &[1], &namespace).await;
     let path = descriptor_path(&namespace);
     let dig = move |arguments: &str| {
         let output = Command::new("nsenter")

@@ -1,4 +1,5 @@
-//! Restarts of the daemon and of the process.
+//! Restarts of the daemon and of the process. `publish(1, "front", "web", 2)` gives network 1,
+//! named `front`, a service `web` at 10.1.0.1 with two tasks.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -13,8 +14,8 @@ use crate::machine::{
     Machine, PROGRAM, addresses, data, descriptor_path, new_namespace, query, records, resolve,
 };
 
-/// Environment variable of a test process that acts as the daemon: its socket directory.
-const DAEMON_VAR: &str = "DATAPATH_TEST_NAMESPACE";
+/// Set only for a test process that acts as the daemon: the path of the sandbox's namespace.
+const NAMESPACE_VAR: &str = "DATAPATH_TEST_NAMESPACE";
 
 #[tokio::test]
 async fn dns_continues_after_daemon_stops() {
@@ -25,16 +26,16 @@ async fn dns_continues_after_daemon_stops() {
     let namespace = new_namespace();
     let daemon = machine.daemon();
     daemon.publish(1, "front", "web", 1).await;
-    daemon.add("a", &[1], &namespace).await;
+    daemon.add_sandbox("a", &[1], &namespace).await;
     let pid = machine.process().unwrap();
     // The process has its own session, so signals to the daemon's session do not reach it.
     assert_eq!(getsid(Some(pid)).unwrap(), pid);
     daemon.stop().await;
     assert_eq!(addresses(&namespace, "web"), ["10.1.0.1"]);
-    // The next daemon sends a different configuration.
+    // The next daemon sends a different configuration. The old one is served until `complete`.
     let daemon = machine.daemon();
     daemon.publish(1, "front", "api", 1).await;
-    daemon.add("b", &[1], &new_namespace()).await;
+    daemon.add_sandbox("b", &[1], &new_namespace()).await;
     assert_eq!(addresses(&namespace, "web"), ["10.1.0.1"]);
     assert_eq!(addresses(&namespace, "api"), ["10.1.0.1"]);
     daemon.handle.complete().await.unwrap();
@@ -52,7 +53,7 @@ async fn dns_continues_after_daemon_stops() {
 /// Not a test of its own: [`dns_continues_after_daemon_is_killed`] kills it.
 #[tokio::test]
 async fn child_daemon_that_is_killed() {
-    let Some(namespace) = std::env::var_os(DAEMON_VAR) else {
+    let Some(namespace) = std::env::var_os(NAMESPACE_VAR) else {
         return;
     };
     let socket = std::env::var_os("DATAPATH_TEST_SOCKET").unwrap();
@@ -78,16 +79,16 @@ async fn dns_continues_after_daemon_is_killed() {
     }
     let machine = Machine::new();
     let namespace = new_namespace();
-    let mut owner = Command::new(std::env::current_exe().unwrap())
+    let mut child_daemon = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "survival::child_daemon_that_is_killed"])
-        .env(DAEMON_VAR, descriptor_path(&namespace))
+        .env(NAMESPACE_VAR, descriptor_path(&namespace))
         .env("DATAPATH_TEST_SOCKET", machine.socket())
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
     until("the sandbox", async || {
-        let observer = machine.process().is_some();
-        observer
+        let is_listening = machine.process().is_some();
+        is_listening
             && datapath::namespace::within(&namespace, || {
                 std::net::TcpStream::connect("127.0.0.11:53")
             })
@@ -95,12 +96,12 @@ async fn dns_continues_after_daemon_is_killed() {
     })
     .await;
     let pid = machine.process().unwrap();
-    owner.kill().unwrap();
-    owner.wait().unwrap();
+    child_daemon.kill().unwrap();
+    child_daemon.wait().unwrap();
     assert_eq!(addresses(&namespace, "web"), ["10.1.0.1"]);
     let daemon = machine.daemon();
     daemon.publish(1, "front", "web", 2).await;
-    daemon.add("a", &[1], &namespace).await;
+    daemon.add_sandbox("a", &[1], &namespace).await;
     daemon.handle.complete().await.unwrap();
     assert_eq!(machine.process(), Some(pid));
     assert_eq!(addresses(&namespace, "tasks.web").len(), 2);
@@ -115,7 +116,7 @@ async fn new_process_receives_complete_configuration() {
     let namespace = new_namespace();
     let daemon = machine.daemon();
     daemon.publish(1, "front", "web", 1).await;
-    daemon.add("a", &[1], &namespace).await;
+    daemon.add_sandbox("a", &[1], &namespace).await;
     daemon.handle.complete().await.unwrap();
     for signal in [Signal::KILL, Signal::TERM] {
         let pid = machine.process().unwrap();
@@ -139,7 +140,7 @@ async fn upgrade_loses_no_query() {
     let namespace = new_namespace();
     let daemon = machine.daemon();
     daemon.publish(1, "front", "web", 1).await;
-    daemon.add("a", &[1], &namespace).await;
+    daemon.add_sandbox("a", &[1], &namespace).await;
     daemon.stop().await;
     let stop = Arc::new(AtomicBool::new(false));
     let client = {
@@ -157,16 +158,17 @@ async fn upgrade_loses_no_query() {
         })
     };
     for release in 0..3 {
-        let before = machine.process().unwrap();
+        let old_pid = machine.process().unwrap();
         let program = machine.path(&format!("release{release}"));
         std::fs::copy(PROGRAM, &program).unwrap();
         let mut file = std::fs::File::options().append(true).open(&program).unwrap();
+        // Appending changes the digest of the program, so it counts as a new release.
         writeln!(file, "release {release}").unwrap();
         let daemon = machine.daemon_with(&program);
         let status = daemon.handle.status().await.unwrap().unwrap();
         assert_eq!(status.sandboxes.len(), 1);
-        until("the successor", async || machine.process().is_some_and(|now| now != before)).await;
-        until("the previous process to exit", async || test_kill_process(before).is_err()).await;
+        until("the successor", async || machine.process().is_some_and(|now| now != old_pid)).await;
+        until("the previous process to exit", async || test_kill_process(old_pid).is_err()).await;
         daemon.stop().await;
     }
     stop.store(true, Ordering::Relaxed);

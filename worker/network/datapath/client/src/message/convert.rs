@@ -12,6 +12,7 @@ use crate::{
     SandboxView, TaskRecord,
 };
 
+// Each line is `domain type = message { common fields; fields that only the message has }`.
 messages! {
     RecordSet = Set { owner, version, names, virtual_ips, tasks; fingerprint }
     TaskRecord = Task { names, addresses, node, is_serving }
@@ -181,6 +182,7 @@ mod tests {
                 is_serving: true,
             }],
         };
+        // Fingerprints hash these bytes, so the encoding must be the same in every release.
         let bytes = b"\x0a\x01o\x10\x07\x1a\x01n\x22\x04\x0a\0\0\x02\
             \x2a\x0b\x0a\x01t\x12\x04\x0a\0\0\x03\x20\x01";
         assert_eq!(Set::from(&set).encode_to_vec(), bytes);
@@ -201,11 +203,11 @@ mod tests {
         let error = short.clone().parse().unwrap_err().to_string();
         assert!(error.contains("keys: it must have 32 bytes") && !error.contains("77"), "{error}");
         assert!(!format!("{short:?}").contains("77, 77"));
-        let mut odd = good.clone();
-        odd.peers[0].address = vec![1; 5];
-        assert!(odd.parse().unwrap_err().to_string().contains("peers: address: [1, 1, 1, 1, 1]"));
-        let mut odd = good;
-        odd.networks[0].neighbors[0].mac = vec![1; 7];
-        assert!(odd.parse().unwrap_err().to_string().contains("neighbors: mac"));
+        let mut bad = good.clone();
+        bad.peers[0].address = vec![1; 5];
+        assert!(bad.parse().unwrap_err().to_string().contains("peers: address: [1, 1, 1, 1, 1]"));
+        let mut bad = good;
+        bad.networks[0].neighbors[0].mac = vec![1; 7];
+        assert!(bad.parse().unwrap_err().to_string().contains("neighbors: mac"));
     }
 }

@@ -1,7 +1,7 @@
 //! Conversions of single fields, and a macro that combines them.
 //!
-//! `proto` has the same design. Its code would bring gRPC into the datapath program, and its
-//! messages contain addresses as text.
+//! The crate `proto` has similar conversions. They are not reused, because that crate would link
+//! gRPC into the datapath program, and because it encodes IP addresses as text.
 
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
@@ -16,7 +16,7 @@ use crate::{GossipKey, QueryNamespace, SandboxId};
 #[error("{0}")]
 pub struct Malformed(String);
 
-/// A domain value that messages contain as a `W`.
+/// A domain value whose type in messages is `W`.
 pub(super) trait Field<W>: Sized {
     fn encode(&self) -> W;
 
@@ -31,17 +31,17 @@ pub(super) fn decode<T: Field<W>, W>(name: &str, wire: W) -> Result<T, Malformed
 /// Implements both directions between structs and their messages. After a semicolon follow the
 /// fields that only the message has, which keep their default values.
 macro_rules! messages {
-    ($($ours:ty = $wire:ty { $($field:ident),+ $(; $($other:ident),+)? })+) => {$(
-        impl From<&$ours> for $wire {
-            fn from(value: &$ours) -> Self {
+    ($($domain:ty = $wire:ty { $($field:ident),+ $(; $($wire_only:ident),+)? })+) => {$(
+        impl From<&$domain> for $wire {
+            fn from(value: &$domain) -> Self {
                 Self {
                     $($field: value.$field.encode(),)+
-                    $($($other: Default::default(),)+)?
+                    $($($wire_only: Default::default(),)+)?
                 }
             }
         }
 
-        impl Field<$wire> for $ours {
+        impl Field<$wire> for $domain {
             fn encode(&self) -> $wire {
                 self.into()
             }
@@ -54,10 +54,10 @@ macro_rules! messages {
 }
 pub(super) use messages;
 
-/// Implements [`Field`] with one expression for each direction.
+/// Implements [`Field`] for each line `domain type = wire type: encoder, decoder;`.
 macro_rules! fields {
-    ($($ours:ty = $wire:ty: |$value:ident| $encode:expr, |$sent:ident| $decode:expr;)+) => {$(
-        impl Field<$wire> for $ours {
+    ($($domain:ty = $wire:ty: |$value:ident| $encode:expr, |$sent:ident| $decode:expr;)+) => {$(
+        impl Field<$wire> for $domain {
             fn encode(&self) -> $wire {
                 let $value = self;
                 $encode
@@ -131,7 +131,7 @@ fn parse<T: std::str::FromStr<Err: Display>>(text: &str) -> Result<T, Malformed>
     text.parse().map_err(|error| invalid(&text, error))
 }
 
-/// The error does not contain the bytes, which can be a private key.
+/// Converts to an array of `N` bytes. The error omits the bytes, which can be a private key.
 fn bytes<const N: usize>(wire: &[u8]) -> Result<[u8; N], Malformed> {
     wire.try_into().map_err(|_| Malformed(format!("it must have {N} bytes, not {}", wire.len())))
 }

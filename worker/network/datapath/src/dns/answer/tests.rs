@@ -16,7 +16,8 @@ fn zone() -> Zone {
     zone_with(2)
 }
 
-/// Creates a zone in which one service has this many tasks.
+/// Creates a zone in which the service `many` has `count` tasks. `web` has a virtual IP and two
+/// tasks, `dual` has virtual IPs of both families, and `none` has no address.
 fn zone_with(count: u16) -> Zone {
     let set = |owner: &str, name: &str, virtual_ips: Vec<IpAddr>, tasks| RecordSet {
         owner: owner.to_owned(),
@@ -114,9 +115,9 @@ fn other_names_are_forwarded() {
         let query = query(name, RecordType::A);
         assert_eq!(query_in(&view(), &query, Transport::Udp), Outcome::Forward, "{name}");
     }
-    let stranger = SandboxView::default();
+    let without_networks = SandboxView::default();
     let web = query("web", RecordType::A);
-    assert_eq!(query_in(&stranger, &web, Transport::Udp), Outcome::Forward);
+    assert_eq!(query_in(&without_networks, &web, Transport::Udp), Outcome::Forward);
 }
 
 #[test]
@@ -162,33 +163,33 @@ fn long_responses_are_truncated_to_client_limit() {
 fn addresses_are_rotated() {
     let mut random = StdRng::seed_from_u64(3);
     let packet = query("tasks.web", RecordType::A).to_vec().unwrap();
-    let mut first = std::collections::HashMap::new();
+    let mut times_first = std::collections::HashMap::new();
     for _ in 0..1000 {
         let outcome = answer(&packet, Transport::Udp, &view(), &zone(), &mut random);
-        *first.entry(data(&reply(outcome))[0].clone()).or_insert(0) += 1;
+        *times_first.entry(data(&reply(outcome))[0].clone()).or_insert(0) += 1;
     }
-    assert!(first.len() == 2 && first.values().all(|count| (400..600).contains(count)));
+    assert!(times_first.len() == 2 && times_first.values().all(|count| (400..600).contains(count)));
 }
 
 #[test]
 fn invalid_queries_are_rejected_or_ignored() {
-    let with = |change: &dyn Fn(&mut Message)| {
+    let answer_changed = |change: &dyn Fn(&mut Message)| {
         let mut query = query("web", RecordType::A);
         change(&mut query);
         query_in(&view(), &query, Transport::Udp)
     };
-    let response = with(&|query| query.metadata.message_type = MessageType::Response);
+    let response = answer_changed(&|query| query.metadata.message_type = MessageType::Response);
     assert_eq!(response, Outcome::Ignore);
-    let update = with(&|query| query.metadata.op_code = OpCode::Update);
+    let update = answer_changed(&|query| query.metadata.op_code = OpCode::Update);
     assert_eq!(reply(update).metadata.response_code, ResponseCode::NotImp);
-    let two = with(&|query| {
+    let two = answer_changed(&|query| {
         let again = query.queries[0].clone();
         query.add_query(again);
     });
     assert_eq!(reply(two).metadata.response_code, ResponseCode::FormErr);
-    let none = with(&|query| query.queries.clear());
+    let none = answer_changed(&|query| query.queries.clear());
     assert_eq!(reply(none).metadata.response_code, ResponseCode::FormErr);
-    let version = with(&|query| {
+    let version = answer_changed(&|query| {
         let mut edns = Edns::new();
         edns.set_version(1);
         query.set_edns(edns);
@@ -197,9 +198,10 @@ fn invalid_queries_are_rejected_or_ignored() {
     assert_eq!(code, u16::from(ResponseCode::BADVERS));
     let packet = query("web", RecordType::A).to_vec().unwrap();
     let mut random = StdRng::seed_from_u64(1);
-    let cut = answer(&packet[..20], Transport::Udp, &view(), &zone(), &mut random);
-    let Outcome::Reply(cut) = cut else { panic!() };
-    assert_eq!((&cut[..2], cut[3] & 0xf), (&packet[..2], 1));
+    let truncated = answer(&packet[..20], Transport::Udp, &view(), &zone(), &mut random);
+    let Outcome::Reply(truncated) = truncated else { panic!() };
+    // The reply repeats the ID of the query, and has the response code 1 (FORMERR).
+    assert_eq!((&truncated[..2], truncated[3] & 0xf), (&packet[..2], 1));
     let short = answer(&packet[..5], Transport::Udp, &view(), &zone(), &mut random);
     assert_eq!(short, Outcome::Ignore);
 }

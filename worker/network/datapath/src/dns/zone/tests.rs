@@ -1,15 +1,16 @@
-//! Name resolution, and the isolation of changes to one set.
+//! Name resolution, and the isolation of changes to one set. Addresses are written as their last
+//! octet: 11 stands for 10.0.0.11.
 
 use super::*;
 
-fn ip(last: u8) -> IpAddr {
-    IpAddr::from([10, 0, 0, last])
+fn ip(last_octet: u8) -> IpAddr {
+    IpAddr::from([10, 0, 0, last_octet])
 }
 
-fn task(names: &[&str], last: u8, node: u128) -> TaskRecord {
+fn task(names: &[&str], last_octet: u8, node: u128) -> TaskRecord {
     TaskRecord {
         names: names.iter().map(ToString::to_string).collect(),
-        addresses: vec![ip(last)],
+        addresses: vec![ip(last_octet)],
         node: Some(NodeId::from_number(node)),
         is_serving: true,
     }
@@ -54,20 +55,20 @@ fn zone() -> Zone {
     zone
 }
 
-fn found(zone: &Zone, networks: &[NetworkId], name: &str) -> Option<Vec<u8>> {
-    let last = |address: &IpAddr| match address {
+fn resolve(zone: &Zone, networks: &[NetworkId], name: &str) -> Option<Vec<u8>> {
+    let last_octet = |address: &IpAddr| match address {
         IpAddr::V4(address) => address.octets()[3],
         IpAddr::V6(_) => 0,
     };
     let found = zone.find(networks, name)?;
-    Some(found.addresses.iter().map(last).collect())
+    Some(found.addresses.iter().map(last_octet).collect())
 }
 
 #[test]
 fn names_resolve_like_docker_swarm() {
     let zone = zone();
     let both = [front(), back()];
-    for (name, networks, wanted) in [
+    for (name, networks, expected) in [
         ("web", &both[..], Some(vec![1])),
         ("www", &both, Some(vec![1])),
         ("web", &[back(), front()], Some(vec![101])),
@@ -94,14 +95,14 @@ fn names_resolve_like_docker_swarm() {
         ("web", &[], None),
         ("web", &[NetworkId::from_number(3)], None),
     ] {
-        assert_eq!(found(&zone, networks, name), wanted, "{name} on {networks:?}");
+        assert_eq!(resolve(&zone, networks, name), expected, "{name} on {networks:?}");
     }
 }
 
 #[test]
 fn addresses_resolve_to_names() {
     let zone = zone();
-    let names = |networks: &[NetworkId], last| zone.find_address(networks, ip(last));
+    let names = |networks: &[NetworkId], last_octet| zone.find_address(networks, ip(last_octet));
     let both = [front(), back()];
     assert_eq!(names(&both, 1).unwrap(), ["Web.front.net"]);
     assert_eq!(names(&both, 11).unwrap(), ["web.1.abc.front.net"]);
@@ -122,19 +123,21 @@ fn record_sets_are_updated_independently() {
     let mut db = set("s2", &["db2"], &[2], Vec::new());
     db.version = 5;
     change(&mut zone, db.clone());
-    assert_eq!(found(&zone, &[front()], "db2"), Some(vec![2]));
-    assert_eq!(found(&zone, &[front()], "db"), None);
-    assert_eq!(found(&zone, &[front()], "db.1.ghi"), None);
+    assert_eq!(resolve(&zone, &[front()], "db2"), Some(vec![2]));
+    assert_eq!(resolve(&zone, &[front()], "db"), None);
+    assert_eq!(resolve(&zone, &[front()], "db.1.ghi"), None);
     assert_eq!(zone.find_address(&[front()], ip(21)), None);
-    assert_eq!(found(&zone, &[front()], "web"), Some(vec![1]));
+    assert_eq!(resolve(&zone, &[front()], "web"), Some(vec![1]));
+    // This set has version 1, so it must not replace version 5.
     change(&mut zone, set("s2", &["old"], &[3], Vec::new()));
-    assert_eq!(found(&zone, &[front()], "old"), None);
+    assert_eq!(resolve(&zone, &[front()], "old"), None);
     zone.remove_owners(front(), &[String::from("s2"), String::from("unknown")]);
-    assert_eq!(found(&zone, &[front()], "db2"), None);
+    assert_eq!(resolve(&zone, &[front()], "db2"), None);
     zone.retain_owners(front(), &HashSet::from([String::from("c9")]));
-    assert_eq!(found(&zone, &[front()], "web"), None);
-    assert_eq!(found(&zone, &[front()], "lone"), Some(vec![31]));
+    assert_eq!(resolve(&zone, &[front()], "web"), None);
+    assert_eq!(resolve(&zone, &[front()], "lone"), Some(vec![31]));
     zone.remove_owners(front(), &[String::from("c9")]);
+    // With the last owner, all entries of the indexes are gone.
     let network = &zone.networks[&front()];
     assert!(network.by_name.is_empty() && network.by_address.is_empty());
 }
@@ -145,9 +148,9 @@ fn two_services_may_share_an_alias() {
     let mut api = set("s3", &["api", "www"], &[3], Vec::new());
     api.version = 2;
     zone.set(NetworkRecords { network: front(), name: String::from("front.net"), sets: vec![api] });
-    assert_eq!(found(&zone, &[front()], "www"), Some(vec![1, 3]));
+    assert_eq!(resolve(&zone, &[front()], "www"), Some(vec![1, 3]));
     zone.remove_owners(front(), &[String::from("s1")]);
-    assert_eq!(found(&zone, &[front()], "www"), Some(vec![3]));
+    assert_eq!(resolve(&zone, &[front()], "www"), Some(vec![3]));
 }
 
 #[test]
@@ -160,24 +163,24 @@ fn stopping_tasks_keep_only_their_own_names() {
     let records =
         |set| NetworkRecords { network: front(), name: String::from("front.net"), sets: vec![set] };
     zone.set(records(db.clone()));
-    assert_eq!(found(&zone, &[front()], "db"), Some(vec![22]));
-    assert_eq!(found(&zone, &[front()], "tasks.db"), Some(vec![22]));
-    assert_eq!(found(&zone, &[front()], "db.1"), Some(vec![21]));
+    assert_eq!(resolve(&zone, &[front()], "db"), Some(vec![22]));
+    assert_eq!(resolve(&zone, &[front()], "tasks.db"), Some(vec![22]));
+    assert_eq!(resolve(&zone, &[front()], "db.1"), Some(vec![21]));
     db.version = 3;
     db.tasks[1].is_serving = false;
     zone.set(records(db));
     // The name still exists, so it is not forwarded.
-    assert_eq!(found(&zone, &[front()], "db"), Some(vec![]));
+    assert_eq!(resolve(&zone, &[front()], "db"), Some(vec![]));
 }
 
 #[test]
 fn tasks_on_dead_nodes_are_omitted_unless_all_are_dead() {
     let mut zone = zone();
     zone.set_down(HashSet::from([NodeId::from_number(2)]));
-    assert_eq!(found(&zone, &[front()], "db"), Some(vec![21]));
-    assert_eq!(found(&zone, &[front()], "db.2.jkl"), Some(vec![22]));
+    assert_eq!(resolve(&zone, &[front()], "db"), Some(vec![21]));
+    assert_eq!(resolve(&zone, &[front()], "db.2.jkl"), Some(vec![22]));
     zone.set_down([1, 2].map(NodeId::from_number).into());
-    assert_eq!(found(&zone, &[front()], "db"), Some(vec![21, 22]));
+    assert_eq!(resolve(&zone, &[front()], "db"), Some(vec![21, 22]));
     zone.set_down(HashSet::new());
-    assert_eq!(found(&zone, &[front()], "tasks.web"), Some(vec![11, 12]));
+    assert_eq!(resolve(&zone, &[front()], "tasks.web"), Some(vec![11, 12]));
 }

@@ -19,7 +19,7 @@ struct Event {
 
 enum EventKind {
     Arrival { to: usize, content: Vec<u8> },
-    Alarm { of: usize, incarnation: u32, alarm: TimerEvent },
+    Alarm { node: usize, incarnation: u32, alarm: TimerEvent },
 }
 
 impl PartialEq for Event {
@@ -38,6 +38,7 @@ impl PartialOrd for Event {
 
 impl Ord for Event {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        // Reversed, so that the heap returns the earliest event first.
         (other.at_us, other.order).cmp(&(self.at_us, self.order))
     }
 }
@@ -47,7 +48,9 @@ struct Cluster {
     now_us: u64,
     order: u64,
     events: BinaryHeap<Event>,
+    /// `None` for a node that was killed.
     nodes: Vec<Option<Swim>>,
+    /// Counts the starts and kills of each node, so that timers of an earlier process are ignored.
     incarnations: Vec<u32>,
     /// The state of the peers on each node.
     states: Vec<PeerStates>,
@@ -136,8 +139,8 @@ impl Cluster {
                     let late_us = self.random.random_range(0..2000);
                     let after_us = u64::try_from(after.as_micros()).unwrap() + late_us;
                     let incarnation = self.incarnations[node];
-                    let of = node;
-                    self.push(self.now_us + after_us, EventKind::Alarm { of, incarnation, alarm });
+                    let kind = EventKind::Alarm { node, incarnation, alarm };
+                    self.push(self.now_us + after_us, kind);
                 }
             }
         }
@@ -162,9 +165,9 @@ impl Cluster {
                     }
                     to
                 }
-                EventKind::Alarm { of, incarnation, alarm } => {
-                    if let Some(swim) = &mut self.nodes[of]
-                        && self.incarnations[of] == incarnation
+                EventKind::Alarm { node, incarnation, alarm } => {
+                    if let Some(swim) = &mut self.nodes[node]
+                        && self.incarnations[node] == incarnation
                     {
                         let can_wait = swim.can_wait(&alarm);
                         self.wake_ups += u64::from(!can_wait);
@@ -173,7 +176,7 @@ impl Cluster {
                             swim.effects.iter().any(|effect| matches!(effect, Effect::Send(..)));
                         assert!(!(can_wait && sends), "a packet would be late");
                     }
-                    of
+                    node
                 }
             };
             self.execute_effects(node);
@@ -189,18 +192,18 @@ impl Cluster {
         false
     }
 
-    fn liveness(&self, of: usize, by: usize) -> Liveness {
-        self.states[by].get(&id(of)).copied().unwrap_or_default()
+    fn liveness(&self, subject: usize, observer: usize) -> Liveness {
+        self.states[observer].get(&id(subject)).copied().unwrap_or_default()
     }
 
     /// Whether all running nodes agree on the state of the cluster.
     fn agrees(&self) -> bool {
         let size = self.nodes.len();
-        (0..size).all(|by| {
-            self.nodes[by].is_none()
-                || (0..size).filter(|of| *of != by).all(|of| {
-                    let incarnations = self.nodes[of].is_some();
-                    incarnations == (self.liveness(of, by) == Liveness::Up)
+        (0..size).all(|observer| {
+            self.nodes[observer].is_none()
+                || (0..size).filter(|subject| *subject != observer).all(|subject| {
+                    let is_running = self.nodes[subject].is_some();
+                    is_running == (self.liveness(subject, observer) == Liveness::Up)
                 })
         })
     }
@@ -230,11 +233,13 @@ fn crash_is_detected_within_a_second() {
         cluster.run(SECOND_US + seed * 13_000, |_| false);
         let killed_at_us = cluster.now_us;
         cluster.kill(4);
-        let known = |cluster: &Cluster| (0..4).any(|by| cluster.liveness(4, by) == Liveness::Down);
-        assert!(cluster.run(3 * SECOND_US, known));
+        let sees_down =
+            |cluster: &Cluster, node: usize| cluster.liveness(4, node) == Liveness::Down;
+        let one_has_noticed = |cluster: &Cluster| (0..4).any(|node| sees_down(cluster, node));
+        assert!(cluster.run(3 * SECOND_US, one_has_noticed));
         times_ms.push((cluster.now_us - killed_at_us) / 1000);
-        let all = |cluster: &Cluster| (0..4).all(|by| cluster.liveness(4, by) == Liveness::Down);
-        assert!(cluster.run(SECOND_US, all));
+        let all_have_noticed = |cluster: &Cluster| (0..4).all(|node| sees_down(cluster, node));
+        assert!(cluster.run(SECOND_US, all_have_noticed));
         cluster.start(4);
         cluster.settle(3 * SECOND_US);
     }
@@ -251,9 +256,9 @@ fn crash_is_detected_after_an_overload() {
         for size in [2, 3] {
             let mut cluster = Cluster::new(size, seed);
             cluster.settle(3 * SECOND_US);
-            let usual = std::mem::replace(&mut cluster.delay_max_us, SECOND_US);
+            let usual_delay_us = std::mem::replace(&mut cluster.delay_max_us, SECOND_US);
             cluster.run(5 * SECOND_US, |_| false);
-            cluster.delay_max_us = usual;
+            cluster.delay_max_us = usual_delay_us;
             cluster.run(seed % 4 * SECOND_US, |_| false);
             cluster.kill(0);
             cluster.run(5 * SECOND_US, |_| false);
@@ -284,17 +289,17 @@ fn idle_cluster_sends_few_packets() {
     let mut cluster = Cluster::new(5, 3);
     cluster.settle(3 * SECOND_US);
     cluster.run(10 * SECOND_US, |_| false);
-    let before = cluster.packets;
+    let packets_before = cluster.packets;
     let wake_ups = cluster.wake_ups;
     cluster.run(10 * SECOND_US, |_| false);
-    let each_second = (cluster.packets - before) / 10 / 5;
+    let each_second = (cluster.packets - packets_before) / 10 / 5;
     // One probe and one response per period, and no news.
     assert!(each_second <= 11, "{each_second} packets a second and node");
     let each_second = (cluster.wake_ups - wake_ups) / 10 / 5;
     assert!(each_second <= 5, "{each_second} timers a second and node");
 }
 
-/// All partitions of five nodes into groups.
+/// All partitions of five nodes into groups, each as the group number of every node.
 fn partitions() -> Vec<[u8; 5]> {
     let mut all = Vec::new();
     for code in 0..5_u32.pow(5) {
@@ -317,7 +322,7 @@ fn partitions() -> Vec<[u8; 5]> {
 #[test]
 fn every_partition_heals() {
     let all = partitions();
-    assert_eq!(all.len(), 52);
+    assert_eq!(all.len(), 52, "the Bell number of five");
     for (index, groups) in all.into_iter().enumerate().step_by(short_or_long(5, 1)) {
         for loss in [0.0, 0.1] {
             let mut cluster = Cluster::new(5, index as u64);
@@ -325,10 +330,10 @@ fn every_partition_heals() {
             cluster.reaches = Box::new(move |from, to| groups[from] == groups[to]);
             cluster.loss = loss;
             cluster.run(5 * SECOND_US, |_| false);
-            for (of, by) in (0..5).flat_map(|of| (0..5).map(move |by| (of, by))) {
-                if groups[of] != groups[by] {
-                    let liveness = cluster.liveness(of, by);
-                    assert_eq!(liveness, Liveness::Down, "{groups:?}: {of} seen by {by}");
+            for (peer, node) in (0..5).flat_map(|peer| (0..5).map(move |node| (peer, node))) {
+                if groups[peer] != groups[node] {
+                    let liveness = cluster.liveness(peer, node);
+                    assert_eq!(liveness, Liveness::Down, "{groups:?}: {peer} seen by {node}");
                 }
             }
             cluster.reaches = Box::new(|_, _| true);
@@ -347,11 +352,11 @@ fn cluster_recovers_from_asymmetric_partitions_and_restarts() {
         for to in (0..5).filter(|to| *to != from) {
             let mut cluster = Cluster::new(5, 17 + (from * 5 + to) as u64);
             cluster.settle(3 * SECOND_US);
-            // Other nodes reach it, so it is not dead.
+            // Only `from` cannot send to `to`. Indirect probes succeed, so no node counts as dead.
             cluster.reaches = Box::new(move |a, b| (a, b) != (from, to));
             cluster.run(3 * SECOND_US, |_| false);
             assert!(cluster.agrees(), "{from} to {to}");
-            // No node receives its packets.
+            // Now all packets of `from` are lost, and `to` restarts in the meantime.
             cluster.reaches = Box::new(move |a, _| a != from);
             cluster.run(3 * SECOND_US, |_| false);
             cluster.kill(to);
@@ -389,7 +394,7 @@ fn removed_peer_stays_alive_for_other_nodes() {
         cluster.liveness(2, 1) != Liveness::Up || cluster.liveness(0, 2) != Liveness::Up
     };
     assert!(!cluster.run(5 * SECOND_US, has_changes));
-    // After healing, all nodes agree without rediscovery.
+    // When node 0 gets node 2 back as a peer, all nodes agree without rediscovery.
     let all = [1, 2].map(|peer| Peer { node: id(peer), address: address(peer) });
     cluster.nodes[0].as_mut().unwrap().set_peers(&all);
     cluster.settle(SECOND_US);

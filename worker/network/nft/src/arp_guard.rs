@@ -1,7 +1,7 @@
 //! ARP guard: the node answers for the addresses of its bridges only on these bridges.
 //!
-//! Linux answers ARP requests for all addresses of a machine on each interface. Another machine
-//! with such an address, for example the gateway of the network, would lose its packets.
+//! Linux answers ARP requests for all addresses of a machine on each interface. If a machine on the
+//! LAN, such as its gateway, has the address of a bridge, the node would attract its packets.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -28,12 +28,12 @@ pub struct ArpGuard {
 }
 
 impl ArpGuard {
-    /// For the network namespace of the calling thread. Nothing changes there yet.
+    /// Creates a guard for the calling thread's network namespace. Nothing changes there yet.
     pub fn open_here() -> Result<Self> {
         Self::open_at(None)
     }
 
-    /// For this network namespace.
+    /// Creates a guard for this network namespace.
     pub fn open(namespace: BorrowedFd<'_>) -> Result<Self> {
         Self::open_at(Some(namespace))
     }
@@ -43,8 +43,8 @@ impl ArpGuard {
         Ok(Self { sync })
     }
 
-    /// Answers requests for these addresses only on interfaces whose names begin with `prefix`, and
-    /// on the bridges in `named`.
+    /// Lets the node answer requests for these addresses only on interfaces whose names begin with
+    /// `prefix`, and on the bridges in `named`.
     pub fn replace(
         &mut self,
         prefix: &str,
@@ -71,18 +71,18 @@ fn rules(prefix: &str, named: &BTreeSet<String>, addresses: &BTreeSet<Ipv4Addr>)
         value: ValueShape::Nothing,
     };
     table.map(ADDRESSES, shape, elements.collect::<Elements>());
-    let request = Expressions::default()
+    let drop_request = Expressions::default()
         .interface_prefix(Register(0), Meta::InputName, Compare::Different, prefix)
         .payload(Register(0), Header::Network, TARGET_IP, 4)
         .contains(ADDRESSES, Register(0))
         .verdict(Verdict::Drop);
     let hook = Hook::new("filter", Hook::ARP_INPUT, 0);
-    let on_named = named.iter().map(|bridge| {
+    let accept_on_named_bridges = named.iter().map(|bridge| {
         Expressions::default()
             .interface(Register(0), Meta::InputName, Compare::Equal, bridge)
             .verdict(Verdict::Accept)
     });
-    let requests: Vec<Expressions> = on_named.chain([request]).collect();
+    let requests: Vec<_> = accept_on_named_bridges.chain([drop_request]).collect();
     table.chain("requests", Some(hook), requests);
     rules
 }

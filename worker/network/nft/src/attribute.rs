@@ -1,4 +1,5 @@
-//! Encoding and decoding of nested netlink attributes.
+//! Encoding and decoding of nested netlink attributes. Each has a header of four bytes (its length
+//! including the header, then its type), a value, and padding to a multiple of four.
 
 /// Flag in the type of attributes that contain attributes.
 const NESTED: u16 = 0x8000;
@@ -113,6 +114,7 @@ mod tests {
     fn truncated_attributes_are_detected() {
         let mut bytes = Vec::new();
         Attributes(&mut bytes).string(1, "web").string(2, "database");
+        // The second attribute is only found if nothing but its padding is cut off.
         for end in 0..bytes.len() {
             assert!(Reader(&bytes[..end]).count() <= 1 || end >= bytes.len() - 3);
         }

@@ -18,14 +18,15 @@ use crate::table::{Chain, Family, Shape, fnv1a};
 /// rare.
 const CHAINS_SHARED: u64 = 256;
 
-/// Any number, equal on all nodes.
+/// Seed for hashing client addresses. It is arbitrary, but must be equal on all nodes.
 const HASH_SEED: u32 = 0x7377_726d;
 
 /// Properties that distinguish backend chains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BackendChain {
-    called: MatchKey,
+    match_key: MatchKey,
     choice: Choice,
+    /// Number of map entries per service. A backend fills slots according to its weight.
     slots: u32,
 }
 
@@ -55,7 +56,7 @@ enum Choice {
     /// There is a single backend.
     Single,
     /// Round-robin, in the chain with this number.
-    Turns(u32),
+    RoundRobin(u32),
     /// By the client's address.
     Sticky,
 }
@@ -69,57 +70,54 @@ impl BackendChain {
             (_, Affinity::SourceAddress) => Choice::Sticky,
             (_, Affinity::None) => {
                 let number = fnv1a(frontend.to_string().as_bytes()) % CHAINS_SHARED;
-                Choice::Turns(u32::try_from(number).expect("a small remainder"))
+                Choice::RoundRobin(u32::try_from(number).expect("a small remainder"))
             }
         };
         let slots = u32::try_from(slots).expect("at most SLOTS_MAX slots");
-        Some(Self { called: MatchKey::of(frontend), choice, slots })
+        Some(Self { match_key: MatchKey::of(frontend), choice, slots })
     }
 
     /// Types of the chain's map.
     pub(crate) fn shape(self, family: Family) -> Shape {
         let has_slots = self.choice != Choice::Single;
-        Layout::of(family).backends_shape(self.called, has_slots)
+        Layout::of(family).backends_shape(self.match_key, has_slots)
     }
 
     /// Rules of the chain, for this number of services.
     pub(crate) fn chain(self, family: Family, services: usize) -> Chain {
         let layout = Layout::of(family);
-        let (called, slot) = layout.load_called(self.called);
+        let (rule, slot) = layout.load_match_key(self.match_key);
         let source = Register(8);
-        let chosen = match self.choice {
-            Choice::Single => called,
-            Choice::Turns(_) if services > 1 => called.draw(slot, self.slots),
-            Choice::Turns(_) => called.count_up(slot, self.slots),
+        let load_map_key = match self.choice {
+            Choice::Single => rule,
+            Choice::RoundRobin(_) if services > 1 => rule.random_number(slot, self.slots),
+            Choice::RoundRobin(_) => rule.next_number(slot, self.slots),
             Choice::Sticky => {
                 let length = layout.address_length;
-                let called = layout.load_source(called, source);
-                called.hash(source, length, slot, self.slots, HASH_SEED)
+                layout.load_source(rule, source).hash(source, length, slot, self.slots, HASH_SEED)
             }
         };
         let address = Register(0);
         let port = Register(layout.address_registers());
-        let port = (self.called != MatchKey::Address).then_some(port);
-        let rule = chosen.lookup_value(&self.to_string(), address, address).translate_destination(
-            u32::from(family.number()),
-            address,
-            port,
-        );
+        let port = (self.match_key != MatchKey::Address).then_some(port);
+        let rule = load_map_key
+            .lookup_value(&self.to_string(), address, address)
+            .translate_destination(u32::from(family.number()), address, port);
         Chain { hook: None, rules: vec![rule.into()] }
     }
 }
 
 impl fmt::Display for BackendChain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let called = match self.called {
+        let match_key = match self.match_key {
             MatchKey::Address => "address",
             MatchKey::Port => "port",
             MatchKey::Published => "published",
         };
         match self.choice {
-            Choice::Single => write!(f, "single-{called}"),
-            Choice::Turns(number) => write!(f, "turns-{called}-{}-{number}", self.slots),
-            Choice::Sticky => write!(f, "sticky-{called}-{}", self.slots),
+            Choice::Single => write!(f, "single-{match_key}"),
+            Choice::RoundRobin(number) => write!(f, "turns-{match_key}-{}-{number}", self.slots),
+            Choice::Sticky => write!(f, "sticky-{match_key}-{}", self.slots),
         }
     }
 }

@@ -22,8 +22,8 @@ pub(crate) const PRIORITY_REFUSE: i32 = PRIORITY_TRANSLATE - 1;
 
 /// Balances connections from a network namespace to virtual IPs.
 ///
-/// A service without backends rejects connections. At the address of an ended task this also resets
-/// all TCP connections with that task, in both directions, even if the other end only waits for
+/// A service without backends rejects connections. If its frontend is the address of an ended task,
+/// all TCP connections from and to that task are also reset, even if the other end only waits for
 /// data.
 ///
 /// Calls block while the kernel applies the change: 0.25 ms for one service, some tenths of a
@@ -64,20 +64,21 @@ impl Balancer {
     /// directions.
     ///
     /// # Errors
-    /// If the rules were not replaced, or not all connections were reset. A repetition continues.
+    /// If the rules were not replaced, or not all connections were reset. The next change resets
+    /// the remaining ones.
     pub fn replace_and_reset(
         &mut self,
         services: Services,
         ended: BTreeSet<IpAddr>,
     ) -> Result<Applied> {
-        self.sync.end(ended);
+        self.sync.set_ended(ended);
         self.replace(services)
     }
 
     /// Changes these services; `None` removes one. Other services are not affected.
     pub fn change(&mut self, changed: BTreeMap<Frontend, Option<Service>>) -> Result<Applied> {
         check_all(changed.iter().map(|(frontend, service)| (frontend, service.as_ref())))?;
-        self.sync.change_over(base, changed)
+        self.sync.change_services(base, changed)
     }
 
     /// The services as last applied.
@@ -132,10 +133,10 @@ fn base() -> Ruleset {
     let mut base = Ruleset::default();
     for layout in [Layout::V4, Layout::V6] {
         let table = base.table(layout.family, TABLE);
-        layout.skeleton(table, Site::Task);
+        layout.add_skeleton(table, Site::Task);
         let hook = Hook::new("filter", Hook::OUTPUT, PRIORITY_REFUSE);
-        table.chain("refuse-output", Some(hook), layout.to_refusal(Site::Task));
-        add_translation(table, "output", Hook::OUTPUT, layout.to_pickers(Site::Task));
+        table.chain("refuse-output", Some(hook), layout.jumps_to_refusal(Site::Task));
+        add_translation(table, "output", Hook::OUTPUT, layout.jumps_to_backends(Site::Task));
     }
     base
 }
@@ -147,7 +148,7 @@ fn base() -> Ruleset {
 /// kernel evaluates the second chain only for packets that the first did not translate, with the
 /// new rules.
 pub(crate) fn add_translation(table: &mut Table, name: &str, hook: u32, rules: Vec<Expressions>) {
-    let at = |priority| Some(Hook::new("nat", hook, priority));
-    table.chain(name, at(PRIORITY_TRANSLATE), rules.clone());
-    table.chain(&format!("{name}-again"), at(PRIORITY_TRANSLATE + 1), rules);
+    let hook_at = |priority| Some(Hook::new("nat", hook, priority));
+    table.chain(name, hook_at(PRIORITY_TRANSLATE), rules.clone());
+    table.chain(&format!("{name}-again"), hook_at(PRIORITY_TRANSLATE + 1), rules);
 }

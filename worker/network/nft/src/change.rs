@@ -14,11 +14,10 @@ use crate::transaction::{Message, Transaction};
 /// Maximum size of the elements in a message; an attribute holds less than 64 KiB.
 const CHUNK_BYTES_MAX: usize = 48 << 10;
 
-/// A change to a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TableChange {
     pub(crate) table: TableName,
-    pub(crate) what: Operation,
+    pub(crate) operation: Operation,
 }
 
 /// Operations in their required order: referenced objects are created before and deleted after
@@ -40,7 +39,7 @@ pub(crate) enum Operation {
 impl fmt::Display for TableChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (family, table) = &self.table;
-        match &self.what {
+        match &self.operation {
             Operation::DropTable => write!(f, "removing table"),
             Operation::AddTable => write!(f, "adding table"),
             Operation::AddMap(map, _) => write!(f, "adding map {map}"),
@@ -71,7 +70,7 @@ impl Operation {
             Self::AddChain(..) => 3,
             Self::FlushChain(_) => 4,
             Self::RemoveElements(..) => 5,
-            // A rule that refers to a map makes the kernel check all its elements.
+            // Rules precede elements: a new rule makes the kernel check all elements of its map.
             Self::AddRules(..) => 6,
             Self::AddElements(..) => 7,
             Self::RemoveChain(_) => 8,
@@ -111,15 +110,15 @@ pub(crate) fn difference(current: &Ruleset, desired: &Ruleset) -> Vec<TableChang
 
 /// Sorts changes into a valid order. The sort is stable.
 pub(crate) fn order(changes: &mut [TableChange]) {
-    changes.sort_by_key(|change| change.what.rank());
+    changes.sort_by_key(|change| change.operation.rank());
 }
 
-fn push(changes: &mut Vec<TableChange>, table: &TableName, what: Operation) {
-    changes.push(TableChange { table: table.clone(), what });
+fn push(changes: &mut Vec<TableChange>, table: &TableName, operation: Operation) {
+    changes.push(TableChange { table: table.clone(), operation });
 }
 
-/// The types of a map and the hook of a chain are immutable: such a table is recreated in the same
-/// transaction, so that no packet passes in between.
+/// Whether the table can be changed in place. The types of a map and the hook of a chain are
+/// immutable, so a table in which they differ is recreated, within the same transaction.
 fn same_structure(found: &Table, wanted: &Table) -> bool {
     let maps = wanted
         .maps
@@ -134,15 +133,15 @@ fn same_structure(found: &Table, wanted: &Table) -> bool {
 
 fn change_table(name: &TableName, found: &Table, wanted: &Table, changes: &mut Vec<TableChange>) {
     for (map, Map { shape, elements }) in &wanted.maps {
-        let none = Elements::new();
-        let before = match found.maps.get(map) {
+        let no_elements = Elements::new();
+        let current_elements = match found.maps.get(map) {
             Some(found) => &found.elements,
             None => {
                 push(changes, name, Operation::AddMap(map.clone(), *shape));
-                &none
+                &no_elements
             }
         };
-        change_elements(name, map, before, elements, changes);
+        change_elements(name, map, current_elements, elements, changes);
     }
     for (chain, wanted) in &wanted.chains {
         change_chain(name, chain, found.chains.get(chain), wanted, changes);
@@ -163,7 +162,7 @@ fn change_table(name: &TableName, found: &Table, wanted: &Table, changes: &mut V
     }
 }
 
-/// Returns the changes of a chain.
+/// Appends the changes that turn the chain `found` into `wanted`.
 pub(crate) fn change_chain(
     table: &TableName,
     chain: &str,
@@ -171,27 +170,27 @@ pub(crate) fn change_chain(
     wanted: &Chain,
     changes: &mut Vec<TableChange>,
 ) {
-    let before: &[Rule] = match found {
+    let current_rules: &[Rule] = match found {
         Some(found) => &found.rules,
         None => {
-            let what = Operation::AddChain(chain.to_owned(), wanted.hook.clone());
-            push(changes, table, what);
+            let operation = Operation::AddChain(chain.to_owned(), wanted.hook.clone());
+            push(changes, table, operation);
             &[]
         }
     };
-    if before == wanted.rules {
+    if current_rules == wanted.rules {
         return;
     }
-    if !before.is_empty() {
+    if !current_rules.is_empty() {
         push(changes, table, Operation::FlushChain(chain.to_owned()));
     }
     if !wanted.rules.is_empty() {
-        let what = Operation::AddRules(chain.to_owned(), wanted.rules.clone());
-        push(changes, table, what);
+        let operation = Operation::AddRules(chain.to_owned(), wanted.rules.clone());
+        push(changes, table, operation);
     }
 }
 
-/// Returns the changes of a map's elements.
+/// Appends the changes that turn the elements `found` into `wanted`.
 pub(crate) fn change_elements(
     table: &TableName,
     map: &str,
@@ -228,7 +227,7 @@ pub(crate) fn encode(changes: &[TableChange]) -> Transaction {
 
 fn encode_one(transaction: &mut Transaction, change: &TableChange) {
     let (family, ref table) = change.table;
-    match &change.what {
+    match &change.operation {
         Operation::DropTable => transaction.push(Message::RemoveTable, family, |a| {
             a.string(1, table);
         }),
@@ -317,7 +316,7 @@ fn add_rule(transaction: &mut Transaction, family: Family, table: &str, chain: &
     });
 }
 
-/// Formats a fingerprint as the comment that `nft list` prints.
+/// Encodes a fingerprint as the comment of a rule: type, length, 16 hex digits and a zero byte.
 fn fingerprint_comment(fingerprint: u64) -> [u8; 19] {
     const COMMENT: u8 = 0;
     const LENGTH: u8 = 17;

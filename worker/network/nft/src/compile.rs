@@ -54,7 +54,6 @@ pub(crate) enum Site {
     Node,
 }
 
-/// The table family of an address.
 pub(crate) fn family_of(address: IpAddr) -> Family {
     match address {
         IpAddr::V4(_) => Family::V4,
@@ -100,16 +99,17 @@ impl Layout {
         self.address_length / 4
     }
 
-    /// Types of the destination and of the following fields of a key.
-    fn key(self, called: MatchKey, following: &[u32]) -> Format {
+    /// The format of a map key: the fields of `match_key`, then fields with the types `following`.
+    /// Every field except the address takes one register of four bytes.
+    fn key(self, match_key: MatchKey, following: &[u32]) -> Format {
         let address = [self.print_as];
         let port = [print_as::PROTOCOL, print_as::PORT];
-        let fields = match called {
+        let fields = match match_key {
             MatchKey::Address => [&address[..], following].concat(),
             MatchKey::Port => [&address[..], &port, following].concat(),
             MatchKey::Published => [&port[..], following].concat(),
         };
-        let has_address = called != MatchKey::Published;
+        let has_address = match_key != MatchKey::Published;
         let others = fields.len() - usize::from(has_address);
         let address_length = if has_address { self.address_length } else { 0 };
         Format {
@@ -119,35 +119,36 @@ impl Layout {
     }
 
     /// Types of a backend chain's map: destination, and the slot if there are several, to backend.
-    pub(crate) fn backends_shape(self, called: MatchKey, has_slots: bool) -> Shape {
+    pub(crate) fn backends_shape(self, match_key: MatchKey, has_slots: bool) -> Shape {
         let slot = [print_as::MARK];
-        let value = match called {
+        let value = match match_key {
             MatchKey::Address => self.key(MatchKey::Address, &[]),
             MatchKey::Port | MatchKey::Published => self.key(MatchKey::Address, &[print_as::PORT]),
         };
         Shape {
-            key: self.key(called, if has_slots { &slot } else { &[] }),
+            key: self.key(match_key, if has_slots { &slot } else { &[] }),
             value: ValueShape::Bytes(value),
         }
     }
 
     /// Loads the destination of a packet into registers, starting at 0. Also returns the next free
     /// register.
-    pub(crate) fn load_called(self, called: MatchKey) -> (Expressions, Register) {
-        let begin = Expressions::default();
-        let (begin, after) = match called {
+    pub(crate) fn load_match_key(self, match_key: MatchKey) -> (Expressions, Register) {
+        let rule = Expressions::default();
+        let (rule, next_free) = match match_key {
             MatchKey::Address | MatchKey::Port => {
-                (self.load_destination(begin, Register(0)), self.address_registers())
+                (self.load_destination(rule, Register(0)), self.address_registers())
             }
-            MatchKey::Published => (begin, 0),
+            MatchKey::Published => (rule, 0),
         };
-        if called == MatchKey::Address {
-            return (begin, Register(after));
+        if match_key == MatchKey::Address {
+            return (rule, Register(next_free));
         }
-        let port = Register(after + 1);
+        // The destination port is in the two bytes at offset 2 of the transport header.
+        let port = Register(next_free + 1);
         let loaded =
-            begin.meta(Register(after), Meta::Protocol).payload(port, Header::Transport, 2, 2);
-        (loaded, Register(after + 2))
+            rule.meta(Register(next_free), Meta::Protocol).payload(port, Header::Transport, 2, 2);
+        (loaded, Register(next_free + 2))
     }
 
     pub(crate) fn load_destination(self, rule: Expressions, to: Register) -> Expressions {
@@ -160,49 +161,48 @@ impl Layout {
         rule.payload(to, Header::Network, self.source_offset, length)
     }
 
-    /// Jumps to the chain that a map contains for the destination. A published port belongs to an
-    /// address of this machine.
-    fn look_up(self, map: &str, called: MatchKey) -> Expressions {
-        let (loaded, _) = self.load_called(called);
-        let begin = match called {
+    /// Jumps to the chain that a map contains for the destination. The key of a published port has
+    /// no address, so its rule first requires that the destination is an address of this machine.
+    fn look_up(self, map: &str, match_key: MatchKey) -> Expressions {
+        let (loaded, _) = self.load_match_key(match_key);
+        let condition = match match_key {
             MatchKey::Address | MatchKey::Port => Expressions::default(),
             MatchKey::Published => Expressions::default().destination_is_local(Register(0)),
         };
-        begin.then(loaded).lookup_verdict(map, Register(0))
+        condition.then(loaded).lookup_verdict(map, Register(0))
     }
 
-    /// Rules that jump to the backend chains: by port, by address and, on a node, by published
-    /// port.
-    pub(crate) fn to_pickers(self, site: Site) -> Vec<Expressions> {
-        let port = self.look_up(PORTS, MatchKey::Port);
+    /// Rules that jump to the backend chains. The most specific kind of frontend comes first.
+    pub(crate) fn jumps_to_backends(self, site: Site) -> Vec<Expressions> {
+        let by_port = self.look_up(PORTS, MatchKey::Port);
         if site == Site::Node {
             return vec![
                 self.look_up(LIMITED_PORTS, MatchKey::Port),
                 self.look_up(LIMITED_PUBLISHED, MatchKey::Published),
-                port,
+                by_port,
                 self.look_up(PUBLISHED, MatchKey::Published),
             ];
         }
-        vec![port, self.look_up(ADDRESSES, MatchKey::Address)]
+        vec![by_port, self.look_up(ADDRESSES, MatchKey::Address)]
     }
 
     /// Rules that reject new connections to services without backends.
-    pub(crate) fn to_refusal(self, site: Site) -> Vec<Expressions> {
-        let other = if site == Site::Node {
+    pub(crate) fn jumps_to_refusal(self, site: Site) -> Vec<Expressions> {
+        let by_other_key = if site == Site::Node {
             self.look_up(UNSERVED_PUBLISHED, MatchKey::Published)
         } else {
             self.look_up(UNSERVED_ADDRESSES, MatchKey::Address)
         };
-        let port = self.look_up(UNSERVED_PORTS, MatchKey::Port);
-        vec![is_new(port), is_new(other)]
+        let by_port = self.look_up(UNSERVED_PORTS, MatchKey::Port);
+        vec![is_new(by_port), is_new(by_other_key)]
     }
 
     /// Adds the empty maps and the rejecting chain.
-    pub(crate) fn skeleton(self, table: &mut Table, site: Site) {
+    pub(crate) fn add_skeleton(self, table: &mut Table, site: Site) {
         let maps =
             if site == Site::Node { &MAPS[MAPS.len() - NODE_MAPS..] } else { &MAPS[..TASK_MAPS] };
-        for (map, called) in maps {
-            let shape = Shape { key: self.key(*called, &[]), value: ValueShape::Verdict };
+        for (map, match_key) in maps {
+            let shape = Shape { key: self.key(*match_key, &[]), value: ValueShape::Verdict };
             table.map(map, shape, Elements::new());
         }
         let unreachable = RejectWith::Unreachable(self.port_unreachable);
@@ -221,30 +221,31 @@ impl Layout {
 pub(crate) struct Compiled {
     pub(crate) family: Family,
     /// The backend chain; `None` if connections are rejected.
-    pub(crate) picker: Option<BackendChain>,
+    pub(crate) backend_chain: Option<BackendChain>,
     /// Name and rules of an additional chain that checks the incoming interface.
     pub(crate) guard: Option<(String, Chain)>,
     /// The element that refers to the chain: map, key and value.
     pub(crate) entry: (&'static str, Vec<u8>, Value),
+    /// The elements that the service adds to the map of its backend chain.
     pub(crate) backends: Elements,
 }
 
 impl Compiled {
-    /// The shared backend chain.
-    pub(crate) fn shares(&self) -> Option<(Family, BackendChain)> {
-        self.picker.map(|picker| (self.family, picker))
+    /// The key under which the services that share its backend chain are counted.
+    pub(crate) fn shared_chain(&self) -> Option<(Family, BackendChain)> {
+        self.backend_chain.map(|backend_chain| (self.family, backend_chain))
     }
 }
 
 /// Compiles a service: its element, its backends and its chain.
 pub(crate) fn compile(frontend: &Frontend, service: &Service, seed: u64) -> Compiled {
     let family = family_of(frontend.address);
-    let called = MatchKey::of(frontend);
-    let key = key_of(frontend, called);
+    let match_key = MatchKey::of(frontend);
+    let key = key_of(frontend, match_key);
     let slots = slots(service, seed);
-    let picker = BackendChain::of(frontend, service, slots.len());
+    let backend_chain = BackendChain::of(frontend, service, slots.len());
     let guard = (!service.interfaces.is_empty()).then(|| {
-        let target = picker.map_or_else(|| REFUSE.to_owned(), |picker| picker.to_string());
+        let target = backend_chain.map_or_else(|| REFUSE.to_owned(), |chain| chain.to_string());
         let rules = guarded(&service.interfaces, &target);
         (format!("only-{frontend}"), rules)
     });
@@ -259,7 +260,7 @@ pub(crate) fn compile(frontend: &Frontend, service: &Service, seed: u64) -> Comp
             (slot_key, Value::Bytes(backend_bytes(frontend, backend)))
         })
         .collect();
-    let map = match (picker, &guard, called) {
+    let map = match (backend_chain, &guard, match_key) {
         (None, _, MatchKey::Address) => UNSERVED_ADDRESSES,
         (None, _, MatchKey::Port) => UNSERVED_PORTS,
         (None, _, MatchKey::Published) => UNSERVED_PUBLISHED,
@@ -269,13 +270,13 @@ pub(crate) fn compile(frontend: &Frontend, service: &Service, seed: u64) -> Comp
         (Some(_), Some(_), MatchKey::Port) => LIMITED_PORTS,
         (Some(_), Some(_), MatchKey::Published) => LIMITED_PUBLISHED,
     };
-    let chain = match (&guard, picker) {
+    let chain = match (&guard, backend_chain) {
         (Some((name, _)), _) => name.clone(),
-        (None, Some(picker)) => picker.to_string(),
+        (None, Some(backend_chain)) => backend_chain.to_string(),
         (None, None) => REFUSE.to_owned(),
     };
     let entry = (map, key, Value::Goto(chain));
-    Compiled { family, picker, guard, entry, backends }
+    Compiled { family, backend_chain, guard, entry, backends }
 }
 
 /// Creates a chain with one rule per permitted interface.
@@ -290,8 +291,8 @@ fn guarded(interfaces: &[String], target: &str) -> Chain {
 }
 
 /// Encodes a destination as map key; each field is padded to four bytes.
-fn key_of(frontend: &Frontend, called: MatchKey) -> Vec<u8> {
-    let mut key = match called {
+fn key_of(frontend: &Frontend, match_key: MatchKey) -> Vec<u8> {
+    let mut key = match match_key {
         MatchKey::Address | MatchKey::Port => address_bytes(frontend.address),
         MatchKey::Published => Vec::new(),
     };

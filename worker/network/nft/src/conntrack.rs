@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::probe::{Probe, Prober, TCP};
 use crate::service::{Backend, Frontend, Service};
 use crate::socket::Socket;
-use crate::transaction::{DumpRequest, Response, dump, request};
+use crate::transaction::{RequestHeader, Response, dump, request};
 
 /// `NFNL_SUBSYS_CTNETLINK`
 const CTNETLINK: u16 = 1;
@@ -21,8 +21,8 @@ const STATUS: u16 = 3;
 const STATUS_MASK: u16 = 26;
 const SEEN_REPLY: u32 = 2;
 
-/// The connections that the kernel must list, which takes 3 µs for each. Its filter for addresses
-/// is not used, because it is inverted for IPv6 in most versions.
+/// Which connections the kernel lists. Each costs 3 µs, but the kernel's filter for addresses
+/// cannot narrow the list, because it is inverted for IPv6 in most versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Search {
     All,
@@ -36,15 +36,15 @@ pub(crate) struct Flow {
     pub(crate) protocol: u8,
     pub(crate) client: SocketAddr,
     /// Destination before translation.
-    pub(crate) called: IpAddr,
-    pub(crate) called_port: u16,
+    pub(crate) destination: IpAddr,
+    pub(crate) destination_port: u16,
     /// Source of the replies.
     pub(crate) responder: IpAddr,
     /// Whether no reply was seen yet.
     pub(crate) is_unanswered: bool,
 }
 
-/// The remaining end of a deleted connection, which must notice.
+/// The end of a deleted connection that still exists, and must learn of the deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Survivor {
     Client,
@@ -53,7 +53,7 @@ pub(crate) enum Survivor {
 
 impl Flow {
     fn probe(&self, survivor: Survivor) -> Option<Probe> {
-        let server = SocketAddr::new(self.called, self.called_port);
+        let server = SocketAddr::new(self.destination, self.destination_port);
         let (from, to) = match survivor {
             Survivor::Client => (server, self.client),
             Survivor::Server => (self.client, server),
@@ -62,10 +62,10 @@ impl Flow {
     }
 
     fn is_for(&self, frontend: &Frontend) -> bool {
-        let address = frontend.address.is_ipv4() == self.called.is_ipv4()
-            && (frontend.address.is_unspecified() || frontend.address == self.called);
+        let address = frontend.address.is_ipv4() == self.destination.is_ipv4()
+            && (frontend.address.is_unspecified() || frontend.address == self.destination);
         let port = frontend.port.is_none_or(|port| {
-            port.protocol.number() == self.protocol && port.number == self.called_port
+            port.protocol.number() == self.protocol && port.number == self.destination_port
         });
         address && port
     }
@@ -79,14 +79,15 @@ impl Flow {
         }
     }
 
-    /// Returns the remaining end of a connection that must be deleted, if it has one.
+    /// Returns the remaining end if the connection must be deleted because the service at
+    /// `frontend` has changed from `before` to `after`.
     pub(crate) fn survivor(
         &self,
         frontend: &Frontend,
         before: Option<&Service>,
         after: Option<&Service>,
     ) -> Option<Survivor> {
-        // A rejecting address has no connections.
+        // An address without backends stands for an ended task, so all its connections end.
         if after.is_some_and(|service| service.backends.is_empty()) {
             if *frontend == Frontend::address(self.responder) {
                 return Some(Survivor::Client);
@@ -100,10 +101,9 @@ impl Flow {
     }
 
     /// Whether a connection has lost its backend: the backend was removed from the service, or the
-    /// connection started before the service existed and was never translated. Established
-    /// connections stay with their backend. While a handshake is unanswered, the next
-    /// retransmission should reach another backend; this applies to published ports and virtual IPs
-    /// alike.
+    /// connection started before the service existed and was never translated. Established TCP
+    /// connections stay with their backend. UDP flows and unanswered handshakes can move, so that
+    /// their next packet reaches another backend.
     fn is_stale(
         &self,
         frontend: &Frontend,
@@ -111,8 +111,8 @@ impl Flow {
         after: Option<&Service>,
     ) -> bool {
         const UDP: u8 = 17;
-        let had = before.is_some_and(|service| service.has(self.responder));
-        let may_move = self.protocol == UDP || (self.is_unanswered && had);
+        let was_backend = before.is_some_and(|service| service.has(self.responder));
+        let may_move = self.protocol == UDP || (self.is_unanswered && was_backend);
         if !may_move || !self.is_for(frontend) {
             return false;
         }
@@ -122,7 +122,8 @@ impl Flow {
         // A virtual IP is only used by its service. The port number of a published port can also
         // belong to unrelated connections of the node, which must not be deleted.
         let served_before = before.is_some_and(|service| !service.serving().is_empty());
-        !frontend.address.is_unspecified() || had || (!served_before && after.is_some())
+        let began_to_serve = !served_before && after.is_some();
+        !frontend.address.is_unspecified() || was_backend || began_to_serve
     }
 }
 
@@ -140,24 +141,24 @@ pub(crate) fn can_become_stale(
     began_to_serve || backends.any(is_gone)
 }
 
-fn question(what: &'static str, message: u16, family: u8) -> DumpRequest {
-    DumpRequest { what, kind: (CTNETLINK << 8) | message, family }
+fn conntrack_header(what: &'static str, message: u16, family: u8) -> RequestHeader {
+    RequestHeader { what, kind: (CTNETLINK << 8) | message, family }
 }
 
-/// Returns the number of connections in the namespace, if the kernel provides it. Reading them
-/// takes some milliseconds, because the kernel scans all namespaces.
+/// Returns the number of connections in the namespace, if the kernel provides it. This can save a
+/// dump, which takes milliseconds even if empty, because the kernel scans all namespaces.
 fn count(socket: &mut Socket) -> Option<u32> {
     const GET_STATISTICS: u16 = 5;
     const ENTRIES: u16 = 1;
     let mut count = None;
-    let question = question("counting connections", GET_STATISTICS, 0);
+    let header = conntrack_header("counting connections", GET_STATISTICS, 0);
     let keep = |response: Response<'_>| count = Reader(response.body).number(ENTRIES);
-    request(socket, question, |_| {}, keep).ok()?;
+    request(socket, header, |_| {}, keep).ok()?;
     count
 }
 
-/// Deletes connections with only one remaining end and returns their number. That end of a TCP
-/// connection notices immediately.
+/// Deletes the connections for which `survivor` names a remaining end, and returns their number.
+/// That end of a TCP connection receives a probe, so it notices immediately.
 ///
 /// # Errors
 /// If some of them were not deleted. The caller must repeat it.
@@ -172,7 +173,7 @@ pub(crate) fn forget(
     }
     dump(
         socket,
-        question("reading connections", GET, 0),
+        conntrack_header("reading connections", GET, 0),
         |filter| {
             if search == Search::Unanswered {
                 filter.number(STATUS, 0).number(STATUS_MASK, SEEN_REPLY);
@@ -199,9 +200,9 @@ pub(crate) fn forget(
     let open = || Prober::open(&probes).map_err(|source| Error::Probe { source });
     let prober = (!probes.is_empty()).then(|| socket.inside(open)).transpose()?;
     try_all(&found, |(flow, probe, entry)| {
-        let family = family_of(flow.called).number();
-        let question = question("deleting a connection", DELETE, family);
-        match request(socket, question, |a| entry.write(a), |_| {}) {
+        let family = family_of(flow.destination).number();
+        let header = conntrack_header("deleting a connection", DELETE, family);
+        match request(socket, header, |a| entry.write(a), |_| {}) {
             // The entry has expired.
             Err(error) if error.is_not_found() => {}
             deleted => deleted?,
@@ -276,8 +277,8 @@ fn flow_in(reader: Reader<'_>) -> Option<Flow> {
     Some(Flow {
         protocol: *ports.find(1)?.first()?,
         client: SocketAddr::new(address_in(addresses, 1, 3)?, port(2)),
-        called: address_in(addresses, 2, 4)?,
-        called_port: port(3),
+        destination: address_in(addresses, 2, 4)?,
+        destination_port: port(3),
         responder: address_in(reply.nested(1)?, 1, 3)?,
         is_unanswered: reader.number(STATUS).is_some_and(|bits| bits & SEEN_REPLY == 0),
     })
@@ -298,16 +299,16 @@ mod tests {
 
     const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
 
-    fn at(last: u8) -> IpAddr {
+    fn ip(last: u8) -> IpAddr {
         IpAddr::from([10, 0, 0, last])
     }
 
     fn flow(responder: IpAddr) -> Flow {
         Flow {
-            protocol: 17,
-            client: SocketAddr::new(at(9), 40000),
-            called: VIP,
-            called_port: 53,
+            protocol: Protocol::Udp.number(),
+            client: SocketAddr::new(ip(9), 40000),
+            destination: VIP,
+            destination_port: 53,
             responder,
             is_unanswered: false,
         }
@@ -316,25 +317,25 @@ mod tests {
     #[test]
     fn only_flows_without_backend_are_stale() {
         let frontend = Frontend::address(VIP);
-        let two = Service::new([Backend::new(at(5)), Backend::new(at(6))]);
-        let one = Service::new([Backend::new(at(6))]);
-        let drained = Service::new([Backend::new(at(5)).with_weight(0), Backend::new(at(6))]);
+        let two = Service::new([Backend::new(ip(5)), Backend::new(ip(6))]);
+        let one = Service::new([Backend::new(ip(6))]);
+        let drained = Service::new([Backend::new(ip(5)).with_weight(0), Backend::new(ip(6))]);
         let stale = |responder, before: Option<&Service>, after: Option<&Service>| {
             flow(responder).is_stale(&frontend, before, after)
         };
-        assert!(stale(at(5), Some(&two), Some(&one)));
-        assert!(!stale(at(6), Some(&two), Some(&one)));
-        assert!(!stale(at(5), Some(&two), Some(&drained)), "draining flows continue");
-        assert!(stale(at(5), Some(&two), None));
+        assert!(stale(ip(5), Some(&two), Some(&one)));
+        assert!(!stale(ip(6), Some(&two), Some(&one)));
+        assert!(!stale(ip(5), Some(&two), Some(&drained)), "draining flows continue");
+        assert!(stale(ip(5), Some(&two), None));
         assert!(stale(VIP, None, Some(&one)), "it is older than the service");
         assert!(stale(VIP, Some(&Service::default()), Some(&one)));
-        assert!(stale(at(9), Some(&two), Some(&one)), "from a previous daemon");
-        let tcp = Flow { protocol: 6, ..flow(at(5)) };
+        assert!(stale(ip(9), Some(&two), Some(&one)), "from a previous daemon");
+        let tcp = Flow { protocol: TCP, ..flow(ip(5)) };
         assert!(!tcp.is_stale(&frontend, Some(&two), Some(&one)));
-        let knocking = Flow { is_unanswered: true, ..tcp };
-        assert!(knocking.is_stale(&frontend, Some(&two), Some(&one)));
-        assert!(!knocking.is_stale(&frontend, Some(&two), Some(&drained)));
-        assert!(!knocking.is_stale(&frontend, Some(&one), None), "not ours");
+        let unanswered = Flow { is_unanswered: true, ..tcp };
+        assert!(unanswered.is_stale(&frontend, Some(&two), Some(&one)));
+        assert!(!unanswered.is_stale(&frontend, Some(&two), Some(&drained)));
+        assert!(!unanswered.is_stale(&frontend, Some(&one), None), "not ours");
     }
 
     #[test]
@@ -354,33 +355,33 @@ mod tests {
 
     #[test]
     fn refused_address_has_no_connections() {
-        let flow = Flow { protocol: TCP, ..flow(at(5)) };
+        let flow = Flow { protocol: TCP, ..flow(ip(5)) };
         let refused = Service::default();
-        let survivor = |last, after| flow.survivor(&Frontend::address(at(last)), None, Some(after));
+        let survivor = |last, after| flow.survivor(&Frontend::address(ip(last)), None, Some(after));
         assert_eq!(survivor(5, &refused), Some(Survivor::Client));
         assert_eq!(survivor(9, &refused), Some(Survivor::Server));
         assert_eq!(survivor(6, &refused), None);
-        assert_eq!(survivor(5, &Service::new([Backend::new(at(6))])), None);
+        assert_eq!(survivor(5, &Service::new([Backend::new(ip(6))])), None);
     }
 
     #[test]
     fn published_port_flows_are_matched_by_port() {
         let [frontend, other_family] = Frontend::published(Protocol::Udp, 53);
-        let before = Service::new([Backend::new(at(5))]);
-        let after = Service::new([Backend::new(at(6))]);
-        assert!(flow(at(5)).is_stale(&frontend, Some(&before), Some(&after)));
-        assert!(!flow(at(5)).is_stale(&other_family, Some(&before), Some(&after)));
-        assert!(!flow(at(9)).is_stale(&frontend, Some(&before), Some(&after)), "not ours");
+        let before = Service::new([Backend::new(ip(5))]);
+        let after = Service::new([Backend::new(ip(6))]);
+        assert!(flow(ip(5)).is_stale(&frontend, Some(&before), Some(&after)));
+        assert!(!flow(ip(5)).is_stale(&other_family, Some(&before), Some(&after)));
+        assert!(!flow(ip(9)).is_stale(&frontend, Some(&before), Some(&after)), "not ours");
         assert!(flow(VIP).is_stale(&frontend, None, Some(&after)), "it is older than the service");
         let [elsewhere, _] = Frontend::published(Protocol::Udp, 54);
-        assert!(!flow(at(5)).is_stale(&elsewhere, Some(&before), Some(&after)));
+        assert!(!flow(ip(5)).is_stale(&elsewhere, Some(&before), Some(&after)));
     }
 
     #[test]
     fn connections_are_read_only_when_needed() {
         let frontend = Frontend::address(VIP);
-        let one = Service::new([Backend::new(at(5))]);
-        let two = Service::new([Backend::new(at(5)), Backend::new(at(6))]);
+        let one = Service::new([Backend::new(ip(5))]);
+        let two = Service::new([Backend::new(ip(5)), Backend::new(ip(6))]);
         assert!(!can_become_stale(&frontend, Some(&one), Some(&two)));
         assert!(can_become_stale(&frontend, Some(&two), Some(&one)));
         assert!(can_become_stale(&frontend, None, Some(&one)));

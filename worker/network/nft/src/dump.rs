@@ -14,16 +14,17 @@ use crate::table::{
     Chain, Elements, Family, Format, Hook, Map, Rule, Ruleset, Shape, Table, TableName, Value,
     ValueShape,
 };
-use crate::transaction::{DumpRequest, NFTABLES, Response, dump};
+use crate::transaction::{NFTABLES, RequestHeader, Response, dump};
 
 const GET_TABLE: u16 = 1;
 pub(crate) const GET_CHAIN: u16 = 4;
 pub(crate) const GET_RULE: u16 = 7;
 const GET_MAP: u16 = 10;
 const GET_ELEMENTS: u16 = 13;
+const NFT_DATA_VERDICT: u32 = 0xffff_ff00;
 
-pub(crate) fn question(what: &'static str, message: u16, family: u8) -> DumpRequest {
-    DumpRequest { what, kind: (NFTABLES << 8) | message, family }
+pub(crate) fn nftables_header(what: &'static str, message: u16, family: u8) -> RequestHeader {
+    RequestHeader { what, kind: (NFTABLES << 8) | message, family }
 }
 
 /// Reads the tables with these names in all families.
@@ -41,10 +42,10 @@ pub(crate) fn read(socket: &mut Socket, names: &[&str]) -> Result<Ruleset> {
 
 pub(crate) fn read_names(socket: &mut Socket, names: &[&str]) -> Result<Vec<TableName>> {
     let mut found = Vec::new();
-    let question = question("reading tables", GET_TABLE, 0);
+    let header = nftables_header("reading tables", GET_TABLE, 0);
     dump(
         socket,
-        question,
+        header,
         |_| {},
         |response| {
             let Some(response) = response else {
@@ -52,7 +53,7 @@ pub(crate) fn read_names(socket: &mut Socket, names: &[&str]) -> Result<Vec<Tabl
                 return Ok(());
             };
             let name = Reader(response.body).string(1).unwrap_or("");
-            if let (Some(family), true) = (response.family(), names.contains(&name)) {
+            if let Some(family) = response.family().filter(|_| names.contains(&name)) {
                 found.push((family, name.to_owned()));
             }
             Ok(())
@@ -65,7 +66,7 @@ fn read_maps(socket: &mut Socket, family: Family, table: &str) -> Result<BTreeMa
     let mut shapes = BTreeMap::new();
     dump(
         socket,
-        question("reading maps", GET_MAP, family.number()),
+        nftables_header("reading maps", GET_MAP, family.number()),
         |a| {
             a.string(1, table);
         },
@@ -100,7 +101,7 @@ fn shape(reader: Reader<'_>) -> Result<Shape> {
     };
     let value = match reader.number(6) {
         None => ValueShape::Nothing,
-        Some(0xffff_ff00) => ValueShape::Verdict,
+        Some(NFT_DATA_VERDICT) => ValueShape::Verdict,
         Some(_) => ValueShape::Bytes(format(6, 7)?),
     };
     let key = format(4, 5)?;
@@ -117,7 +118,7 @@ fn read_elements(
     let mut elements = Elements::new();
     dump(
         socket,
-        question("reading elements", GET_ELEMENTS, family.number()),
+        nftables_header("reading elements", GET_ELEMENTS, family.number()),
         |a| {
             a.string(1, table).string(2, map);
         },
@@ -157,10 +158,10 @@ fn read_chains(
     table: &str,
 ) -> Result<BTreeMap<String, Chain>> {
     let mut chains = BTreeMap::new();
-    let question = question("reading chains", GET_CHAIN, family.number());
+    let header = nftables_header("reading chains", GET_CHAIN, family.number());
     dump(
         socket,
-        question,
+        header,
         |_| {},
         |response| {
             let Some(response) = response else {
@@ -182,7 +183,7 @@ fn read_chains(
 }
 
 fn hook_in(chain: Reader<'_>, hook: Reader<'_>) -> Option<Hook> {
-    // A single device, or a list.
+    // The kernel reports a single device (attribute 3) or a list of devices (attribute 4).
     let device = hook
         .string(3)
         .or_else(|| hook.nested(4).and_then(|list| list.string(1)))
@@ -204,8 +205,8 @@ fn read_rules(
     let write = |a: &mut crate::attribute::Attributes<'_>| {
         a.string(1, table);
     };
-    let question = question("reading rules", GET_RULE, family.number());
-    dump(socket, question, write, |response| {
+    let header = nftables_header("reading rules", GET_RULE, family.number());
+    dump(socket, header, write, |response| {
         let Some(response) = response else {
             for chain in chains.values_mut() {
                 chain.rules.clear();
@@ -226,10 +227,10 @@ fn rule_in<'a>(response: &Response<'a>, table: &str) -> Option<(&'a str, Rule)> 
     if reader.string(1) != Some(table) {
         return None;
     }
-    let expressions = reader.nested(4).map_or(0, Iterator::count);
+    let expression_count = reader.nested(4).map_or(0, Iterator::count);
     let rule = Rule {
         fingerprint: reader.find(7).map_or(0, fingerprint_in),
-        count: u32::try_from(expressions).unwrap_or(u32::MAX),
+        count: u32::try_from(expression_count).unwrap_or(u32::MAX),
         expressions: Vec::new(),
     };
     Some((reader.string(2)?, rule))

@@ -2,14 +2,12 @@
 
 use std::io;
 
-/// Result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// A failed kernel operation, or an invalid input.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The netlink socket could not be opened.
     #[error("failed to open a netfilter socket")]
     Open {
         #[source]
@@ -21,7 +19,6 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    /// The request could not be sent.
     #[error("failed to send {bytes} bytes to netfilter")]
     Send {
         /// Length of the request.
@@ -29,7 +26,6 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    /// The response could not be received.
     #[error("failed to receive from netfilter")]
     Receive {
         #[source]
@@ -42,7 +38,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The kernel rejected a transaction. Nothing of it was applied.
-    #[error("netfilter rejected a change, {step}{}", explained(.explanation))]
+    #[error("netfilter rejected a change, {step}{}", in_parentheses(.explanation))]
     Rejected {
         /// The rejected change, for example `adding chain swarm-balancer/10.0.0.2`.
         step: String,
@@ -60,12 +56,11 @@ pub enum Error {
     /// The rules changed during each attempt to read them.
     #[error("{what}: the rules changed {tries} times in the meantime")]
     Unstable { what: &'static str, tries: u32 },
-    /// An input is invalid.
     #[error("{field} is {value:?}: {allowed}")]
     Invalid { field: &'static str, value: String, allowed: &'static str },
 }
 
-fn explained(explanation: &Option<String>) -> String {
+fn in_parentheses(explanation: &Option<String>) -> String {
     explanation.as_ref().map_or_else(String::new, |words| format!(" ({words})"))
 }
 
@@ -77,9 +72,9 @@ impl Error {
     }
 
     /// Whether the error can result from a kernel state other than the last applied one.
-    pub(crate) fn is_unexpected(&self) -> bool {
-        const SURPRISES: [i32; 4] = [libc::ENOENT, libc::EEXIST, libc::EBUSY, libc::EINVAL];
+    pub(crate) fn is_state_mismatch(&self) -> bool {
+        const MISMATCHES: [i32; 4] = [libc::ENOENT, libc::EEXIST, libc::EBUSY, libc::EINVAL];
         matches!(self, Self::Rejected { source, .. }
-            if source.raw_os_error().is_some_and(|errno| SURPRISES.contains(&errno)))
+            if source.raw_os_error().is_some_and(|errno| MISMATCHES.contains(&errno)))
     }
 }

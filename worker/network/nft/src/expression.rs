@@ -2,8 +2,9 @@
 //!
 //! Constants are those of linux/netfilter/nf_tables.h. There are sixteen registers of four bytes.
 //!
-//! Each method appends one expression. The numbers in `a.number(1, ...)` are the attribute types of
-//! that expression in the header, such as `NFTA_PAYLOAD_DREG` for `payload`.
+//! Each method appends the expressions for one operation. The numbers in `a.number(1, ...)` are
+//! attribute types from that header, such as `NFTA_PAYLOAD_DREG` for `payload`. A `scratch`
+//! register is overwritten, and its value is of no use to the caller.
 
 use std::net::IpAddr;
 
@@ -15,8 +16,8 @@ pub(crate) struct Register(pub(crate) u32);
 
 impl Register {
     fn number(self) -> u32 {
-        // NFT_REG32_00
-        8 + self.0
+        const NFT_REG32_00: u32 = 8;
+        NFT_REG32_00 + self.0
     }
 }
 
@@ -56,7 +57,6 @@ pub(crate) const STATE_NEW: u32 = 8;
 /// Bit of [`Connection::Status`]: the destination was translated.
 pub(crate) const STATUS_TRANSLATED: u32 = 1 << 5;
 
-/// Verdict for a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict<'a> {
     Drop,
@@ -284,14 +284,14 @@ impl Expressions {
     }
 
     /// Loads the next number of `0..modulus` from the rule's own counter.
-    pub(crate) fn count_up(self, to: Register, modulus: u32) -> Self {
+    pub(crate) fn next_number(self, to: Register, modulus: u32) -> Self {
         self.push("numgen", |a| {
             a.number(1, to.number()).number(2, modulus).number(3, 0).number(4, 0);
         })
     }
 
     /// Loads a random number of `0..modulus`.
-    pub(crate) fn draw(self, to: Register, modulus: u32) -> Self {
+    pub(crate) fn random_number(self, to: Register, modulus: u32) -> Self {
         self.push("numgen", |a| {
             a.number(1, to.number()).number(2, modulus).number(3, 1).number(4, 0);
         })
@@ -436,8 +436,7 @@ impl Expressions {
         self.meta(scratch, Meta::Protocol).equals(scratch, &[protocol])
     }
 
-    /// Ends the rule unless the name of the interface compares with `name` as `how` says. Uses four
-    /// registers.
+    /// Ends the rule unless the interface name is (or is not) `name`. Uses four registers.
     pub(crate) fn interface(
         self,
         scratch: Register,
@@ -487,6 +486,7 @@ pub(crate) fn address_bytes(address: IpAddr) -> Vec<u8> {
 
 /// Encodes the code and chain of a verdict.
 pub(crate) fn write_verdict(attributes: &mut Attributes<'_>, verdict: Verdict<'_>) {
+    // `NF_DROP`, `NF_ACCEPT` and `NFT_GOTO`.
     let code: i32 = match verdict {
         Verdict::Drop => 0,
         Verdict::Accept => 1,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::attribute::Reader;
-use crate::dump::{GET_CHAIN, GET_RULE, question, read_names};
+use crate::dump::{GET_CHAIN, GET_RULE, nftables_header, read_names};
 use crate::error::Result;
 use crate::removals::PREFIX;
 use crate::socket::Socket;
@@ -14,7 +14,7 @@ use crate::transaction::{Response, dump};
 pub(crate) const IPTABLES_TABLE: &str = "filter";
 pub(crate) const FIREWALLD_TABLE: &str = "firewalld";
 
-/// The firewalls that have a table.
+/// Which firewalls of other programs have a table in the namespace.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Firewalls {
     pub has_iptables: bool,
@@ -37,12 +37,12 @@ pub fn firewalls() -> Result<Firewalls> {
 pub fn closed_forward_chains(prefix: &str) -> Result<BTreeSet<String>> {
     let mut socket = Socket::open()?;
     let mut closed = BTreeSet::new();
-    let chains = question("reading chains", GET_CHAIN, 0);
-    let add = |response: Option<Response<'_>>| {
+    let chains = nftables_header("reading chains", GET_CHAIN, 0);
+    let add_if_closed = |response: Option<Response<'_>>| {
         closed.extend(response.as_ref().and_then(dropping_forward_chain));
         Ok(())
     };
-    dump(&mut socket, chains, |_| {}, add)?;
+    dump(&mut socket, chains, |_| {}, add_if_closed)?;
     let mut names = BTreeSet::new();
     for (family, table, name) in closed {
         if !has_rule_with(&mut socket, family, &table, prefix)? {
@@ -57,6 +57,7 @@ pub fn firewalld_knows(prefix: &str) -> Result<bool> {
     has_rule_with(&mut Socket::open()?, Family::Inet, FIREWALLD_TABLE, prefix)
 }
 
+/// Whether `text` occurs in the raw bytes of any rule of the table.
 fn has_rule_with(socket: &mut Socket, family: Family, table: &str, text: &str) -> Result<bool> {
     let mut is_found = false;
     let search = |response: Option<Response<'_>>| {
@@ -64,7 +65,7 @@ fn has_rule_with(socket: &mut Socket, family: Family, table: &str, text: &str) -
         is_found |= rule.windows(text.len()).any(|window| window == text.as_bytes());
         Ok(())
     };
-    let rules = question("reading rules", GET_RULE, family.number());
+    let rules = nftables_header("reading rules", GET_RULE, family.number());
     dump(socket, rules, |message| _ = message.string(1, table), search)?;
     Ok(is_found)
 }
@@ -80,6 +81,7 @@ fn dropping_forward_chain(response: &Response<'_>) -> Option<(Family, String, St
         Family::V6 => "ip6",
         Family::Arp | Family::Netdev | Family::Bridge => return None,
     };
+    // The attributes of a chain: table (1), name (3), hook (4) with its number (1), policy (5).
     let table = chain.string(1).filter(|name| !name.starts_with(PREFIX))?;
     let name = format!("{family_name} {table} {}", chain.string(3)?);
     let drops = chain.nested(4)?.number(1)? == Hook::FORWARD && chain.number(5)? == DROP;

@@ -26,11 +26,11 @@ const IDENTIFIER_END: u32 = 1 << 24;
 pub struct HostPolicy {
     /// Prefix of the names of all interfaces that connect containers.
     pub container_prefix: String,
-    /// Bridges of containers that have other names. The same rules apply to them.
+    /// Bridges of containers whose names lack that prefix. The same rules apply to them.
     pub named_bridges: BTreeSet<String>,
     /// Bridges whose containers may open connections to the node and through it.
     pub gateway_bridges: BTreeSet<String>,
-    /// Bridges whose containers may only answer.
+    /// Bridges whose containers may only reply on connections that the node or a client has opened.
     pub answering_bridges: BTreeSet<String>,
     /// UDP port of VXLAN.
     pub vxlan_port: u16,
@@ -47,7 +47,7 @@ pub struct HostPolicy {
     pub nodes: BTreeSet<IpAddr>,
     /// IPv4 packets that the node forwards between interfaces without containers.
     pub forwarding_v4: Forwarding,
-    /// The same for IPv6.
+    /// The IPv6 packets that it forwards between such interfaces.
     pub forwarding_v6: Forwarding,
 }
 

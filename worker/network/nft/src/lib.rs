@@ -15,14 +15,14 @@
 //!
 //! The layout of the rules has these reasons:
 //!
-//! - A virtual IP leads to a number, the number to a chain, and the chain to the backends. With
-//!   chains in the large map, the kernel would process all of them for each change: loading 10,000
-//!   services with three tasks each would take 17 s instead of 0.14 s.
-//! - Round robins have their counters in 256 chains for each number of backends.
+//! - A map leads from a virtual IP to a chain that services share, and each chain has its own map
+//!   of backends. One map for all backends would be slow, because the kernel checks all its
+//!   elements for each chain that refers to it.
+//! - A round-robin counter belongs to a rule, so services are spread over up to 256 such chains.
 //! - Sticky sessions use Maglev hashing with the same seed on all nodes, so that few clients move
 //!   after a change.
 //! - Each NAT chain exists twice. A packet that is in the first when a transaction takes effect
-//!   combines old rules with new maps, and finds no backend.
+//!   combines old rules with new maps and finds no backend, so the second chain translates it.
 //! - Connections are rejected in the filter hook, because the kernel discards rejections from NAT
 //!   hooks.
 

@@ -19,12 +19,13 @@
 //!   [`ReplyHook::Loopback`] a local default route with the MTU of the ingress interface; the main
 //!   table has a default route too, because it routes the reply to a handshake before the mark is
 //!   set; local routes for [`NODE_ADDRESSES`].
-//! - A socket that reserves a published port must be bound, and only listen to relay connections.
+//! - A socket that reserves a published port must be bound, but listen only if it relays
+//!   connections.
 //!
 //! Ports are not published at `::1`. The reply would arrive through a bridge, which
-//! `route_localnet` permits only for IPv4 (RFC 4291, 2.5.3), and with a second local route,
-//! connections time out if Docker or Kubernetes enable `br_netfilter`. They are therefore refused,
-//! and clients continue with 127.0.0.1.
+//! `route_localnet` permits only for IPv4 (RFC 4291, 2.5.3). The workaround, a second local route,
+//! makes connections time out if Docker or Kubernetes enable `br_netfilter`. Connections to `::1`
+//! are therefore refused, and clients fall back to 127.0.0.1.
 
 mod node_nat;
 mod return_path;
@@ -57,11 +58,11 @@ const ETHERNET_SOURCE: u32 = 6;
 /// Limits the segment size of a handshake to the MTU of its route and of the return route.
 fn clamp_handshake(rule: Expressions) -> Expressions {
     const TCP: u8 = 6;
-    const FLAGS: u32 = 13;
+    const FLAGS_OFFSET: u32 = 13;
     const SYN_AND_RST: u8 = 6;
     const SYN: u8 = 2;
     rule.protocol_is(Register(0), TCP)
-        .payload(Register(0), Header::Transport, FLAGS, 1)
+        .payload(Register(0), Header::Transport, FLAGS_OFFSET, 1)
         .bits(Register(0), &[SYN_AND_RST], &[0])
         .equals(Register(0), &[SYN])
         .clamp_segment_size(Register(0))

@@ -31,8 +31,8 @@ pub struct EncryptedNetworks {
     pub networks: BTreeSet<u32>,
     /// UDP port of VXLAN.
     pub port: u16,
-    /// The device on which the kernel encrypts their packets. `None` if another program does, which
-    /// sends no VXLAN packets.
+    /// The device on which the kernel encrypts their packets. `None` if they are encrypted in user
+    /// space, where no VXLAN packets are sent.
     pub device: Option<TunnelDevice>,
 }
 
@@ -71,20 +71,20 @@ impl PlaintextGuard {
     }
 
     /// Replaces the encrypted networks in one transaction.
-    pub fn replace(&mut self, sealed: &EncryptedNetworks) -> Result<Applied> {
-        let mut networks: Vec<u32> = sealed.networks.iter().copied().collect();
-        if let Some(device) = &sealed.device {
+    pub fn replace(&mut self, encrypted: &EncryptedNetworks) -> Result<Applied> {
+        let mut networks: Vec<u32> = encrypted.networks.iter().copied().collect();
+        if let Some(device) = &encrypted.device {
             check_interface(&device.interface)?;
             networks.extend(device.senders.keys());
         }
-        if let Some(number) = networks.iter().find(|n| **n >= IDENTIFIER_END) {
+        if let Some(number) = networks.iter().find(|number| **number >= IDENTIFIER_END) {
             return Err(Error::Invalid {
                 field: "VXLAN network identifier",
                 value: number.to_string(),
                 allowed: "below 16777216",
             });
         }
-        self.sync.replace(rules(sealed), Services::new())
+        self.sync.replace(rules(encrypted), Services::new())
     }
 
     /// Compares the kernel with the last applied state.
@@ -102,33 +102,33 @@ impl PlaintextGuard {
     }
 }
 
-fn rules(sealed: &EncryptedNetworks) -> Ruleset {
+fn rules(encrypted: &EncryptedNetworks) -> Ruleset {
     let mut rules = Ruleset::default();
     let table = rules.table(Family::Inet, TABLE);
-    let networks = sealed.networks.iter();
+    let networks = encrypted.networks.iter();
     let elements = networks.map(|number| (identifier(*number), Value::Nothing));
     table.map(NETWORKS, by_identifier(ValueShape::Nothing), elements.collect());
     let mut leaving = Vec::new();
     let mut entering = Vec::new();
-    if let Some(device) = &sealed.device {
-        let on = |by| {
-            Expressions::default().interface(Register(0), by, Compare::Equal, &device.interface)
+    if let Some(device) = &encrypted.device {
+        let on_tunnel = |key| {
+            Expressions::default().interface(Register(0), key, Compare::Equal, &device.interface)
         };
-        let drop = |by| on(by).counter().verdict(Verdict::Drop);
-        let encrypted = on(Meta::OutputName).then(is_encrypted(sealed.port));
-        leaving.extend([encrypted.verdict(Verdict::Accept), drop(Meta::OutputName)]);
-        let checked =
-            on(Meta::InputName).then(vxlan(sealed.port)).lookup_verdict(SENDERS, Register(0));
+        let drop = |key| on_tunnel(key).counter().verdict(Verdict::Drop);
+        let into_tunnel = on_tunnel(Meta::OutputName).then(is_encrypted(encrypted.port));
+        leaving.extend([into_tunnel.verdict(Verdict::Accept), drop(Meta::OutputName)]);
+        let from_tunnel = on_tunnel(Meta::InputName).then(vxlan(encrypted.port));
+        let checked = from_tunnel.lookup_verdict(SENDERS, Register(0));
         entering.extend([checked, drop(Meta::InputName)]);
         let forwarded = vec![drop(Meta::InputName), drop(Meta::OutputName)];
         let hook = Hook::new("filter", Hook::FORWARD, PRIORITY_RAW);
         table.chain("forwarded", Some(hook), forwarded);
-        check_senders(&device.senders, table);
+        add_sender_chains(&device.senders, table);
     }
     for (name, number, mut chain) in
         [("leaving", Hook::OUTPUT, leaving), ("entering", Hook::PREROUTING, entering)]
     {
-        let plaintext = is_encrypted(sealed.port).counter();
+        let plaintext = is_encrypted(encrypted.port).counter();
         chain.push(plaintext.verdict(Verdict::Drop));
         let hook = Hook::new("filter", number, PRIORITY_RAW);
         table.chain(name, Some(hook), chain);
@@ -137,10 +137,11 @@ fn rules(sealed: &EncryptedNetworks) -> Ruleset {
 }
 
 /// Adds a chain for each network, which accepts packets of its endpoints.
-fn check_senders(senders: &BTreeMap<u32, BTreeSet<TunnelSender>>, table: &mut Table) {
-    /// Offsets of the source addresses in the headers of IPv4, and of Ethernet inside VXLAN.
-    const NODE: u32 = 12;
-    const MAC: u32 = 8 + 8 + 6;
+fn add_sender_chains(senders: &BTreeMap<u32, BTreeSet<TunnelSender>>, table: &mut Table) {
+    /// The source address in the IPv4 header.
+    const NODE_OFFSET: u32 = 12;
+    /// The inner source MAC address: after UDP, VXLAN and the destination MAC address.
+    const MAC_OFFSET: u32 = 8 + 8 + 6;
     let mut chains = Elements::new();
     for (number, senders) in senders {
         let name = format!("senders-{number}");
@@ -155,8 +156,8 @@ fn check_senders(senders: &BTreeMap<u32, BTreeSet<TunnelSender>>, table: &mut Ta
         let value = ValueShape::Nothing;
         table.map(&name, Shape { key, value }, elements.collect());
         let known = Expressions::default()
-            .payload(Register(0), Header::Network, NODE, 4)
-            .payload(Register(1), Header::Transport, MAC, 6)
+            .payload(Register(0), Header::Network, NODE_OFFSET, 4)
+            .payload(Register(1), Header::Transport, MAC_OFFSET, 6)
             .contains(&name, Register(0))
             .verdict(Verdict::Accept);
         let other = Expressions::default().counter().verdict(Verdict::Drop);
@@ -181,11 +182,11 @@ fn by_identifier(value: ValueShape) -> Shape {
 fn vxlan(port: u16) -> Expressions {
     const UDP: u8 = 17;
     /// Eight bytes of UDP and four bytes of VXLAN flags.
-    const IDENTIFIER: u32 = 12;
+    const IDENTIFIER_OFFSET: u32 = 12;
     Expressions::default().destination_port_is(Register(0), UDP, port).payload(
         Register(0),
         Header::Transport,
-        IDENTIFIER,
+        IDENTIFIER_OFFSET,
         3,
     )
 }

@@ -25,7 +25,7 @@ const SEND_BUFFER_BYTES: usize = 4 << 20;
 
 /// Acknowledgment number, header length, ACK flag and an empty window of a probe, from byte 8 of
 /// the TCP header. No other packet has them all, so that the packet filter knows a probe by them.
-const MARKS: [u8; 8] = [0x73, 0x77, 0x72, 0x6d, 0x50, 0x10, 0, 0];
+const SIGNATURE: [u8; 8] = [0x73, 0x77, 0x72, 0x6d, 0x50, 0x10, 0, 0];
 
 /// Sender and receiver of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(crate) fn untracked() -> Expressions {
     Expressions::default()
         .protocol_is(Register(0), TCP)
         .payload(Register(0), Header::Transport, 8, 8)
-        .equals(Register(0), &MARKS)
+        .equals(Register(0), &SIGNATURE)
         .untracked()
 }
 
@@ -50,8 +50,8 @@ pub(crate) struct Prober(Vec<(AddressFamily, OwnedFd)>);
 impl Prober {
     /// Opens the sockets for these probes in the calling thread's namespace.
     pub(crate) fn open(probes: &[Probe]) -> io::Result<Self> {
-        let used: BTreeSet<bool> = probes.iter().map(|probe| probe.to.is_ipv4()).collect();
-        let sockets = used.into_iter().map(|is_ipv4| {
+        let used_families: BTreeSet<bool> = probes.iter().map(|probe| probe.to.is_ipv4()).collect();
+        let sockets = used_families.into_iter().map(|is_ipv4| {
             let family = family(is_ipv4);
             // Raw packets include the IP header.
             let protocol = Some(ipproto::RAW);
@@ -70,10 +70,10 @@ impl Prober {
             IpAddr::V6(address) => SocketAddrV6::new(address, 0, 0, 0).into(),
         };
         let mut sockets = self.0.iter();
-        let Some((_, socket)) = sockets.find(|(of, _)| *of == family(to.is_ipv4())) else {
+        let Some((_, socket)) = sockets.find(|(kind, _)| *kind == family(to.is_ipv4())) else {
             return;
         };
-        // At most one of two opposite sequence numbers is valid.
+        // Of two opposite sequence numbers, at least one is outside the window and gets an answer.
         for sequence in [0, 1 << 31] {
             let _ = sendto(socket, &packet(probe, sequence), SendFlags::DONTWAIT, &to);
         }
@@ -90,12 +90,14 @@ fn packet(probe: &Probe, sequence: u32) -> Vec<u8> {
     segment.extend(from.port().to_be_bytes());
     segment.extend(to.port().to_be_bytes());
     segment.extend(sequence.to_be_bytes());
-    segment.extend(MARKS);
+    segment.extend(SIGNATURE);
+    // The checksum, which is set below, and the urgent pointer.
     segment.extend([0; 4]);
     let (mut packet, addresses) = match (from.ip(), to.ip()) {
         (IpAddr::V4(from), IpAddr::V4(to)) => {
             let addresses = [from.octets(), to.octets()].concat();
-            // The kernel fills in the length, the identification and the checksum.
+            // An IPv4 header without its addresses, with a TTL of 64. The kernel fills in the
+            // length, the identification and the checksum.
             (vec![0x45, 0, 0, 0, 0, 0, 0, 0, 64, TCP, 0, 0], addresses)
         }
         (from, to) => {
@@ -104,6 +106,7 @@ fn packet(probe: &Probe, sequence: u32) -> Vec<u8> {
                 IpAddr::V6(address) => address.octets(),
             };
             let addresses = [octets(from), octets(to)].concat();
+            // An IPv6 header without its addresses, with a hop limit of 64.
             (vec![0x60, 0, 0, 0, 0, TCP_HEADER_BYTES, TCP, 64], addresses)
         }
     };

@@ -7,7 +7,7 @@ use crate::attribute::Reader;
 use crate::error::Result;
 use crate::foreign::{FIREWALLD_TABLE, IPTABLES_TABLE};
 use crate::socket::{Buffer, Socket};
-use crate::transaction::{NFTABLES, Responses};
+use crate::transaction::{Message, NFTABLES, Responses};
 
 /// Prefix of all our tables.
 pub(crate) const PREFIX: &str = "swarm-";
@@ -21,7 +21,7 @@ pub struct Notified {
     pub is_firewall_changed: bool,
 }
 
-/// Notifications about removed tables of one network namespace. Poll it for reading.
+/// Notifications about rule changes in one network namespace. Poll it for reading.
 #[derive(Debug)]
 pub struct Removals {
     socket: Socket,
@@ -36,14 +36,15 @@ impl Removals {
 
     /// Reads pending notifications.
     pub fn drain(&mut self) -> Notified {
-        const TABLE_REMOVED: u16 = (NFTABLES << 8) | 2;
+        const TABLE_REMOVED: u16 = (NFTABLES << 8) | Message::RemoveTable as u16;
+        const TABLE_NAME: u16 = 1;
         let mut buffer = Buffer::new();
         let mut notified = Notified::default();
         loop {
             match self.socket.receive(&mut buffer) {
                 Ok(Some(datagram)) => {
                     for message in Responses(datagram) {
-                        let table = Reader(message.body).string(1).unwrap_or_default();
+                        let table = Reader(message.body).string(TABLE_NAME).unwrap_or_default();
                         notified.is_table_removed |=
                             message.kind == TABLE_REMOVED && table.starts_with(PREFIX);
                         notified.is_firewall_changed |=
@@ -51,7 +52,7 @@ impl Removals {
                     }
                 }
                 Ok(None) => return notified,
-                // The kernel had no room for some notifications.
+                // The kernel has dropped notifications, so anything may have changed.
                 Err(_) => {
                     return Notified { is_table_removed: true, is_firewall_changed: true };
                 }

@@ -23,7 +23,8 @@ const PRIORITY_FIREWALLD: i32 = 10;
 pub struct Bridges<'a> {
     pub ingress: &'a str,
     pub overlay_prefix: &'a str,
-    /// Begins with the same prefix, but has routes.
+    /// The outbound bridge. Its name also begins with `overlay_prefix`, but the node has routes to
+    /// it, so its packets need no mark.
     pub outbound: &'a str,
 }
 
@@ -34,7 +35,7 @@ pub struct ReversePath {
 }
 
 impl ReversePath {
-    /// For the network namespace of the calling thread. Nothing changes there yet.
+    /// Opens the calling thread's network namespace. Nothing changes there yet.
     pub fn open_here() -> Result<Self> {
         let sync = RulesetSync::open(None, &[TABLE], TABLE, 0)?;
         Ok(Self { sync })
@@ -70,6 +71,7 @@ impl ReversePath {
     }
 }
 
+/// Sets the mark of a packet to `new`, but only if it is `old`.
 fn change_mark(rule: Expressions, old: u32, new: u32) -> Expressions {
     rule.meta(Register(0), Meta::Mark)
         .equals(Register(0), &old.to_ne_bytes())

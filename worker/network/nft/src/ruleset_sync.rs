@@ -46,7 +46,6 @@ pub struct Applied {
 pub struct Difference(pub Vec<String>);
 
 impl Difference {
-    /// Whether there are no differences.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -75,11 +74,11 @@ pub(crate) struct RulesetSync {
     seed: u64,
     base: Ruleset,
     services: Services,
-    shared: Shared,
+    shared: ChainUsers,
     /// Whether the kernel is known to contain `base` and `services`.
     is_installed: bool,
-    /// Changed services with their previous state, until the connections were deleted that have
-    /// lost their backend.
+    /// Changed services with their previous state. An entry stays until the connections that lost
+    /// their backend in that change are deleted.
     unchecked: Vec<(Frontend, Option<Service>)>,
     /// Addresses whose connections must be deleted after the next change.
     ended: BTreeSet<IpAddr>,
@@ -103,21 +102,21 @@ impl RulesetSync {
             seed,
             base: Ruleset::default(),
             services: Services::new(),
-            shared: Shared::new(),
+            shared: ChainUsers::new(),
             is_installed: false,
             unchecked: Vec::new(),
             ended: BTreeSet::new(),
         })
     }
 
-    /// Whether connections of an earlier change must still be deleted, because this has failed. The
-    /// next call of [`Self::replace`] does it.
+    /// Whether deleting the stale connections of an earlier change has failed. The next
+    /// [`Self::replace`] tries again.
     pub(crate) fn is_unfinished(&self) -> bool {
         !self.unchecked.is_empty() || !self.ended.is_empty()
     }
 
     /// Sets the addresses whose connections the next change deletes.
-    pub(crate) fn end(&mut self, ended: BTreeSet<IpAddr>) {
+    pub(crate) fn set_ended(&mut self, ended: BTreeSet<IpAddr>) {
         self.ended = ended;
     }
 
@@ -138,8 +137,8 @@ impl RulesetSync {
         if is_rebuilding(&changes) {
             return self.compare_and_install(base, services);
         }
-        let (of_services, shared) = self.plan_services(&changed);
-        changes.extend(of_services);
+        let (service_changes, shared) = self.plan_services(&changed);
+        changes.extend(service_changes);
         order(&mut changes);
         self.install(changes, &changed, shared, Some(base))
     }
@@ -148,17 +147,18 @@ impl RulesetSync {
     pub(crate) fn add_elements(&mut self, more: Ruleset) -> Result<Applied> {
         let mut changes = Vec::new();
         for (name, table) in more.tables {
-            let maps = &mut self.base.table(name.0, &name.1).maps;
+            let (family, table_name) = &name;
+            let maps = &mut self.base.table(*family, table_name).maps;
             for (map, added) in table.maps {
                 change_elements(&name, &map, &Elements::new(), &added.elements, &mut changes);
                 maps.entry(map).and_modify(|entry| entry.elements.extend(added.elements));
             }
         }
-        self.install(changes, &BTreeMap::new(), Shared::new(), None)
+        self.install(changes, &BTreeMap::new(), ChainUsers::new(), None)
     }
 
-    /// Changes these services; `None` removes one. `base` is only called the first time.
-    pub(crate) fn change_over(
+    /// Changes these services; `None` removes one. `base` is only called for a first installation.
+    pub(crate) fn change_services(
         &mut self,
         base: impl FnOnce() -> Ruleset,
         changed: BTreeMap<Frontend, Option<Service>>,
@@ -182,7 +182,7 @@ impl RulesetSync {
     fn plan_services(
         &self,
         changed: &BTreeMap<Frontend, Option<Service>>,
-    ) -> (Vec<TableChange>, Shared) {
+    ) -> (Vec<TableChange>, ChainUsers) {
         let changed: Vec<_> = changed
             .iter()
             .map(|(frontend, after)| (frontend, self.services.get(frontend), after.as_ref()))
@@ -196,7 +196,7 @@ impl RulesetSync {
         &mut self,
         changes: Vec<TableChange>,
         changed: &BTreeMap<Frontend, Option<Service>>,
-        shared: Shared,
+        shared: ChainUsers,
         base: Option<Ruleset>,
     ) -> Result<Applied> {
         let transaction = encode(&changes);
@@ -213,7 +213,9 @@ impl RulesetSync {
                 self.base = base.unwrap_or_else(|| std::mem::take(&mut self.base));
                 Applied { changes: changes.len(), bytes, ..Applied::default() }
             }
-            Err(error) if self.is_installed && !error.is_unexpected() => return Err(error),
+            Err(error) if self.is_installed && !error.is_state_mismatch() => {
+                return Err(error);
+            }
             Err(_) => {
                 let mut services = self.services.clone();
                 merge(&mut services, changed);
@@ -225,14 +227,14 @@ impl RulesetSync {
         };
         // The rules are in force from here on, even if deleting connections fails.
         self.is_installed = true;
-        let failed = self.unchecked.len();
+        let earlier_count = self.unchecked.len();
         for (frontend, after) in changed {
             let before = match after {
                 Some(after) => self.services.insert(*frontend, after.clone()),
                 None => self.services.remove(frontend),
             };
             let before = (*frontend, before);
-            if !self.unchecked[..failed].contains(&before) {
+            if !self.unchecked[..earlier_count].contains(&before) {
                 self.unchecked.push(before);
             }
         }
@@ -351,7 +353,9 @@ impl RulesetSync {
 
 /// Whether the changes create or remove a table, which then has none of its services.
 fn is_rebuilding(changes: &[TableChange]) -> bool {
-    changes.iter().any(|change| matches!(change.what, Operation::DropTable | Operation::AddTable))
+    changes
+        .iter()
+        .any(|change| matches!(change.operation, Operation::DropTable | Operation::AddTable))
 }
 
 fn changed_services(before: &Services, after: &Services) -> BTreeMap<Frontend, Option<Service>> {
@@ -372,57 +376,59 @@ fn merge(services: &mut Services, changed: &BTreeMap<Frontend, Option<Service>>)
     }
 }
 
-/// Returns the changes between two states of some services, and the numbers of services in the
-/// affected shared chains after them. Of other services only shared chains are affected.
+/// Returns the changes for some services, each given as frontend, old state and new state. Also
+/// returns the new number of services in each backend chain that they join or leave.
 fn plan(
     table: &str,
     seed: u64,
     changed: &[(&Frontend, Option<&Service>, Option<&Service>)],
-    shared: &Shared,
-) -> (Vec<TableChange>, Shared) {
+    shared: &ChainUsers,
+) -> (Vec<TableChange>, ChainUsers) {
     let mut changes = Vec::new();
-    let mut shared_after = Shared::new();
+    let mut shared_after = ChainUsers::new();
     for (frontend, before, after) in changed {
         let before = before.map(|service| compile(frontend, service, seed));
         let after = after.map(|service| compile(frontend, service, seed));
         for (compiled, difference) in [(&before, -1), (&after, 1)] {
-            let Some((family, picker)) = compiled.as_ref().and_then(Compiled::shares) else {
+            let Some((family, chain)) = compiled.as_ref().and_then(Compiled::shared_chain) else {
                 continue;
             };
-            let count = shared.get(&(family, picker)).copied().unwrap_or(0);
-            *shared_after.entry((family, picker)).or_insert(count) += difference;
+            let count = shared.get(&(family, chain)).copied().unwrap_or(0);
+            *shared_after.entry((family, chain)).or_insert(count) += difference;
         }
         plan_one(table, before.as_ref(), after.as_ref(), &mut changes);
     }
-    for ((family, picker), services) in &shared_after {
+    for ((family, chain), services) in &shared_after {
         let name = (*family, table.to_owned());
-        let before = shared.get(&(*family, *picker)).copied().unwrap_or(0);
-        plan_picker(&name, *picker, (before, *services), &mut changes);
+        let before = shared.get(&(*family, *chain)).copied().unwrap_or(0);
+        plan_backend_chain(&name, *chain, (before, *services), &mut changes);
     }
     order(&mut changes);
     (changes, shared_after)
 }
 
 /// Number of services per backend chain.
-type Shared = BTreeMap<(Family, BackendChain), isize>;
+type ChainUsers = BTreeMap<(Family, BackendChain), isize>;
 
-fn plan_picker(
+fn plan_backend_chain(
     table: &TableName,
-    picker: BackendChain,
+    backend_chain: BackendChain,
     (before, after): (isize, isize),
     changes: &mut Vec<TableChange>,
 ) {
+    let (family, _) = *table;
+    let name = backend_chain.to_string();
     let chain = |services: isize| {
         let services = usize::try_from(services).unwrap_or(0);
-        (services > 0).then(|| picker.chain(table.0, services))
+        (services > 0).then(|| backend_chain.chain(family, services))
     };
-    let what = match (before > 0, after > 0) {
-        (false, true) => Some(Operation::AddMap(picker.to_string(), picker.shape(table.0))),
-        (true, false) => Some(Operation::RemoveMap(picker.to_string())),
+    let operation = match (before > 0, after > 0) {
+        (false, true) => Some(Operation::AddMap(name.clone(), backend_chain.shape(family))),
+        (true, false) => Some(Operation::RemoveMap(name.clone())),
         (true, true) | (false, false) => None,
     };
-    changes.extend(what.map(|what| TableChange { table: table.clone(), what }));
-    plan_chain(table, &picker.to_string(), chain(before).as_ref(), chain(after).as_ref(), changes);
+    changes.extend(operation.map(|operation| TableChange { table: table.clone(), operation }));
+    plan_chain(table, &name, chain(before).as_ref(), chain(after).as_ref(), changes);
 }
 
 fn plan_chain(
@@ -436,45 +442,46 @@ fn plan_chain(
         change_chain(table, chain, before, after, changes);
     } else if before.is_some() {
         let chain = chain.to_owned();
-        for what in [Operation::FlushChain(chain.clone()), Operation::RemoveChain(chain)] {
+        for operation in [Operation::FlushChain(chain.clone()), Operation::RemoveChain(chain)] {
             let table = table.clone();
-            changes.push(TableChange { table, what });
+            changes.push(TableChange { table, operation });
         }
     }
 }
 
-/// Adds the objects that belong to one service.
+/// Appends the changes for one service: its backends, its map entry and its interface chain.
 fn plan_one(
     table: &str,
     before: Option<&Compiled>,
     after: Option<&Compiled>,
     changes: &mut Vec<TableChange>,
 ) {
-    let Some(either) = after.or(before) else {
+    let Some(any_version) = after.or(before) else {
         return;
     };
-    let name = (either.family, table.to_owned());
+    let name = (any_version.family, table.to_owned());
     for compiled in [before, after].into_iter().flatten() {
-        let Some(picker) = compiled.picker else {
+        let Some(backend_chain) = compiled.backend_chain else {
             continue;
         };
-        let here = |other: Option<&Compiled>| {
+        let backends_of = |other: Option<&Compiled>| {
             other
-                .filter(|other| other.picker == Some(picker))
+                .filter(|other| other.backend_chain == Some(backend_chain))
                 .map_or_else(Elements::new, |other| other.backends.clone())
         };
-        change_elements(&name, &picker.to_string(), &here(before), &here(after), changes);
-        if before.map(|old| old.picker) == after.map(|new| new.picker) {
+        let map = backend_chain.to_string();
+        change_elements(&name, &map, &backends_of(before), &backends_of(after), changes);
+        // If both versions use the same chain, a second round would repeat these changes.
+        if before.map(|old| old.backend_chain) == after.map(|new| new.backend_chain) {
             break;
         }
     }
     for (map, _) in MAPS {
         let entry = |compiled: Option<&Compiled>| {
-            let here = compiled.filter(|compiled| compiled.entry.0 == map);
-            here.map_or_else(Elements::new, |compiled| {
-                let (_, key, value) = compiled.entry.clone();
-                Elements::from([(key, value)])
-            })
+            let entry = compiled.map(|compiled| compiled.entry.clone());
+            entry
+                .filter(|(entry_map, ..)| *entry_map == map)
+                .map_or_else(Elements::new, |(_, key, value)| Elements::from([(key, value)]))
         };
         change_elements(&name, map, &entry(before), &entry(after), changes);
     }
@@ -493,30 +500,30 @@ fn plan_one(
 /// Returns the complete desired state.
 fn desired(base: &Ruleset, services: &Services, name: &str, seed: u64) -> Ruleset {
     let mut desired = base.clone();
-    let mut shared = Shared::new();
+    let mut shared = ChainUsers::new();
     for (frontend, service) in services {
         let compiled = compile(frontend, service, seed);
-        if let Some(share) = compiled.shares() {
-            *shared.entry(share).or_default() += 1;
+        if let Some(chain) = compiled.shared_chain() {
+            *shared.entry(chain).or_default() += 1;
         }
         let table = desired.table(compiled.family, name);
         let (map, key, value) = compiled.entry;
         if let Some(map) = table.maps.get_mut(map) {
             map.elements.insert(key, value);
         }
-        if let Some(picker) = compiled.picker {
-            let map = table.maps.entry(picker.to_string()).or_insert_with(|| Map {
-                shape: picker.shape(compiled.family),
+        if let Some(backend_chain) = compiled.backend_chain {
+            let map = table.maps.entry(backend_chain.to_string()).or_insert_with(|| Map {
+                shape: backend_chain.shape(compiled.family),
                 elements: Elements::new(),
             });
             map.elements.extend(compiled.backends);
         }
         table.chains.extend(compiled.guard);
     }
-    for ((family, picker), services) in shared {
-        let chain = picker.chain(family, services.unsigned_abs());
+    for ((family, backend_chain), services) in shared {
+        let chain = backend_chain.chain(family, services.unsigned_abs());
         let table = desired.table(family, name);
-        table.chains.insert(picker.to_string(), chain);
+        table.chains.insert(backend_chain.to_string(), chain);
     }
     desired
 }

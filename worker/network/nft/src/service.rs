@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::error::{Error, Result};
 
-/// Services by frontend.
 pub type Services = BTreeMap<Frontend, Service>;
 
 /// Maximum number of slots per service. Services with more backends are rejected, and finer weights
@@ -57,6 +56,7 @@ impl fmt::Display for Port {
     }
 }
 
+/// The destination under which clients reach a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Frontend {
     /// A virtual IP; for a published port an address of the node, or the unspecified address for
@@ -89,7 +89,6 @@ impl Frontend {
         ]
     }
 
-    /// Whether it can receive UDP packets.
     pub(crate) fn carries_udp(&self) -> bool {
         self.port.is_none_or(|port| port.protocol == Protocol::Udp)
     }
@@ -108,7 +107,7 @@ impl fmt::Display for Frontend {
 /// Backends of a frontend.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Service {
-    /// In any order, without duplicates.
+    /// The backends, in any order and without duplicates.
     pub backends: Vec<Backend>,
     pub affinity: Affinity,
     /// Uses only backends on this node while there are any.
@@ -149,7 +148,6 @@ impl Backend {
         Self { weight, ..self }
     }
 
-    /// Marks it as local.
     #[must_use]
     pub fn local(self) -> Self {
         Self { is_local: true, ..self }
@@ -166,7 +164,6 @@ pub enum Affinity {
 }
 
 impl Service {
-    /// Creates a service with these backends.
     #[must_use]
     pub fn new(backends: impl IntoIterator<Item = Backend>) -> Self {
         Self { backends: backends.into_iter().collect(), ..Self::default() }
@@ -185,9 +182,9 @@ impl Service {
 
     /// Backends that receive new connections.
     pub(crate) fn serving(&self) -> Vec<&Backend> {
-        let all = || self.backends.iter().filter(|backend| backend.weight > 0);
-        let prefers = self.prefers_local && all().any(|backend| backend.is_local);
-        all().filter(|backend| backend.is_local || !prefers).collect()
+        let weighted = || self.backends.iter().filter(|backend| backend.weight > 0);
+        let only_local = self.prefers_local && weighted().any(|backend| backend.is_local);
+        weighted().filter(|backend| backend.is_local || !only_local).collect()
     }
 
     /// Checks for values that the kernel cannot represent.

@@ -1,4 +1,5 @@
-//! Distribution of slots among backends: by weight, or by a lookup table for session affinity.
+//! Distribution of slots among backends: by weight, or by a lookup table for session affinity. A
+//! slot is an entry of a service's backend map; the kernel picks one for each new connection.
 
 use std::net::IpAddr;
 
@@ -8,8 +9,8 @@ use crate::table::fnv1a;
 /// Table sizes: primes, so that every stride reaches every slot.
 const TABLE_SIZES: [usize; 7] = [61, 127, 251, 509, 1021, 2039, 4093];
 
-/// Table slots per unit of weight; limits the inequality between backends.
-const SLOTS_PER_SHARE: usize = 16;
+/// Desired table slots per backend; limits the inequality between backends.
+const SLOTS_PER_BACKEND: usize = 16;
 
 /// Returns the backends in slot order; empty if none accepts connections. `seed` rotates the order,
 /// so that namespaces do not all start with the same backend.
@@ -17,9 +18,9 @@ pub(crate) fn slots(service: &Service, seed: u64) -> Vec<Backend> {
     let mut serving: Vec<Backend> = service.serving().into_iter().copied().collect();
     match service.affinity {
         Affinity::None => {
-            serving.sort_by_cached_key(|backend| (mixed(*backend, seed), *backend));
+            serving.sort_by_cached_key(|backend| (backend_hash(*backend, seed), *backend));
             serving.dedup();
-            turns(&serving)
+            weighted_round_robin(&serving)
         }
         Affinity::SourceAddress => {
             serving.sort();
@@ -31,7 +32,7 @@ pub(crate) fn slots(service: &Service, seed: u64) -> Vec<Backend> {
 
 /// Smooth weighted round-robin: in each step every backend gains its share, and the one with the
 /// highest credit takes the slot.
-fn turns(backends: &[Backend]) -> Vec<Backend> {
+fn weighted_round_robin(backends: &[Backend]) -> Vec<Backend> {
     let shares = shares(backends, SLOTS_MAX);
     if shares.iter().all(|share| *share == 1) {
         return backends.to_vec();
@@ -43,7 +44,7 @@ fn turns(backends: &[Backend]) -> Vec<Backend> {
         for (credit, share) in credit.iter_mut().zip(&shares) {
             *credit += share;
         }
-        // The first one with the highest credit.
+        // `max_by_key` returns the last maximum, so reversing selects the first backend in a tie.
         let best = (0..credit.len()).rev().max_by_key(|index| credit[*index]);
         if let Some(best) = best {
             credit[best] -= total;
@@ -82,44 +83,45 @@ fn lookup_table(backends: &[Backend]) -> Vec<Backend> {
         return Vec::new();
     }
     let largest = TABLE_SIZES[TABLE_SIZES.len() - 1];
-    let turns = turns_of(&shares(backends, largest));
-    let wanted = backends.len() * SLOTS_PER_SHARE;
+    let turns = repeated_indices(&shares(backends, largest));
+    let wanted = backends.len() * SLOTS_PER_BACKEND;
     let size =
         TABLE_SIZES.into_iter().find(|size| *size >= wanted.max(turns.len())).unwrap_or(largest);
     let mut table: Vec<Option<Backend>> = vec![None; size];
+    // The next position and the stride of each backend, from two hashes with different seeds.
     let mut walks: Vec<(usize, usize)> = backends
         .iter()
-        .map(|backend| (within(*backend, 1, size), 1 + within(*backend, 2, size - 1)))
+        .map(|backend| (hash_below(*backend, 1, size), 1 + hash_below(*backend, 2, size - 1)))
         .collect();
     let mut free = size;
     for index in turns.iter().cycle() {
         if free == 0 {
             break;
         }
-        let (at, stride) = &mut walks[*index];
-        while table[*at].is_some() {
-            *at = (*at + *stride) % size;
+        let (position, stride) = &mut walks[*index];
+        while table[*position].is_some() {
+            *position = (*position + *stride) % size;
         }
-        table[*at] = Some(backends[*index]);
+        table[*position] = Some(backends[*index]);
         free -= 1;
     }
     table.into_iter().flatten().collect()
 }
 
 /// Indices, repeated according to their shares.
-fn turns_of(shares: &[i64]) -> Vec<usize> {
+fn repeated_indices(shares: &[i64]) -> Vec<usize> {
     let rounds = shares.iter().max().copied().unwrap_or(0);
     (0..rounds)
         .flat_map(|round| (0..shares.len()).filter(move |index| shares[*index] > round))
         .collect()
 }
 
-fn within(backend: Backend, seed: u64, size: usize) -> usize {
-    usize::try_from(mixed(backend, seed) % size as u64).expect("less than the table's size")
+fn hash_below(backend: Backend, seed: u64, size: usize) -> usize {
+    usize::try_from(backend_hash(backend, seed) % size as u64).expect("less than the table's size")
 }
 
 /// Returns a hash that is equal everywhere for the same backend and seed.
-fn mixed(backend: Backend, seed: u64) -> u64 {
+fn backend_hash(backend: Backend, seed: u64) -> u64 {
     let mut bytes = Vec::with_capacity(26);
     bytes.extend_from_slice(&seed.to_be_bytes());
     match backend.address {

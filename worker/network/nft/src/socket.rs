@@ -20,7 +20,7 @@ const RECEIVE_BUFFER_BYTES: usize = 16 << 20;
 /// Largest datagram of a dump; errors are smaller.
 const DATAGRAM_BYTES_MAX: usize = 64 << 10;
 
-/// Buffer for a response, shared because sockets live as long as their namespaces.
+/// Buffer for a response. Each operation has its own, so that long-lived sockets hold no memory.
 pub(crate) struct Buffer(Vec<u8>);
 
 impl Buffer {
@@ -78,28 +78,29 @@ impl Socket {
     }
 
     pub(crate) fn send(&mut self, bytes: &[u8]) -> Result<()> {
-        let sending = |source: io::Error| Error::Send { bytes: bytes.len(), source };
+        let send_error = |source: io::Error| Error::Send { bytes: bytes.len(), source };
+        // A transaction is one datagram, which must fit into the buffer with the kernel's overhead.
         let wanted = bytes.len() + 4096;
         if wanted > self.send_buffer_bytes {
-            set_send_buffer_size(&self.fd, wanted).map_err(|errno| sending(errno.into()))?;
+            set_send_buffer_size(&self.fd, wanted).map_err(|errno| send_error(errno.into()))?;
             self.send_buffer_bytes = wanted;
         }
         let sent = loop {
             match sendto(&self.fd, bytes, SendFlags::empty(), &SocketAddrNetlink::new(0, 0)) {
                 Err(Errno::INTR) => {}
                 Err(Errno::MSGSIZE) => {
-                    return Err(sending(io::Error::other(
+                    return Err(send_error(io::Error::other(
                         "the buffer is limited in a user namespace: run `sysctl \
                          net.core.wmem_max=16777216` on the host and restart swarmd",
                     )));
                 }
-                other => break other.map_err(|errno| sending(errno.into()))?,
+                other => break other.map_err(|errno| send_error(errno.into()))?,
             }
         };
         if sent == bytes.len() {
             Ok(())
         } else {
-            Err(sending(io::Error::from(io::ErrorKind::WriteZero)))
+            Err(send_error(io::Error::from(io::ErrorKind::WriteZero)))
         }
     }
 

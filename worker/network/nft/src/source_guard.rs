@@ -85,13 +85,13 @@ pub struct SourceGuard {
 }
 
 impl SourceGuard {
-    /// For the network namespace of the calling thread. Nothing changes there yet, and the rules of
-    /// an earlier process stay in force.
+    /// Creates a guard for the calling thread's network namespace. Nothing changes there yet, and
+    /// the rules of an earlier process stay in force.
     pub fn open_here() -> Result<Self> {
         Self::open_at(None)
     }
 
-    /// For this network namespace.
+    /// Creates a guard for this network namespace.
     pub fn open(namespace: BorrowedFd<'_>) -> Result<Self> {
         Self::open_at(Some(namespace))
     }
@@ -108,8 +108,8 @@ impl SourceGuard {
         self.sync.replace(rules(prefix, policy), Services::new())
     }
 
-    /// Adds ports to the policy of [`Self::replace`]. The time does not depend on the number of the
-    /// others.
+    /// Adds ports to the policy of [`Self::replace`]. The time does not depend on how many ports
+    /// the policy already has.
     pub fn add(&mut self, more: &PortPolicy) -> Result<Applied> {
         check(more)?;
         self.sync.add_elements(sets(more))
@@ -150,6 +150,7 @@ fn sets(policy: &PortPolicy) -> Ruleset {
     }
     let port_and_mac = [print_as::INTERFACE, print_as::ETHERNET];
     let [port, mac] = port_and_mac;
+    // Key lengths: 16 bytes of port name, 8 of padded MAC address, and 4 or 16 of IP address.
     table.map(IPV4, shape(&[port, mac, print_as::ADDRESS_V4], 28), ipv4);
     table.map(IPV6, shape(&[port, mac, print_as::ADDRESS_V6], 40), ipv6);
     table.map(ROUTERS, shape(&port_and_mac, 24), routers);
@@ -192,7 +193,7 @@ fn arriving(prefix: &str) -> Vec<Expressions> {
         let rule = is_ipv6().meta(Register(0), Meta::Protocol);
         rule.compare(Register(0), Compare::Different, &[PROTOCOL_ICMPV6])
     };
-    // Ethernet and IPv4, with addresses of 6 and 4 bytes.
+    // ARP (EtherType 0x0806) for Ethernet and IPv4, with addresses of 6 and 4 bytes.
     let arp = is_type([0x08, 0x06])
         .payload(Register(0), Header::Network, 0, 6)
         .equals(Register(0), &[0, 1, 8, 0, 6, 4]);
@@ -236,12 +237,12 @@ fn between_ports() -> Vec<Expressions> {
 fn icmpv6() -> Vec<Expressions> {
     const ROUTER_ADVERTISEMENT: u8 = 134;
     const REDIRECT: u8 = 137;
-    let is = |kind| is_icmpv6(Expressions::default(), kind);
+    let has_type = |kind| is_icmpv6(Expressions::default(), kind);
     vec![
-        is(ROUTER_ADVERTISEMENT).verdict(Verdict::Drop),
-        is(REDIRECT).verdict(Verdict::Drop),
-        is(SOLICITATION).verdict(Verdict::Goto(NEIGHBORS)),
-        is(ADVERTISEMENT).verdict(Verdict::Goto(NEIGHBORS)),
+        has_type(ROUTER_ADVERTISEMENT).verdict(Verdict::Drop),
+        has_type(REDIRECT).verdict(Verdict::Drop),
+        has_type(SOLICITATION).verdict(Verdict::Goto(NEIGHBORS)),
+        has_type(ADVERTISEMENT).verdict(Verdict::Goto(NEIGHBORS)),
         is_sender(is_ipv6(), ETHERNET_SOURCE, IPV6_SOURCE, IPV6).verdict(Verdict::Accept),
         is_router(is_ipv6()).verdict(Verdict::Accept),
         drop_all(),
@@ -251,11 +252,12 @@ fn icmpv6() -> Vec<Expressions> {
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 
-/// Neighbor messages as Linux sends them (RFC 4861): with one option at most, the sender's own MAC
-/// address. Others could hide a second option behind the one that is checked.
+/// Accepts neighbor messages only as Linux sends them (RFC 4861): 24 bytes, or 32 with one option,
+/// the sender's own MAC address. A longer message could hide a second, unchecked option.
 fn neighbors() -> Vec<Expressions> {
     const SOURCE_MAC: u8 = 1;
     const TARGET_MAC: u8 = 2;
+    // The three bytes at offset 4 of the IPv6 header are the payload length and the next header.
     let message = |kind, length: u16| {
         let rule = is_ipv6()
             .payload(Register(0), Header::Network, 4, 3)
@@ -330,11 +332,11 @@ fn is_icmpv6(rule: Expressions, kind: u8) -> Expressions {
         .equals(Register(0), &[kind])
 }
 
-/// Ends the rule unless the packet is from a DHCP server to a client.
-fn is_dhcp_answer(rule: Expressions, from: u16, to: u16) -> Expressions {
+/// Ends the rule unless the packet is from the UDP port of a DHCP server to that of a client.
+fn is_dhcp_answer(rule: Expressions, server_port: u16, client_port: u16) -> Expressions {
     rule.protocol_is(Register(0), PROTOCOL_UDP)
         .payload(Register(0), Header::Transport, 0, 2)
-        .equals(Register(0), &from.to_be_bytes())
+        .equals(Register(0), &server_port.to_be_bytes())
         .payload(Register(0), Header::Transport, 2, 2)
-        .equals(Register(0), &to.to_be_bytes())
+        .equals(Register(0), &client_port.to_be_bytes())
 }

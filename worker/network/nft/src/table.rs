@@ -63,7 +63,7 @@ pub(crate) enum ValueShape {
     Bytes(Format),
 }
 
-/// Length in bytes, and `nft`'s type number with six bits per field.
+/// The type of a key or value: its number for `nft` (see [`print_as`]) and its length in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Format {
     pub(crate) print_as: u32,
@@ -81,7 +81,7 @@ pub(crate) mod print_as {
     pub(crate) const MARK: u32 = 19;
     pub(crate) const INTERFACE: u32 = 41;
 
-    /// Combines the types of several fields.
+    /// Combines the types of several fields as `nft` does, with six bits per field.
     pub(crate) const fn joined(fields: &[u32]) -> u32 {
         let mut joined = 0;
         let mut index = 0;
@@ -93,7 +93,6 @@ pub(crate) mod print_as {
     }
 }
 
-/// Value of an element.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Value {
     Nothing,
@@ -113,6 +112,7 @@ pub(crate) struct Chain {
 pub(crate) struct Hook {
     /// `filter`, `nat` or `route`.
     pub(crate) kind: String,
+    /// The point in the path of a packet, such as [`Hook::INPUT`].
     pub(crate) number: u32,
     pub(crate) priority: i32,
     /// The interface, for the netdev family.
@@ -139,8 +139,8 @@ impl Hook {
     }
 }
 
-/// A rule. Rules are equal if their fingerprints and their numbers of expressions are: the kernel
-/// returns expressions in another encoding, but keeps the fingerprint.
+/// A rule. The kernel returns expressions in another encoding, so rules are compared by their
+/// number of expressions and their fingerprint: a hash that is stored as the rule's comment.
 #[derive(Debug, Clone)]
 pub(crate) struct Rule {
     pub(crate) fingerprint: u64,

@@ -26,6 +26,7 @@ const NLM_F_ACK_TLVS: u16 = 0x200;
 
 /// `struct nlmsghdr` and `struct nfgenmsg`.
 const HEADER_BYTES: usize = 20;
+const FLAGS_OFFSET: usize = 6;
 
 /// Maximum number of attempts for a dump that concurrent changes interrupt.
 const DUMP_TRIES: u32 = 20;
@@ -64,21 +65,21 @@ impl Message {
 pub(crate) struct Transaction {
     bytes: Vec<u8>,
     sequence: u32,
-    last_start: usize,
-    last_id: u32,
+    last_message_start: usize,
+    last_map_id: u32,
 }
 
 impl Transaction {
     pub(crate) fn new() -> Self {
         let mut bytes = Vec::with_capacity(4096);
         write_message(&mut bytes, BATCH_BEGIN, 0, 0, 0, NFTABLES, |_| {});
-        Self { bytes, sequence: 0, last_start: 0, last_id: 0 }
+        Self { bytes, sequence: 0, last_message_start: 0, last_map_id: 0 }
     }
 
     /// Returns an ID for a map in this transaction, which the kernel requires.
     pub(crate) fn next_id(&mut self) -> u32 {
-        self.last_id += 1;
-        self.last_id
+        self.last_map_id += 1;
+        self.last_map_id
     }
 
     pub(crate) fn push(
@@ -88,7 +89,7 @@ impl Transaction {
         write: impl FnOnce(&mut Attributes<'_>),
     ) {
         self.sequence += 1;
-        self.last_start = self.bytes.len();
+        self.last_message_start = self.bytes.len();
         write_message(
             &mut self.bytes,
             (NFTABLES << 8) | message as u16,
@@ -112,9 +113,9 @@ impl Transaction {
             return Ok(());
         }
         // Only the last message requests an acknowledgment, which arrives after all errors.
-        let flags = self.last_start + 6;
-        let with_ack = u16::from_ne_bytes([self.bytes[flags], self.bytes[flags + 1]]) | NLM_F_ACK;
-        self.bytes[flags..flags + 2].copy_from_slice(&with_ack.to_ne_bytes());
+        let at = self.last_message_start + FLAGS_OFFSET;
+        let with_ack = u16::from_ne_bytes([self.bytes[at], self.bytes[at + 1]]) | NLM_F_ACK;
+        self.bytes[at..at + 2].copy_from_slice(&with_ack.to_ne_bytes());
         write_message(&mut self.bytes, BATCH_END, 0, 0, 0, NFTABLES, |_| {});
         socket.drain();
         socket.send(&self.bytes)?;
@@ -154,21 +155,21 @@ impl Transaction {
         let attributes = Reader(message.body);
         let name = |kind| attributes.string(kind).unwrap_or("?");
         let table = name(1);
-        let of = |kind: u16, what: &str| format!("{what} {table}/{}", name(kind));
+        let describe_object = |kind: u16, what: &str| format!("{what} {table}/{}", name(kind));
         let elements = |what: &str| {
             let count = attributes.nested(3).map_or(0, Iterator::count);
             format!("{what} {count} elements of map {table}/{}", name(2))
         };
-        // The numbers are the values of `Message`.
+        // The patterns are the values of `Message`, the arguments the attributes with the name.
         match message.kind & 0xff {
             0 => format!("adding table {table}"),
             2 => format!("removing table {table}"),
-            3 => of(3, "adding chain"),
-            5 => of(3, "removing chain"),
-            6 => of(2, "adding a rule to chain"),
-            8 => of(2, "emptying chain"),
-            9 => of(2, "adding map"),
-            11 => of(2, "removing map"),
+            3 => describe_object(3, "adding chain"),
+            5 => describe_object(3, "removing chain"),
+            6 => describe_object(2, "adding a rule to chain"),
+            8 => describe_object(2, "emptying chain"),
+            9 => describe_object(2, "adding map"),
+            11 => describe_object(2, "removing map"),
             12 => elements("adding"),
             14 => elements("removing"),
             other => format!("message {other} for table {table}"),
@@ -211,7 +212,6 @@ pub(crate) struct Response<'a> {
 }
 
 impl Response<'_> {
-    /// Table family of the message.
     pub(crate) fn family(&self) -> Option<Family> {
         Family::ALL.into_iter().find(|family| family.number() == self.family)
     }
@@ -222,12 +222,13 @@ impl Response<'_> {
         if errno == 0 {
             return None;
         }
-        // The request follows, complete or only its header, then optional attributes.
-        let answered = u32::from_ne_bytes(*self.body.get(4..)?.first_chunk::<4>()?);
+        // After the error number (4 bytes) comes a copy of the request, complete or only its header
+        // (16 bytes), then optional attributes.
+        let request_length = u32::from_ne_bytes(*self.body.get(4..)?.first_chunk::<4>()?);
         let skip = if self.flags & NLM_F_CAPPED != 0 {
             20
         } else {
-            4 + usize::try_from(answered).ok()?.next_multiple_of(4)
+            4 + usize::try_from(request_length).ok()?.next_multiple_of(4)
         };
         let explanation = (self.flags & NLM_F_ACK_TLVS != 0)
             .then(|| self.body.get(skip..).map(Reader))
@@ -243,25 +244,26 @@ impl<'a> Iterator for Responses<'a> {
     type Item = Response<'a>;
 
     fn next(&mut self) -> Option<Response<'a>> {
+        // `struct nlmsghdr`: length, type, flags, sequence number and port ID.
         let header = *self.0.first_chunk::<16>()?;
-        let half = |at: usize| u16::from_ne_bytes([header[at], header[at + 1]]);
-        let word = |at: usize| {
+        let u16_at = |at: usize| u16::from_ne_bytes([header[at], header[at + 1]]);
+        let u32_at = |at: usize| {
             u32::from_ne_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]])
         };
-        let length = usize::try_from(word(0)).ok()?;
+        let length = usize::try_from(u32_at(0)).ok()?;
         let message = self.0.get(..length)?;
-        let kind = half(4);
+        let kind = u16_at(4);
         let family = message.get(16).copied().unwrap_or(0);
         let skip = if kind == NLMSG_ERROR || kind == NLMSG_DONE { 16 } else { HEADER_BYTES };
         let body = message.get(skip..)?;
         self.0 = self.0.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some(Response { kind, flags: half(6), sequence: word(8), family, body })
+        Some(Response { kind, flags: u16_at(FLAGS_OFFSET), sequence: u32_at(8), family, body })
     }
 }
 
-/// A request for a dump.
+/// The type and family of a request outside of a transaction.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct DumpRequest {
+pub(crate) struct RequestHeader {
     /// Description for errors.
     pub(crate) what: &'static str,
     /// Subsystem and message type.
@@ -274,12 +276,12 @@ pub(crate) struct DumpRequest {
 /// `each` with `None` and starts again.
 pub(crate) fn dump(
     socket: &mut Socket,
-    question: DumpRequest,
+    header: RequestHeader,
     write: impl Fn(&mut Attributes<'_>),
     mut each: impl FnMut(Option<Response<'_>>) -> Result<()>,
 ) -> Result<()> {
     let mut request = Vec::new();
-    let DumpRequest { what, kind, family } = question;
+    let RequestHeader { what, kind, family } = header;
     write_message(&mut request, kind, NLM_F_DUMP, 1, family, 0, write);
     for _ in 0..DUMP_TRIES {
         socket.drain();
@@ -299,19 +301,19 @@ fn read_dump(
     each: &mut impl FnMut(Option<Response<'_>>) -> Result<()>,
 ) -> Result<bool> {
     let mut buffer = Buffer::new();
-    let mut is_whole = true;
+    let mut is_consistent = true;
     loop {
         let Some(datagram) = socket.receive(&mut buffer)? else {
             return Err(Error::Unanswered);
         };
         for response in Responses(datagram) {
-            is_whole &=
+            is_consistent &=
                 response.flags & NLM_F_DUMP_INTERRUPTED == 0 || response.kind == NLMSG_ERROR;
             match response.kind {
-                NLMSG_DONE => return Ok(is_whole),
+                NLMSG_DONE => return Ok(is_consistent),
                 NLMSG_ERROR => {
                     let Some((source, explanation)) = response.error() else {
-                        return Ok(is_whole);
+                        return Ok(is_consistent);
                     };
                     if source.raw_os_error() == Some(libc::EINTR) {
                         return Ok(false);
@@ -328,13 +330,13 @@ fn read_dump(
 /// acknowledgment.
 pub(crate) fn request(
     socket: &mut Socket,
-    question: DumpRequest,
+    header: RequestHeader,
     write: impl FnOnce(&mut Attributes<'_>),
     mut each: impl FnMut(Response<'_>),
 ) -> Result<()> {
     let mut buffer = Buffer::new();
     let mut bytes = Vec::new();
-    let DumpRequest { what, kind, family } = question;
+    let RequestHeader { what, kind, family } = header;
     write_message(&mut bytes, kind, NLM_F_ACK, 1, family, 0, write);
     socket.drain();
     socket.send(&bytes)?;

@@ -25,7 +25,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// With HTTP/2, shorter writes are taken for answers to pings, which keep no connection open.
+/// Shorter writes do not reset the idle time: they can be answers to HTTP/2 pings, which must not
+/// keep a connection open.
 const RESPONSE_BYTES_MIN: usize = 256;
 
 /// The connection of a client.
@@ -40,6 +41,7 @@ pub(crate) struct Client {
 #[derive(Clone, Copy)]
 pub(crate) struct Activity {
     requests: usize,
+    /// When the current step or pause began.
     since: Instant,
     /// Whether the client has to finish a step, as opposed to being free to pause.
     is_in_step: bool,
@@ -104,14 +106,16 @@ impl Activity {
         self.since = now;
     }
 
+    /// On an idle HTTP/1 connection, a read begins the headers of the next request.
     pub(crate) fn note_read(&mut self, now: Instant) {
         if self.requests == 0 && !self.is_in_step && !self.is_http2 && !self.is_blocked {
             self.begin_step(now);
         }
     }
 
-    /// Whether the client still gets its response after the end of its bytes. Programs such as `nc`
-    /// close their sending side after their only request. Any other client that does so has left.
+    /// Called at EOF from the client. Returns whether to hide the EOF from hyper, which would drop
+    /// the open request. Programs such as `nc` half-close after their last request and still await
+    /// the response. Any other client that sends EOF has left.
     pub(crate) fn hides_end(&mut self, now: Instant) -> bool {
         let is_waiting = self.is_last_request && self.requests > 0;
         if is_waiting && !std::mem::replace(&mut self.is_half_closed, true) {
@@ -131,6 +135,7 @@ impl Activity {
         let has_waited = |limit| !is_busy && now - self.since >= limit;
         let limit = match (self.is_in_step, self.is_http2) {
             (false, true) => IDLE_TIMEOUT + STEP_TIMEOUT,
+            // A stale process can only refuse requests, so idle clients must reconnect.
             (false, false) if phase == Phase::Stale => Duration::ZERO,
             (false, false) => IDLE_TIMEOUT,
             (true, _) => STEP_TIMEOUT,
@@ -162,24 +167,25 @@ mod tests {
     #[test]
     fn only_waiting_connections_expire() {
         let client = Arc::new(Client::new(Instant::now()));
-        let after = |seconds| {
+        let verdict_after = |seconds| {
             let activity = client.activity.lock();
             activity.verdict(activity.since + Duration::from_secs(seconds), Phase::Serving)
         };
-        assert_eq!([9, 10].map(after), [Verdict::Keep, Verdict::Close]);
+        assert_eq!([9, 10].map(verdict_after), [Verdict::Keep, Verdict::Close]);
         let request = client.open_request(Version::HTTP_11);
-        assert_eq!(after(9999), Verdict::Keep);
+        assert_eq!(verdict_after(9999), Verdict::Keep);
         drop(request);
-        assert_eq!([119, 120].map(after), [Verdict::Keep, Verdict::Close]);
+        assert_eq!([119, 120].map(verdict_after), [Verdict::Keep, Verdict::Close]);
         client.activity.lock().note_read(Instant::now());
-        assert_eq!(after(10), Verdict::Close);
+        assert_eq!(verdict_after(10), Verdict::Close);
         drop(client.open_request(Version::HTTP_2));
-        assert_eq!([120, 130].map(after), [Verdict::GoAway, Verdict::Close]);
+        assert_eq!([120, 130].map(verdict_after), [Verdict::GoAway, Verdict::Close]);
 
+        // After a half-close, a connection expires even though its request is open.
         let _request = client.open_request(Version::HTTP_11);
         assert!(!client.activity.lock().hides_end(Instant::now()));
         client.activity.lock().is_last_request = true;
         assert!(client.activity.lock().hides_end(Instant::now()));
-        assert_eq!([9, 10].map(after), [Verdict::Keep, Verdict::Close]);
+        assert_eq!([9, 10].map(verdict_after), [Verdict::Keep, Verdict::Close]);
     }
 }

@@ -29,7 +29,7 @@ use crate::target;
 use crate::trial::{self, Decision};
 use crate::upload::Upload;
 
-/// Time in which a service must answer an ACME challenge, before the proxy does.
+/// How long a service has to answer an ACME challenge, before the proxy sends its own answer.
 const CHALLENGE_WAIT: Duration = Duration::from_secs(3);
 
 /// The other end of a client's connection.
@@ -37,7 +37,7 @@ pub(crate) struct Peer {
     pub(crate) address: IpAddr,
     pub(crate) address_text: HeaderValue,
     pub(crate) is_tls: bool,
-    /// The host of the TLS handshake. Many load balancers send none.
+    /// The server name (SNI) of the TLS handshake. Many load balancers send none.
     pub(crate) server_name: Option<String>,
     pub(crate) logins: Arc<Logins>,
 }
@@ -75,20 +75,21 @@ pub(crate) fn answer(
             Ok(Plan::Respond(response)) => Ok(std::mem::take(response)),
             Err(refusal) => Err(*refusal),
         };
-        let is_broken =
+        let must_close =
             matches!(result, Err(Refusal::Body | Refusal::SlowUpload | Refusal::Connect));
         let mut response =
             result.unwrap_or_else(|refusal| text(refusal.status(), format!("{refusal}\n")));
-        let switches = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+        let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+        // hyper omits the body of a response to HEAD only with HTTP/1.
         if is_head && !is_http1 {
             *response.body_mut() = Download::default();
         }
         response.body_mut().request = Some(open);
-        if switches && let Some(client) = upgrade {
+        if is_upgrade && let Some(client) = upgrade {
             let task = hyper::upgrade::on(&mut response);
             state.tracker.spawn(relay(client, task, std::mem::take(response.body_mut())));
-        } else if is_http1 && (is_broken || state.is_retired.load(Relaxed)) {
-            // Unlike closing an idle connection, this cannot cross the client's next request.
+        } else if is_http1 && (must_close || state.is_retired.load(Relaxed)) {
+            // Announcing the close avoids a race with the client's next request.
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(response)
@@ -114,26 +115,27 @@ fn plan(state: &'static State, peer: &Peer, request: Request<Incoming>) -> Resul
         return Err(Refusal::Misdirected);
     }
     let route = host.route(uri.path());
-    // A mail server orders a certificate of its own, through a route for this path.
-    let is_own_challenge = route.is_ok_and(|route| route.spec.path == target::CHALLENGES);
+    // A service with a route for the challenge path orders its own certificate, as mail servers do.
+    // It receives these requests first, and without a redirect.
+    let has_challenge_route = route.is_ok_and(|route| route.spec.path == target::CHALLENGES);
     let solution = match solution(state, host, uri.path()) {
-        Ok(Some(solution)) if !is_own_challenge => {
+        Ok(Some(solution)) if !has_challenge_route => {
             return Ok(Plan::Respond(text(StatusCode::OK, solution)));
         }
-        Err(refusal) if !is_own_challenge => return Err(refusal),
+        Err(refusal) if !has_challenge_route => return Err(refusal),
         solution => solution.unwrap_or_default(),
     };
     let route = route?;
     let is_trusted = routes.trusts(peer.address);
     let is_https = peer.is_tls || is_trusted && headers::was_https(request.headers());
-    if host.has_tls && !is_https && !is_own_challenge {
+    if host.has_tls && !is_https && !has_challenge_route {
         let keys = state.keys.load();
         keys.get(&host.name, state).ok_or(Refusal::NoCertificate)?;
         return redirect(&name, routes.https_port, uri).map(Plan::Respond);
     }
-    let forwarded =
+    let forwarded_address =
         is_trusted.then(|| headers::source(request.headers(), |hop| routes.trusts(hop))).flatten();
-    let visitor = forwarded.and_then(|address| address.to_string().try_into().ok());
+    let visitor = forwarded_address.and_then(|address| address.to_string().try_into().ok());
     let origin = Origin {
         address: &peer.address_text,
         visitor: visitor.as_ref().unwrap_or(&peer.address_text),
@@ -142,7 +144,8 @@ fn plan(state: &'static State, peer: &Peer, request: Request<Incoming>) -> Resul
         is_trusted,
     };
     let request = outgoing(request, route, &origin, &peer.logins)?;
-    let (decision, number) = draw(route, &request.head, forwarded.unwrap_or(peer.address));
+    let (decision, number) =
+        select_side_and_number(route, &request.head, forwarded_address.unwrap_or(peer.address));
     let forward = Forward {
         candidate: None,
         upload: request.body.as_ref().and_then(Upload::progress),
@@ -163,14 +166,14 @@ fn is_covered(state: &State, routes: &Routes, peer: &Peer, host: &Host) -> bool 
     let Some(name) = &peer.server_name else {
         return host.has_tls;
     };
-    routes.host(name).is_some_and(|named| {
-        std::ptr::eq(named, host)
-            || host.has_tls && state.keys.load().are_same(&named.name, &host.name, state)
+    routes.host(name).is_some_and(|handshake_host| {
+        std::ptr::eq(handshake_host, host)
+            || host.has_tls && state.keys.load().are_same(&handshake_host.name, &host.name, state)
     })
 }
 
-/// The answer if the path is that of an ACME challenge, and the swarm orders the certificate of the
-/// host.
+/// The key authorization for an ACME challenge. `None` for other paths, and for hosts whose
+/// certificates the cluster does not order.
 fn solution(state: &State, host: &Host, path: &str) -> Result<Option<String>, Refusal> {
     let token = if host.has_acme { target::challenge(path)? } else { None };
     let solve = |token| match &*state.keys.load().thumbprint {
@@ -213,7 +216,7 @@ fn outgoing(
     head.uri = target::without_prefix(&head.uri, if spec.strip { &spec.path } else { "" })?;
     head.version = Version::HTTP_11;
     if body.size_hint().exact().is_none() {
-        // Otherwise hyper would drop the body of a GET request.
+        // Without this header, hyper would drop a GET request's body of unknown length.
         head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     } else if let Some(protocol) = protocol {
         headers::set_upgrade(&mut head.headers, protocol);
@@ -234,8 +237,8 @@ fn outgoing(
     })
 }
 
-/// The side for a request, and the number that selects its task.
-fn draw(route: &Route, head: &Parts, visitor: IpAddr) -> (Decision, u64) {
+/// The side of a trial that receives a request, and the number that selects its task.
+fn select_side_and_number(route: &Route, head: &Parts, visitor: IpAddr) -> (Decision, u64) {
     let service = &route.service.spec;
     let source = service.hashes_source.then(|| hash_address(visitor));
     let decision = service.trial.as_ref().map(|trial| {
@@ -246,7 +249,7 @@ fn draw(route: &Route, head: &Parts, visitor: IpAddr) -> (Decision, u64) {
     (decision.unwrap_or_default(), source.unwrap_or_else(rand::random))
 }
 
-async fn fetch(forward: &mut Forward, is_tls: bool) -> Result<Response<Download>, Refusal> {
+async fn fetch(forward: &mut Forward, is_https: bool) -> Result<Response<Download>, Refusal> {
     let Ok(permit) = forward.state.requests.try_acquire() else {
         forward.state.warn(format_args!("too many open requests"));
         return Err(Refusal::Unavailable);
@@ -257,15 +260,15 @@ async fn fetch(forward: &mut Forward, is_tls: bool) -> Result<Response<Download>
     let mut response = forward.run().await?;
     response.body_mut().permit = Some(permit);
     *response.version_mut() = Version::HTTP_11;
-    let switches = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+    let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();
-    let protocol = switches.then(|| headers.remove(UPGRADE)).flatten();
+    let protocol = is_upgrade.then(|| headers.remove(UPGRADE)).flatten();
     headers::rewrite_response(headers);
     if let Some(protocol) = protocol {
         headers::set_upgrade(headers, protocol);
     }
     if let Some(number) = forward.decision.new_cookie {
-        trial::set_cookie(headers, number, is_tls);
+        trial::set_cookie(headers, number, is_https);
     }
     Ok(response)
 }

@@ -18,7 +18,7 @@ use crate::trial::Decision;
 pub(crate) struct Balancer {
     /// The service, without its routes.
     pub(crate) spec: RoutedService,
-    /// Stable tasks and candidates.
+    /// The stable tasks at index 0, and the candidates of a trial at index 1.
     sides: [Vec<Arc<Task>>; 2],
     /// The routes for which tasks have their own port or protocol, by the ID of the task.
     other_routes: HashMap<String, Vec<Route>>,
@@ -26,17 +26,17 @@ pub(crate) struct Balancer {
 
 impl Balancer {
     pub(crate) fn new(spec: RoutedService, previous: Option<&Arc<Self>>) -> Arc<Self> {
-        if let Some(same) = previous.filter(|previous| previous.spec == spec) {
-            return Arc::clone(same);
+        if let Some(unchanged) = previous.filter(|previous| previous.spec == spec) {
+            return Arc::clone(unchanged);
         }
-        let known: HashMap<_, _> = previous
+        let previous_tasks: HashMap<_, _> = previous
             .into_iter()
             .flat_map(|previous| previous.tasks())
             .map(|task| ((&task.id, task.address.to_bits()), task))
             .collect();
         let mut sides = [Vec::new(), Vec::new()];
         for backend in &spec.tasks {
-            let task = match known.get(&(&backend.task, backend.address)) {
+            let task = match previous_tasks.get(&(&backend.task, backend.address)) {
                 Some(task) => Arc::clone(task),
                 None => Arc::new(Task::new(backend)),
             };
@@ -65,16 +65,16 @@ impl Balancer {
         count(decision.is_candidate) + others.unwrap_or(0)
     }
 
-    /// The task at which a client has logged in, and whether it is a candidate, if it may serve
-    /// this request.
+    /// Returns the task at which a client has logged in (see `login`), and whether it is a
+    /// candidate. `None` if that task may not serve this request.
     pub(crate) fn select_again(
         &self,
         decision: Decision,
-        known: &Arc<Task>,
+        login_task: &Arc<Task>,
     ) -> Option<(Arc<Task>, bool)> {
-        let is_candidate = self.sides[1].iter().any(|task| Arc::ptr_eq(task, known));
+        let is_candidate = self.sides[1].iter().any(|task| Arc::ptr_eq(task, login_task));
         let may_serve = is_candidate == decision.is_candidate || decision.falls_back;
-        (may_serve && !known.is_lost()).then(|| (Arc::clone(known), is_candidate))
+        (may_serve && !login_task.is_lost()).then(|| (Arc::clone(login_task), is_candidate))
     }
 
     /// Selects a task that has not `failed`, and says whether it is a candidate. `number` is the
@@ -86,6 +86,7 @@ impl Balancer {
         failed: &[Arc<Task>],
     ) -> Option<(Arc<Task>, bool)> {
         let side = decision.is_candidate;
+        // The common case needs no ranking: a first attempt that draws two healthy tasks.
         if failed.is_empty()
             && !self.spec.hashes_source
             && let Some(pair) = two_of(&self.sides[usize::from(side)], number)
@@ -140,21 +141,25 @@ mod tests {
     }
 
     fn selections(balancer: &Balancer) -> impl Iterator<Item = String> {
-        (0..1000)
-            .map(|seed| balancer.select(Decision::default(), mix(seed), &[]).unwrap().0.id.clone())
+        (0..1000).map(|seed| {
+            let (task, _) = balancer.select(Decision::default(), mix(seed), &[]).unwrap();
+            task.id.clone()
+        })
     }
 
     #[test]
     fn busiest_task_is_avoided() {
-        let balancer = balancer(3, false);
+        let hashes_source = false;
+        let balancer = balancer(3, hashes_source);
         let _load = crate::task::Load::new(&balancer.sides[0][1]);
         assert!(selections(&balancer).all(|task| task != "1"));
     }
 
     #[test]
     fn new_task_takes_only_its_share_of_sources() {
-        let before = balancer(3, true);
-        let after = balancer(4, true);
+        let hashes_source = true;
+        let before = balancer(3, hashes_source);
+        let after = balancer(4, hashes_source);
         let moved: Vec<_> =
             selections(&before).zip(selections(&after)).filter(|(old, new)| old != new).collect();
         assert!((200..300).contains(&moved.len()) && moved.iter().all(|(_, new)| new == "3"));

@@ -17,7 +17,8 @@ use crate::login::Login;
 use crate::task::{Load, Task};
 use crate::upload::{Progress, Stage};
 
-/// The body of a response, with everything that the request occupies.
+/// The body of a response: a text of the proxy, or the body from a task. It holds the resources of
+/// the request until it is dropped.
 #[derive(Default)]
 pub(crate) struct Download {
     text: Option<Bytes>,
@@ -97,7 +98,7 @@ impl Body for Download {
 }
 
 impl Drop for Download {
-    /// A connection is only used again after both bodies were complete.
+    /// Returns the connection to the task for reuse, but only if both bodies were complete.
     fn drop(&mut self) {
         // The client has given up on a response that hangs.
         if let Some(tally) = self.tally.take_if(|tally| self.awaits_task && !tally.is_endless) {
@@ -116,11 +117,12 @@ impl Drop for Download {
     }
 }
 
-/// A response that was counted as good, but can still fail.
+/// A response whose status was counted as a success, but whose body can still fail.
 pub(crate) struct Tally {
     counters: Arc<[Counters; 2]>,
+    /// The responding task, if it is a candidate of a trial.
     candidate: Option<Arc<Task>>,
-    /// Whether only the client ends it, so that a pause is no error.
+    /// Whether it is a stream that only the client ends, so that leaving in a pause is no error.
     is_endless: bool,
 }
 
@@ -148,7 +150,7 @@ impl Tally {
     }
 
     fn fail(self) {
-        // The late failures of a withdrawn version must not end the trial of the next one.
+        // A removed candidate is not counted: its errors could end the trial of the next version.
         if !self.candidate.as_ref().is_some_and(|task| task.is_removed()) {
             let counters = &self.counters[usize::from(self.candidate.is_some())];
             counters.count_other_error();

@@ -22,12 +22,12 @@ pub(crate) struct Clients {
 struct List {
     open: HashMap<u64, Arc<Client>>,
     last_id: u64,
-    /// The result of the last search, with the longest idle one last.
+    /// The idle connections of the last search, as start of the pause and ID; the oldest is last.
     idle: Vec<(Instant, u64)>,
-    search_at: Option<Instant>,
+    next_search_at: Option<Instant>,
 }
 
-/// A place in the list, until it is dropped.
+/// A connection's entry in the list, which is removed on drop.
 pub(crate) struct Admission<'a> {
     pub(crate) client: Arc<Client>,
     clients: &'a Clients,
@@ -75,14 +75,15 @@ impl List {
     fn remove_longest_idle(&mut self, now: Instant) -> Option<Arc<Client>> {
         loop {
             while let Some((since, id)) = self.idle.pop() {
+                // The connection may have closed or served a request since the search.
                 if self.open.get(&id).and_then(|client| client.idle_since()) == Some(since) {
                     return self.open.remove(&id);
                 }
             }
-            if Some(now) < self.search_at {
+            if Some(now) < self.next_search_at {
                 return None;
             }
-            self.search_at = Some(now + SEARCH_INTERVAL);
+            self.next_search_at = Some(now + SEARCH_INTERVAL);
             let open = self.open.iter();
             self.idle = open.filter_map(|(&id, client)| Some((client.idle_since()?, id))).collect();
             self.idle.sort_unstable_by(|a, b| b.cmp(a));

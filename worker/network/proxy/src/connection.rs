@@ -49,14 +49,15 @@ trait Stream: AsyncRead + AsyncWrite + Send {}
 impl<T: AsyncRead + AsyncWrite + Send> Stream for T {}
 
 /// A connection that reports its activity.
-struct Watched {
+struct WatchedStream {
     stream: Pin<Box<dyn Stream>>,
     admission: Admission<'static>,
     is_blocked: bool,
+    /// Whether the sending side is shut down, and remaining input is being discarded.
     is_lingering: bool,
 }
 
-/// Accepts connections. They continue when this future is dropped.
+/// Accepts connections. Accepted ones continue when this future is dropped.
 pub(crate) async fn accept(state: &'static State, listener: TcpListener, tls: Option<TlsAcceptor>) {
     loop {
         let (stream, peer) = match listener.accept().await {
@@ -91,9 +92,9 @@ async fn serve(
         let (mut reader, writer) = stream.into_split();
         let (client, rest) = preamble::read(&mut reader).await?;
         let stream = tokio::io::join(Cursor::new(rest).chain(reader), writer);
-        Box::pin(begin(stream, client.unwrap_or(address).to_canonical(), tls)).await?
+        Box::pin(handshake(stream, client.unwrap_or(address).to_canonical(), tls)).await?
     } else {
-        begin(stream, address, tls).await?
+        handshake(stream, address, tls).await?
     };
     let client = Arc::clone(&admission.client);
     client.activity.lock().begin_step(Instant::now());
@@ -106,7 +107,7 @@ async fn serve(
         Box::pin(answer(state, &peer, request, open))
     });
     let stream =
-        TokioIo::new(Watched { stream, admission, is_blocked: false, is_lingering: false });
+        TokioIo::new(WatchedStream { stream, admission, is_blocked: false, is_lingering: false });
     let mut connection = pin!(HTTP.serve_connection_with_upgrades(stream, service));
     tokio::select! {
         biased;
@@ -117,7 +118,7 @@ async fn serve(
 }
 
 /// Performs the handshake, if the connection has TLS.
-async fn begin(
+async fn handshake(
     stream: impl Stream + Unpin + 'static,
     address: IpAddr,
     tls: Option<TlsAcceptor>,
@@ -133,12 +134,13 @@ async fn begin(
         return Some((peer, Box::pin(stream)));
     };
     let stream = tls.accept(stream).await.ok()?;
-    let name = stream.get_ref().1.server_name();
+    let (_, session) = stream.get_ref();
+    let name = session.server_name();
     peer.server_name = name.map(|name| name.trim_end_matches('.').to_owned());
     Some((peer, Box::pin(stream)))
 }
 
-impl Watched {
+impl WatchedStream {
     fn set_blocked(&mut self, is_blocked: bool) {
         if std::mem::replace(&mut self.is_blocked, is_blocked) != is_blocked {
             self.admission.client.activity.lock().is_blocked = is_blocked;
@@ -146,17 +148,18 @@ impl Watched {
     }
 }
 
-impl AsyncRead for Watched {
+impl AsyncRead for WatchedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
+        let old_length = buffer.filled().len();
         let result = ready!(self.stream.as_mut().poll_read(cx, buffer));
         let mut activity = self.admission.client.activity.lock();
-        if result.is_ok() && buffer.filled().len() == before && activity.hides_end(Instant::now()) {
-            // hyper would drop the request. The response or the next sweep ends the connection.
+        let is_eof = result.is_ok() && buffer.filled().len() == old_length;
+        if is_eof && activity.hides_end(Instant::now()) {
+            // The read stays pending until the response or the next sweep ends the connection.
             return Poll::Pending;
         }
         activity.note_read(Instant::now());
@@ -164,7 +167,7 @@ impl AsyncRead for Watched {
     }
 }
 
-impl AsyncWrite for Watched {
+impl AsyncWrite for WatchedStream {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! Counts the responses of one side of a route.
+//! Counts the responses of a route, separately for its stable tasks and for its candidates.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -9,8 +9,8 @@ use proxy_client::{DURATION_BOUNDS, RouteCounts, STATUS_CLASSES};
 #[derive(Default)]
 pub(crate) struct Counters {
     responses: [AtomicU64; STATUS_CLASSES],
-    buckets: [AtomicU64; DURATION_BOUNDS.len() + 1],
-    duration_us: AtomicU64,
+    duration_buckets: [AtomicU64; DURATION_BOUNDS.len() + 1],
+    duration_sum_us: AtomicU64,
     other_errors: AtomicU64,
 }
 
@@ -19,8 +19,8 @@ impl Counters {
         let class = usize::from(status.as_u16() / 100).clamp(1, STATUS_CLASSES);
         self.responses[class - 1].fetch_add(1, Relaxed);
         let bucket = DURATION_BOUNDS.partition_point(|&bound| bound < duration.as_secs_f64());
-        self.buckets[bucket].fetch_add(1, Relaxed);
-        self.duration_us.fetch_add(duration.as_micros() as u64, Relaxed);
+        self.duration_buckets[bucket].fetch_add(1, Relaxed);
+        self.duration_sum_us.fetch_add(duration.as_micros() as u64, Relaxed);
     }
 
     /// Counts a request whose client has given up before the response, with the status that nginx
@@ -46,8 +46,8 @@ impl Counters {
             route,
             is_candidate,
             responses: read(&self.responses),
-            duration_buckets: read(&self.buckets),
-            duration_sum: self.duration_us.load(Relaxed) as f64 / 1e6,
+            duration_buckets: read(&self.duration_buckets),
+            duration_sum: self.duration_sum_us.load(Relaxed) as f64 / 1e6,
             other_errors: self.other_errors.load(Relaxed),
         }
     }

@@ -22,28 +22,29 @@ use crate::state::State;
 use crate::task::{IDLE_TIMEOUT, Load, Task};
 use crate::upload::{Progress, Stage, Step, Upload};
 
-/// Longest pause in an upload before the response. Later ones are normal for streams in both
-/// directions.
+/// Longest pause in an upload before the response begins. Later pauses are not limited, because
+/// they are normal for bidirectional streams.
 const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Time in which the last task that can serve a request must accept a connection. A lost packet or
 /// a full listen queue costs a second or more, until the kernel tries again.
 const CONNECT_MAX: Duration = Duration::from_secs(30);
 
-/// Servers close idle connections after as little as two seconds. A request that cannot be repeated
-/// avoids this race by taking no older connection.
+/// Longest idle time of a connection for a request that cannot be repeated. Servers close idle
+/// connections after as little as two seconds, and the request would be lost in that race.
 const FRESH_MAX: Duration = Duration::from_secs(1);
 
-/// After these times without a response, the connection becomes impatient, and patient again: see
+/// When `TCP_USER_TIMEOUT` is enabled and disabled again while no response arrives: see
 /// [`Link::set_impatient`]. Most responses come earlier, and cost no system call.
 const IMPATIENCE: [(Duration, bool); 2] =
     [(Duration::from_millis(300), true), (Duration::from_secs(3), false)];
 
-/// A request as tasks with HTTP/1.1 receive it.
+/// A request to a task, in its HTTP/1.1 form. It is converted for tasks that use HTTP/2.
 pub(crate) struct Outgoing {
     pub(crate) head: Parts,
     /// `None` once the request must not be sent again.
     pub(crate) body: Option<Upload>,
+    /// Whether it is idempotent and has no body, so that it can be sent twice.
     pub(crate) is_repeatable: bool,
     /// Whether another task can be tried after the current one.
     pub(crate) has_alternative: bool,
@@ -84,7 +85,7 @@ impl Outgoing {
             let mut link = match idle.take() {
                 Some(link) => link,
                 None => {
-                    let gives_up = patience(task, route, self.has_alternative);
+                    let gives_up = connect_deadline(task, route, self.has_alternative);
                     let opening = Link::open(task.address, route, gives_up, &state.tracker);
                     Box::pin(opening).await.map_err(Failure::Connect)?
                 }
@@ -103,7 +104,7 @@ impl Outgoing {
                 }
                 Err(failure) => failure,
             };
-            // A healthy task may have closed its idle connection at this moment.
+            // A healthy task may just have closed its idle connection, so a new one is tried.
             let was_stale =
                 is_reused && matches!(failure, Failure::Closed(_)) && !failure.is_silence();
             if !was_stale || self.body.is_none() || task.is_removed() {
@@ -132,17 +133,17 @@ impl Outgoing {
         let mut is_impatient = false;
         let expiry = async {
             let sent = Instant::now();
-            for (delay, setting) in IMPATIENCE {
+            for (delay, is_enabled) in IMPATIENCE {
                 if self.is_repeatable
                     && self.has_alternative
                     && timeout.is_none_or(|timeout| delay < timeout)
                 {
                     sleep_until((sent + delay).into()).await;
-                    is_impatient = setting;
-                    link.set_impatient(setting);
+                    is_impatient = is_enabled;
+                    link.set_impatient(is_enabled);
                 }
             }
-            expire(sent, upload, timeout).await
+            time_out(sent, upload, timeout).await
         };
         let result = tokio::select! {
             biased;
@@ -204,8 +205,9 @@ fn to_http2(head: &mut Parts) -> Option<()> {
     Some(())
 }
 
-/// Completes when a task has had enough time to accept a connection.
-async fn patience(task: &Task, route: &Route, has_alternative: bool) {
+/// Completes when connecting should stop: after [`SILENCE_MAX`] if another task can be tried or
+/// this one is gone, and otherwise at the time limit.
+async fn connect_deadline(task: &Task, route: &Route, has_alternative: bool) {
     let limit = match route.timeout_ms {
         0 => CONNECT_MAX,
         timeout_ms => CONNECT_MAX.min(Duration::from_millis(timeout_ms)),
@@ -221,7 +223,7 @@ async fn patience(task: &Task, route: &Route, has_alternative: bool) {
 }
 
 /// Waits until the upload has paused for too long, or until `timeout` after its end.
-async fn expire(sent: Instant, upload: Option<&Progress>, timeout: Option<Duration>) -> Refusal {
+async fn time_out(sent: Instant, upload: Option<&Progress>, timeout: Option<Duration>) -> Refusal {
     let timeout = timeout.unwrap_or(Duration::MAX);
     loop {
         let complete = Step { stage: Stage::Complete, since: sent };
@@ -255,7 +257,7 @@ mod tests {
             let start = tokio::time::Instant::now();
             let upload = Arc::new(Step { stage, since: start.into() }.into());
             assert_eq!(
-                expire(start.into(), Some(&upload), Some(Duration::from_secs(7))).await,
+                time_out(start.into(), Some(&upload), Some(Duration::from_secs(7))).await,
                 refusal
             );
             assert_eq!(start.elapsed().as_secs(), seconds);

@@ -1,7 +1,7 @@
 //! Gets a response from the tasks of a route, and counts it.
 //!
-//! A request is tried on up to three tasks, as long as it can be sent again: nothing of it has
-//! left, or it is idempotent and has no body. A side is the stable tasks or the candidates of a
+//! A request is tried on up to three tasks, as long as it can be sent again: nothing of it was
+//! sent, or it is idempotent and has no body. A side is the stable tasks or the candidates of a
 //! trial.
 //!
 //! ```text
@@ -55,8 +55,8 @@ pub(crate) struct Forward {
 }
 
 impl Drop for Forward {
-    /// If the client leaves, hyper drops the request. That is an error of the task, unless it was
-    /// the client's turn.
+    /// If the client leaves, hyper drops the request. That counts as an error of the task, unless
+    /// the upload was waiting for the client or was broken by it.
     fn drop(&mut self) {
         let stage = self.upload.as_ref().map(|upload| upload.lock().stage);
         if let Some(is_candidate) = self.awaited
@@ -74,12 +74,12 @@ impl Forward {
         let mut side = self.decision.is_candidate;
         let mut refusal = Refusal::NoTask;
         // A task that was left only because it did not accept the connection at once.
-        let mut slow = None;
+        let mut slow_task = None;
         while let Some((task, is_candidate)) =
-            self.select(&failed).or_else(|| self.try_again(&mut slow))
+            self.select(&failed).or_else(|| self.retry_slow_task(&mut slow_task))
         {
             if is_candidate != side && !failed.is_empty() {
-                // The other side's response must not hide that this one gave none.
+                // Counts the failure for this side, or a response of the other side would hide it.
                 self.count(side, refusal.status());
             }
             side = is_candidate;
@@ -107,9 +107,9 @@ impl Forward {
                 Err(failure) => {
                     let is_slow = matches!(failure, Failure::Connect(_)) && failure.is_silence();
                     if is_slow && self.request.has_alternative {
-                        slow = Some((Arc::clone(&task), is_candidate));
+                        slow_task = Some((Arc::clone(&task), is_candidate));
                     }
-                    refusal = self.note(&task, &failure);
+                    refusal = self.handle_failure(&task, &failure);
                 }
             }
             failed.push(task);
@@ -122,20 +122,20 @@ impl Forward {
         if failed.is_empty() {
             let service = &self.route.service;
             let kept = self.request.login.as_ref().and_then(|login| login.kept.as_ref());
-            let known = kept.and_then(|kept| service.select_again(self.decision, &kept.task));
-            return known.or_else(|| service.select(self.decision, self.number, failed));
+            let login_task = kept.and_then(|kept| service.select_again(self.decision, &kept.task));
+            return login_task.or_else(|| service.select(self.decision, self.number, failed));
         }
         if failed.len() >= ATTEMPTS_MAX || self.request.body.is_none() {
             return None;
         }
-        // A further attempt uses the current table, because other services may meanwhile have the
-        // addresses of the earlier one.
+        // A further attempt uses the current table, because the addresses in the request's original
+        // table may meanwhile belong to other services.
         let routes = self.state.routes.load();
         routes.services.get(&self.route.service.spec.id)?.select(self.decision, self.number, failed)
     }
 
     /// Returns to a slow task after all others have failed.
-    fn try_again(&self, slow: &mut Option<(Arc<Task>, bool)>) -> Option<(Arc<Task>, bool)> {
+    fn retry_slow_task(&self, slow: &mut Option<(Arc<Task>, bool)>) -> Option<(Arc<Task>, bool)> {
         let is_usable = |task: &Task| !task.is_lost() && !task.is_removed();
         let slow = slow.take().filter(|(task, _)| is_usable(task));
         slow.filter(|_| self.request.body.is_some())
@@ -143,7 +143,7 @@ impl Forward {
 
     /// Reports a failure, marks a silent task, and prevents further attempts if the failure is
     /// final. Returns the answer for the case that no other task responds.
-    fn note(&mut self, task: &Task, failure: &Failure) -> Refusal {
+    fn handle_failure(&mut self, task: &Task, failure: &Failure) -> Refusal {
         let (refusal, is_final) = match failure {
             Failure::Connect(_) | Failure::Closed(_) if !failure.is_silence() => {
                 (Refusal::NoResponse, false)
@@ -181,14 +181,15 @@ impl Forward {
         }
     }
 
-    /// `None` for a withdrawn version, whose late failures must not end the trial of the next one.
+    /// The counters of a side. `None` if the tried candidate has left the table, because its late
+    /// failures could end the trial of the next version.
     fn counters(&self, is_candidate: bool) -> Option<&Counters> {
         let candidate = self.candidate.as_ref().filter(|_| is_candidate);
         let is_withdrawn = candidate.is_some_and(|task| task.is_removed());
         (!is_withdrawn).then(|| &self.route.counters[usize::from(is_candidate)])
     }
 
-    /// Sends a copy to a candidate, if the request only reads and the limit allows it.
+    /// Sends a shadow copy to a candidate, if the request only reads and a permit is available.
     pub(crate) fn shadow(&self) {
         let head = &self.request.head;
         let decision = Decision { is_candidate: true, ..Decision::default() };
@@ -213,14 +214,14 @@ impl Forward {
                 ..*self
             };
             self.state.tracker.spawn(async move {
-                copy.discard().await;
+                copy.run_and_discard().await;
                 drop(permit);
             });
         }
     }
 
     /// Sends a shadow copy, and reads its response only to count it.
-    async fn discard(mut self) {
+    async fn run_and_discard(mut self) {
         let limit = COPY_TIMEOUT.max(Duration::from_millis(self.route.spec.timeout_ms));
         match timeout(limit, self.run()).await {
             Ok(Ok(response)) => {

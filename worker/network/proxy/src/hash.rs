@@ -1,4 +1,4 @@
-//! The hash that selects tasks for clients.
+//! A stable hash of client addresses and task IDs, for session affinity.
 
 use std::net::IpAddr;
 

@@ -24,8 +24,9 @@ pub(crate) const BYTES_MAX: u32 = 64 << 10;
 /// Limit for the number of headers in HTTP/1.
 pub(crate) const FIELDS_MAX: usize = 500;
 
-/// Where a request comes from.
+/// The sender of a request, as the `X-Forwarded-*` headers describe it.
 pub struct Origin<'a> {
+    /// The address of the peer of the connection.
     pub address: &'a HeaderValue,
     /// The address of the client, which differs behind a trusted proxy.
     pub visitor: &'a HeaderValue,
@@ -41,7 +42,7 @@ pub fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) -> Result<(
     if !has_plain_framing(headers) {
         return Err(Refusal::Body);
     }
-    // hyper only limits its buffer, which the last read can exceed.
+    // hyper only limits the size of its buffer, so the last read can take headers past the limit.
     let sizes = headers.iter().map(|(name, value)| name.as_str().len() + value.len());
     if sizes.sum::<usize>() > BYTES_MAX as usize {
         return Err(Refusal::LargeHeaders);
@@ -65,8 +66,8 @@ pub fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) -> Result<(
         let port = port(host).unwrap_or_else(default);
         headers.insert(FORWARDED_PORT, port);
     }
-    // Most load balancers only append to `X-Forwarded-For`, and pass on what a visitor has written
-    // here.
+    // Most load balancers pass on an `X-Real-IP` that the visitor has forged, so the address from
+    // `X-Forwarded-For` replaces it.
     if origin.visitor != origin.address || !headers.contains_key(REAL_IP) {
         headers.insert(REAL_IP, origin.visitor.clone());
     }
@@ -80,7 +81,8 @@ fn port(authority: &HeaderValue) -> Option<HeaderValue> {
     port.parse::<u16>().ok().map(HeaderValue::from)
 }
 
-/// Tells the task which prefix was removed from the path, after that of a trusted proxy.
+/// Appends the prefix that was removed from the path to `X-Forwarded-Prefix`, which may already
+/// contain the prefix that a trusted proxy has removed.
 pub(crate) fn add_prefix(headers: &mut HeaderMap, prefix: &str) {
     let outer = headers.get(FORWARDED_PREFIX).map_or(&[][..], HeaderValue::as_bytes);
     let outer = outer.strip_suffix(b"/").unwrap_or(outer);
@@ -91,8 +93,8 @@ pub(crate) fn add_prefix(headers: &mut HeaderMap, prefix: &str) {
 
 /// Whether the first proxy on the way says that its client uses HTTPS.
 pub(crate) fn was_https(headers: &HeaderMap) -> bool {
-    let first = elements(headers, &FORWARDED_PROTO, b',').next();
-    first.is_some_and(|scheme| {
+    let first_scheme = elements(headers, &FORWARDED_PROTO, b',').next();
+    first_scheme.is_some_and(|scheme| {
         [&b"https"[..], b"wss"].iter().any(|secure| scheme.eq_ignore_ascii_case(secure))
     })
 }
@@ -151,7 +153,7 @@ pub(crate) fn source(headers: &HeaderMap, is_trusted: impl Fn(IpAddr) -> bool) -
         .find(|&address| !is_trusted(address))
 }
 
-/// Some load balancers add the port, or brackets around an IPv6 address.
+/// Parses an address, to which some load balancers add a port, or brackets for IPv6.
 fn address(text: &str) -> Option<IpAddr> {
     let with_port = text.parse().map(|address: SocketAddr| address.ip());
     let address = with_port.or_else(|_| text.trim_matches(['[', ']']).parse());
@@ -191,12 +193,12 @@ fn is_hop_by_hop(name: &str) -> bool {
 
 /// Whether a header must not reach the task, even if a trusted proxy has sent it.
 fn is_withheld(name: &str) -> bool {
-    // CGI and its heirs give `X_Real.IP` the variable of `X-Real-IP`, and read `Proxy` as
-    // `HTTP_PROXY`.
-    let is_odd = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
-    if name.contains(is_odd) {
-        let usual = name.replace(is_odd, "-");
-        return usual == "content-length" || is_withheld(&usual) || is_forwarding(&usual);
+    // CGI and similar interfaces map `X_Real.IP` to the same variable as `X-Real-IP`, and `Proxy`
+    // to `HTTP_PROXY`.
+    let is_unusual = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
+    if name.contains(is_unusual) {
+        let plain = name.replace(is_unusual, "-");
+        return plain == "content-length" || is_withheld(&plain) || is_forwarding(&plain);
     }
     is_hop_by_hop(name) || matches!(name, "expect" | "proxy" | "swarm-shadow")
 }

@@ -1,9 +1,9 @@
 //! The HTTP proxy of a node: terminates TLS and forwards requests to tasks by host and path.
 //!
-//! A request passes `connection`, `answer`, `forward` and `exchange`. The main thread talks to the
-//! daemon and closes idle connections. The other threads run one async task for each listener,
-//! connection, HTTP/2 stream, upgraded connection and shadow copy. They share a `State`, whose
-//! routes and keys are replaced as a whole.
+//! A request passes through the modules `connection`, `answer`, `forward` and `exchange`. The main
+//! thread talks to the daemon and closes idle connections. The other threads run one async task for
+//! each listener, connection, HTTP/2 stream, upgraded connection and shadow copy (a request that is
+//! mirrored to a candidate). They share a `State`, whose routes and keys are replaced as a whole.
 
 mod activity;
 mod answer;

@@ -32,7 +32,7 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Limit for each buffer of a connection or stream.
 pub(crate) const BUFFER_BYTES_MAX: usize = 128 << 10;
 
-/// How far the sender of an HTTP/2 stream may be ahead.
+/// The flow-control window of an HTTP/2 stream.
 pub(crate) const WINDOW_BYTES: u32 = 512 << 10;
 
 /// Ends a connection a minute after its peer has vanished.
@@ -41,7 +41,7 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_interval(Duration::from_secs(10))
     .with_retries(3);
 
-/// Dropping it closes the connection.
+/// An HTTP connection to a task. Dropping it closes the connection.
 pub(crate) struct Link {
     sender: Sender,
     port: u32,
@@ -59,9 +59,9 @@ enum Sender {
 struct Socket {
     stream: Arc<Mutex<TcpStream>>,
     /// Whether the task has closed the connection, so that a write has failed.
-    is_refused: bool,
+    is_broken: bool,
     /// Whether a read has reached the end.
-    is_read: bool,
+    is_eof: bool,
 }
 
 impl Link {
@@ -80,7 +80,7 @@ impl Link {
         };
         set_options(&stream)?;
         let socket =
-            Socket { stream: Arc::new(Mutex::new(stream)), is_refused: false, is_read: false };
+            Socket { stream: Arc::new(Mutex::new(stream)), is_broken: false, is_eof: false };
         let stream = TokioIo::new(socket.clone());
         let (sender, driver) = if route.h2c {
             let (sender, driver) = http2::Builder::new(TokioExecutor::new())
@@ -140,8 +140,9 @@ impl Link {
         }
     }
 
-    /// Whether the connection fails if sent bytes stay unacknowledged for a second. As a permanent
-    /// setting, this would end uploads to slow tasks, and quiet streams after one lost probe.
+    /// Sets or clears `TCP_USER_TIMEOUT`, which fails the connection if sent bytes stay
+    /// unacknowledged for a second. If it were always set, it would end uploads to slow tasks, and
+    /// quiet streams after one lost keepalive probe.
     pub(crate) fn set_impatient(&self, is_impatient: bool) {
         let limit = is_impatient.then_some(SILENCE_MAX);
         // If the option cannot be set, gossip and the route's timeout still end the request.
@@ -169,11 +170,11 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
+        let filled_before = buffer.filled().len();
         let result = ready!(Pin::new(&mut *self.stream.lock()).poll_read(cx, buffer));
-        self.is_read = buffer.filled().len() == before;
-        if self.is_read && self.is_refused {
-            // The write that has failed can now report it.
+        self.is_eof = buffer.filled().len() == filled_before;
+        if self.is_eof && self.is_broken {
+            // Wakes the write that was held back, so that it now reports its failure.
             cx.waker().wake_by_ref();
         }
         Poll::Ready(result)
@@ -189,18 +190,18 @@ impl AsyncWrite for Socket {
         self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
 
-    /// A task that refuses an upload responds and closes the connection. The failure of a write
-    /// therefore waits until everything was read, because hyper would drop that response.
+    /// A task that refuses an upload responds and closes the connection. hyper would drop that
+    /// response after a failed write, so the failure is held back until everything was read.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let result = ready!(Pin::new(&mut *self.stream.lock()).poll_write_vectored(cx, slices));
-        self.is_refused = result.as_ref().is_err_and(|error| {
+        self.is_broken = result.as_ref().is_err_and(|error| {
             matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset)
         });
-        if self.is_refused && !self.is_read {
+        if self.is_broken && !self.is_eof {
             return Poll::Pending;
         }
         Poll::Ready(result)

@@ -1,7 +1,7 @@
 //! Logins that belong to a connection: NTLM and Negotiate.
 //!
-//! After such a login, a server takes every request on the connection for one of that user. The
-//! connection to the task therefore never enters the pool. It stays with the connection of the
+//! After such a login, a server treats every request on the connection as coming from that user.
+//! The connection to the task therefore never enters the pool. It stays with the connection of the
 //! client, and ends with it.
 
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use parking_lot::Mutex;
 use crate::link::Link;
 use crate::task::Task;
 
-/// Most connections that one connection of a client keeps. It needs one for each service.
+/// Most task connections that one client connection keeps. It needs one for each service.
 const KEPT_MAX: usize = 8;
 
-/// The connections with logins of one connection of a client.
+/// The authenticated task connections that belong to one client connection.
 #[derive(Default)]
-pub(crate) struct Logins(Mutex<Vec<Kept>>);
+pub(crate) struct Logins(Mutex<Vec<KeptLink>>);
 
-pub(crate) struct Kept {
+pub(crate) struct KeptLink {
     visitor: Option<HeaderValue>,
     pub(crate) task: Arc<Task>,
     pub(crate) link: Link,
@@ -33,21 +33,22 @@ pub(crate) struct Login {
     /// visitors.
     visitor: Option<HeaderValue>,
     /// The connection of the previous request.
-    pub(crate) kept: Option<Kept>,
+    pub(crate) kept: Option<KeptLink>,
 }
 
 impl Logins {
-    /// `None` unless the request logs in, or its client has logged in at one of these tasks.
+    /// `None` unless the request logs in, or its client has already logged in at a task for which
+    /// `is_of_service` returns true.
     pub(crate) fn of_request(
         self: &Arc<Self>,
         headers: &HeaderMap,
         is_of_service: impl Fn(&Arc<Task>) -> bool,
     ) -> Option<Box<Login>> {
         let visitor = headers.get(crate::headers::FORWARDED_FOR);
-        let mut all = self.0.lock();
-        let is_own = |kept: &Kept| kept.visitor.as_ref() == visitor && is_of_service(&kept.task);
-        let kept = all.iter().position(is_own).map(|index| all.remove(index));
-        let logs_in = headers.get_all(AUTHORIZATION).iter().any(is_of_connection);
+        let mut links = self.0.lock();
+        let fits = |kept: &KeptLink| kept.visitor.as_ref() == visitor && is_of_service(&kept.task);
+        let kept = links.iter().position(fits).map(|index| links.remove(index));
+        let logs_in = headers.get_all(AUTHORIZATION).iter().any(authenticates_connection);
         (logs_in || kept.is_some())
             .then(|| Box::new(Login { logins: Arc::clone(self), visitor: visitor.cloned(), kept }))
     }
@@ -56,15 +57,15 @@ impl Logins {
 impl Login {
     /// Keeps a connection for the next request of the client.
     pub(crate) fn keep(self, task: Arc<Task>, link: Link) {
-        let mut all = self.logins.0.lock();
-        if all.len() == KEPT_MAX {
-            all.remove(0);
+        let mut links = self.logins.0.lock();
+        if links.len() == KEPT_MAX {
+            links.remove(0);
         }
-        all.push(Kept { visitor: self.visitor, task, link });
+        links.push(KeptLink { visitor: self.visitor, task, link });
     }
 }
 
-fn is_of_connection(credentials: &HeaderValue) -> bool {
+fn authenticates_connection(credentials: &HeaderValue) -> bool {
     let mut words = credentials.as_bytes().split(u8::is_ascii_whitespace);
     let scheme = words.find(|word| !word.is_empty()).unwrap_or_default();
     ["ntlm", "negotiate", "kerberos"]

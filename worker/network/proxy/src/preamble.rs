@@ -1,4 +1,4 @@
-//! The PROXY protocol, with which a load balancer for TCP names the client before any byte of it.
+//! The PROXY protocol: a TCP load balancer sends the client's address before the client's data.
 //!
 //! The header is optional, and only read from trusted proxies. Version 1 is a line such as
 //! `PROXY TCP4 192.0.2.7 203.0.113.1 5100 443`, and version 2 is binary.
@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 const BYTES_MAX: usize = 4096;
 
 #[derive(Debug, PartialEq, Eq)]
-enum Start {
+enum Parsed {
     Incomplete,
     Invalid,
     /// The first `length` bytes are the header, if there is one. Health checks name no client.
@@ -22,51 +22,51 @@ enum Start {
     },
 }
 
-/// Returns the client if a header names it, and the bytes that were read after the header. `None`
-/// closes the connection.
+/// Returns the client's address if a header names it, and the bytes that were read after the
+/// header. `None` means an invalid or unfinished header, and the caller closes the connection.
 pub(crate) async fn read(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> Option<(Option<IpAddr>, Vec<u8>)> {
     let mut bytes = Vec::with_capacity(512);
     while bytes.len() < BYTES_MAX && stream.read_buf(&mut bytes).await.ok()? > 0 {
         match parse(&bytes) {
-            Start::Incomplete => {}
-            Start::Invalid => break,
-            Start::Complete { client, length } => return Some((client, bytes.split_off(length))),
+            Parsed::Incomplete => {}
+            Parsed::Invalid => break,
+            Parsed::Complete { client, length } => return Some((client, bytes.split_off(length))),
         }
     }
     None
 }
 
-fn parse(bytes: &[u8]) -> Start {
+fn parse(bytes: &[u8]) -> Parsed {
     let can_begin_with = |prefix: &[u8]| bytes.iter().zip(prefix).all(|(a, b)| a == b);
     let (client, length) = if can_begin_with(v2::PROTOCOL_PREFIX) {
         let header = match v2::Header::try_from(bytes) {
             Ok(header) => header,
-            Err(error) if error.is_incomplete() => return Start::Incomplete,
-            Err(_) => return Start::Invalid,
+            Err(error) if error.is_incomplete() => return Parsed::Incomplete,
+            Err(_) => return Parsed::Invalid,
         };
         let client = match (header.command, header.addresses) {
-            (v2::Command::Proxy, v2::Addresses::IPv4(ends)) => Some(ends.source_address.into()),
-            (v2::Command::Proxy, v2::Addresses::IPv6(ends)) => Some(ends.source_address.into()),
+            (v2::Command::Proxy, v2::Addresses::IPv4(pair)) => Some(pair.source_address.into()),
+            (v2::Command::Proxy, v2::Addresses::IPv6(pair)) => Some(pair.source_address.into()),
             _ => None,
         };
         (client, header.len())
     } else if can_begin_with(b"PROXY ") {
         let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else {
-            return Start::Incomplete;
+            return Parsed::Incomplete;
         };
         let client = match v1::Header::try_from(&bytes[..=end]).map(|header| header.addresses) {
-            Ok(v1::Addresses::Tcp4(ends)) => Some(ends.source_address.into()),
-            Ok(v1::Addresses::Tcp6(ends)) => Some(ends.source_address.into()),
+            Ok(v1::Addresses::Tcp4(pair)) => Some(pair.source_address.into()),
+            Ok(v1::Addresses::Tcp6(pair)) => Some(pair.source_address.into()),
             Ok(v1::Addresses::Unknown) => None,
-            Err(_) => return Start::Invalid,
+            Err(_) => return Parsed::Invalid,
         };
         (client, end + 1)
     } else {
         (None, 0)
     };
-    Start::Complete { client, length }
+    Parsed::Complete { client, length }
 }
 
 #[cfg(test)]
@@ -74,6 +74,7 @@ mod tests {
     use super::*;
     use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
+    /// Headers with their clients. The last two are version 2: LOCAL, and TCP over IPv4.
     const HEADERS: [(&[u8], Option<&str>); 5] = [
         (b"PROXY TCP4 192.0.2.7 10.0.0.1 5100 80\r\n", Some("192.0.2.7")),
         (b"PROXY TCP6 2001:db8::7 ::1 5100 80\r\n", Some("2001:db8::7")),
@@ -89,15 +90,15 @@ mod tests {
     fn headers_can_arrive_byte_by_byte() {
         for (header, client) in HEADERS {
             for end in 1..header.len() {
-                assert_eq!(parse(&header[..end]), Start::Incomplete, "{client:?} {end}");
+                assert_eq!(parse(&header[..end]), Parsed::Incomplete, "{client:?} {end}");
             }
-            let expected = Start::Complete {
+            let expected = Parsed::Complete {
                 client: client.map(|text| text.parse().unwrap()),
                 length: header.len(),
             };
             assert_eq!(parse(&[header, b"\x16\xff"].concat()), expected);
         }
-        assert_eq!(parse(b"PROXY TCP4 nonsense\r\n"), Start::Invalid);
+        assert_eq!(parse(b"PROXY TCP4 nonsense\r\n"), Parsed::Invalid);
     }
 
     #[test]
@@ -106,7 +107,7 @@ mod tests {
         for (header, _) in HEADERS.repeat(2000) {
             let mut bytes = header.to_vec();
             bytes[random.random_range(..header.len())] = random.random();
-            if let Start::Complete { length, .. } = parse(&bytes) {
+            if let Parsed::Complete { length, .. } = parse(&bytes) {
                 assert!(length <= bytes.len());
             }
         }

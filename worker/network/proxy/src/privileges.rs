@@ -7,8 +7,8 @@ use rustix::thread::{
     set_thread_res_gid, set_thread_res_uid,
 };
 
-/// The user and group ID of the process. Debian reserves this range, and images use only its end
-/// (65532 to 65534).
+/// The user and group ID of the process. Debian reserves 65000 to 65533, and container images use
+/// only IDs from 65532 on, so no other process should have it.
 const ID: u32 = 65_087;
 
 /// Drops the user and all capabilities. Must be called before any other thread exists, because each
@@ -25,7 +25,7 @@ pub(crate) fn give_up() -> Result<()> {
     let none = CapabilitySet::empty();
     set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
     set_no_new_privs(true)?;
-    // Changing the user has reset this to the system's default.
+    // Changing the user has reset the dumpable flag to the system's default.
     set_dumpable_behavior(DumpableBehavior::NotDumpable)
 }
 

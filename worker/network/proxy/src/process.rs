@@ -36,8 +36,8 @@ use crate::state::{Phase, State};
 use crate::task::Task;
 use crate::{privileges, tls};
 
-/// The OOM killer selects it after containers, but before the daemon: its memory depends on
-/// clients.
+/// The OOM killer selects the proxy after containers, but before the daemon, because clients
+/// determine how much memory it uses.
 const OOM_SCORE_ADJ: i16 = -400;
 
 const THREADS_MAX: usize = 16;
@@ -50,8 +50,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long connections continue after a successor has taken the sockets.
 const RETIREMENT_MAX: Duration = Duration::from_secs(3600);
 
-/// How long a retired process uses its table after losing the daemon. Active clients move
-/// meanwhile.
+/// How long a retired process uses its table after losing the daemon. Meanwhile, active clients
+/// reconnect to the successor.
 const STALE_AFTER: Duration = Duration::from_secs(2);
 
 struct Process {
@@ -60,7 +60,7 @@ struct Process {
     tls: TlsAcceptor,
     listeners: Vec<OwnedFd>,
     acceptors: JoinSet<()>,
-    lost: HashSet<String>,
+    lost_nodes: HashSet<String>,
     /// Tasks that have left the table, but may still have requests.
     removed: Vec<Weak<Task>>,
 }
@@ -79,7 +79,7 @@ pub fn main(arguments: &[OsString]) -> Result<()> {
         }
         _ => bail!("only swarmd starts this program"),
     };
-    let first = detach::detach(PROGRAM, OOM_SCORE_ADJ)?;
+    let startup = detach::detach(PROGRAM, OOM_SCORE_ADJ)?;
     let control = fd_socket::bind(socket)
         .with_context(|| format!("failed to listen on {}", socket.display()));
     let control = privileges::give_up().context("failed to give up privileges").and(control);
@@ -93,7 +93,7 @@ pub fn main(arguments: &[OsString]) -> Result<()> {
         detach::ignore_signals()?;
         let failure = control.as_ref().err().map(|error| format!("{error:#}"));
         let greeting = Response { failure: failure.unwrap_or_default(), ..Response::default() };
-        message::send(&mut Channel::new(UnixStream::from_std(first)?), &greeting, &[]).await?;
+        message::send(&mut Channel::new(UnixStream::from_std(startup)?), &greeting, &[]).await?;
         let process = Process::new(release)?;
         tokio::select! {
             () = sweep(process.state) => Ok(()),
@@ -133,7 +133,7 @@ impl Process {
             tls: tls::acceptor(state)?,
             listeners: Vec::new(),
             acceptors: JoinSet::new(),
-            lost: HashSet::new(),
+            lost_nodes: HashSet::new(),
             removed: Vec::new(),
         })
     }
@@ -142,7 +142,7 @@ impl Process {
     async fn serve(mut self, control: UnixListener) -> Result<()> {
         let mut daemon = timeout(START_TIMEOUT, next_daemon(&control)).await?;
         loop {
-            while self.serve_daemon(&mut daemon).await.is_ok() {}
+            while self.handle_request(&mut daemon).await.is_ok() {}
             drop(daemon);
             if self.state.is_retired.load(Relaxed) {
                 drop(control);
@@ -151,6 +151,7 @@ impl Process {
                 self.state.clients.sweep(Instant::now(), Phase::Stale);
                 return std::future::pending().await;
             }
+            // No client can reach a process without listeners, so it ends with its daemon.
             if self.listeners.is_empty() {
                 return Ok(());
             }
@@ -158,7 +159,7 @@ impl Process {
         }
     }
 
-    async fn serve_daemon(&mut self, daemon: &mut Channel) -> io::Result<()> {
+    async fn handle_request(&mut self, daemon: &mut Channel) -> io::Result<()> {
         let (request, sockets) = message::receive::<Request>(daemon, LARGE_BYTES_MAX).await?;
         let state = self.state;
         if let Some(keys) = request.keys {
@@ -168,10 +169,10 @@ impl Process {
             self.set_table(table);
         }
         if let Some(lost) = request.lost {
-            self.lost = lost.nodes.into_iter().collect();
+            self.lost_nodes = lost.nodes.into_iter().collect();
             let removed = self.removed.iter().filter_map(Weak::upgrade);
             for task in state.routes.load().tasks().cloned().chain(removed) {
-                task.set_lost(self.lost.contains(&task.node));
+                task.set_lost(self.lost_nodes.contains(&task.node));
             }
         }
         if let Some(listeners) = request.listeners {
@@ -200,7 +201,7 @@ impl Process {
         let routes = self.state.routes.load().updated(table);
         let mut staying = HashSet::new();
         for task in routes.tasks() {
-            task.set_lost(self.lost.contains(&task.node));
+            task.set_lost(self.lost_nodes.contains(&task.node));
             staying.insert(Arc::as_ptr(task));
         }
         self.removed.retain(|task| task.strong_count() > 0);

@@ -30,6 +30,7 @@ pub struct Host {
     pub(crate) has_acme: bool,
     /// Sorted by path.
     routes: Vec<Arc<Route>>,
+    /// Length of the longest path in `routes`, which limits the search for a prefix.
     path_bytes_max: usize,
 }
 
@@ -37,7 +38,7 @@ pub struct Host {
 pub struct Route {
     pub spec: proxy_client::Route,
     pub(crate) service: Arc<Balancer>,
-    /// For stable tasks and for candidates.
+    /// The counters for stable tasks at index 0, and for candidates at index 1.
     pub(crate) counters: Arc<[Counters; 2]>,
 }
 
@@ -114,19 +115,19 @@ impl Routes {
 }
 
 impl Host {
-    /// The route for a path. Tasks receive paths as they are, and read them in different ways, so
-    /// all readings must lead to the same route.
+    /// The route for a path. Tasks receive paths unchanged and normalize them in different ways, so
+    /// a path is refused if normalizing it would select another route.
     pub fn route(&self, path: &str) -> Result<&Arc<Route>, Refusal> {
-        let route = self.longest(path.as_bytes());
+        let route = self.longest_prefix(path.as_bytes());
         if let Some(lenient) = target::lenient_path(path)?
-            && self.longest(&lenient).map(Arc::as_ptr) != route.map(Arc::as_ptr)
+            && self.longest_prefix(&lenient).map(Arc::as_ptr) != route.map(Arc::as_ptr)
         {
             return Err(Refusal::Path);
         }
         route.ok_or(Refusal::NoRoute)
     }
 
-    fn longest(&self, path: &[u8]) -> Option<&Arc<Route>> {
+    fn longest_prefix(&self, path: &[u8]) -> Option<&Arc<Route>> {
         (0..=path.len().min(self.path_bytes_max))
             .rev()
             .filter(|&end| path.get(end).is_none_or(|&byte| byte == b'/'))

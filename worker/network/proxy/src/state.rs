@@ -14,10 +14,10 @@ use crate::clients::Clients;
 use crate::routes::Routes;
 use crate::tls::Keyring;
 
-/// Most open requests to tasks. Without this limit, each HTTP/2 connection could have 128.
+/// Most open requests to tasks, over all clients. Each HTTP/2 connection alone can have 128.
 const REQUESTS_MAX: usize = 40_000;
 
-/// Most open shadow copies.
+/// Most open shadow copies, which are requests that are mirrored to candidates.
 const COPIES_MAX: usize = 100;
 
 /// Time in which at most [`WARNINGS_MAX`] errors are reported.
@@ -39,7 +39,7 @@ pub(crate) struct State {
     pub(crate) copies: Semaphore,
     /// Whether a successor has the listening sockets.
     pub(crate) is_retired: AtomicBool,
-    /// Whether the successor may have newer routes.
+    /// Whether this retired process has lost the daemon, so that its routes may be outdated.
     pub(crate) is_stale: AtomicBool,
     /// Owns the async tasks, which end with their connections.
     pub(crate) tracker: TaskTracker,
@@ -84,6 +84,7 @@ impl State {
         let now = Instant::now();
         if warnings.period_end < Some(now) {
             warnings.period_end = Some(now + WARNING_PERIOD);
+            // Warnings that the daemon has not fetched count toward the new period.
             warnings.count = warnings.texts.len();
         }
         if warnings.count < WARNINGS_MAX {

@@ -53,9 +53,9 @@ pub fn host(authority: &HeaderValue) -> Result<Cow<'_, str>, Refusal> {
     }
 }
 
-/// The path as the most lenient server reads it: decoded, with backslashes as slashes, without
-/// parameters, and without segments that are empty or a dot. `None` if there is only one reading.
-/// `..` is refused.
+/// The path as the most lenient server reads it: decoded, with backslashes as slashes, without `;`
+/// parameters, and without segments that are empty or a dot. `None` if the path contains nothing
+/// that servers read differently. `..` is refused.
 pub(crate) fn lenient_path(path: &str) -> Result<Option<Vec<u8>>, Refusal> {
     if !path.starts_with('/') {
         return Err(Refusal::Path);
@@ -96,7 +96,7 @@ pub(crate) fn challenge(path: &str) -> Result<Option<&str>, Refusal> {
     is_valid.then_some(Some(token)).ok_or(Refusal::NoRoute)
 }
 
-/// Whether the byte occurs in base64url, and in the labels of hosts.
+/// Whether the byte is in the base64url alphabet, which is also that of the labels of host names.
 pub(crate) fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_'
 }

@@ -25,17 +25,17 @@ pub(crate) struct Task {
     pub(crate) node: String,
     pub(crate) address: Ipv4Addr,
     pub(crate) hash: u64,
-    /// Wakes the waiting requests when gossip loses the node.
+    /// Wakes the waiting requests when gossip reports the task's node as unreachable (lost).
     pub(crate) loss: Notify,
     is_lost: AtomicBool,
-    silent_sweeps: AtomicU8,
+    silent_sweeps_left: AtomicU8,
     requests: AtomicUsize,
     /// Idle connections with the time of their last use, the latest one last. `None` once the task
     /// has left the table.
     idle: Mutex<Option<Vec<(Link, Instant)>>>,
 }
 
-/// Counts as an open request to a task.
+/// Counts as an open request to a task until it is dropped.
 pub(crate) struct Load(Arc<Task>);
 
 impl Task {
@@ -47,7 +47,7 @@ impl Task {
             hash: hash(backend.task.as_bytes()),
             loss: Notify::new(),
             is_lost: AtomicBool::new(false),
-            silent_sweeps: AtomicU8::new(0),
+            silent_sweeps_left: AtomicU8::new(0),
             requests: AtomicUsize::new(0),
             idle: Mutex::new(Some(Vec::new())),
         }
@@ -68,20 +68,20 @@ impl Task {
         }
     }
 
-    /// Whether packets to it were recently unanswered. Gossip needs longer to notice.
+    /// Whether the task recently left packets unanswered, which shows a failure before gossip does.
     pub(crate) fn is_silent(&self) -> bool {
-        self.silent_sweeps.load(Relaxed) > 0
+        self.silent_sweeps_left.load(Relaxed) > 0
     }
 
     pub(crate) fn set_silent(&self) {
-        self.silent_sweeps.store(SILENT_SWEEPS, Relaxed);
+        self.silent_sweeps_left.store(SILENT_SWEEPS, Relaxed);
     }
 
     pub(crate) fn is_removed(&self) -> bool {
         self.idle.lock().is_none()
     }
 
-    /// Closes its idle connections, and the others when their requests end.
+    /// Marks the task as removed. Idle connections close now, and busy ones after their requests.
     pub(crate) fn remove(&self) {
         *self.idle.lock() = None;
     }
@@ -92,11 +92,11 @@ impl Task {
         let idle = idle.as_mut()?;
         let index = idle.iter().rposition(|(link, _)| link.is_ready_for(route))?;
         let (_, last_use) = idle[index];
-        (now - last_use < age_max).then(|| idle.remove(index).0)
+        (now - last_use < age_max).then(|| idle.remove(index)).map(|(link, _)| link)
     }
 
     pub(crate) fn sweep(&self, now: Instant) {
-        self.silent_sweeps.update(Relaxed, Relaxed, |left| left.saturating_sub(1));
+        self.silent_sweeps_left.update(Relaxed, Relaxed, |left| left.saturating_sub(1));
         if let Some(idle) = &mut *self.idle.lock() {
             idle.retain(|(link, since)| !link.is_closed() && now - *since < IDLE_TIMEOUT);
         }

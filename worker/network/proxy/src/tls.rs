@@ -14,12 +14,13 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::state::State;
 
-/// One version of the keys.
+/// An immutable snapshot of all certificates with their private keys.
 #[derive(Default)]
 pub(crate) struct Keyring {
+    /// Thumbprint of the ACME account; empty without one.
     pub(crate) thumbprint: String,
     hosts: HashMap<String, Arc<Entry>>,
-    /// The first host by name. Its certificate serves handshakes without a name.
+    /// The alphabetically first host. Its certificate serves handshakes without SNI.
     default_host: Option<String>,
 }
 
@@ -32,7 +33,7 @@ struct Entry {
 struct Resolver(&'static State);
 
 impl Keyring {
-    /// The next version. An empty PEM stands for the present one.
+    /// Returns a keyring with these keys. A host with an empty PEM keeps its current certificate.
     pub(crate) fn updated(&self, keys: Keys) -> Self {
         let entry = |Certificate { host, pem }| match self.hosts.get(&host) {
             Some(known) if pem.is_empty() => (host, Arc::clone(known)),
@@ -112,6 +113,7 @@ mod tests {
         for algorithm in [&rcgen::PKCS_ED25519, &rcgen::PKCS_ECDSA_P384_SHA384] {
             let key = rcgen::KeyPair::generate_for(algorithm).unwrap();
             let leaf = rcgen::CertificateParams::default().self_signed(&key).unwrap();
+            // A certificate of another key, a byte order mark and the key: the leaf is missing.
             let pem = format!("{other}\u{feff}{}", key.serialize_pem());
             assert!(parse(pem.as_bytes()).is_err());
             let pem = (pem + &leaf.pem()).replace('\n', "\r\n");

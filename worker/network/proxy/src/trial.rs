@@ -1,4 +1,5 @@
-//! Decides which side of a trial receives a request.
+//! Decides which side of a trial receives a request. A client gets a number below 100, which a
+//! cookie preserves, and reaches the candidates while that number is below their percentage.
 
 use http::header::{CACHE_CONTROL, COOKIE, SET_COOKIE};
 use http::{HeaderMap, HeaderValue};
@@ -26,18 +27,19 @@ pub fn decide(trial: &Trial, headers: &HeaderMap, drawn: u32) -> Decision {
     if trial.matches.iter().any(|wanted| meets(headers, wanted)) {
         return side(true);
     }
+    // Candidates must not answer in these cases, not even as a fallback.
     if trial.is_shadow || trial.share == 0 {
         return Decision { is_copied: drawn < trial.share, ..Decision::default() };
     }
     if trial.share >= 100 {
         return side(true);
     }
-    let known = cookies(headers, COOKIE_NAME)
+    let cookie_number = cookies(headers, COOKIE_NAME)
         .filter_map(|value| str::from_utf8(value).ok()?.parse().ok())
         .find(|&number: &u32| number < 100);
     Decision {
-        new_cookie: known.is_none().then_some(drawn),
-        ..side(known.unwrap_or(drawn) < trial.share)
+        new_cookie: cookie_number.is_none().then_some(drawn),
+        ..side(cookie_number.unwrap_or(drawn) < trial.share)
     }
 }
 

@@ -14,8 +14,8 @@ use tokio::sync::Notify;
 use crate::headers;
 use crate::refusal::Refusal;
 
-/// Time after which the body follows although the task has not answered `Expect`. curl and Go wait
-/// as long.
+/// How long the body is held back for a task that does not answer `Expect`. curl and Go also wait
+/// for a second.
 const CONTINUE_WAIT: Duration = Duration::from_secs(1);
 
 /// The body of a request. The default is empty.
@@ -23,8 +23,8 @@ const CONTINUE_WAIT: Duration = Duration::from_secs(1);
 pub(crate) struct Upload {
     body: Option<(Incoming, Progress)>,
     is_http2: bool,
-    /// Completes when the task wants the body. hyper tells the client to continue when that is
-    /// first read.
+    /// Completes when the task has answered `Expect: 100-continue`. The body is not read before,
+    /// because hyper sends `100 Continue` to the client at the first read.
     consent: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
@@ -104,13 +104,13 @@ impl Body for Upload {
                 if let Some(trailers) = frame.trailers_mut() {
                     headers::rewrite_trailers(trailers);
                 }
-                // With HTTP/1, hyper asks for nothing after the announced length.
+                // With HTTP/1, hyper stops polling at the announced length, before any `None`.
                 let is_last = frame.is_trailers()
                     || body.is_end_stream()
                     || body.size_hint().exact() == Some(0);
                 (if is_last { Stage::Complete } else { Stage::AwaitsTask }, Some(Ok(frame)))
             }
-            // hyper also reports a reset with the code NO_ERROR as the end.
+            // With HTTP/2, hyper also returns `None` for a stream that was reset with NO_ERROR.
             None if !is_http2 || body.is_end_stream() => (Stage::Complete, None),
             None | Some(Err(_)) => (Stage::Broken, Some(Err(Refusal::Body))),
         };

@@ -13,13 +13,13 @@ use crate::table::{Format, print_as};
 
 const TABLE: &str = "swarm-test";
 
-fn ruleset(numbers: &[u16]) -> Ruleset {
+/// A table with one chain, and these ports in the set `ports`.
+fn ruleset(ports: &[u16]) -> Ruleset {
     let mut ruleset = Ruleset::default();
     let table = ruleset.table(Family::V4, TABLE);
     let key = Format { print_as: print_as::PORT, length: 2 };
     let value = ValueShape::Nothing;
-    let elements =
-        numbers.iter().map(|number| (number.to_be_bytes().to_vec(), Value::Nothing)).collect();
+    let elements = ports.iter().map(|port| (port.to_be_bytes().to_vec(), Value::Nothing)).collect();
     table.map("ports", Shape { key, value }, elements);
     let rule = Expressions::default().verdict(Verdict::Accept);
     let hook = Hook::new("filter", Hook::OUTPUT, 0);
@@ -41,7 +41,7 @@ fn only_differences_are_changed() {
     assert_eq!(difference(&ruleset(&[1, 2]), &ruleset(&[1, 2])), []);
     let table = (Family::V4, TABLE.to_owned());
     let map = || "ports".to_owned();
-    let change = |what| TableChange { table: table.clone(), what };
+    let change = |operation| TableChange { table: table.clone(), operation };
     assert_eq!(
         difference(&ruleset(&[1, 2]), &ruleset(&[2, 3])),
         [
@@ -50,12 +50,12 @@ fn only_differences_are_changed() {
         ]
     );
     // The hook of a chain is immutable: the table is recreated.
-    let mut moved = ruleset(&[]);
-    let chain = moved.table(Family::V4, TABLE).chains.get_mut("output");
+    let mut other_priority = ruleset(&[]);
+    let chain = other_priority.table(Family::V4, TABLE).chains.get_mut("output");
     chain.and_then(|chain| chain.hook.as_mut()).expect("a hook").priority = 7;
-    let changes = difference(&ruleset(&[]), &moved);
-    assert_eq!(changes[0].what, Operation::DropTable);
-    assert_eq!(changes[1].what, Operation::AddTable);
+    let changes = difference(&ruleset(&[]), &other_priority);
+    assert_eq!(changes[0].operation, Operation::DropTable);
+    assert_eq!(changes[1].operation, Operation::AddTable);
 }
 
 /// A network namespace created by `ip`, deleted on drop.
@@ -64,8 +64,8 @@ struct Namespace(String);
 impl Namespace {
     fn new() -> Option<Self> {
         let name = format!("nft{}-change", std::process::id());
-        let made = Command::new("ip").args(["netns", "add", &name]).output();
-        if made.is_ok_and(|output| output.status.success()) {
+        let created = Command::new("ip").args(["netns", "add", &name]).output();
+        if created.is_ok_and(|output| output.status.success()) {
             return Some(Self(name));
         }
         println!("skipped: ip cannot make a network namespace here");
@@ -101,7 +101,7 @@ fn failed_step_reverts_transaction_and_is_reported() {
     let elements = vec![(vec![0, 9], Value::Nothing), (vec![0, 8], Value::Nothing)];
     changes.push(TableChange {
         table: (Family::V4, TABLE.to_owned()),
-        what: Operation::AddElements("missing".to_owned(), elements),
+        operation: Operation::AddElements("missing".to_owned(), elements),
     });
     changes.extend(difference(&before, &ruleset(&[1, 2, 6])));
     let error = encode(&changes).commit(&mut socket).expect_err("no such map");

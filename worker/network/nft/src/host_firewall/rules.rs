@@ -20,10 +20,10 @@ const TCP: u8 = 6;
 const UDP: u8 = 17;
 const ICMP_V6: u8 = 58;
 
-/// Ports of mDNS and LLMNR. The node would believe the answers of a container.
+/// Ports of mDNS and LLMNR. They are closed, or a container could answer the node's name queries.
 const NAME_PORTS: [u16; 2] = [5353, 5355];
 
-/// Groups of mDNS and LLMNR.
+/// Multicast groups of mDNS and LLMNR.
 const NAME_GROUPS: [&str; 4] = ["224.0.0.251", "224.0.0.252", "ff02::fb", "ff02::1:3"];
 
 // Names of chains and sets.
@@ -52,7 +52,7 @@ fn input(layout: Layout, policy: &HostPolicy, table: &mut Table) {
         .destination_port_is(Register(0), UDP, policy.vxlan_port)
         .payload(Register(0), Header::Transport, 12, 3)
         .lookup_verdict(VXLAN_NETWORKS, Register(0));
-    let mut rules: Vec<Expressions> = of_containers(Meta::InputName, policy)
+    let mut rules: Vec<Expressions> = container_interfaces(Meta::InputName, policy)
         .map(|rule| rule.verdict(Verdict::Goto(FROM_CONTAINERS)))
         .collect();
     rules.push(vxlan);
@@ -85,12 +85,13 @@ fn input(layout: Layout, policy: &HostPolicy, table: &mut Table) {
     table.map(VXLAN_NETWORKS, shape, networks);
 }
 
-/// Packets from containers to the node. They are only accepted from gateway bridges.
+/// Packets from containers to the node. Some ports and ICMP types are always dropped. Otherwise
+/// gateway bridges may send anything, and answering bridges only replies.
 fn from_containers_rules(layout: Layout, policy: &HostPolicy) -> Vec<Expressions> {
-    let mut closed = vec![(UDP, policy.vxlan_port)];
-    closed.extend(NAME_PORTS.map(|port| (UDP, port)));
-    closed.extend(cluster_ports(policy));
-    let mut rules: Vec<Expressions> = closed
+    let mut closed_ports = vec![(UDP, policy.vxlan_port)];
+    closed_ports.extend(NAME_PORTS.map(|port| (UDP, port)));
+    closed_ports.extend(cluster_ports(policy));
+    let mut rules: Vec<Expressions> = closed_ports
         .into_iter()
         .map(|(protocol, port)| {
             Expressions::default()
@@ -108,7 +109,7 @@ fn from_containers_rules(layout: Layout, policy: &HostPolicy) -> Vec<Expressions
         let rule = icmp_type_is(protocol, *kind);
         rules.push(rule.counter().verdict(Verdict::Drop));
     }
-    rules.extend(outward(policy));
+    rules.extend(accept_outward(policy));
     if layout.family == Family::V6 {
         // Containers ask for the MAC address of the node before they can answer it.
         for bridge in &policy.answering_bridges {
@@ -123,7 +124,7 @@ fn from_containers_rules(layout: Layout, policy: &HostPolicy) -> Vec<Expressions
 }
 
 /// Accepts packets that containers may send out of their networks.
-fn outward(policy: &HostPolicy) -> impl Iterator<Item = Expressions> {
+fn accept_outward(policy: &HostPolicy) -> impl Iterator<Item = Expressions> {
     let gateways =
         policy.gateway_bridges.iter().map(|bridge| coming_from(bridge).verdict(Verdict::Accept));
     let responses = policy.answering_bridges.iter().map(|bridge| {
@@ -135,6 +136,7 @@ fn outward(policy: &HostPolicy) -> impl Iterator<Item = Expressions> {
     gateways.chain(responses)
 }
 
+// Types of ICMP and ICMPv6 messages.
 const REDIRECT: u8 = 5;
 const ROUTER_ADVERTISEMENT: u8 = 134;
 const NEIGHBOR_SOLICITATION: u8 = 135;
@@ -144,14 +146,16 @@ const REDIRECT_V6: u8 = 137;
 /// Packets that the node forwards.
 fn forward(layout: Layout, policy: &HostPolicy, table: &mut Table) {
     let prefix = &policy.container_prefix;
-    let leaves = |rule: Expressions| {
+    let to_outside = |rule: Expressions| {
         rule.interface_prefix(Register(0), Meta::OutputName, Compare::Different, prefix)
     };
     // The table of the routing mesh decides about packets to containers.
-    let to_named = policy.named_bridges.iter().map(|bridge| named(Meta::OutputName, bridge));
+    let to_named = policy.named_bridges.iter().map(|bridge| interface_is(Meta::OutputName, bridge));
     let mut rules: Vec<Expressions> = to_named.map(|rule| rule.verdict(Verdict::Accept)).collect();
-    let from_containers = of_containers(Meta::InputName, policy);
-    rules.extend(from_containers.map(|rule| leaves(rule).verdict(Verdict::Goto(CONTAINERS_OUT))));
+    let from_containers = container_interfaces(Meta::InputName, policy);
+    rules.extend(
+        from_containers.map(|rule| to_outside(rule).verdict(Verdict::Goto(CONTAINERS_OUT))),
+    );
     add_addresses(layout, table, NODES, &policy.nodes);
     table.chain(CONTAINERS_OUT, None, containers_out(layout, policy));
     let forwarding = match layout.family {
@@ -159,8 +163,8 @@ fn forward(layout: Layout, policy: &HostPolicy, table: &mut Table) {
         _ => &policy.forwarding_v4,
     };
     if let Forwarding::Only { from, bridges } = forwarding {
-        let from_others = begins(Meta::InputName, Compare::Different, prefix);
-        rules.push(leaves(from_others).verdict(Verdict::Goto(FOREIGN)));
+        let from_others = interface_begins(Meta::InputName, Compare::Different, prefix);
+        rules.push(to_outside(from_others).verdict(Verdict::Goto(FOREIGN)));
         let routed = from.iter();
         let mut foreign: Vec<_> =
             routed.map(|interface| coming_from(interface).verdict(Verdict::Accept)).collect();
@@ -176,8 +180,8 @@ fn forward(layout: Layout, policy: &HostPolicy, table: &mut Table) {
     table.chain("forward", Some(hook), rules);
 }
 
-/// Packets of containers that leave the node. They have the node's address then, so other nodes
-/// would accept VXLAN packets as if the node had sent them.
+/// Packets of containers that leave the node. Masquerading gives them the node's address, so other
+/// nodes would trust them: VXLAN and the cluster's ports are therefore blocked.
 fn containers_out(layout: Layout, policy: &HostPolicy) -> Vec<Expressions> {
     let vxlan = Expressions::default().destination_port_is(Register(0), UDP, policy.vxlan_port);
     let mut rules = vec![vxlan.counter().verdict(Verdict::Drop)];
@@ -189,7 +193,7 @@ fn containers_out(layout: Layout, policy: &HostPolicy) -> Vec<Expressions> {
             .counter()
             .verdict(Verdict::Drop)
     }));
-    rules.extend(outward(policy));
+    rules.extend(accept_outward(policy));
     rules.push(Expressions::default().counter().verdict(Verdict::Drop));
     rules
 }
@@ -201,7 +205,7 @@ fn output(layout: Layout, policy: &HostPolicy) -> Vec<Expressions> {
         .into_iter()
         .filter(|group| family_of(*group) == layout.family)
         .flat_map(|group| {
-            of_containers(Meta::OutputName, policy).map(move |to_containers| {
+            container_interfaces(Meta::OutputName, policy).map(move |to_containers| {
                 layout
                     .load_destination(to_containers, Register(0))
                     .equals(Register(0), &address_bytes(group))
@@ -218,23 +222,23 @@ fn cluster_ports(policy: &HostPolicy) -> impl Iterator<Item = (u8, u16)> {
     tcp.chain(udp)
 }
 
-fn begins(which: Meta, how: Compare, prefix: &str) -> Expressions {
+fn interface_begins(which: Meta, how: Compare, prefix: &str) -> Expressions {
     Expressions::default().interface_prefix(Register(0), which, how, prefix)
 }
 
 fn coming_from(interface: &str) -> Expressions {
-    named(Meta::InputName, interface)
+    interface_is(Meta::InputName, interface)
 }
 
-fn named(which: Meta, interface: &str) -> Expressions {
+fn interface_is(which: Meta, interface: &str) -> Expressions {
     Expressions::default().interface(Register(0), which, Compare::Equal, interface)
 }
 
 /// The starts of rules that together match all interfaces of containers.
-fn of_containers(which: Meta, policy: &HostPolicy) -> impl Iterator<Item = Expressions> {
-    let prefixed = begins(which, Compare::Equal, &policy.container_prefix);
+fn container_interfaces(which: Meta, policy: &HostPolicy) -> impl Iterator<Item = Expressions> {
+    let prefixed = interface_begins(which, Compare::Equal, &policy.container_prefix);
     let bridges = policy.named_bridges.iter();
-    std::iter::once(prefixed).chain(bridges.map(move |bridge| named(which, bridge)))
+    std::iter::once(prefixed).chain(bridges.map(move |bridge| interface_is(which, bridge)))
 }
 
 fn icmp_type_is(protocol: u8, kind: u8) -> Expressions {

@@ -59,13 +59,13 @@ pub struct Outbound {
     pub isolated: bool,
     /// Whether packets leave the node with its address instead of that of their container.
     pub masquerades: bool,
-    /// The address of the node for masquerading, instead of the one that the route has.
+    /// The source address for masquerading; `None` uses the address of the outgoing interface.
     pub source: Option<IpAddr>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subnet {
-    /// An address in it.
+    /// Any address in the subnet.
     pub address: IpAddr,
     /// Prefix length: up to 32, or 128 for IPv6.
     pub prefix_bits: u8,
@@ -118,7 +118,7 @@ impl NodeNat {
     pub fn change(&mut self, changed: BTreeMap<Frontend, Option<Service>>) -> Result<Applied> {
         check_ports(changed.keys())?;
         let bridges = &self.bridges;
-        self.sync.change_over(|| base(bridges), changed)
+        self.sync.change_services(|| base(bridges), changed)
     }
 
     /// The bridges as last applied.
@@ -131,8 +131,8 @@ impl NodeNat {
         self.sync.services()
     }
 
-    /// Whether connections of an earlier change must still be deleted, because this has failed. The
-    /// next [`Self::replace`] does it.
+    /// Whether deleting the stale connections of an earlier change has failed. The next
+    /// [`Self::replace`] tries again.
     pub fn is_unfinished(&self) -> bool {
         self.sync.is_unfinished()
     }
@@ -140,11 +140,11 @@ impl NodeNat {
     /// Returns a conflicting published port: the same protocol and number, on the same address or
     /// with one of them on all addresses.
     pub fn conflict(&self, wanted: &Frontend) -> Option<Frontend> {
-        let clashes = |held: &Frontend| {
-            held != wanted
-                && held.port == wanted.port
-                && held.address.is_ipv4() == wanted.address.is_ipv4()
-                && (held.address.is_unspecified() || wanted.address.is_unspecified())
+        let clashes = |published: &Frontend| {
+            published != wanted
+                && published.port == wanted.port
+                && published.address.is_ipv4() == wanted.address.is_ipv4()
+                && (published.address.is_unspecified() || wanted.address.is_unspecified())
         };
         let ports = self.ports();
         if ports.contains_key(wanted) {
@@ -156,7 +156,9 @@ impl NodeNat {
     /// Deletes all connections to backends that no longer exist and returns their number. TCP
     /// clients receive a reset, even if they only wait for data.
     pub fn forget_backends(&mut self, gone: &BTreeSet<IpAddr>) -> Result<usize> {
-        let is_over = |flow: &Flow| gone.contains(&flow.responder) && flow.called != flow.responder;
+        // Only translated connections count: their destination is not the backend itself.
+        let is_over =
+            |flow: &Flow| gone.contains(&flow.responder) && flow.destination != flow.responder;
         self.sync.forget(is_over)
     }
 
@@ -216,13 +218,13 @@ fn base(bridges: &NodeBridges) -> Ruleset {
     let mut base = Ruleset::default();
     for layout in [Layout::V4, Layout::V6] {
         let table = base.table(layout.family, TABLE);
-        layout.skeleton(table, Site::Node);
+        layout.add_skeleton(table, Site::Node);
         for (name, number) in [("prerouting", Hook::PREROUTING), ("output", Hook::OUTPUT)] {
-            let exempt = || exempt(layout, number);
+            let exempt = || exempt_ipv6_loopback(layout, number);
             let refuse = Hook::new("filter", number, PRIORITY_REFUSE);
-            let refusal = [exempt(), layout.to_refusal(Site::Node)].concat();
+            let refusal = [exempt(), layout.jumps_to_refusal(Site::Node)].concat();
             table.chain(&format!("refuse-{name}"), Some(refuse), refusal);
-            let translation = [exempt(), layout.to_pickers(Site::Node)].concat();
+            let translation = [exempt(), layout.jumps_to_backends(Site::Node)].concat();
             add_translation(table, name, number, translation);
         }
         let hook = Hook::new("filter", Hook::PREROUTING, PRIORITY_RAW);
@@ -240,7 +242,7 @@ fn base(bridges: &NodeBridges) -> Ruleset {
 /// Excludes packets from the node to ::1, so that they are rejected immediately or answered by a
 /// local program: the kernel accepts no replies to ::1 from elsewhere (RFC 4291, 2.5.3), and IPv6
 /// has no `route_localnet`.
-fn exempt(layout: Layout, hook: u32) -> Vec<Expressions> {
+fn exempt_ipv6_loopback(layout: Layout, hook: u32) -> Vec<Expressions> {
     if layout.family != Family::V6 || hook != Hook::OUTPUT {
         return vec![];
     }
@@ -259,7 +261,7 @@ fn match_output(rule: Expressions, how: Compare, name: &str) -> Expressions {
 
 /// Matches packets that enter a bridge from elsewhere. With `br_netfilter`, bridged packets arrive
 /// and leave on the same bridge.
-fn into(name: &str) -> Expressions {
+fn entering_bridge(name: &str) -> Expressions {
     match_output(Expressions::default(), Compare::Equal, name).interface(
         Register(0),
         Meta::InputName,
@@ -268,7 +270,7 @@ fn into(name: &str) -> Expressions {
     )
 }
 
-/// Rules before connection tracking.
+/// Rules before connection tracking: they drop packets from bridges to 127.0.0.0/8.
 ///
 /// With `route_localnet`, external packets to 127.0.0.1 would be accepted, although only the node
 /// itself may use this address. (Replies still have the node's address here; it is translated back
@@ -278,14 +280,14 @@ fn guard(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
     if layout.family != Family::V4 {
         return bridged.into_iter().collect();
     }
-    let from_loopback = bridges.translated_bridges().map(|name| {
+    let to_loopback = bridges.translated_bridges().map(|name| {
         layout
             .load_destination(match_input(name), Register(0))
             .bits(Register(0), &[255, 0, 0, 0], &[0; 4])
             .equals(Register(0), &[127, 0, 0, 0])
             .verdict(Verdict::Drop)
     });
-    from_loopback.chain(bridged).collect()
+    to_loopback.chain(bridged).collect()
 }
 
 /// Exempts packets between other nodes and tasks, which the ingress bridge only forwards, from
@@ -305,7 +307,7 @@ fn forward(bridges: &NodeBridges) -> Vec<Expressions> {
     for name in &bridges.internal {
         let out_of = match_output(match_input(name), Compare::Different, name);
         rules.push(out_of.verdict(Verdict::Drop));
-        rules.push(into(name).verdict(Verdict::Drop));
+        rules.push(entering_bridge(name).verdict(Verdict::Drop));
     }
     rules.push(
         Expressions::default()
@@ -319,10 +321,10 @@ fn forward(bridges: &NodeBridges) -> Vec<Expressions> {
             let within = match_output(match_input(bridge), Compare::Equal, bridge);
             rules.push(within.verdict(Verdict::Drop));
         }
-        rules.push(into(bridge).verdict(Verdict::Drop));
+        rules.push(entering_bridge(bridge).verdict(Verdict::Drop));
     }
     if let Some(ingress) = &bridges.ingress {
-        rules.push(into(ingress).verdict(Verdict::Drop));
+        rules.push(entering_bridge(ingress).verdict(Verdict::Drop));
         rules.extend(routed_between_tasks(ingress, &bridges.own_mac()));
     }
     rules
@@ -393,9 +395,9 @@ fn masquerade(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
 /// Ends the rule unless the source is in the subnet.
 fn coming_from(layout: Layout, rule: Expressions, subnet: Subnet) -> Expressions {
     let (address, mask) = address_and_mask(subnet.address, subnet.prefix_bits);
-    let none = vec![0; mask.len()];
+    let no_flip = vec![0; mask.len()];
     layout
         .load_source(rule, Register(0))
-        .bits(Register(0), &mask, &none)
+        .bits(Register(0), &mask, &no_flip)
         .equals(Register(0), &address)
 }

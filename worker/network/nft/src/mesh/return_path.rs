@@ -38,6 +38,7 @@ const TCP: u8 = 6;
 pub struct ProxyAddress {
     /// The address of all nodes on the ingress network.
     pub real: Ipv4Addr,
+    /// The source address that the program sees instead.
     pub shown: Ipv4Addr,
 }
 
@@ -66,12 +67,12 @@ const NEIGHBOR_PREFIX: u32 = 0xf000_0000;
 
 impl ReplyHook {
     /// The permanent neighbor entries that [`Self::Neighbors`] requires, as address and index of
-    /// the node. Nodes get the lowest free index, so these serve a cluster of 255 nodes. No packet
-    /// has these addresses.
-    pub fn neighbors(like: IpAddr) -> impl Iterator<Item = (IpAddr, u32)> {
+    /// the node. The addresses have the family of `same_family`, and no packet carries them. Nodes
+    /// get the lowest free index, so these entries serve a cluster of 255 nodes.
+    pub fn neighbors(same_family: IpAddr) -> impl Iterator<Item = (IpAddr, u32)> {
         (1..=255).map(move |node| {
             let start = NEIGHBOR_PREFIX | node;
-            let address = match like {
+            let address = match same_family {
                 IpAddr::V4(_) => IpAddr::V4(start.into()),
                 IpAddr::V6(_) => IpAddr::V6((u128::from(start) << 96).into()),
             };
@@ -111,7 +112,7 @@ impl ReturnPath {
         if let Some(proxy) = proxy {
             let hook = Hook::new("nat", Hook::INPUT, PRIORITY_SOURCE);
             let inet = rules.table(Family::Inet, TABLE);
-            inet.chain("proxy", Some(hook), vec![show_proxy(interface, proxy)]);
+            inet.chain("proxy", Some(hook), vec![translate_proxy_source(interface, proxy)]);
         }
         self.sync.replace(rules, Services::new())
     }
@@ -135,9 +136,9 @@ fn rules(interface: &str, sends_from: &[IpAddr], reply_hook: ReplyHook) -> Rules
     let mut rules = Ruleset::default();
     let inet = rules.table(Family::Inet, TABLE);
     let hook = |kind, number, priority| Some(Hook::new(kind, number, priority));
-    // Separates clients with equal addresses and ports that use different nodes. If the replies
-    // would be ambiguous, the kernel changes the port of the second client, as in every namespace
-    // with NAT.
+    // A conntrack zone per node separates clients with equal addresses and ports that use different
+    // nodes. If the replies would be ambiguous, the kernel changes the port of the second client,
+    // as in every namespace with NAT.
     let zone = from_node(interface)
         .payload(Register(0), Header::Link, ETHERNET_SOURCE + 4, 2)
         .swap_short(Register(0))
@@ -145,8 +146,8 @@ fn rules(interface: &str, sends_from: &[IpAddr], reply_hook: ReplyHook) -> Rules
     let raw = hook("filter", Hook::PREROUTING, PRIORITY_RAW);
     inet.chain("apart", raw, vec![zone]);
 
-    // Stores the node in the mark of the connection. This happens for each packet, because a UDP
-    // client can continue through another node.
+    // Stores the node in the mark of the connection. This happens for each packet of the original
+    // direction (0), because a UDP client can continue through another node.
     let remember = from_node(interface)
         .connection(Register(0), Connection::Direction)
         .equals(Register(0), &[0])
@@ -157,56 +158,56 @@ fn rules(interface: &str, sends_from: &[IpAddr], reply_hook: ReplyHook) -> Rules
     let mangle = hook("filter", Hook::PREROUTING, PRIORITY_MANGLE);
     inet.chain("remember", mangle, vec![remember]);
 
-    let mut call_there: Vec<_> =
-        sends_from.iter().map(|address| call_udp_at(interface, *address)).collect();
-    call_there.extend(NODE_ADDRESSES.map(|subnet| call_tcp_by_node(interface, subnet)));
+    let mut translations: Vec<_> =
+        sends_from.iter().map(|address| translate_udp_to(interface, *address)).collect();
+    translations.extend(NODE_ADDRESSES.map(|subnet| translate_tcp_by_node(interface, subnet)));
     let translate = hook("nat", Hook::PREROUTING, PRIORITY_TRANSLATE);
-    inet.chain("call", translate, call_there);
+    inet.chain("call", translate, translations);
 
-    let lead = Expressions::default()
+    let mark_reply = Expressions::default()
         .connection(Register(0), Connection::Mark)
         .any_bit(Register(0), MARK)
         .connection(Register(0), Connection::Mark)
         .set_meta(Meta::Mark, Register(0));
     let route = hook("route", Hook::OUTPUT, PRIORITY_MANGLE);
-    inet.chain("lead", route, vec![lead]);
+    inet.chain("lead", route, vec![mark_reply]);
 
     // The reply to a handshake uses another route than later packets, whose MTU may be larger than
     // that between the nodes.
-    let fit =
+    let is_from_mesh =
         Expressions::default().connection(Register(0), Connection::Mark).any_bit(Register(0), MARK);
     let mangle = hook("filter", Hook::POSTROUTING, PRIORITY_MANGLE);
-    inet.chain("fit", mangle, vec![clamp_handshake(fit)]);
+    inet.chain("fit", mangle, vec![clamp_handshake(is_from_mesh)]);
 
-    let (device, address) = reply_chain(interface, reply_hook);
+    let (device_hook, reply_rules) = reply_chain(interface, reply_hook);
     let netdev = rules.table(Family::Netdev, TABLE);
-    netdev.chain("address", Some(device), address);
+    netdev.chain("address", Some(device_hook), reply_rules);
     rules
 }
 
 /// The hook and the rules that address replies to their node.
 fn reply_chain(interface: &str, reply_hook: ReplyHook) -> (Hook, Vec<Expressions>) {
-    let (device, number, address) = match reply_hook {
-        ReplyHook::Egress => (interface, Hook::EGRESS, vec![address_node()]),
+    let (device, number, rules) = match reply_hook {
+        ReplyHook::Egress => (interface, Hook::EGRESS, vec![set_node_mac()]),
         ReplyHook::Loopback { index, mac } => {
-            let address = address_node()
+            let rule = set_node_mac()
                 .constant(Register(0), &mac)
                 .set_link_payload(Register(0), ETHERNET_SOURCE, 6)
                 .constant(Register(0), &index.to_ne_bytes())
                 .forward_to(Register(0));
-            ("lo", Hook::INGRESS, vec![address])
+            ("lo", Hook::INGRESS, vec![rule])
         }
         ReplyHook::Neighbors { index } => {
             let rules = NODE_ADDRESSES.map(|subnet| forward_to_node(index, subnet.address));
             ("lo", Hook::INGRESS, rules.to_vec())
         }
     };
-    let device = Hook { device: Some(device.to_owned()), ..Hook::new("filter", number, 0) };
-    (device, address)
+    let hook = Hook { device: Some(device.to_owned()), ..Hook::new("filter", number, 0) };
+    (hook, rules)
 }
 
 /// Sends a packet of one family to the neighbor that represents the node in its mark.
-fn forward_to_node(interface: u32, like: IpAddr) -> Expressions {
+fn forward_to_node(interface: u32, same_family: IpAddr) -> Expressions {
     Expressions::default()
         .meta(Register(0), Meta::Mark)
         .any_bit(Register(0), MARK)
@@ -215,11 +216,11 @@ fn forward_to_node(interface: u32, like: IpAddr) -> Expressions {
         .bits(Register(0), &(!MARK).to_ne_bytes(), &NEIGHBOR_PREFIX.to_ne_bytes())
         .swap_to_network(Register(0))
         .constant(Register(4), &interface.to_ne_bytes())
-        .forward_to_neighbor(Register(4), Register(0), family_of(like).number())
+        .forward_to_neighbor(Register(4), Register(0), family_of(same_family).number())
 }
 
 /// Addresses a frame to the node in its mark. Ends the rule if there is none.
-fn address_node() -> Expressions {
+fn set_node_mac() -> Expressions {
     Expressions::default()
         .meta(Register(0), Meta::Mark)
         .any_bit(Register(0), MARK)
@@ -245,7 +246,7 @@ fn from_node(interface: &str) -> Expressions {
 /// conntrack changes the port of the later connection to a random one, which often belongs to a
 /// socket in TIME_WAIT. That socket rejects the SYN because of its timestamp, and the client waits
 /// for a second. Connections to servers that listen on a single address are not changed.
-fn call_tcp_by_node(interface: &str, subnet: Subnet) -> Expressions {
+fn translate_tcp_by_node(interface: &str, subnet: Subnet) -> Expressions {
     let family = family_of(subnet.address).number();
     // The last four bytes of the source MAC address are the index of the node. An IPv6 address
     // includes the surrounding bytes, which the mask clears.
@@ -266,7 +267,7 @@ fn call_tcp_by_node(interface: &str, subnet: Subnet) -> Expressions {
 
 /// Translates the source of TCP connections from the nodes themselves. Their replies have the mark
 /// of the mesh, so the address needs no route, and can also exist on another network.
-fn show_proxy(interface: &str, proxy: ProxyAddress) -> Expressions {
+fn translate_proxy_source(interface: &str, proxy: ProxyAddress) -> Expressions {
     const IPV4_SOURCE: u32 = 12;
     let family = family_of(proxy.real.into()).number();
     Expressions::default()
@@ -281,7 +282,7 @@ fn show_proxy(interface: &str, proxy: ProxyAddress) -> Expressions {
 }
 
 /// Translates UDP packets of the mesh to this address of the namespace.
-fn call_udp_at(interface: &str, address: IpAddr) -> Expressions {
+fn translate_udp_to(interface: &str, address: IpAddr) -> Expressions {
     const UDP: u8 = 17;
     let family = family_of(address).number();
     from_node(interface)

@@ -40,10 +40,10 @@ fn slots_are_proportional_and_interleaved() {
     let slots = super::slots(&service, 0);
     assert!(slots.len() <= SLOTS_MAX);
     assert!(slots.contains(&backend(2)));
-    let service = Service::new([5, 1, 1].iter().zip(1..).map(|(w, n)| backend(n).with_weight(*w)));
-    let longest =
+    let service = Service::new([backend(1).with_weight(5), backend(2), backend(3)]);
+    let longest_run =
         super::slots(&service, 0).chunk_by(|a, b| a.address == b.address).map(<[_]>::len).max();
-    assert!(longest <= Some(2), "slots are interleaved");
+    assert!(longest_run <= Some(2), "slots are interleaved");
 }
 
 #[test]
@@ -65,9 +65,9 @@ fn local_backends_are_preferred_if_available() {
 #[test]
 fn first_slot_differs_between_namespaces() {
     let service = Service::new((1..=3).map(backend));
-    let firsts: std::collections::BTreeSet<Backend> =
+    let first_backends: std::collections::BTreeSet<Backend> =
         (0..50).map(|seed| slots(&service, seed)[0]).collect();
-    assert_eq!(firsts.len(), 3);
+    assert_eq!(first_backends.len(), 3);
 }
 
 #[test]
@@ -91,7 +91,7 @@ proptest! {
         let mut after = before.clone();
         after.backends.retain(|b| *b != backend(gone));
         let before = slots(&before, 0);
-let after = slots(&after, 0);
+        let after = slots(&after, 0);
         // A table of another size moves nearly all clients, which only happens at a few backend
         // counts.
         prop_assume!(before.len() == after.len());
@@ -100,6 +100,7 @@ let after = slots(&after, 0);
             .zip(&after)
             .filter(|(a, b)| a != b && **a != backend(gone))
             .count();
+        // Apart from the slots of the removed backend, at most a third change their backend.
         prop_assert!(moved * 3 <= before.len(), "{moved} of {} moved", before.len());
     }
 }

@@ -1,5 +1,8 @@
 //! Virtual IPs: distribution, affinity, weights, hairpin, draining, rejection, both address
 //! families.
+//!
+//! Machine N has the addresses 10.0.0.(N+1) and fd00::N, except that machine 1 has 10.0.0.1. A
+//! request returns the label of the server, and the client's address as that server saw it.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
@@ -14,6 +17,7 @@ use test_machine::{Network, has_namespaces, has_program, uninterrupted};
 use crate::lab::{Namespace, Server, error_kind, request_udp};
 
 const LABELS: [&str; 3] = ["one", "two", "three"];
+/// The virtual IPs of the service.
 const V4: &str = "10.0.0.201";
 const V6: &str = "fd00::c8";
 
@@ -100,20 +104,20 @@ fn udp_flows_move_from_removed_backend() -> Result<()> {
         return Ok(());
     };
     let socket = scene.client.udp("10.0.0.201:80")?;
-    let (first, _) = request_udp(&socket)?;
+    let (first_label, _) = request_udp(&socket)?;
     for _ in 0..5 {
-        assert_eq!(request_udp(&socket)?.0, first, "a flow keeps its backend");
+        assert_eq!(request_udp(&socket)?.0, first_label, "a flow keeps its backend");
     }
-    let index = LABELS.iter().position(|label| *label == first).expect("one of ours");
+    let index = LABELS.iter().position(|label| *label == first_label).expect("one of ours");
     let mut service = scene.balancer.services()[&vip(V4)].clone();
     service.backends[index].weight = 0;
     let applied = scene.set(V4, service.clone())?;
     assert_eq!(applied.flows_forgotten, 0);
-    assert_eq!(request_udp(&socket)?.0, first, "flows to draining backends continue");
+    assert_eq!(request_udp(&socket)?.0, first_label, "flows to draining backends continue");
     service.backends.remove(index);
     let applied = scene.set(V4, service)?;
     assert_eq!(applied.flows_forgotten, 1);
-    assert_ne!(request_udp(&socket)?.0, first);
+    assert_ne!(request_udp(&socket)?.0, first_label);
     Ok(())
 }
 
@@ -126,7 +130,7 @@ fn unanswered_handshake_moves_to_another_backend() -> Result<()> {
     let unreachable = "neigh replace 10.0.0.100 lladdr 02:00:00:00:de:ad dev eth0 nud permanent";
     scene.client.ip(unreachable)?;
     scene.set(V4, Service::new([v4(99)]))?;
-    let mut pending = scene.client.knock("10.0.0.201:80")?;
+    let mut pending = scene.client.start_connecting("10.0.0.201:80")?;
     let applied = scene.set(V4, Service::new([v4(2)]))?;
     assert_eq!(applied.flows_forgotten, 1);
     assert_eq!(pending.request()?.0, "two");
@@ -169,9 +173,11 @@ fn connections_to_removed_backend_are_reset() -> Result<()> {
         assert_eq!(conversation.request()?.0, "one");
         waiting.push((to, conversation));
     }
-    scene.backends[0].0.ip("link set eth0 down")?;
+    let (first_backend, _) = &scene.backends[0];
+    first_backend.ip("link set eth0 down")?;
     scene.set(V4, Service::new([v4(2)]))?;
     scene.set(V6, Service::default())?;
+    // A service without backends at the task's own address resets the connections with the task.
     for address in ["10.0.0.1", "fd00::1"] {
         let applied = scene.set(address, Service::default())?;
         assert!(applied.flows_forgotten >= 2, "{address}");
@@ -224,7 +230,7 @@ fn service_without_backends_rejects_connections() -> Result<()> {
     for (tcp, udp) in [("10.0.0.201:80", "10.0.0.201:9"), ("[fd00::c8]:80", "[fd00::c8]:9")] {
         let refused = scene.client.request(tcp).expect_err("no backend");
         assert_eq!(error_kind(&refused), Some(ErrorKind::ConnectionRefused));
-        // The kernel reports the rejection to a local sender in another way.
+        // A local UDP sender learns of the rejection at once, as `EPERM` from `send`.
         let refused = request_udp(&scene.client.udp(udp)?).expect_err("no backend");
         assert_eq!(error_kind(&refused), Some(ErrorKind::PermissionDenied));
     }

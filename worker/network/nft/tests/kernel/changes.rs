@@ -20,7 +20,7 @@ fn own_address() -> Ipv4Addr {
     Subnet::NODES.address(CLIENT)
 }
 
-/// Three backends, of which the first one, two or three accept connections in turn.
+/// Three backends, of which the first `1 + round % 3` accept connections.
 fn service(round: u8) -> Service {
     Service::new((0..3).map(|number| {
         let mut backend = Backend::new(Subnet::NODES.address(1 + number).into());
@@ -31,11 +31,11 @@ fn service(round: u8) -> Service {
 
 /// Begins flows to a service at the client's own address while `change` replaces its backends.
 /// Returns the number of flows that were not translated, and thus arrived at the client.
-fn untranslated(
+fn count_untranslated(
     client: &Namespace,
     mut change: impl FnMut(Service) -> Result<()>,
 ) -> Result<usize> {
-    let missed = client.inside(|| Ok(UdpSocket::bind((own_address(), PORT))?))?;
+    let receiver = client.inside(|| Ok(UdpSocket::bind((own_address(), PORT))?))?;
     let sent = AtomicU16::new(0);
     change(service(0))?;
     std::thread::scope(|scope| {
@@ -51,9 +51,10 @@ fn untranslated(
         });
         for round in (0..=u8::MAX).cycle() {
             change(service(round))?;
-            // No packet overlaps with two changes, as in a swarm.
-            let before = sent.load(Ordering::SeqCst);
-            while sent.load(Ordering::SeqCst) == before && !sender.is_finished() {
+            // Waits for the next packet, so that none overlaps with two changes. In a cluster,
+            // changes are much further apart.
+            let sent_before = sent.load(Ordering::SeqCst);
+            while sent.load(Ordering::SeqCst) == sent_before && !sender.is_finished() {
                 std::thread::yield_now();
             }
             if sender.is_finished() {
@@ -62,8 +63,8 @@ fn untranslated(
         }
         sender.join().expect("the sender does not panic")
     })?;
-    missed.set_nonblocking(true)?;
-    Ok(std::iter::from_fn(|| missed.recv(&mut [0]).ok()).count())
+    receiver.set_nonblocking(true)?;
+    Ok(std::iter::from_fn(|| receiver.recv(&mut [0]).ok()).count())
 }
 
 #[test]
@@ -75,7 +76,7 @@ fn no_connection_to_a_virtual_ip_misses_the_backends() -> Result<()> {
     let client = Namespace::on(&network, CLIENT)?;
     let mut balancer = Balancer::open(client.fd(), 1)?;
     let frontend = Frontend::address(IpAddr::V4(own_address()));
-    let missed = untranslated(&client, |service| {
+    let missed = count_untranslated(&client, |service| {
         balancer.change(BTreeMap::from([(frontend, Some(service))]))?;
         Ok(())
     })?;
@@ -93,7 +94,7 @@ fn no_connection_to_a_published_port_misses_the_backends() -> Result<()> {
     let mut rules = NodeNat::open(node.fd(), 1)?;
     rules.replace(NodeBridges::default(), Services::new())?;
     let [frontend, _] = Frontend::published(Protocol::Udp, PORT);
-    let missed = untranslated(&node, |service| {
+    let missed = count_untranslated(&node, |service| {
         rules.change(BTreeMap::from([(frontend, Some(service))]))?;
         Ok(())
     })?;

@@ -12,6 +12,9 @@ use test_machine::{has_namespaces, short_or_long};
 
 use crate::lab::Namespace;
 
+/// Determines the order of backends. A restart must keep it, or the rules would change.
+const SEED: u64 = 7;
+
 fn frontend() -> impl Strategy<Value = Frontend> {
     let address = (any::<bool>(), 1u8..6).prop_map(|(is_v4, last)| -> IpAddr {
         if is_v4 {
@@ -65,7 +68,8 @@ fn step() -> impl Strategy<Value = Step> {
     let changes = || proptest::collection::vec(change(), 0..5);
     let services = move || {
         changes().prop_map(|changes| {
-            let present = changes.into_iter().filter_map(|(f, s)| Some((f, s?)));
+            let present =
+                changes.into_iter().filter_map(|(frontend, service)| Some((frontend, service?)));
             present.collect::<Services>()
         })
     };
@@ -87,13 +91,13 @@ fn kernel_state_matches_after_random_changes() -> Result<()> {
         Config { cases: short_or_long(10, 40), failure_persistence: None, ..Config::default() };
     let steps = proptest::collection::vec(step(), 1..12);
     TestRunner::new(config).run(&steps, |steps| {
-        follow(&namespace, steps).map_err(|error| TestCaseError::fail(format!("{error:#}")))
+        run_steps(&namespace, steps).map_err(|error| TestCaseError::fail(format!("{error:#}")))
     })?;
     Ok(())
 }
 
-fn follow(namespace: &Namespace, steps: Vec<Step>) -> Result<()> {
-    let mut balancer = Balancer::open(namespace.fd(), 7)?;
+fn run_steps(namespace: &Namespace, steps: Vec<Step>) -> Result<()> {
+    let mut balancer = Balancer::open(namespace.fd(), SEED)?;
     balancer.replace(Services::new())?;
     let mut wanted = Services::new();
     for step in steps {
@@ -112,12 +116,12 @@ fn follow(namespace: &Namespace, steps: Vec<Step>) -> Result<()> {
                 balancer.replace(services)?;
             }
             Step::Restart => {
-                balancer = Balancer::open(namespace.fd(), 7)?;
+                balancer = Balancer::open(namespace.fd(), SEED)?;
                 let applied = balancer.replace(wanted.clone())?;
                 anyhow::ensure!(applied.changes == 0, "a restart changed {applied:?}");
             }
             Step::Damage(services) => {
-                let mut other = Balancer::open(namespace.fd(), 9)?;
+                let mut other = Balancer::open(namespace.fd(), SEED + 2)?;
                 other.replace(services)?;
                 balancer.repair()?;
             }
@@ -132,7 +136,7 @@ fn follow(namespace: &Namespace, steps: Vec<Step>) -> Result<()> {
     Ok(())
 }
 
-/// The same for a node, whose ports can be limited to interfaces.
+/// Random changes of the published ports of a node, which can be limited to interfaces.
 #[test]
 fn node_rules_match_after_random_changes() -> Result<()> {
     if !has_namespaces() {
@@ -180,9 +184,10 @@ fn next_change_repairs_differences() -> Result<()> {
     }
     let namespace = Namespace::new()?;
     let frontend = |last| Frontend::address([10, 96, 0, last].into());
-    let one = || Service::new([Backend::new([10, 97, 0, 1].into())]);
+    let service = || Service::new([Backend::new([10, 97, 0, 1].into())]);
     let mut balancer = Balancer::open(namespace.fd(), 1)?;
-    balancer.replace(Services::from([(frontend(1), one()), (frontend(2), one())]))?;
+    balancer.replace(Services::from([(frontend(1), service()), (frontend(2), service())]))?;
+    // Another process removes the tables.
     Balancer::open(namespace.fd(), 1)?.clear()?;
     assert!(!balancer.verify()?.is_empty());
     let applied = balancer.change(BTreeMap::from([(frontend(1), None)]))?;
@@ -204,9 +209,9 @@ fn invalid_services_are_rejected() -> Result<()> {
     let mut balancer = Balancer::open(namespace.fd(), 1)?;
     let vip = Frontend::address([10, 96, 0, 1].into());
     let other_family = Service::new([Backend::new(Ipv6Addr::LOCALHOST.into())]);
-    let moved = Service::new([Backend::new([10, 97, 0, 1].into()).with_port(80)]);
+    let with_own_port = Service::new([Backend::new([10, 97, 0, 1].into()).with_port(80)]);
     let limited = Service { interfaces: vec!["eth0".to_owned()], ..Service::default() };
-    for service in [other_family, moved, limited] {
+    for service in [other_family, with_own_port, limited] {
         let error =
             balancer.replace(Services::from([(vip, service)])).expect_err("the service is invalid");
         assert!(matches!(error, Error::Invalid { .. }), "{error}");

@@ -1,4 +1,5 @@
-//! Network namespaces on one bridge, with small servers and clients.
+//! Network namespaces on one bridge, with small servers and clients. A server answers `?` with its
+//! label and the client's address and port. Over TCP, `!` gets [`BULK_BYTES`] and then a close.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -38,7 +39,7 @@ impl Namespace {
         Ok(namespace)
     }
 
-    /// Creates a namespace whose `eth0` is connected to the network.
+    /// Creates a namespace whose `eth0` is connected to the network as the machine `number`.
     pub(crate) fn on(network: &Network, number: u8) -> Result<Self> {
         let namespace = Self::new()?;
         network.connect(&namespace, "eth0", number)?;
@@ -48,6 +49,7 @@ impl Namespace {
     /// Every rule of the namespace as `nft` prints it. Fails if `nft` reports a problem.
     pub(crate) fn list_rules(&self) -> Result<String> {
         let mut text = String::new();
+        // The JSON listing only has to succeed. The text of the second run is returned.
         for arguments in [&["-j"][..], &[]] {
             let mut list = Command::new("nft");
             list.args(arguments).args(["list", "ruleset"]);
@@ -72,18 +74,18 @@ impl Namespace {
             Ok((tcp, udp))
         })?;
         tcp.set_nonblocking(true)?;
-        let is_over = Arc::new(AtomicBool::new(false));
+        let should_stop = Arc::new(AtomicBool::new(false));
         let threads = vec![
             std::thread::spawn({
-                let is_over = is_over.clone();
-                move || serve_tcp(&tcp, label, &is_over)
+                let should_stop = should_stop.clone();
+                move || serve_tcp(&tcp, label, &should_stop)
             }),
             std::thread::spawn({
-                let is_over = is_over.clone();
-                move || serve_udp(&udp, label, &is_over)
+                let should_stop = should_stop.clone();
+                move || serve_udp(&udp, label, &should_stop)
             }),
         ];
-        Ok(Server { is_over, threads })
+        Ok(Server { should_stop, threads })
     }
 
     /// Opens a connection from the namespace.
@@ -98,7 +100,7 @@ impl Namespace {
     }
 
     /// Starts a connection from the namespace without waiting for the handshake.
-    pub(crate) fn knock(&self, to: &str) -> Result<Conversation> {
+    pub(crate) fn start_connecting(&self, to: &str) -> Result<Conversation> {
         use rustix::net::{AddressFamily, SocketFlags, SocketType, connect, socket_with};
         let to: SocketAddr = to.parse().with_context(|| to.to_owned())?;
         let socket = self.inside(move || {
@@ -146,13 +148,13 @@ impl Drop for Namespace {
 
 /// A running server, stopped on drop.
 pub(crate) struct Server {
-    is_over: Arc<AtomicBool>,
+    should_stop: Arc<AtomicBool>,
     threads: Vec<std::thread::JoinHandle<()>>,
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.is_over.store(true, Ordering::Relaxed);
+        self.should_stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
             let _ = thread.join();
         }
@@ -163,10 +165,10 @@ fn response(label: &str, peer: SocketAddr) -> String {
     format!("{label} {} {}\n", peer.ip().to_canonical(), peer.port())
 }
 
-fn serve_tcp(listener: &TcpListener, label: &str, is_over: &AtomicBool) {
+fn serve_tcp(listener: &TcpListener, label: &str, should_stop: &AtomicBool) {
     let mut open: Vec<(TcpStream, SocketAddr)> = Vec::new();
     let mut buffer = vec![0; 64 << 10];
-    while !is_over.load(Ordering::Relaxed) {
+    while !should_stop.load(Ordering::Relaxed) {
         if let Ok((stream, peer)) = listener.accept() {
             let _ = stream.set_nonblocking(true);
             open.push((stream, peer));
@@ -190,9 +192,9 @@ fn serve_tcp(listener: &TcpListener, label: &str, is_over: &AtomicBool) {
     }
 }
 
-fn serve_udp(socket: &UdpSocket, label: &str, is_over: &AtomicBool) {
+fn serve_udp(socket: &UdpSocket, label: &str, should_stop: &AtomicBool) {
     let mut buffer = [0; 2048];
-    while !is_over.load(Ordering::Relaxed) {
+    while !should_stop.load(Ordering::Relaxed) {
         if let Ok((_, peer)) = socket.recv_from(&mut buffer) {
             let _ = socket.send_to(response(label, peer).as_bytes(), peer);
         }

@@ -14,7 +14,8 @@ use test_machine::{has_namespaces, has_program, missing};
 
 use crate::lab::Namespace;
 
-/// Every kind of backend chain in both families: single, round-robin, sticky, limited and none.
+/// Services of every kind in both families: without backends, single, round-robin and sticky.
+/// `frontends` receives the number of the service, and whether it is for IPv4.
 fn services(frontends: impl Fn(u8, bool) -> Frontend, port: Option<u16>) -> Services {
     let mut services = Services::new();
     for is_ipv4 in [true, false] {
@@ -81,7 +82,7 @@ fn nft_lists_the_rules_of_a_task() -> Result<()> {
     Ok(())
 }
 
-/// One of each kind.
+/// A policy with an IPv4 sender, an IPv6 sender, a router and an ingress port.
 fn port_policy() -> Result<PortPolicy> {
     let sender = |address| Sender {
         port: "sw-0abcdefghij".to_owned(),

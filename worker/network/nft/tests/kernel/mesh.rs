@@ -1,5 +1,8 @@
 //! Routing mesh with two nodes: the client's address is preserved on every path, for both address
 //! families.
+//!
+//! The nodes have 10.0.0.1 (fd00::1) and 10.0.0.3 (fd00::2), the client 10.0.0.101 (fd00::64). A
+//! request returns the label of the task, and the client's address as that task saw it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{ErrorKind, Read, Write};
@@ -26,7 +29,7 @@ struct Mesh {
     nodes: [Namespace; 2],
     rules: [NodeNat; 2],
     tasks: [Namespace; 2],
-    ways_back: [ReturnPath; 2],
+    return_paths: [ReturnPath; 2],
     _servers: [Server; 2],
     network: Network,
 }
@@ -41,7 +44,7 @@ fn task_v6(task: u8) -> IpAddr {
 
 /// A service with these tasks as backends on port 80.
 fn service(tasks: &[u8], address: impl Fn(u8) -> IpAddr) -> Service {
-    Service::new(tasks.iter().map(|t| Backend::new(address(*t)).with_port(80)))
+    Service::new(tasks.iter().map(|task| Backend::new(address(*task)).with_port(80)))
 }
 
 /// Port 8080 for TCP and UDP with these tasks, in both address families.
@@ -60,6 +63,7 @@ fn bridges(index: u32) -> NodeBridges {
 }
 
 impl Mesh {
+    /// Publishes port 8080 with these tasks (0, 1) as backends. `None` without namespaces.
     fn new(tasks: &[u8]) -> Result<Option<Self>> {
         if !has_namespaces() {
             return Ok(None);
@@ -70,11 +74,11 @@ impl Mesh {
         for (index, node) in nodes.iter().enumerate() {
             ingress_network(node, index)?;
         }
-        let tasks_on = [task(&nodes, 0)?, task(&nodes, 1)?];
-        let mut ways_back =
-            [ReturnPath::open(tasks_on[0].fd())?, ReturnPath::open(tasks_on[1].fd())?];
-        for way_back in &mut ways_back {
-            way_back.install(
+        let sandboxes = [task(&nodes, 0)?, task(&nodes, 1)?];
+        let mut return_paths =
+            [ReturnPath::open(sandboxes[0].fd())?, ReturnPath::open(sandboxes[1].fd())?];
+        for return_path in &mut return_paths {
+            return_path.install(
                 "ing0",
                 &["172.30.0.2".parse()?, "fd30::2".parse()?],
                 None,
@@ -85,13 +89,13 @@ impl Mesh {
         for (rules, index) in rules.iter_mut().zip(1..) {
             rules.replace(bridges(index), published(tasks))?;
         }
-        let servers = [tasks_on[0].serve("task0", 80)?, tasks_on[1].serve("task1", 80)?];
+        let servers = [sandboxes[0].serve("task0", 80)?, sandboxes[1].serve("task1", 80)?];
         Ok(Some(Self {
             client,
             nodes,
             rules,
-            tasks: tasks_on,
-            ways_back,
+            tasks: sandboxes,
+            return_paths,
             _servers: servers,
             network,
         }))
@@ -114,7 +118,7 @@ fn ingress_network(node: &Namespace, index: usize) -> Result<()> {
     node.ip(&format!("addr add fd55::24{own}/64 dev ingress nodad"))?;
     node.ip(&format!("link add vx0 type vxlan id 4096 dstport 4789 local {local} nolearning"))?;
     node.ip("link set vx0 master ingress up mtu 1450")?;
-    far(node, &format!("02:4e:00:00:00:0{other}"), other)?;
+    add_remote_mac(node, &format!("02:4e:00:00:00:0{other}"), other)?;
     node.ip(&format!("neigh add 10.255.0.24{other} lladdr 02:4e:00:00:00:0{other} dev ingress"))?;
     node.set("net/ipv4/conf/ingress/route_localnet", "1")?;
     Ok(())
@@ -127,7 +131,7 @@ fn node_address(number: usize) -> IpAddr {
 }
 
 /// Adds an FDB entry for a MAC address on the other node.
-fn far(node: &Namespace, mac: &str, other: usize) -> Result<()> {
+fn add_remote_mac(node: &Namespace, mac: &str, other: usize) -> Result<()> {
     let other = node_address(other);
     for to in [format!("dst {other} self"), "master static".to_owned()] {
         node.run("bridge", &format!("fdb replace {mac} dev vx0 {to}"))?;
@@ -144,12 +148,12 @@ fn task(nodes: &[Namespace; 2], index: u8) -> Result<Namespace> {
     let path = task.path();
     nodes[home].ip(&format!("link add vt type veth peer name ing0 netns {path}"))?;
     nodes[home].ip("link set vt master ingress up mtu 1450")?;
-    far(&nodes[away], &mac, home + 1)?;
+    add_remote_mac(&nodes[away], &mac, home + 1)?;
     for node in nodes {
         node.ip(&format!("neigh add 10.255.0.{number} lladdr {mac} dev ingress"))?;
         node.ip(&format!("neigh add fd55::{number} lladdr {mac} dev ingress"))?;
     }
-    for words in [
+    for arguments in [
         format!("link set ing0 address {mac} mtu 1450 up"),
         format!("addr add 10.255.0.{number}/24 dev ing0"),
         format!("addr add fd55::{number}/64 dev ing0 nodad"),
@@ -170,7 +174,7 @@ fn task(nodes: &[Namespace; 2], index: u8) -> Result<Namespace> {
         "route add local 240.0.0.0/8 dev ing0".to_owned(),
         "-6 route add local 100::/64 dev ing0".to_owned(),
     ] {
-        task.ip(&words)?;
+        task.ip(&arguments)?;
     }
     task.set("net/ipv4/conf/all/rp_filter", "0")?;
     task.set("net/ipv4/conf/ing0/rp_filter", "0")?;
@@ -215,8 +219,8 @@ fn node_reaches_its_own_published_ports() -> Result<()> {
         let mut tasks = BTreeSet::new();
         for address in ["10.0.0.1:8080", "127.0.0.1:8080", "[fd00::1]:8080"] {
             for _ in 0..2 {
-                let response = node.request(address).with_context(|| address.to_owned())?;
-                tasks.insert(response.0);
+                let (task, _) = node.request(address).with_context(|| address.to_owned())?;
+                tasks.insert(task);
             }
         }
         assert_eq!(tasks.len(), 2);
@@ -237,12 +241,13 @@ fn ports_are_limited_to_address_and_interface() -> Result<()> {
     let bound = Frontend::port("10.0.0.52".parse()?, Protocol::Tcp, 9000);
     let [limited, _] = Frontend::published(Protocol::Tcp, 9001);
     let [elsewhere, _] = Frontend::published(Protocol::Tcp, 9002);
-    let only = |name: &str| Service { interfaces: vec![name.to_owned()], ..service(&[0], task_v4) };
+    let only_on =
+        |name: &str| Service { interfaces: vec![name.to_owned()], ..service(&[0], task_v4) };
     let node = &mut mesh.rules[0];
     node.change(BTreeMap::from([
         (bound, Some(service(&[0], task_v4))),
-        (limited, Some(only("eth0"))),
-        (elsewhere, Some(only("eth9"))),
+        (limited, Some(only_on("eth0"))),
+        (elsewhere, Some(only_on("eth9"))),
     ]))?;
     let [everywhere, _] = Frontend::published(Protocol::Tcp, 9000);
     assert_eq!(node.conflict(&everywhere), Some(bound));
@@ -271,21 +276,21 @@ fn path_mtu_to_the_client_is_discovered() -> Result<()> {
     router.ip(&format!("link add inner type veth peer name eth0 netns {path}"))?;
     router.set("net/ipv4/ip_forward", "1")?;
     router.set("net/ipv6/conf/all/forwarding", "1")?;
-    for words in [
+    for arguments in [
         "link set inner mtu 1300 up",
         "addr add 10.88.0.1/24 dev inner",
         "addr add fd88::1/64 dev inner nodad",
     ] {
-        router.ip(words)?;
+        router.ip(arguments)?;
     }
-    for words in [
+    for arguments in [
         "link set eth0 up",
         "addr add 10.88.0.2/24 dev eth0",
         "addr add fd88::2/64 dev eth0 nodad",
         "route add default via 10.88.0.1",
         "-6 route add default via fd88::1",
     ] {
-        client.ip(words)?;
+        client.ip(arguments)?;
     }
     for node in &mesh.nodes {
         node.ip("route add 10.88.0.0/24 via 10.0.0.61")?;

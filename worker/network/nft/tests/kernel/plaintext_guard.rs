@@ -1,4 +1,5 @@
-//! VXLAN packets of encrypted networks only pass through the tunnel.
+//! VXLAN packets of encrypted networks only pass through the tunnel. The networks 4097 and 70000
+//! are encrypted, 4096 is not. The receiver has 10.0.0.3, fd00::2 and, in the tunnel, 10.99.0.2.
 
 use std::collections::BTreeSet;
 use std::net::UdpSocket;
@@ -10,7 +11,7 @@ use test_machine::{Network, has_namespaces, uninterrupted};
 
 use crate::lab::Namespace;
 
-/// Source address of the frames in packets.
+/// The MAC address of the known endpoint.
 const MAC: [u8; 6] = [2, 0x42, 10, 0, 0, 1];
 
 /// A VXLAN packet with this network identifier and source address.
@@ -40,7 +41,7 @@ fn arrives(from: &Namespace, to: &str, receiver: &UdpSocket, packet: &[u8]) -> R
     }
 }
 
-/// Two namespaces with a second link, which represents a tunnel.
+/// A sender and a receiver, with a second link that represents a tunnel.
 fn connected(network: &Network) -> Result<(Namespace, Namespace)> {
     let here = Namespace::on(network, 1)?;
     let there = Namespace::on(network, 2)?;
@@ -53,7 +54,7 @@ fn connected(network: &Network) -> Result<(Namespace, Namespace)> {
     Ok((here, there))
 }
 
-/// Two encrypted networks. The node at the other end of the tunnel has an endpoint on the first.
+/// Two encrypted networks. Only on 4097 does the sending node have an endpoint, with [`MAC`].
 fn encrypted() -> EncryptedNetworks {
     EncryptedNetworks {
         networks: BTreeSet::from([4097, 70_000]),
@@ -74,25 +75,25 @@ fn packets_of_encrypted_networks_use_only_the_tunnel() -> Result<()> {
     let (here, there) = connected(&network)?;
     let receiver = there.inside(|| Ok(UdpSocket::bind("[::]:4789")?))?;
     receiver.set_read_timeout(Some(Duration::from_millis(200)))?;
-    let sealed = encrypted();
+    let policy = encrypted();
     // The rules work on the sender and on the receiver independently.
     for end in [&here, &there] {
-        let mut seal = PlaintextGuard::open(end.fd())?;
+        let mut guard = PlaintextGuard::open(end.fd())?;
         for to in ["10.0.0.3:4789", "[fd00::2]:4789"] {
             assert!(passes(&here, to, &receiver, 4097)?, "not encrypted yet");
         }
-        seal.replace(&sealed)?;
+        guard.replace(&policy)?;
         for to in ["10.0.0.3:4789", "[fd00::2]:4789"] {
             assert!(!passes(&here, to, &receiver, 4097)?, "{to}");
             assert!(!passes(&here, to, &receiver, 70_000)?, "{to}");
             assert!(passes(&here, to, &receiver, 4096)?, "another network");
         }
         assert!(passes(&here, "10.99.0.2:4789", &receiver, 4097)?, "through the tunnel");
-        assert!(seal.verify()?.is_empty());
+        assert!(guard.verify()?.is_empty());
         // Another process adopts the rules without a gap.
         let mut successor = PlaintextGuard::open(end.fd())?;
-        assert_eq!(successor.replace(&sealed)?.changes, 0);
-        let fewer = EncryptedNetworks { networks: BTreeSet::from([70_000]), ..sealed.clone() };
+        assert_eq!(successor.replace(&policy)?.changes, 0);
+        let fewer = EncryptedNetworks { networks: BTreeSet::from([70_000]), ..policy.clone() };
         successor.replace(&fewer)?;
         assert!(passes(&here, "10.0.0.3:4789", &receiver, 4097)?);
         assert!(!passes(&here, "10.0.0.3:4789", &receiver, 70_000)?);

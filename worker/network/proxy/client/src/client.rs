@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::{Keys, ProgramSource, Service, Status, Table};
 
-/// Longest time for which a process can delay a caller.
+/// Longest time for which a call waits for the proxy process.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Settings of the client.
@@ -39,7 +39,7 @@ pub struct Proxy {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Desired {
-    /// Number of the latest call.
+    /// Sequence number of the latest call of a [`Proxy`] method.
     pub(crate) call: u64,
     /// Number of the latest call that asked for the status.
     pub(crate) status_call: u64,
@@ -75,13 +75,13 @@ impl Proxy {
         .await
     }
 
-    /// Replaces all keys. Until the first call, those of a running process stay in use.
+    /// Replaces all keys. Until the first call, a running process keeps the keys that it has.
     pub async fn set_keys(&self, keys: Keys) {
         // The status shows failures.
         let _ = self.call(|desired| desired.keys = Some(Arc::new(keys))).await;
     }
 
-    /// Names the nodes that gossip has lost. Their tasks are skipped if there are others.
+    /// Sets the nodes that gossip reports as unreachable. Their tasks are used only as a fallback.
     pub async fn set_lost(&self, nodes: Vec<String>) {
         // The status shows failures.
         let _ = self.call(|desired| desired.lost = Arc::new(nodes)).await;

@@ -19,7 +19,7 @@ pub struct Keys {
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct Certificate {
-    /// As in the route.
+    /// The host as its route names it, which can be a wildcard.
     #[prost(string, tag = "1")]
     pub host: String,
     /// Chain and private key, in any order.
@@ -28,7 +28,7 @@ pub struct Certificate {
 }
 
 impl Keys {
-    /// A copy in which the PEMs that `known` also has are empty.
+    /// A copy for a process that already has `known`: the PEMs of unchanged certificates are empty.
     pub(crate) fn without(&self, known: &Self) -> Self {
         let known = known.certificates.iter();
         let known: HashMap<_, _> = known.map(|known| (&known.host, &known.pem)).collect();

@@ -1,6 +1,6 @@
 //! The protocol between daemon and process: one response for each request.
 //!
-//! Different releases speak it during an upgrade, so fields can only be added.
+//! During an upgrade, daemon and process are of different releases, so fields can only be added.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::{BorrowedFd, OwnedFd};
@@ -26,12 +26,12 @@ const PART_BYTES: usize = MESSAGE_BYTES_MAX / 4;
 pub struct Request {
     #[prost(message, optional, tag = "1")]
     pub table: Option<Table>,
-    /// An empty PEM stands for the one that the process has.
+    /// A host with an empty PEM keeps the certificate that the process already has.
     #[prost(message, optional, tag = "2")]
     pub keys: Option<Keys>,
     #[prost(message, optional, tag = "3")]
     pub lost: Option<Lost>,
-    /// A process without listeners ends with its connection to the daemon.
+    /// Replaces the listeners. Without any, the process ends when the daemon disconnects.
     #[prost(message, optional, tag = "4")]
     pub listeners: Option<Listeners>,
     /// Closes the listeners. The process ends after its last connection.
@@ -44,7 +44,7 @@ pub struct Request {
     pub wants_handover: bool,
 }
 
-/// The nodes that gossip has lost.
+/// The nodes that gossip reports as unreachable.
 #[derive(Clone, PartialEq, Message)]
 pub struct Lost {
     #[prost(string, repeated, tag = "1")]

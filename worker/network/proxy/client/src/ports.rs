@@ -32,7 +32,7 @@ impl Ports {
         }
     }
 
-    /// Binds those ports of the table that are free, and closes all others.
+    /// Binds the free ports of the table, and closes the sockets of ports that it no longer has.
     pub(crate) fn bind(&mut self, table: &Table) -> Result<(), String> {
         let wanted = [table.http_port, table.https_port];
         self.sockets.retain(|port, _| wanted.contains(port));
@@ -55,7 +55,7 @@ impl Ports {
     }
 }
 
-/// One socket serves both IPv4 and IPv6.
+/// Listens with one socket for IPv4 and IPv6, or only for IPv4 if the host has no IPv6.
 fn listen(port: u32) -> io::Result<Socket> {
     let port = u16::try_from(port).map_err(io::Error::other)?;
     match listen_at((Ipv6Addr::UNSPECIFIED, port).into()) {

@@ -1,4 +1,4 @@
-//! The connection to one proxy process, and what it has received.
+//! The connection to one proxy process, and the state that was last sent to it.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -19,7 +19,7 @@ use crate::message::{
 use crate::ports::Ports;
 use crate::{Keys, Status, Table};
 
-/// A process that takes longer is replaced.
+/// A process that takes longer to respond is replaced.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Limit for a response without keys. It has room for the counters of 50,000 routes.
@@ -59,9 +59,9 @@ impl Process {
 
     pub(crate) async fn start(program: Arc<DetachedProgram>, socket: &Path) -> io::Result<Self> {
         let path = socket.to_owned();
-        let first = tokio::task::spawn_blocking(move || program.start(&path, &[])).await??;
-        let mut first = Channel::new(UnixStream::from_std(first)?);
-        let greeting = message::receive::<Response>(&mut first, RESPONSE_BYTES_MAX);
+        let startup = tokio::task::spawn_blocking(move || program.start(&path, &[])).await??;
+        let mut startup = Channel::new(UnixStream::from_std(startup)?);
+        let greeting = message::receive::<Response>(&mut startup, RESPONSE_BYTES_MAX);
         let (greeting, _) = timeout(RESPONSE_TIMEOUT, greeting).await??;
         if !greeting.failure.is_empty() {
             return Err(io::Error::other(printable(&greeting.failure)));
@@ -92,7 +92,8 @@ impl Process {
             wants_status,
             ..Request::default()
         };
-        Ok(self.request(request, &[]).await?.0.status.filter(|_| wants_status))
+        let (response, _) = self.request(request, &[]).await?;
+        Ok(response.status.filter(|_| wants_status))
     }
 
     pub(crate) async fn listen(&mut self, ports: &Ports, table: &Table) -> io::Result<()> {
@@ -115,7 +116,7 @@ impl Process {
 
     /// Kills the process and waits until its ports are free. If that is not permitted, retires it.
     pub(crate) async fn end(mut self) {
-        // Nothing else can be done about a process that stays.
+        // Errors are ignored: there is no further way to end the process.
         if let Some(pidfd) = self.pidfd.take()
             && pidfd_send_signal(&pidfd, Signal::KILL).is_ok()
         {

@@ -51,6 +51,7 @@ pub struct Service {
     inherited_keys: Option<Arc<Keys>>,
     /// Counters that are not published yet.
     counters: Option<Status>,
+    /// Earliest time for the next start of a process.
     start_at: Instant,
     start_error: Option<String>,
     restart: Backoff,
@@ -80,14 +81,15 @@ impl Service {
 
     /// Runs until shutdown or until all handles are dropped. The proxy process keeps running.
     pub async fn run(mut self, shutdown: CancellationToken) {
-        // An interrupted upgrade could leave no process with the sockets, so a pass may finish.
+        // An interrupted upgrade could leave no process with the sockets, so the current
+        // reconciliation gets time to finish after the shutdown.
         let overdue = async {
             shutdown.cancelled().await;
             sleep(WAIT_MAX).await;
         };
         tokio::select! {
-                    () = overdue => {}
-                    () = Box::pin(self.serve(&shutdown)) => {}
+            () = overdue => {}
+            () = Box::pin(self.serve(&shutdown)) => {}
         }
     }
 
@@ -150,7 +152,7 @@ impl Service {
             Some(_) => self.inherited_keys = None,
             None => desired.keys.clone_from(&self.inherited_keys),
         }
-        let bound = self.ports.bind(table);
+        let bind_result = self.ports.bind(table);
         self.start_if_due(&desired).await;
         let Some(process) = &mut self.process else {
             let reason = self.start_error.as_deref().unwrap_or("it ended early");
@@ -177,7 +179,7 @@ impl Service {
             // requests.
             self.predecessor = None;
         }
-        bound
+        bind_result
     }
 
     async fn adopt(&mut self) -> io::Result<()> {
@@ -192,7 +194,7 @@ impl Service {
         if Instant::now() < self.start_at {
             return;
         }
-        if self.is_current() {
+        if self.runs_current_release() {
             return self.restart.reset();
         }
         let error = self.start(desired).await.err().map(|error| error.to_string());
@@ -207,7 +209,7 @@ impl Service {
         self.start_at = Instant::now() + self.restart.next_delay(failure::random());
     }
 
-    fn is_current(&self) -> bool {
+    fn runs_current_release(&self) -> bool {
         let both = self.process.as_ref().zip(self.program.as_ref());
         both.is_some_and(|(process, program)| process.release == program.release())
     }
@@ -215,14 +217,14 @@ impl Service {
     /// Starts a process. A process of another release continues until the new one has accepted its
     /// configuration.
     async fn start(&mut self, desired: &Desired) -> io::Result<()> {
-        let program = self.load().await?;
-        if self.is_current() {
+        let program = self.load_program().await?;
+        if self.runs_current_release() {
             return Ok(());
         }
-        let aside = self.options.socket.with_extension("next");
-        let mut process = Process::start(program, &aside).await?;
+        let temporary_socket = self.options.socket.with_extension("next");
+        let mut process = Process::start(program, &temporary_socket).await?;
         process.configure(&Desired { status_call: 0, ..desired.clone() }).await?;
-        std::fs::rename(aside, &self.options.socket)?;
+        std::fs::rename(temporary_socket, &self.options.socket)?;
         if let Some(mut old) = self.process.replace(process) {
             tracing::info!(from = old.release, "replacing proxy process");
             match old.retire().await {
@@ -233,7 +235,7 @@ impl Service {
         Ok(())
     }
 
-    async fn load(&mut self) -> io::Result<Arc<DetachedProgram>> {
+    async fn load_program(&mut self) -> io::Result<Arc<DetachedProgram>> {
         if let Some(program) = &self.program {
             return Ok(Arc::clone(program));
         }

@@ -19,7 +19,7 @@ const COUNT_MAX: u64 = 1 << 48;
 /// State of the proxy of a node.
 #[derive(Clone, PartialEq, Message)]
 pub struct Status {
-    /// Ports that another program has.
+    /// Ports of the table that another program has bound.
     #[prost(uint32, repeated, tag = "1")]
     pub taken_ports: Vec<u32>,
     /// Why the proxy does not run; empty if it does.
@@ -51,11 +51,11 @@ pub struct RouteCounts {
     /// One for each of [`DURATION_BOUNDS`], and one for the rest. Not cumulative.
     #[prost(uint64, repeated, tag = "5")]
     pub duration_buckets: Vec<u64>,
-    /// In seconds.
+    /// Sum of the times until the response headers, in seconds.
     #[prost(double, tag = "6")]
     pub duration_sum: f64,
-    /// Those of the requests below 5xx that were left unanswered, were interrupted or ended with a
-    /// gRPC error.
+    /// Requests that were counted with a status below 500, but were abandoned by their client, were
+    /// interrupted or ended with a gRPC error.
     #[prost(uint64, tag = "7")]
     pub other_errors: u64,
 }
@@ -105,6 +105,7 @@ mod tests {
             duration_buckets: vec![1; DURATION_BOUNDS.len() + 1],
             ..RouteCounts::default()
         };
+        // Five entries are damaged, and the last duplicates the only valid one.
         let mut routes = vec![good.clone(); 7];
         routes[0].route.push('x');
         routes[1].responses.clear();

@@ -31,7 +31,7 @@ pub struct RoutedService {
     /// Whether the client's address selects the task.
     #[prost(bool, tag = "5")]
     pub hashes_source: bool,
-    /// Without a trial, all tasks are equal.
+    /// The running trial. Without one, `is_candidate` of the tasks is ignored.
     #[prost(message, optional, tag = "6")]
     pub trial: Option<Trial>,
 }
@@ -56,7 +56,7 @@ pub struct Backend {
 /// A host and path that lead to a service.
 #[derive(Clone, PartialEq, Message)]
 pub struct Route {
-    /// In lower case. It may start with `*.`.
+    /// The host name in lower case. A wildcard starts with `*.`.
     #[prost(string, tag = "1")]
     pub host: String,
     /// Empty or like `/a/b`, with only unreserved characters.
@@ -90,7 +90,7 @@ pub struct Trial {
     /// Whether candidates receive copies, while stable tasks answer.
     #[prost(bool, tag = "2")]
     pub is_shadow: bool,
-    /// Requests that meet one of them always reach candidates.
+    /// A request that meets one of these conditions goes to the candidates, whatever the share.
     #[prost(message, repeated, tag = "3")]
     pub matches: Vec<Match>,
 }

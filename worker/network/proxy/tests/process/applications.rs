@@ -1,4 +1,5 @@
-//! The needs of real applications and their clients.
+//! The needs of real applications and their clients. A task's response shows the request that it
+//! received, and ends with "N bytes".
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
@@ -18,11 +19,11 @@ async fn login_of_a_connection_stays_with_its_client() {
     };
     for scheme in ["NTLM", "negotiate"] {
         let mut user = send("").await;
-        let own = port(&mut user, &format!("authorization: {scheme} abc\n")).await;
+        let login_port = port(&mut user, &format!("authorization: {scheme} abc\n")).await;
         for _ in 0..10 {
-            assert_ne!(port(&mut send("").await, "").await, own);
-            assert_ne!(port(&mut user, "x-forwarded-for: 192.0.2.7\n").await, own);
-            assert_eq!(port(&mut user, "").await, own);
+            assert_ne!(port(&mut send("").await, "").await, login_port);
+            assert_ne!(port(&mut user, "x-forwarded-for: 192.0.2.7\n").await, login_port);
+            assert_eq!(port(&mut user, "").await, login_port);
         }
     }
 }
@@ -36,6 +37,7 @@ async fn task_decides_about_an_upload() {
     write(&mut client, "hi").await;
     has(&read(&mut client, Some("bytes")).await, " 2 bytes");
 
+    // A task that refuses the upload: the client gets the 413 instead of `100 Continue`.
     let listener = TcpListener::bind("127.0.1.1:9").await.unwrap();
     node.change(|service| service.routes[0].port = 9).await;
     let refuse = async || {
@@ -47,6 +49,7 @@ async fn task_decides_about_an_upload() {
     let (response, ()) = tokio::join!(read(&mut client, Some("end")), refuse());
     assert!(response.starts_with("HTTP/1.1 413"), "{response}");
 
+    // The 413 also arrives if the client sends a large body without waiting.
     let body = vec![b'\n'; 8 << 20];
     for _ in 0..20 {
         let mut client = send("PUT / HTTP/1.1\nhost: a.test\ncontent-length: 8388608\n\n").await;
@@ -91,5 +94,6 @@ async fn route_for_challenges_comes_before_the_proxy() {
     has(&get(target, "").await, "task: 2");
     node.table.services[2].tasks.clear();
     node.apply().await;
+    // Without a task, the proxy answers with the token and the account's thumbprint, `print`.
     has(&get(target, "").await, "\na.print");
 }

@@ -1,4 +1,8 @@
 //! The tasks behind the proxy: one server, in which task N has the address 127.0.1.N.
+//!
+//! A response names its task and the proxy's source port in the headers `task` and `peer`. By
+//! default, the body is `URI {HEADERS} N bytes`. Task N never answers `/hang?N`, and closes the
+//! connection at `/close?N`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,6 +21,7 @@ use crate::client::{Body, full};
 #[derive(Default)]
 pub(crate) struct Tasks {
     pub(crate) connections: TaskTracker,
+    /// Number of requests that were left unanswered.
     pub(crate) hung: AtomicUsize,
     pub(crate) copies: AtomicUsize,
 }
@@ -49,19 +54,19 @@ impl Tasks {
             .header("peer", peer.port())
             .header("cache-control", "public, max-age=9");
         self.copies.fetch_add(request.headers().contains_key("swarm-shadow").into(), SeqCst);
-        let is_named = request.uri().query() == Some(&task);
+        let is_for_this_task = request.uri().query() == Some(&task);
         Ok(match request.uri().path() {
-            "/hang" if is_named => {
+            "/hang" if is_for_this_task => {
                 self.hung.fetch_add(1, SeqCst);
                 std::future::pending().await
             }
-            "/close" if is_named => anyhow::bail!("closing"),
+            "/close" if is_for_this_task => anyhow::bail!("closing"),
             "/refuse" => response.header("grpc-status", "13").body(full(""))?,
             "/grpc" => {
                 let status = request.uri().query().unwrap_or_default().parse()?;
                 let trailers = [("grpc-status".parse()?, status)].into_iter().collect();
                 let ended = std::future::ready(Some(Ok(trailers)));
-                // As in gRPC, its length is not announced.
+                // `map_frame` hides the length of the body, which gRPC does not announce either.
                 let body = full("part").with_trailers(ended).map_frame(|frame| frame);
                 response.body(body.boxed())?
             }

@@ -6,6 +6,9 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::client::{get, has, raw, read, send, write};
 
+/// Index of the 5xx class in the counts of responses.
+const SERVER_ERRORS: usize = 4;
+
 #[tokio::test]
 async fn bad_framing_closes_the_connection() {
     let node = node!();
@@ -22,12 +25,13 @@ async fn bad_framing_closes_the_connection() {
             raw(&format!("POST / HTTP/1.1\nhost: a.test\n{rest}GET / HTTP/1.1\nhost: a.test\n\n"))
                 .await;
         has(&response, &format!("1.1 {status}"));
+        // The pipelined GET request has no response.
         assert_eq!(response.matches("HTTP/1.1").count(), 1);
     }
     drop(send("POST / HTTP/1.1\nhost: a.test\ncontent-length: 9\n\nabc").await);
     has(&get("/", &format!("x: {}\n", "x".repeat(66_000))).await, "1.1 431");
     has(&get("/", &format!("x: {}\n", "x".repeat(60_000))).await, "1.1 200");
-    assert_eq!(node.stable_counts().await.responses[4], 0);
+    assert_eq!(node.stable_counts().await.responses[SERVER_ERRORS], 0);
 }
 
 #[tokio::test]
@@ -64,18 +68,19 @@ async fn only_trusted_proxies_set_forwarding_headers() {
     node.apply().await;
     let seen = get("/", &forged).await;
     has(&seen, "x-forwarded-for: forged, 127.0.0.1");
+    // `x_real_ip` and `swarm-shadow` are removed even from the requests of trusted proxies.
     assert_eq!(seen.matches("forged").count(), 5);
 }
 
 #[tokio::test]
 async fn slow_handshakes_and_headers_are_closed() {
     let _node = node!();
-    let mut second = send("GET / HTTP/1.1\nhost: a.test\n\n").await;
-    read(&mut second, Some("bytes")).await;
-    write(&mut second, "GET /").await;
+    let mut reused = send("GET / HTTP/1.1\nhost: a.test\n\n").await;
+    read(&mut reused, Some("bytes")).await;
+    write(&mut reused, "GET /").await;
     let handshake = TcpStream::connect("127.0.0.1:443").await.unwrap();
     let slow =
-        [second, handshake, send("GET / HTTP/1.1\n").await, send("PRI * HTTP/2.0\n\nSM\n\n").await];
+        [reused, handshake, send("GET / HTTP/1.1\n").await, send("PRI * HTTP/2.0\n\nSM\n\n").await];
     has(&get("/", "").await, "1.1 200");
     for mut stream in slow {
         read(&mut stream, None).await;
@@ -88,6 +93,7 @@ async fn floods_of_resets_and_handshakes_leave_nothing() {
     let frame = |kind, flags, id: u32, body: &[u8]| {
         [&[0, 0, body.len() as u8, kind, flags][..], &id.to_be_bytes(), body].concat()
     };
+    // HTTP/2 frames: SETTINGS (4), then for each stream a GET in HEADERS (1) and RST_STREAM (3).
     let mut resets = frame(4, 0, 0, &[]);
     for id in (1..2000).step_by(2) {
         resets.extend(frame(1, 5, id, b"\x82\x86\x84\x01\x06a.test"));
@@ -101,7 +107,7 @@ async fn floods_of_resets_and_handshakes_leave_nothing() {
         has(&get("/", "").await, "1.1 200");
     }
     until("no connection", async || node.proxy.status().await.unwrap().connections == 0).await;
-    assert_eq!(node.stable_counts().await.responses[4], 0);
+    assert_eq!(node.stable_counts().await.responses[SERVER_ERRORS], 0);
 }
 
 #[tokio::test]
@@ -122,9 +128,10 @@ async fn broken_tasks_cause_gateway_errors() {
     ] {
         has(&tokio::join!(get("/", ""), answer(text)).0, "1.1 502");
     }
-    let cut = answer("HTTP/1.1 200 OK\ntransfer-encoding: chunked\n\n1\na\n");
-    assert!(!tokio::join!(get("/", ""), cut).0.ends_with("\n0\r\n\r\n"));
+    let truncated = answer("HTTP/1.1 200 OK\ntransfer-encoding: chunked\n\n1\na\n");
+    // A truncated response must not reach the client with the final chunk.
+    assert!(!tokio::join!(get("/", ""), truncated).0.ends_with("\n0\r\n\r\n"));
     node.change(|service| service.routes[0].timeout_ms = 50).await;
     has(&get("/", "").await, "1.1 504");
-    assert_eq!(node.stable_counts().await.responses[4], 5);
+    assert_eq!(node.stable_counts().await.responses[SERVER_ERRORS], 5);
 }

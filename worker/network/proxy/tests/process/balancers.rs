@@ -10,9 +10,10 @@ use tokio::io::AsyncWriteExt as _;
 use crate::client::{full, get, has, header, raw, read};
 use crate::node::{Node, service, task};
 
+/// A header of the PROXY protocol that names the client 192.0.2.7.
 const PREAMBLE: &str = "PROXY TCP4 192.0.2.7 127.0.0.1 5100 80\n";
 
-async fn trust(node: &mut Node) {
+async fn trust_loopback(node: &mut Node) {
     node.table.trusted_proxies.push("127.0.0.1/32".into());
     node.apply().await;
 }
@@ -30,7 +31,7 @@ async fn https_that_ends_at_a_trusted_proxy_is_not_redirected() {
     let headers =
         "x-forwarded-proto: https\nx-forwarded-for: 192.0.2.7:5100\nx-real-ip: 192.0.2.66\n";
     has(&get("s.test/", headers).await, "1.1 308");
-    trust(&mut node).await;
+    trust_loopback(&mut node).await;
     let seen = get("s.test/", headers).await;
     for part in ["proto: https", "x-forwarded-port: 443", "x-real-ip: 192.0.2.7"] {
         has(&seen, part);
@@ -43,7 +44,7 @@ async fn only_trusted_proxies_name_the_client_before_its_bytes() {
     let mut node = node!();
     let request = "GET / HTTP/1.0\nhost: a.test\nx-forwarded-for: forged\n\n";
     has(&raw(&format!("{PREAMBLE}{request}")).await, " 400 ");
-    trust(&mut node).await;
+    trust_loopback(&mut node).await;
     has(&raw(&format!("{PREAMBLE}{request}")).await, "x-forwarded-for: 192.0.2.7,");
     assert!(!raw(&format!("{PREAMBLE}{request}")).await.contains("forged"));
     assert_eq!(raw(&format!("PROXY nonsense\n{request}")).await, "");
@@ -52,11 +53,11 @@ async fn only_trusted_proxies_name_the_client_before_its_bytes() {
 #[tokio::test]
 async fn handshake_without_a_name_serves_the_hosts_with_tls() {
     let mut node = node!();
-    trust(&mut node).await;
+    trust_loopback(&mut node).await;
     for (host, expected) in [("s.test", "x-real-ip: 192.0.2.7"), ("a.test", " 421 ")] {
-        let first = PREAMBLE.replace('\n', "\r\n");
+        let preamble = PREAMBLE.replace('\n', "\r\n");
         let mut stream = node
-            .handshake(&TLS13, |config| config.enable_sni = false, first.as_bytes())
+            .handshake(&TLS13, |config| config.enable_sni = false, preamble.as_bytes())
             .await
             .unwrap();
         let request = format!("GET / HTTP/1.0\r\nhost: {host}\r\n\r\n");
@@ -90,15 +91,15 @@ async fn affinity_ignores_the_port_of_a_forwarded_address() {
     let mut node = node!();
     node.table.services[0].hashes_source = true;
     node.table.services[0].tasks.push(task(3));
-    trust(&mut node).await;
+    trust_loopback(&mut node).await;
     let mut tasks = BTreeSet::new();
     for number in 1..20 {
         let task_of = async |client: String| {
             let response = get("/", &format!("x-forwarded-for: {client}\n")).await;
             header(&response, "task").unwrap().to_owned()
         };
-        let plain = task_of(format!("2001:db8::{number}")).await;
-        assert_eq!(task_of(format!("[2001:db8::{number}]:5100")).await, plain);
+        let task_without_port = task_of(format!("2001:db8::{number}")).await;
+        assert_eq!(task_of(format!("[2001:db8::{number}]:5100")).await, task_without_port);
         tasks.insert(task_of(format!("192.0.2.{number}:5100")).await);
     }
     assert_eq!(tasks.len(), 2);

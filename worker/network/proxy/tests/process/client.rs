@@ -1,4 +1,4 @@
-//! Clients of the proxy.
+//! Clients of the proxy, which write HTTP/1 as text and return the response as text.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, combinators::BoxBody};
@@ -12,7 +12,7 @@ pub(crate) fn full(text: &str) -> Body {
     Full::from(text.to_owned()).map_err(|never| match never {}).boxed()
 }
 
-/// Opens a connection and sends text, with the line ends of HTTP.
+/// Opens a connection and sends text, with each `\n` as CRLF.
 pub(crate) async fn send(text: &str) -> TcpStream {
     let mut stream = TcpStream::connect("127.0.0.1:80").await.unwrap();
     write(&mut stream, text).await;
@@ -32,6 +32,7 @@ pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin), end: Option<&str
     String::from_utf8_lossy(&bytes).into()
 }
 
+/// Sends text, and returns everything that arrives until the connection closes.
 pub(crate) async fn raw(text: &str) -> String {
     read(&mut send(text).await, None).await
 }

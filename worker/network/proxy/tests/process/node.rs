@@ -1,4 +1,4 @@
-//! A node with the daemon's part, a proxy and tasks.
+//! A test node: the proxy's client as the daemon runs it, a proxy process and tasks.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,6 +33,7 @@ pub(crate) struct Node {
     roots: RootCertStore,
 }
 
+/// Task N, at 127.0.1.N on the node `nN`. Only task 2 is a candidate.
 pub(crate) fn task(number: u32) -> Backend {
     Backend {
         address: 0x7f00_0100 + number,
@@ -43,6 +44,7 @@ pub(crate) fn task(number: u32) -> Backend {
     }
 }
 
+/// A service with one route and the task `number`. Only `s.test` has TLS and ACME.
 pub(crate) fn service(host: &str, path: &str, number: u32) -> RoutedService {
     let tls = host == "s.test";
     let route = Route {
@@ -106,6 +108,7 @@ impl Node {
         (self.proxy, self.daemon) = daemon(self.dir.path(), program.as_ref());
     }
 
+    /// Sends `self.table` to the proxy, and waits until it is applied.
     pub(crate) async fn apply(&self) {
         if self.proxy.set_table(Some(self.table.clone())).await.is_err() {
             until("the proxy", async || self.proxy.status().await.unwrap().error.is_empty()).await;
@@ -142,12 +145,12 @@ impl Node {
         self.handshake(version, |config| config.alpn_protocols = vec!["h2".into()], b"").await
     }
 
-    /// Sends `first` in the clear, and then begins TLS for `s.test`.
+    /// Sends `preamble` in plaintext, and then begins TLS for `s.test`.
     pub(crate) async fn handshake(
         &self,
         version: &'static SupportedProtocolVersion,
         configure: impl FnOnce(&mut ClientConfig),
-        first: &[u8],
+        preamble: &[u8],
     ) -> std::io::Result<TlsStream<TcpStream>> {
         let mut config = ClientConfig::builder_with_protocol_versions(&[version])
             .with_root_certificates(self.roots.clone())
@@ -155,7 +158,7 @@ impl Node {
         configure(&mut config);
         let mut stream = TcpStream::connect(format!("127.0.0.1:{}", self.table.https_port)).await?;
         stream.set_nodelay(true)?;
-        tokio::io::AsyncWriteExt::write_all(&mut stream, first).await?;
+        tokio::io::AsyncWriteExt::write_all(&mut stream, preamble).await?;
         TlsConnector::from(Arc::new(config)).connect("s.test".try_into().unwrap(), stream).await
     }
 

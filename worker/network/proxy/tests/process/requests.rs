@@ -1,4 +1,5 @@
-//! Routing, balancing, TLS and trials.
+//! Routing, balancing, TLS and trials. The module `backend` explains the paths and responses of
+//! tasks. `responses` counts the classes 1xx to 5xx, and an equal `peer` means a reused connection.
 
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -49,12 +50,14 @@ async fn only_harmless_requests_are_repeated() {
     let post = async |path| {
         raw(&format!("POST {path} HTTP/1.0\nhost: a.test\ncontent-length: 2\n\nhi")).await
     };
+    // Task 3 is unreachable, and task 1 closes the connection after receiving `/close?1`.
     node.namespace.ip("route add table local prohibit 127.0.1.3").unwrap();
     node.change(|service| service.tasks = vec![task(1), task(2), task(3)]).await;
     for _ in 0..30 {
         has(&get("/close?1", "").await, "task: 2");
         has(&post("/").await, " 2 bytes");
     }
+    // A POST request that a task has received is not repeated.
     until("a failure", async || post("/close?1").await.contains(" 502 ")).await;
 }
 
@@ -79,6 +82,7 @@ async fn requests_leave_silent_nodes_before_gossip_notices() {
     let mut node = node!();
     has(&get("/", "").await, "task: 1");
     node.change(|service| service.tasks.push(task(2))).await;
+    // Packets to task 1 vanish in a bridge without ports.
     node.namespace.ip("link add void type bridge").unwrap();
     node.namespace.ip("link set void up arp off").unwrap();
     node.namespace.set("net/ipv4/conf/void/route_localnet", "1").unwrap();
@@ -148,12 +152,12 @@ async fn http_redirects_once_there_is_a_certificate() {
 #[tokio::test]
 async fn challenges_are_answered_without_state() {
     let _node = node!();
-    let ask =
+    let challenge =
         async |host, token| get(&format!("{host}/.well-known/acme-challenge/{token}"), "").await;
-    has(&ask("s.test", "a-_1").await, "\na-_1.print");
-    has(&ask("s.test", "a").await, "text/plain");
-    has(&ask("s.test", "%3Cb").await, "1.1 404");
-    has(&ask("a.test", "a").await, "task: 1");
+    has(&challenge("s.test", "a-_1").await, "\na-_1.print");
+    has(&challenge("s.test", "a").await, "text/plain");
+    has(&challenge("s.test", "%3Cb").await, "1.1 404");
+    has(&challenge("a.test", "a").await, "task: 1");
 }
 
 #[tokio::test]
@@ -173,6 +177,7 @@ async fn cookie_and_matches_select_the_side() {
         assert_eq!(header(&first, "task"), header(&next, "task"));
         assert_eq!(header(&next, "set-cookie"), None);
     }
+    // A failed candidate falls back to the stable side, and its failure is counted as 5xx.
     has(&get("/close?2", "beta: 1\n").await, "task: 1");
     assert_eq!(node.candidate_counts().await.responses[4], 1);
     node.change(|service| service.tasks = vec![task(2)]).await;
@@ -196,6 +201,7 @@ async fn shadow_copies_are_counted_and_limited() {
     for _ in 0..150 {
         has(&get("/hang?2", "").await, "task: 1");
     }
+    // The copy of `/close`, and the limit of 100 open copies.
     until("the copies", async || node.tasks.copies.load(SeqCst) == 101).await;
 }
 
@@ -221,6 +227,7 @@ async fn requests_that_hang_break_off_or_end_with_a_grpc_error_are_errors() {
     for path in ["/", "/grpc?0", "/grpc?13", "/refuse"] {
         has(&get(path, "te: trailers\n").await, "1.1 200");
     }
+    // Only `/grpc?13` and `/refuse` end with a gRPC error.
     assert_eq!(node.stable_counts().await.other_errors, 5);
 }
 
@@ -233,6 +240,6 @@ async fn task_keeps_its_own_port_and_protocol_of_a_route() {
         service.routes[0].h2c = true;
     })
     .await;
-    // Only HTTP/1.1 has this header.
+    // Only HTTP/1.1 has a `Host` header, so the task was not reached with HTTP/2.
     has(&get("/", "").await, "host: a.test");
 }

@@ -1,4 +1,4 @@
-//! Bodies and connections that last.
+//! Streamed bodies and long-lived connections. At `/echo`, a task sends the request's body back.
 
 use std::time::Duration;
 
@@ -45,6 +45,7 @@ async fn both_directions_stream_with_trailers() {
         }
         drop(frames);
         let rest = with_timeout(response.collect()).await.unwrap();
+        // The proxy has removed `x-real-ip`, so only `grpc-status` returns.
         assert_eq!(rest.trailers().map(HeaderMap::len), has_trailers.then_some(1));
         let large = Request::post("https://s.test/echo").body(full(&"x".repeat(3 << 20)));
         let response = client.send_request(large.unwrap()).await.unwrap();

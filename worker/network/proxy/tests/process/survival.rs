@@ -44,6 +44,7 @@ async fn taken_port_is_reported_and_retried() {
 async fn process_outlives_the_daemon_until_it_is_unwanted() {
     let mut node = node!();
     let pids = node.pids();
+    // The running process stays, even if the new daemon's program is missing or fails.
     for program in [PROGRAM, "/missing", "/bin/false"] {
         node.restart_daemon(program).await;
         has(&get("/", "").await, "1.1 200");
@@ -88,9 +89,10 @@ async fn stopped_process_is_replaced() {
 #[tokio::test]
 async fn upgrade_under_load_fails_no_request() {
     let mut node = node!();
-    let next = node.dir.path().join("next");
-    std::fs::write(&next, [std::fs::read(PROGRAM).unwrap(), vec![0]].concat()).unwrap();
-    let old = node.pids()[0];
+    let new_program = node.dir.path().join("next");
+    // An appended byte changes the digest of the program, which makes it another release.
+    std::fs::write(&new_program, [std::fs::read(PROGRAM).unwrap(), vec![0]].concat()).unwrap();
+    let old_pid = node.pids()[0];
     let is_done = Cell::new(false);
     let mut socket = websocket().await;
     let mut idle = send(REQUEST).await;
@@ -112,15 +114,16 @@ async fn upgrade_under_load_fails_no_request() {
         }
     }));
     let upgrade = async {
-        node.restart_daemon(next).await;
+        node.restart_daemon(new_program).await;
         node.apply().await;
         node.change(|service| service.tasks = vec![task(2)]).await;
+        // The old process still receives new tables, and serves its open connections.
         write(&mut idle, REQUEST).await;
         has(&read(&mut idle, None).await, "task: 2");
         until("GOAWAY", async || http2.is_closed()).await;
         echoes(&mut socket).await;
         drop((socket, idle));
-        until("the old process to end", async || !node.pids().contains(&old)).await;
+        until("the old process to end", async || !node.pids().contains(&old_pid)).await;
         is_done.set(true);
     };
     tokio::join!(load, upgrade);

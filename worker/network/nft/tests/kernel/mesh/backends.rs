@@ -1,4 +1,4 @@
-//! Changed and missing backends.
+//! Published ports whose backends change or are missing. The parent module describes the lab.
 
 use test_machine::{eventually, uninterrupted};
 
@@ -44,8 +44,8 @@ fn udp_flows_move_from_removed_task() -> Result<()> {
     };
     let socket = mesh.client.udp("10.0.0.1:8080")?;
     let (first, _) = request_udp(&socket)?;
-    let left = if first == "task0" { 1 } else { 0 };
-    let applied = mesh.rules[0].replace(bridges(1), published(&[left]))?;
+    let remaining_task = if first == "task0" { 1 } else { 0 };
+    let applied = mesh.rules[0].replace(bridges(1), published(&[remaining_task]))?;
     assert_eq!(applied.flows_forgotten, 1);
     assert_ne!(request_udp(&socket)?.0, first);
     Ok(())
@@ -75,7 +75,7 @@ fn connections_to_removed_task_are_reset() -> Result<()> {
     Ok(())
 }
 
-/// Deleting them one by one would delay the next change of the rules.
+/// Deleting closed connections one by one would delay the next change of the rules.
 #[test]
 fn closed_connections_are_left_alone_and_their_ports_are_balanced_again() -> Result<()> {
     let Some(mut mesh) = Mesh::new(&[1])? else {
@@ -89,7 +89,7 @@ fn closed_connections_are_left_alone_and_their_ports_are_balanced_again() -> Res
             rustix::net::connect(&socket, &to)?;
             let mut conversation = Conversation(socket.into());
             let (task, _) = conversation.request()?;
-            // The server closes first.
+            // The server closes first, after a bulk response, so the client can reuse its port.
             conversation.0.write_all(b"!")?;
             conversation.0.read_to_end(&mut Vec::new())?;
             Ok(task)
@@ -108,13 +108,13 @@ fn unanswered_handshake_moves_to_another_task() -> Result<()> {
     let Some(mut mesh) = Mesh::new(&[])? else {
         return Ok(());
     };
-    // A task on a failed node: its address is known but does not respond.
+    // Task 94 (10.255.0.99) is on a failed node: its address is known but does not respond.
     mesh.nodes[0].ip("neigh add 10.255.0.99 lladdr 02:00:00:00:de:ad dev ingress")?;
     let [frontend, _] = Frontend::published(Protocol::Tcp, 8080);
-    let to = |tasks| Services::from([(frontend, service(tasks, task_v4))]);
-    mesh.rules[0].replace(bridges(1), to(&[94]))?;
-    let mut pending = mesh.client.knock("10.0.0.1:8080")?;
-    let applied = mesh.rules[0].replace(bridges(1), to(&[1]))?;
+    let with_tasks = |tasks| Services::from([(frontend, service(tasks, task_v4))]);
+    mesh.rules[0].replace(bridges(1), with_tasks(&[94]))?;
+    let mut pending = mesh.client.start_connecting("10.0.0.1:8080")?;
+    let applied = mesh.rules[0].replace(bridges(1), with_tasks(&[1]))?;
     assert_eq!(applied.flows_forgotten, 1);
     assert_eq!(pending.request()?.0, "task1");
     Ok(())
@@ -125,13 +125,13 @@ fn verify_finds_no_differences() -> Result<()> {
     let Some(mut mesh) = Mesh::new(&[0, 1])? else {
         return Ok(());
     };
-    for way_back in &mut mesh.ways_back {
-        assert!(way_back.verify()?.is_empty(), "{:?}", way_back.verify()?);
+    for return_path in &mut mesh.return_paths {
+        assert!(return_path.verify()?.is_empty(), "{:?}", return_path.verify()?);
     }
     for rules in &mut mesh.rules {
         assert!(rules.verify()?.is_empty(), "{:?}", rules.verify()?);
     }
-    mesh.ways_back[0].clear()?;
+    mesh.return_paths[0].clear()?;
     mesh.tasks[0].ip("link del ing0")?;
     Ok(())
 }

@@ -1,10 +1,11 @@
-//! Addresses and ports of clients.
+//! The addresses and ports of clients in the mesh. The parent module describes the lab.
 
 use super::*;
 
 /// Opens a connection from this address and port, which another connection can share.
 fn connect_from(namespace: &Namespace, from: &str, to: &str) -> Result<Conversation> {
-    let (from, to): (SocketAddr, SocketAddr) = (from.parse()?, to.parse()?);
+    let from: SocketAddr = from.parse()?;
+    let to: SocketAddr = to.parse()?;
     let fd = namespace.inside(|| {
         let fd = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None)?;
         rustix::net::sockopt::set_socket_reuseaddr(&fd, true)?;
@@ -28,12 +29,12 @@ fn client_port_is_kept_through_several_nodes() -> Result<()> {
             node.set("net/bridge/bridge-nf-call-iptables", filters_bridged)?;
         }
         let from = format!("{CLIENT}:{port}");
-        let mut both = [
+        let mut connections = [
             connect_from(&mesh.client, &from, "10.0.0.1:8080")?,
             connect_from(&mesh.client, &from, "10.0.0.3:8080")?,
         ];
         for index in [0, 1, 0] {
-            assert_eq!(both[index].seen_from()?, from.parse()?);
+            assert_eq!(connections[index].seen_from()?, from.parse()?);
         }
     }
     Ok(())
@@ -49,7 +50,8 @@ fn server_on_one_address_is_reached() -> Result<()> {
     let service = Service::new([Backend::new(task_v4(0)).with_port(81)]);
     mesh.rules[1].change(BTreeMap::from([(frontend, Some(service))]))?;
     let client = mesh.client.connect("10.0.0.3:8080")?;
-    assert_eq!(listener.accept()?.1, client.0.local_addr()?);
+    let (_, peer) = listener.accept()?;
+    assert_eq!(peer, client.0.local_addr()?);
     Ok(())
 }
 

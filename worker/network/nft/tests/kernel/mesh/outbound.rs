@@ -10,18 +10,19 @@ fn containers_have_outbound_access_only() -> Result<()> {
         return Ok(());
     };
     let node = &mesh.nodes[0];
-    let boxes = [container(node, "outbound", 30)?, container(node, "inner", 31)?];
+    let on_outbound = container(node, "outbound", 30)?;
+    let on_internal = container(node, "inner", 31)?;
     let _outside = mesh.client.serve("outside", 7000)?;
-    let _inside = boxes[0].serve("inside", 80)?;
+    let _inside = on_outbound.serve("inside", 80)?;
     let mut ports = published(&[0]);
     let [v4, _] = Frontend::published(Protocol::Tcp, 9100);
-    let here = Backend::new([172, 30, 0, 5].into()).with_port(80).local();
-    ports.insert(v4, Service::new([here]));
+    let backend = Backend::new([172, 30, 0, 5].into()).with_port(80).local();
+    ports.insert(v4, Service::new([backend]));
     let subnet = |address: &str, prefix_bits| Subnet {
         address: address.parse().expect("an address"),
         prefix_bits,
     };
-    let wanted = NodeBridges {
+    let node_bridges = NodeBridges {
         outbound: vec![Outbound {
             source: None,
             masquerades: true,
@@ -32,20 +33,20 @@ fn containers_have_outbound_access_only() -> Result<()> {
         internal: vec!["inner".to_owned()],
         ..bridges(1)
     };
-    mesh.rules[0].replace(wanted, ports)?;
+    mesh.rules[0].replace(node_bridges, ports)?;
     // Outbound connections have the node's address.
-    let (label, seen) = boxes[0].request("10.0.0.101:7000")?;
+    let (label, seen) = on_outbound.request("10.0.0.101:7000")?;
     assert_eq!((label.as_str(), seen), ("outside", "10.0.0.1".parse()?));
-    let (_, seen) = boxes[0].request("[fd00::64]:7000")?;
+    let (_, seen) = on_outbound.request("[fd00::64]:7000")?;
     assert_eq!(seen, "fd00::1".parse::<IpAddr>()?);
-    assert!(boxes[1].request("10.0.0.101:7000").is_err(), "internal: no way out");
+    assert!(on_internal.request("10.0.0.101:7000").is_err(), "internal: no way out");
     // Inbound connections only reach published ports and keep the client's address, also from the
     // container itself.
     let (label, seen) = mesh.client.request("10.0.0.1:9100")?;
     assert_eq!((label.as_str(), seen), ("inside", CLIENT.parse()?));
-    assert_eq!(boxes[0].request("10.0.0.1:9100")?.0, "inside");
+    assert_eq!(on_outbound.request("10.0.0.1:9100")?.0, "inside");
     assert_eq!(mesh.nodes[0].request("127.0.0.1:9100")?.0, "inside");
-    assert_eq!(boxes[0].request("10.0.0.1:8080")?.0, "task0");
+    assert_eq!(on_outbound.request("10.0.0.1:8080")?.0, "task0");
     mesh.client.ip("route add 172.30.0.0/24 via 10.0.0.1")?;
     mesh.client.ip("route add 10.255.0.0/24 via 10.0.0.1")?;
     for direct in ["172.30.0.5:80", "10.255.0.5:80"] {
@@ -54,11 +55,11 @@ fn containers_have_outbound_access_only() -> Result<()> {
     Ok(())
 }
 
-/// Creates a container on this bridge, with the address 172.N.0.5.
+/// Creates the bridge, and a container on it with the address 172.`number`.0.5.
 fn container(node: &Namespace, bridge: &str, number: u8) -> Result<Namespace> {
-    let inside = Namespace::new()?;
-    let path = inside.path();
-    for words in [
+    let namespace = Namespace::new()?;
+    let path = namespace.path();
+    for arguments in [
         format!("link add {bridge} type bridge nf_call_iptables 0 nf_call_ip6tables 0"),
         format!("link set {bridge} up"),
         format!("addr add 172.{number}.0.1/24 dev {bridge}"),
@@ -66,18 +67,18 @@ fn container(node: &Namespace, bridge: &str, number: u8) -> Result<Namespace> {
         format!("link add v{number} type veth peer name eth0 netns {path}"),
         format!("link set v{number} master {bridge} up"),
     ] {
-        node.ip(&words)?;
+        node.ip(&arguments)?;
     }
     node.run("bridge", &format!("link set dev v{number} hairpin on"))?;
     node.set(&format!("net/ipv4/conf/{bridge}/route_localnet"), "1")?;
-    for words in [
+    for arguments in [
         "link set eth0 up".to_owned(),
         format!("addr add 172.{number}.0.5/24 dev eth0"),
         format!("addr add fd30:{number:x}::5/64 dev eth0 nodad"),
         format!("route add default via 172.{number}.0.1"),
         format!("-6 route add default via fd30:{number:x}::1"),
     ] {
-        inside.ip(&words)?;
+        namespace.ip(&arguments)?;
     }
-    Ok(inside)
+    Ok(namespace)
 }

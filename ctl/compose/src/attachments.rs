@@ -28,7 +28,7 @@ pub(crate) struct Attachment {
     pub(crate) priority: i64,
 }
 
-/// The networks of a service; none if it uses that of the host or of another container.
+/// Reads the networks of a service. `has_networks` is false if `network_mode` replaces them.
 pub(crate) fn networks(fields: &mut Fields, has_networks: bool) -> Vec<Attachment> {
     let item = fields.get("networks");
     if !has_networks {
@@ -70,8 +70,8 @@ fn attachment(name: &str, item: &Item) -> Attachment {
     }
     attachment.mac_address = fields.text("mac_address");
     attachment.driver_options = fields.labels("driver_opts");
-    let [of_gateway, priority] = ["gw_priority", "priority"].map(|key| fields.number(key));
-    attachment.priority = of_gateway.or(priority).unwrap_or_default();
+    let [gateway_priority, priority] = ["gw_priority", "priority"].map(|key| fields.number(key));
+    attachment.priority = gateway_priority.or(priority).unwrap_or_default();
     fields.finish();
     attachment
 }
@@ -82,8 +82,8 @@ pub(crate) struct ContentUse {
     /// Key in the top-level `secrets` or `configs`.
     pub(crate) source: String,
     pub(crate) file: FileTarget,
-    /// Whether the files set owner or mode.
-    pub(crate) has_owner: bool,
+    /// Whether the compose files set `uid`, `gid` or `mode`, which a bind mount cannot apply.
+    pub(crate) has_owner_or_mode: bool,
 }
 
 /// The entries of `secrets` or `configs`.
@@ -93,28 +93,29 @@ pub(crate) fn contents(fields: &mut Fields, key: &'static str) -> Vec<ContentUse
 }
 
 fn content(item: &Item) -> Option<ContentUse> {
-    let file =
+    let default_file =
         |name: String| FileTarget { name, uid: "0".to_owned(), gid: "0".to_owned(), mode: 0o444 };
     if item.node.map().is_none() {
         let source = item.text()?.to_owned();
-        return Some(ContentUse { file: file(source.clone()), source, has_owner: false });
+        let file = default_file(source.clone());
+        return Some(ContentUse { file, source, has_owner_or_mode: false });
     }
     let mut fields = item.fields()?;
     let source = fields.required("source")?.text()?.to_owned();
     let target = fields.text("target");
-    let mut file = file(if target.is_empty() { source.clone() } else { target });
+    let mut file = default_file(if target.is_empty() { source.clone() } else { target });
     let owner = ["uid", "gid"].map(|key| fields.number::<u32>(key));
     let mode = fields.get("mode").and_then(|item| mode(&item));
     fields.finish();
-    for (part, given) in [&mut file.uid, &mut file.gid].into_iter().zip(owner) {
-        if let Some(given) = given {
-            *part = given.to_string();
+    for (field, id) in [&mut file.uid, &mut file.gid].into_iter().zip(owner) {
+        if let Some(id) = id {
+            *field = id.to_string();
         }
     }
     file.mode = mode.unwrap_or(file.mode);
     Some(ContentUse {
         source,
         file,
-        has_owner: mode.is_some() || owner.iter().any(Option::is_some),
+        has_owner_or_mode: mode.is_some() || owner.iter().any(Option::is_some),
     })
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::attachments::{self, ContentUse};
 use crate::fields::{Fields, Item};
 
-/// Lists whose items are values of a flag of `swarmctl build`.
+/// Keys with a list, each with the flag of `swarmctl build` that is repeated for its items.
 const LISTS: [(&str, &str); 6] = [
     ("tags", "tag"),
     ("platforms", "platform"),
@@ -14,7 +14,7 @@ const LISTS: [(&str, &str); 6] = [
     ("entitlements", "allow"),
     ("no_cache_filter", "no-cache-filter"),
 ];
-/// Keys whose text is the value of such a flag.
+/// Keys with a single value, each with the flag that receives it.
 const TEXTS: [(&str, &str); 3] =
     [("target", "target"), ("network", "network"), ("shm_size", "shm-size")];
 /// Keys that add a flag if they are true.
@@ -30,20 +30,20 @@ pub struct Build {
     pub flags: Vec<String>,
     /// The text of the Dockerfile, instead of a file.
     pub dockerfile: Option<String>,
-    /// Names of contexts, each with the service whose image it is.
+    /// Additional contexts that are images of other services, as (context name, service name).
     pub services: Vec<(String, String)>,
     pub(crate) secrets: Vec<ContentUse>,
 }
 
-/// Reads the section, which can be only the context.
+/// Reads the section `build`. Its short syntax is a single text, the build context.
 pub(crate) fn build(item: &Item) -> Option<Build> {
     if let Some(context) = item.node.text() {
-        return Some(Build { context: place(item, context), ..Build::default() });
+        return Some(Build { context: locate(item, context), ..Build::default() });
     }
     let mut fields = item.fields()?;
     let context = match fields.get("context") {
-        Some(context) => place(&context, context.text()?),
-        None => place(item, "."),
+        Some(context) => locate(&context, context.text()?),
+        None => locate(item, "."),
     };
     let mut services = Vec::new();
     let mut flags = flags(&mut fields, &mut services);
@@ -52,8 +52,8 @@ pub(crate) fn build(item: &Item) -> Option<Build> {
         if dockerfile.is_some() {
             file.error("it cannot be combined with \"dockerfile_inline\"");
         }
-        let start = if is_url(&context) { "" } else { &context };
-        flags.push(format!("--file={}", Path::new(start).join(file.text()?).display()));
+        let directory = if is_url(&context) { "" } else { &context };
+        flags.push(format!("--file={}", Path::new(directory).join(file.text()?).display()));
     }
     for key in ["provenance", "sbom"] {
         fields.ignored(key, &[], "builds create no attestations");
@@ -63,7 +63,7 @@ pub(crate) fn build(item: &Item) -> Option<Build> {
     Some(Build { context, flags, dockerfile: dockerfile.map(str::to_owned), services, secrets })
 }
 
-/// `services` receives the contexts that are images of other services.
+/// Converts keys to flags. Additional contexts of the form `service:NAME` go to `services` instead.
 fn flags(fields: &mut Fields, services: &mut Vec<(String, String)>) -> Vec<String> {
     let mut flags = Vec::new();
     let mut add = |flag: &str, value: String| flags.push(format!("--{flag}={value}"));
@@ -93,10 +93,11 @@ fn flags(fields: &mut Fields, services: &mut Vec<(String, String)>) -> Vec<Strin
                 ("extra_hosts", Some(address)) => add("add-host", format!("{name}={address}")),
                 ("extra_hosts", None) => add("add-host", name),
                 ("ssh", None) => add("ssh", name),
-                ("ssh", Some(path)) => add("ssh", format!("{name}={}", place(&item, &path))),
+                ("ssh", Some(path)) => add("ssh", format!("{name}={}", locate(&item, &path))),
+                // The remaining key is `additional_contexts`.
                 (_, Some(path)) => match path.strip_prefix("service:") {
                     Some(service) => services.push((name, service.to_owned())),
-                    None => add("build-context", format!("{name}={}", place(&item, &path))),
+                    None => add("build-context", format!("{name}={}", locate(&item, &path))),
                 },
                 _ => item.error(format_args!(
                     "{name} needs a directory, a URL, docker-image://IMAGE or service:SERVICE"
@@ -109,8 +110,8 @@ fn flags(fields: &mut Fields, services: &mut Vec<(String, String)>) -> Vec<Strin
             |key| item.node.text().or_else(|| item.node.get(key)?.text()).unwrap_or_default();
         add("ulimit", format!("{name}={}:{}", limit("soft"), limit("hard")));
     }
-    let set = SWITCHES.into_iter().filter(|(key, _)| fields.flag(key) == Some(true));
-    flags.extend(set.map(|(_, flag)| flag.to_owned()));
+    let enabled = SWITCHES.into_iter().filter(|(key, _)| fields.flag(key) == Some(true));
+    flags.extend(enabled.map(|(_, flag)| flag.to_owned()));
     flags
 }
 
@@ -119,7 +120,7 @@ fn is_url(text: &str) -> bool {
 }
 
 /// Returns a URL unchanged, and makes a path absolute.
-fn place(item: &Item, text: &str) -> String {
+fn locate(item: &Item, text: &str) -> String {
     if is_url(text) {
         text.to_owned()
     } else {

@@ -39,23 +39,24 @@ pub(crate) fn container(fields: &mut Fields) -> ContainerSpec {
         devices: devices(fields),
         ulimits: ulimits(fields),
         hosts: hosts(fields),
-        device_cgroup_rules: each_valid(fields, "device_cgroup_rules").collect(),
-        dns: resolver(fields),
-        capability_add: each_valid(fields, "cap_add").collect(),
-        capability_drop: each_valid(fields, "cap_drop").collect(),
+        device_cgroup_rules: valid_items(fields, "device_cgroup_rules").collect(),
+        dns: dns_config(fields),
+        capability_add: valid_items(fields, "cap_add").collect(),
+        capability_drop: valid_items(fields, "cap_drop").collect(),
         sysctls: sysctls(fields),
         privileges: privileges(fields),
-        // The converters add these, because they refer to other objects.
+        // The module `stack` adds these for a cluster, and `containers` turns them into files.
         secrets: vec![],
         configs: vec![],
         // Compose files have no key for it.
         stop_delay: None,
     };
+    // A capability that is both added and dropped counts as added.
     spec.capability_drop.retain(|dropped| !spec.capability_add.contains(dropped));
     spec
 }
 
-fn each_valid<T: Value<Err: Display>>(
+fn valid_items<T: Value<Err: Display>>(
     fields: &mut Fields,
     key: &'static str,
 ) -> impl Iterator<Item = Text<T>> {
@@ -72,7 +73,7 @@ fn command(fields: &mut Fields, key: &'static str) -> Option<Vec<String>> {
     Some(items.iter().filter_map(Item::text).map(str::to_owned).collect())
 }
 
-/// An empty entrypoint removes that of the image. A spec expresses this with one empty word.
+/// An empty entrypoint removes the image's entrypoint. A spec expresses this with one empty word.
 fn entrypoint(fields: &mut Fields) -> Vec<String> {
     match command(fields, "entrypoint") {
         Some(words) if words.is_empty() => vec![String::new()],
@@ -136,7 +137,7 @@ fn devices(fields: &mut Fields) -> Vec<Device> {
     devices
 }
 
-/// A request for GPUs, also in `deploy.resources.reservations.devices`.
+/// Reads an item of `gpus` or of `deploy.resources.reservations.devices`, which requests GPUs.
 pub(crate) fn gpus(item: &Item) -> Vec<Device> {
     let Some(mut fields) = item.fields() else {
         return vec![];
@@ -152,6 +153,7 @@ pub(crate) fn gpus(item: &Item) -> Vec<Device> {
     fields.finish();
     let request = match (ids.is_empty(), count.as_str()) {
         (false, _) => format!("device={}", ids.join(",")),
+        // As in Docker, a missing count or -1 requests all GPUs.
         (true, "" | "-1") => "all".to_owned(),
         (true, count) => count.to_owned(),
     };
@@ -165,8 +167,8 @@ fn ulimits(fields: &mut Fields) -> Vec<Ulimit> {
         .filter_map(|(name, item)| {
             let (soft, hard) = match item.node.map() {
                 None => {
-                    let both = item.parse(str::parse::<i64>)?;
-                    (both, both)
+                    let value = item.parse(str::parse::<i64>)?;
+                    (value, value)
                 }
                 Some(_) => {
                     let mut fields = item.fields()?;
@@ -210,7 +212,7 @@ fn hosts(fields: &mut Fields) -> Vec<HostAlias> {
     hosts.collect()
 }
 
-fn resolver(fields: &mut Fields) -> DnsConfig {
+fn dns_config(fields: &mut Fields) -> DnsConfig {
     let servers = fields.items("dns");
     let address =
         |item: &Item| item.parse(|text| text.parse().map_err(|_| "it must be an IP address"));

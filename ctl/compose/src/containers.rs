@@ -64,19 +64,19 @@ impl Project {
         });
         let used = self.networks.iter().filter(|network| is_used(&network.key)).map(|network| {
             let name = self.name_in(&self.networks, &network.key);
-            let Some(given) = &network.spec else {
+            let Some(defined) = &network.spec else {
                 let spec = NetworkSpec { name, ..NetworkSpec::default() };
                 return (spec, true);
             };
             // An overlay on a single node is a bridge.
-            let driver = given.driver.filter(|driver| *driver != NetworkDriver::Overlay);
+            let driver = defined.driver.filter(|driver| *driver != NetworkDriver::Overlay);
             let spec = NetworkSpec {
                 name,
-                labels: self.network_labels(&network.key, &given.spec.labels),
+                labels: self.network_labels(&network.key, &defined.spec.labels),
                 driver: driver.unwrap_or(NetworkDriver::Bridge),
                 encrypted: false,
                 attachable: false,
-                ..given.spec.clone()
+                ..defined.spec.clone()
             };
             (spec, false)
         });
@@ -108,7 +108,7 @@ impl Project {
         let (binds, files) = self.contents(service);
         let container = &mut task.container;
         container.mounts.extend(binds);
-        self.complete_volumes(container, |own| self.project_labels(own));
+        self.resolve_volumes(container, |own| self.project_labels(own));
         for mount in &mut container.mounts {
             if mount.kind == MountKind::Volume && mount.source.is_empty() {
                 mount.volume.driver_config.name.clone_from(&local.volume_driver);
@@ -132,19 +132,19 @@ impl Project {
         for volumes in &mut spec.volumes_from {
             *volumes = match volumes.strip_prefix("container:") {
                 Some(container) => container.to_owned(),
-                None => self.with_container(volumes, ""),
+                None => self.service_to_container(volumes, ""),
             };
         }
         for link in &mut spec.links {
-            let name = link.clone();
-            *link = self.with_container(link, &name);
+            let default_alias = link.clone();
+            *link = self.service_to_container(link, &default_alias);
         }
         spec.links.extend_from_slice(&local.external_links);
         Container { name, spec, files }
     }
 
-    /// Adds the labels with which Docker Compose continues the project. They are not settings, so a
-    /// container is not replaced if they change.
+    /// Adds the labels that Docker Compose needs to manage the project without its files. They are
+    /// not settings, so a container is not replaced if they change.
     pub fn add_origin(&self, service: &Service, container: &mut Container) {
         let files = self.files.iter().map(|path| path.to_string_lossy());
         let dependencies = service.dependencies().iter().map(|dependency| {
@@ -171,8 +171,8 @@ impl Project {
         }
     }
 
-    /// Mounts a volume or a path in addition to those of the files, or instead of one with the same target.
-    /// A key of the files names that volume of the project.
+    /// Adds a mount, which replaces any mount with the same target. A source that is a key of the
+    /// top-level `volumes` refers to that volume of the project.
     pub fn add_mount(&self, container: &mut Container, mut mount: Mount) {
         mount.bind.create_mountpoint = mount.kind == MountKind::Bind;
         let spec = &mut Arc::make_mut(&mut container.spec.task).container;
@@ -180,7 +180,7 @@ impl Project {
         let is_defined = self.volumes.iter().any(|volume| volume.key == mount.source);
         let mut added = ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() };
         if is_defined {
-            self.complete_volumes(&mut added, |own| self.project_labels(own));
+            self.resolve_volumes(&mut added, |own| self.project_labels(own));
         }
         spec.mounts.extend(added.mounts);
     }
@@ -204,18 +204,18 @@ impl Project {
     /// The name of the first container of a service.
     fn first_container(&self, name: &str) -> String {
         let service = self.services.iter().find(|service| service.name == name);
-        let own = service.map_or("", |service| &service.container_name);
-        match own {
+        let explicit_name = service.map_or("", |service| &service.container_name);
+        match explicit_name {
             "" => self.container_name(name, 1),
-            own => own.to_owned(),
+            explicit_name => explicit_name.to_owned(),
         }
     }
 
-    /// Replaces the service in `SERVICE[:REST]`. `default` is the rest if there is none.
-    fn with_container(&self, text: &str, default: &str) -> String {
-        let (service, rest) = text.split_once(':').unwrap_or((text, default));
-        let separator = if rest.is_empty() { "" } else { ":" };
-        format!("{}{separator}{rest}", self.first_container(service))
+    /// Turns `SERVICE[:SUFFIX]` into `CONTAINER[:SUFFIX]`, with the first container of the service.
+    fn service_to_container(&self, text: &str, default_suffix: &str) -> String {
+        let (service, suffix) = text.split_once(':').unwrap_or((text, default_suffix));
+        let separator = if suffix.is_empty() { "" } else { ":" };
+        format!("{}{separator}{suffix}", self.first_container(service))
     }
 
     fn endpoints(&self, service: &Service) -> Vec<NetworkEndpoint> {
@@ -251,15 +251,17 @@ impl Project {
                     name if name.starts_with('/') => name.to_owned(),
                     name => format!("{directory}/{name}"),
                 };
-                match source(content, objects) {
-                    Some((Some(source), data)) if !content.has_owner || data.is_none() => mounts
-                        .push(Mount {
+                match path_and_data(content, objects) {
+                    // A bind mount cannot set owner or mode, but a directory can only be mounted.
+                    Some((Some(source), data)) if !content.has_owner_or_mode || data.is_none() => {
+                        mounts.push(Mount {
                             kind: MountKind::Bind,
                             source: source.to_owned(),
                             target: path.into(),
                             read_only: true,
                             ..Mount::default()
-                        }),
+                        })
+                    }
                     Some((_, Some(data))) => files.push(ContainerFile {
                         path,
                         target: content.file.clone(),
@@ -273,8 +275,8 @@ impl Project {
     }
 }
 
-/// The path on the host, if there is one, and the content unless that is a directory.
-fn source<'o>(
+/// The file of a secret or config on the host, if any, and its data, which a directory lacks.
+fn path_and_data<'o>(
     content: &ContentUse,
     objects: &'o [Object<Content>],
 ) -> Option<(Option<&'o str>, Option<&'o SecretBytes>)> {

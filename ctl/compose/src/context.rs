@@ -29,11 +29,10 @@ pub(crate) struct Context<'a> {
     pub(crate) budget: Budget,
     /// Variables of `.env`, and the name of the project.
     pub(crate) variables: Variables,
-    /// The value of a key without one, where a map is expected.
+    /// An empty map, which stands in for a key that has no value where a map is expected.
     pub(crate) no_keys: Map,
     source: &'a dyn Source,
-    /// The number of files with text that were read.
-    files: std::cell::Cell<usize>,
+    text_files_read: std::cell::Cell<usize>,
 }
 
 /// Variables that apply if the environment does not have them.
@@ -48,7 +47,7 @@ impl<'a> Context<'a> {
             budget: Budget::new(),
             variables: Variables::new(),
             no_keys: Map::new(),
-            files: std::cell::Cell::new(0),
+            text_files_read: std::cell::Cell::new(0),
         }
     }
 
@@ -58,12 +57,14 @@ impl<'a> Context<'a> {
 
     /// The value of a variable of the user, or of `.env`.
     pub(crate) fn variable(&self, name: &str) -> Option<String> {
-        self.variable_of(name, &self.variables)
+        self.variable_or(name, &self.variables)
     }
 
-    pub(crate) fn variable_of(&self, name: &str, variables: &Variables) -> Option<String> {
-        let own = || self.source.variable(name).filter(|_| name != PROJECT_NAME);
-        own().or_else(|| variables.get(name).cloned())
+    /// Looks in the environment, then in `variables`. The project name only comes from `variables`,
+    /// because a flag can override the name in the environment.
+    pub(crate) fn variable_or(&self, name: &str, variables: &Variables) -> Option<String> {
+        let from_environment = || self.source.variable(name).filter(|_| name != PROJECT_NAME);
+        from_environment().or_else(|| variables.get(name).cloned())
     }
 
     /// The name of the project in the environment.
@@ -82,7 +83,7 @@ impl<'a> Context<'a> {
             .strip_prefix('~')
             .filter(|rest| rest.is_empty() || rest.starts_with('/'))
             .and_then(|rest| Some(self.source.variable("HOME")? + rest));
-        plain(&file.directory.join(home.as_deref().unwrap_or(path)))
+        normalize(&file.directory.join(home.as_deref().unwrap_or(path)))
     }
 
     /// Whether a file exists.
@@ -90,7 +91,7 @@ impl<'a> Context<'a> {
         self.source.read(path, 1).is_ok()
     }
 
-    /// Reads a file.
+    /// Reads a file, and fails if it is longer than `bytes_max`.
     pub(crate) fn read(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
         let bytes = self.source.read(path, bytes_max + 1)?;
         if bytes.len() > bytes_max {
@@ -100,14 +101,13 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Reads a file with text.
     pub(crate) fn read_text(&self, path: &Path) -> io::Result<String> {
         decode(&self.read_counted(path)?).map_err(io::Error::other)
     }
 
     fn read_counted(&self, path: &Path) -> io::Result<Vec<u8>> {
-        self.files.set(self.files.get() + 1);
-        if self.files.get() > FILES_MAX {
+        self.text_files_read.set(self.text_files_read.get() + 1);
+        if self.text_files_read.get() > FILES_MAX {
             let problem = format!("the application has more than {FILES_MAX} files");
             return Err(io::Error::other(problem));
         }
@@ -126,6 +126,7 @@ impl<'a> Context<'a> {
         let text = types::text_file::without_mark(decoded.as_deref().unwrap_or(&lossy));
         let line_end = if text.contains('\n') { "\r\n" } else { "\r" };
         let values = parse(&text.replace(line_end, "\n")).map_err(io::Error::other)?;
+        // Invalid bytes are only an error in a name or value, not in a comment.
         let mut texts = values.keys().chain(values.values().flatten());
         let is_damaged = texts.any(|text| text.contains(char::REPLACEMENT_CHARACTER));
         match decoded {
@@ -141,9 +142,10 @@ impl<'a> Context<'a> {
         variables: &mut Variables,
         paths: &[PathBuf],
     ) -> Vec<(String, io::Error)> {
-        // The name of the project can still be unknown, but the user can have set it.
-        let of_user = |name: &str| self.source.variable(name);
-        let lookup = |name: &str| self.variable_of(name, variables).or_else(|| of_user(name));
+        // Until the project has its name, the name in the environment applies as well.
+        let from_environment = |name: &str| self.source.variable(name);
+        let lookup =
+            |name: &str| self.variable_or(name, variables).or_else(|| from_environment(name));
         let mut added = dotenv::Values::new();
         let mut errors = vec![];
         for path in paths {
@@ -175,8 +177,8 @@ impl<'a> Context<'a> {
         self.variables = variables;
     }
 
-    /// The items of a list in a variable that only `docker compose` reads.
-    pub(crate) fn setting(&self, name: &str, separator: &str) -> Vec<String> {
+    /// Splits a variable such as `COMPOSE_FILE`. Empty for a stack, which ignores these variables.
+    pub(crate) fn compose_list(&self, name: &str, separator: &str) -> Vec<String> {
         let list = self.variable(name).filter(|_| self.input.dialect == Dialect::Compose);
         let items = list
             .iter()
@@ -195,18 +197,18 @@ impl<'a> Context<'a> {
 }
 
 /// Removes `.` and `..` without a look at the file system, as Docker does.
-pub(crate) fn plain(path: &Path) -> PathBuf {
-    let mut plain = PathBuf::new();
+pub(crate) fn normalize(path: &Path) -> PathBuf {
+    let mut normalized = PathBuf::new();
     for component in path.components() {
         match component {
             Component::CurDir => {}
             Component::ParentDir => {
-                plain.pop();
+                normalized.pop();
             }
             Component::Normal(_) | Component::RootDir | Component::Prefix(_) => {
-                plain.push(component);
+                normalized.push(component);
             }
         }
     }
-    plain
+    normalized
 }

@@ -21,8 +21,8 @@ pub(crate) fn deploy(
 ) -> local::RestartPolicy {
     let scale = fields.number::<u64>("scale");
     let restart = fields.parse("restart", syntax::restart::restart_policy);
-    let mut policy = None;
-    let mut local = None;
+    let mut service_restart = None;
+    let mut local_restart = None;
     if let Some(mut deploy) = fields.get("deploy").and_then(|item| item.fields()) {
         spec.labels = deploy.labels("labels");
         crate::own_labels::check_service(&deploy.item, &spec.labels);
@@ -42,12 +42,12 @@ pub(crate) fn deploy(
         let (resources, devices) = limits::of_deploy(&mut deploy);
         task.resources = resources;
         task.container.devices.extend(devices);
-        let given = deploy.get("restart_policy");
-        (policy, local) = given.and_then(|item| restart_policy(&item)).unzip();
-        // A policy without a condition only sets delays, which local containers lack.
+        let item = deploy.get("restart_policy");
+        (service_restart, local_restart) = item.and_then(|item| restart_policy(&item)).unzip();
+        // A policy without a condition only sets delays, so local containers prefer `restart`.
         let section = deploy.item.node.get("restart_policy");
         let has_condition = section.is_some_and(|node| node.get("condition").is_some());
-        local = local.filter(|_| has_condition || restart.is_none());
+        local_restart = local_restart.filter(|_| has_condition || restart.is_none());
         let placement = deploy.get("placement");
         task.placement = placement.and_then(|item| placement_of(&item)).unwrap_or_default();
         deploy.finish();
@@ -61,8 +61,8 @@ pub(crate) fn deploy(
         select_platform(&item, &mut task.placement);
     }
     task.restart_policy =
-        policy.or_else(|| restart.as_ref().map(cluster_policy)).unwrap_or_default();
-    local.or(restart).unwrap_or_default()
+        service_restart.or_else(|| restart.as_ref().map(cluster_policy)).unwrap_or_default();
+    local_restart.or(restart).unwrap_or_default()
 }
 
 fn mode(deploy: &mut Fields, scale: Option<u64>) -> ServiceMode {
@@ -74,14 +74,14 @@ fn mode(deploy: &mut Fields, scale: Option<u64>) -> ServiceMode {
         let message = "\"scale\" and \"deploy.replicas\" have different values: remove one of them";
         deploy.item.error(message);
     }
-    let given = replicas.or(scale);
-    let count = given.unwrap_or(1);
+    let explicit_count = replicas.or(scale);
+    let count = explicit_count.unwrap_or(1);
     match mode {
         Some("replicated-job") => {
             ServiceMode::ReplicatedJob { max_concurrent: count, total_completions: count }
         }
         Some(global @ ("global" | "global-job")) => {
-            if given.is_some() {
+            if explicit_count.is_some() {
                 let message =
                     format!("a {global} service runs once on each node: remove \"replicas\"");
                 deploy.item.error(message);
@@ -125,7 +125,7 @@ fn ratio(text: &str) -> Result<f32, &'static str> {
     ratio.ok_or("it must be a number from 0 to 1")
 }
 
-/// The policy of a service, and that of a local container.
+/// Reads `restart_policy`, and returns it in two forms: for a service and for a local container.
 fn restart_policy(item: &Item) -> Option<(RestartPolicy, local::RestartPolicy)> {
     let mut fields = item.fields()?;
     let default = RestartPolicy::default();
@@ -207,22 +207,22 @@ fn placement_of(item: &Item) -> Option<Placement> {
     Some(placement)
 }
 
-/// Selects nodes with constraints, because managers replace the platforms of a placement by those of the
-/// image.
+/// Applies the key `platform`. A stack gets constraints, because managers overwrite the platforms
+/// of a placement with those of the image. A local container must match this machine.
 fn select_platform(item: &Item, placement: &mut Placement) {
     let Some(Platform { os, architecture, .. }) = item.parse(platform) else {
         return;
     };
-    let own = Platform::current();
+    let host = Platform::current();
     if item.context.input.dialect == Dialect::Stack {
         placement.constraints.extend([
             format!("node.platform.os=={os}").into(),
             format!("node.platform.arch=={architecture}").into(),
         ]);
-    } else if os != own.os || !same_architecture(&architecture, &own.architecture) {
+    } else if os != host.os || !same_architecture(&architecture, &host.architecture) {
         item.unsupported(format_args!(
             "this machine runs images for {}/{}: remove it",
-            own.os, own.architecture
+            host.os, host.architecture
         ));
     }
 }

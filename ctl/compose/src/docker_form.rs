@@ -1,8 +1,8 @@
 //! A service as the JSON whose digest Docker Compose stores on containers, to detect changes.
 //!
-//! Order and types of the keys are those of `docker compose config --format json`. A form that differs from
-//! Docker's only replaces a container, but one without a setting would keep an outdated container. Therefore
-//! a service with a key that the tables lack has no form.
+//! Order and types of the keys are those of `docker compose config --format json`. If the JSON
+//! differs from Docker's, a container is only replaced needlessly. But if it omitted a setting, an
+//! outdated container would stay. So a service with a key that the tables lack gets no JSON.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ const FRACTION: Form = Scalar(fraction);
 const BYTES: Form = Scalar(bytes);
 const DURATION: Form = Scalar(duration);
 const COMMAND: Form = Always(&Custom(command));
-/// A key that does not change a container, or whose values others contain.
+/// A key that does not change a container, or whose values are part of another key (`env_file`).
 const SKIPPED: Form = Custom(|_| Some(Value::Null));
 
 const SERVICE: Form = Object(&[
@@ -183,7 +183,7 @@ const VOLUME: Form = Object(&[
 const BIND: Form = Object(&[
     ("selinux", TEXT),
     ("propagation", TEXT),
-    ("create_host_path", Kept(&Scalar(unless_true))),
+    ("create_host_path", Kept(&Scalar(only_if_false))),
     ("recursive", TEXT),
 ]);
 
@@ -193,10 +193,10 @@ const DEVICE: Form = Object(&[("source", TEXT), ("target", TEXT), ("permissions"
 const ULIMIT: Form = Object(&[("soft", INTEGER), ("hard", INTEGER)]);
 
 impl Project {
-    /// The JSON of a service, if all of its keys have a known form. `spec` is one of its containers, which
-    /// refers to others by ID.
+    /// The JSON of a service; `None` if the tables lack one of its keys. `spec` belongs to one of
+    /// its containers, and supplies the IDs of the other containers that the service refers to.
     pub fn docker_form(&self, service: &Service, spec: &LocalSpec) -> Option<String> {
-        let mut tree = plain(self.tree.get("services")?.get(&service.name)?);
+        let mut tree = to_json(self.tree.get("services")?.get(&service.name)?);
         let container = &service.spec.task.container;
         let mut hosts: Vec<_> =
             container.hosts.iter().map(|host| format!("{}={}", host.name, host.address)).collect();
@@ -274,11 +274,11 @@ fn object(keys: &[(&str, Form)], fields: &Map<String, Value>) -> Option<Value> {
     }
     let mut converted = Map::new();
     for (key, form) in keys {
-        let given = fields.get(*key).unwrap_or(&Value::Null);
-        if given.is_null() && !matches!(form, Always(_)) {
+        let raw = fields.get(*key).unwrap_or(&Value::Null);
+        if raw.is_null() && !matches!(form, Always(_)) {
             continue;
         }
-        let value = form.convert(given)?;
+        let value = form.convert(raw)?;
         if !form.omits(&value) {
             converted.insert((*key).to_owned(), value);
         }
@@ -293,19 +293,19 @@ fn named(form: &Form, value: &Value) -> Option<Value> {
         let (name, text) = crate::fields::split(item.as_str()?);
         sorted.insert(name, json!(text));
     }
-    for given in sorted.values_mut().filter(|given| !given.is_null()) {
-        *given = form.convert(given)?;
+    for raw in sorted.values_mut().filter(|raw| !raw.is_null()) {
+        *raw = form.convert(raw)?;
     }
     Some(sorted.into_iter().collect())
 }
 
-fn plain(node: &Node) -> Value {
+fn to_json(node: &Node) -> Value {
     match &node.value {
         node::Value::Null => Value::Null,
         node::Value::Text(text) => json!(text),
-        node::Value::List(items) => items.iter().map(plain).collect(),
+        node::Value::List(items) => items.iter().map(to_json).collect(),
         node::Value::Map(map) => {
-            map.iter().map(|(key, node)| (key.as_str(), plain(node))).collect()
+            map.iter().map(|(key, node)| (key.as_str(), to_json(node))).collect()
         }
     }
 }
@@ -316,6 +316,7 @@ fn fraction(text: &str) -> Option<Value> {
 }
 
 fn bytes(text: &str) -> Option<Value> {
+    // -1 means unlimited.
     if text == "-1" {
         return Some(json!(text));
     }
@@ -328,7 +329,8 @@ fn duration(text: &str) -> Option<Value> {
     Some(json!(syntax::duration::go_duration(duration)))
 }
 
-fn unless_true(text: &str) -> Option<Value> {
+/// For a key that is true by default: the JSON omits it unless it is false.
+fn only_if_false(text: &str) -> Option<Value> {
     let is_set = crate::fields::flag(text).ok()?;
     Some(json!((!is_set).then_some(false)))
 }
@@ -385,6 +387,7 @@ fn ports(value: &Value) -> Option<Value> {
             continue;
         };
         let ports = syntax::port::ports(text).ok()?;
+        // No JSON is known for `KEY=VALUE` syntax, or for several host ports with one target.
         if text.contains('=') || PortRange::of(&ports).is_some() {
             return None;
         }
@@ -398,12 +401,12 @@ fn ports(value: &Value) -> Option<Value> {
             entries.push(entry.as_object()?.clone());
         }
     }
-    let complete = |mut entry: Map<String, Value>| {
+    let with_defaults = |mut entry: Map<String, Value>| {
         entry.entry("mode").or_insert(json!("ingress"));
         entry.entry("protocol").or_insert(json!("tcp"));
         PORT.convert(&Value::Object(entry))
     };
-    entries.into_iter().map(complete).collect()
+    entries.into_iter().map(with_defaults).collect()
 }
 
 /// The long syntax of `[SOURCE:]TARGET[:OPTIONS]`, without the source.

@@ -4,71 +4,71 @@ use std::collections::BTreeMap;
 
 use crate::interpolate::interpolate;
 
-/// Variables by name. One without `=` has no value.
+/// Variables by name. A line without `=` declares a variable without a value.
 pub(crate) type Values = BTreeMap<String, Option<String>>;
 
-/// Parses the variables of a file; the last one of several wins. In values, variables come from `lookup`, then
-/// from earlier lines, then from `earlier` files. Errors name the line.
+/// Parses a file; the last definition of a name wins. `$NAME` in a value is looked up with
+/// `lookup`, then in earlier lines, then in `earlier_files`. Errors name the line.
 pub(crate) fn parse(
     text: &str,
     lookup: &dyn Fn(&str) -> Option<String>,
-    earlier: &Values,
+    earlier_files: &Values,
 ) -> Result<Values, String> {
     let mut variables = Values::new();
     let mut rest = text;
     while !rest.is_empty() {
         let before = &text[..text.len() - rest.len()];
-        let located = |problem: String| {
+        let with_line_number = |problem: String| {
             let line = before.matches('\n').count() + 1;
             format!("line {line}: {problem}")
         };
-        let (first, following) = rest.split_once('\n').unwrap_or((rest, ""));
-        let content = first.trim();
+        let (current_line, next_lines) = rest.split_once('\n').unwrap_or((rest, ""));
+        let content = current_line.trim();
         if content.is_empty() || content.starts_with('#') {
-            rest = following;
+            rest = next_lines;
             continue;
         }
-        let (name, value) = match first.split_once(['=', ':']) {
-            Some((name, value)) => (plain_name(name), Some(value.trim_start())),
-            None => (plain_name(first), None),
+        let (name, value) = match current_line.split_once(['=', ':']) {
+            Some((name, value)) => (without_export(name), Some(value.trim_start())),
+            None => (without_export(current_line), None),
         };
         if name.is_empty() || name.contains(char::is_whitespace) {
-            return Err(located(format!("{content:?} must be NAME=value")));
+            return Err(with_line_number(format!("{content:?} must be NAME=value")));
         }
         let Some(value) = value else {
-            let known = variables.entry(name.to_owned()).or_default();
-            *known = lookup(name).or(known.take());
-            rest = following;
+            let entry = variables.entry(name.to_owned()).or_default();
+            *entry = lookup(name).or(entry.take());
+            rest = next_lines;
             continue;
         };
         let quote = value.chars().next().filter(|c| matches!(c, '"' | '\''));
         let value = if let Some(quote) = quote {
             // The value can have several lines.
-            let start = first.len() - value.len() + 1;
-            let (value, after) = quoted(&rest[start..], quote).map_err(located)?;
+            let start = current_line.len() - value.len() + 1;
+            let (value, after) = quoted(&rest[start..], quote).map_err(with_line_number)?;
             rest = after;
             value
         } else {
-            rest = following;
+            rest = next_lines;
             let (value, _comment) = value.split_once(" #").unwrap_or((value, ""));
             value.trim_end().to_owned()
         };
         let value = if quote == Some('\'') {
             value
         } else {
-            let known = |name: &str| {
-                let of = |values: &Values| values.get(name).cloned().flatten();
-                lookup(name).or_else(|| of(&variables)).or_else(|| of(earlier))
+            let resolve = |name: &str| {
+                let value_in = |values: &Values| values.get(name).cloned().flatten();
+                lookup(name).or_else(|| value_in(&variables)).or_else(|| value_in(earlier_files))
             };
-            interpolate(&value, &known, &mut |_| {}).map_err(located)?
+            interpolate(&value, &resolve, &mut |_| {}).map_err(with_line_number)?
         };
         variables.insert(name.to_owned(), Some(value));
     }
     Ok(variables)
 }
 
-/// A name without the `export` of a shell script.
-fn plain_name(text: &str) -> &str {
+/// Trims a name, and removes the `export` that shell scripts put before it.
+fn without_export(text: &str) -> &str {
     match text.trim().split_once(char::is_whitespace) {
         Some(("export", name)) => name.trim_start(),
         _ => text.trim(),
@@ -82,10 +82,10 @@ fn quoted(text: &str, quote: char) -> Result<(String, &str), String> {
     while let Some((at, c)) = chars.next() {
         if c == quote {
             let after = &text[at + 1..];
-            let (line, following) = after.split_once('\n').unwrap_or((after, ""));
+            let (line, next_lines) = after.split_once('\n').unwrap_or((after, ""));
             let line = line.trim();
             return if line.is_empty() || line.starts_with('#') {
-                Ok((value, following))
+                Ok((value, next_lines))
             } else {
                 Err(format!("unexpected text {line:?} after a quoted value"))
             };
@@ -103,7 +103,7 @@ fn quoted(text: &str, quote: char) -> Result<(String, &str), String> {
             'n' => value.push('\n'),
             'r' => value.push('\r'),
             't' => value.push('\t'),
-            // Not the start of a variable.
+            // Interpolation follows, and turns `$$` into a literal `$`.
             '$' => value.push_str("$$"),
             '\\' => value.push('\\'),
             _ => value.extend(['\\', escaped]),
@@ -116,10 +116,11 @@ fn quoted(text: &str, quote: char) -> Result<(String, &str), String> {
 mod tests {
     use super::*;
 
+    /// Parses with `SHELL=user` in the environment, and `EARLIER=file` from an earlier file.
     fn read(text: &str) -> Result<Values, String> {
         let lookup = |name: &str| (name == "SHELL").then(|| "user".to_owned());
-        let earlier = [("EARLIER".to_owned(), Some("file".to_owned()))];
-        parse(text, &lookup, &earlier.into())
+        let earlier_files = [("EARLIER".to_owned(), Some("file".to_owned()))];
+        parse(text, &lookup, &earlier_files.into())
     }
 
     #[test]

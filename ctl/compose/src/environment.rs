@@ -10,7 +10,7 @@ use crate::source::Dialect;
 pub(crate) fn environment(fields: &mut Fields) -> Vec<String> {
     let mut variables: BTreeMap<String, Option<String>> = BTreeMap::new();
     for item in fields.items("env_file") {
-        variables.extend(variables_of(&item, &variables));
+        variables.extend(read_env_file(&item, &variables));
     }
     let context = fields.item.context;
     let pairs = fields.get("environment").map_or_else(Vec::new, |item| {
@@ -26,14 +26,14 @@ pub(crate) fn environment(fields: &mut Fields) -> Vec<String> {
     }
     let variables = variables.into_iter().map(|(name, value)| match value {
         Some(value) => format!("{name}={value}"),
-        // In a spec, a name without a value removes that variable of the image.
+        // In a spec, a name without a value unsets the image's variable of that name.
         None => name,
     });
     variables.collect()
 }
 
 /// The variables of an entry of `env_file`.
-fn variables_of(
+fn read_env_file(
     item: &Item,
     earlier: &BTreeMap<String, Option<String>>,
 ) -> BTreeMap<String, Option<String>> {
@@ -58,7 +58,7 @@ fn variables_of(
     let parsed = context
         .read_variables(&file, |text| {
             if format.is_some() || context.input.dialect == Dialect::Stack {
-                raw(text, &|name| context.variable(name))
+                parse_raw(text, &|name| context.variable(name))
             } else {
                 dotenv::parse(text, &|name| context.variable(name), earlier)
             }
@@ -70,19 +70,19 @@ fn variables_of(
             BTreeMap::new()
         });
     let values = parsed.into_iter().filter_map(|(name, value)| {
-        // A name without a value copies that of the user, if there is one.
+        // A name without a value takes its value from the user's variables, or is dropped.
         let value = value.or_else(|| context.variable(&name))?;
         Some((name, Some(value)))
     });
     values.collect()
 }
 
-/// Values as they are written, with their quotes.
-fn raw(
+/// Parses the format of `docker run --env-file`, in which quotes are part of the value.
+fn parse_raw(
     text: &str,
-    local: &dyn Fn(&str) -> Option<String>,
+    lookup: &dyn Fn(&str) -> Option<String>,
 ) -> Result<BTreeMap<String, Option<String>>, String> {
-    let lines = syntax::env::lines(text, local)
+    let lines = syntax::env::lines(text, lookup)
         .map_err(|(line, problem)| format!("line {line}: {problem}"))?;
     let pairs = lines.into_iter().filter_map(|line| {
         let (name, value) = line.split_once('=')?;
@@ -100,7 +100,8 @@ pub(crate) fn labels(fields: &mut Fields) -> types::Labels {
             continue;
         };
         let file = context.resolve(&item.node.position.file, path);
-        match context.read_variables(&file, |text| raw(text, &|_| Some(String::new()))) {
+        // A label without a value is empty, and does not come from the environment.
+        match context.read_variables(&file, |text| parse_raw(text, &|_| Some(String::new()))) {
             Ok(pairs) => {
                 labels.extend(
                     pairs.into_iter().map(|(name, value)| (name, value.unwrap_or_default())),

@@ -19,7 +19,7 @@ pub(crate) struct Extends<'a> {
     context: &'a Context<'a>,
     variables: &'a Variables,
     /// Services of other files, which are read once.
-    others: RefCell<HashMap<PathBuf, Rc<Vec<Map>>>>,
+    services_by_file: RefCell<HashMap<PathBuf, Rc<Vec<Map>>>>,
 }
 
 /// The services among which a name is looked up, those of the last document first.
@@ -27,10 +27,11 @@ type Scope<'s> = Vec<&'s Map>;
 
 impl<'a> Extends<'a> {
     pub(crate) fn new(context: &'a Context<'a>, variables: &'a Variables) -> Self {
-        Self { context, variables, others: RefCell::default() }
+        Self { context, variables, services_by_file: RefCell::default() }
     }
 
-    /// Completes the services of a document. `None` if one extends something that does not exist.
+    /// Resolves `extends` in all services of a document. A base can also be in the `earlier`
+    /// documents. `None` after an error.
     pub(crate) fn apply(&self, document: &mut Node, earlier: Option<&Node>) -> Option<()> {
         let Value::Map(map) = &mut document.value else {
             return Some(());
@@ -43,21 +44,22 @@ impl<'a> Extends<'a> {
                 .into_iter()
                 .flatten()
                 .collect();
-        let mut complete = vec![];
+        let mut resolved = vec![];
         for (name, service) in services {
             if service.get("extends").is_some() {
-                let service = self.complete(name, service, &scope, &mut vec![])?;
-                complete.push((name.clone(), service));
+                let service = self.resolve_service(name, service, &scope, &mut vec![])?;
+                resolved.push((name.clone(), service));
             }
         }
         if let Some(Value::Map(services)) = map.get_mut("services").map(|node| &mut node.value) {
-            services.extend(complete);
+            services.extend(resolved);
         }
         Some(())
     }
 
-    /// The service with the settings of the one that it extends.
-    fn complete(
+    /// Merges a service over its base. `trail` has the position and service name of each `extends`
+    /// that led here, to detect cycles.
+    fn resolve_service(
         &self,
         name: &str,
         service: &Node,
@@ -95,39 +97,39 @@ impl<'a> Extends<'a> {
                 (base, file)
             }
         };
-        let other = file.map(|file| self.services(&item, file));
-        let found = match &other {
+        let file_services = file.map(|file| self.services(&item, file));
+        let base_service = match &file_services {
             None => self.find(&base, scope, trail),
-            Some(other) => self.find(&base, &other.as_deref()?.iter().rev().collect(), trail),
+            Some(maps) => self.find(&base, &maps.as_deref()?.iter().rev().collect(), trail),
         };
-        let Some(found) = found else {
+        let Some(base_service) = base_service else {
             item.error(format_args!("service {base:?} does not exist or is invalid"));
             return None;
         };
-        if let Err(problem) = self.context.budget.spend(found.count()) {
+        if let Err(problem) = self.context.budget.spend(base_service.count()) {
             item.error(problem);
             return None;
         }
         let mut path = vec!["services".to_owned(), name.to_owned()];
         let position = service.position.clone();
-        let merged = merge(found, own, &mut path, Dialect::Compose);
+        let merged = merge(base_service, own, &mut path, Dialect::Compose);
         Some(Node { position, ..merged })
     }
 
     fn find(&self, name: &str, scope: &Scope, trail: &mut Vec<(String, String)>) -> Option<Node> {
         let service = scope.iter().find_map(|services| services.get(name))?;
-        self.complete(name, service, scope, trail)
+        self.resolve_service(name, service, scope, trail)
     }
 
     /// The services of another file, one map for each document.
     fn services(&self, item: &Item, file: &str) -> Option<Rc<Vec<Map>>> {
         let path = self.context.resolve(&item.node.position.file, file);
-        if let Some(known) = self.others.borrow().get(&path) {
-            return Some(known.clone());
+        if let Some(cached) = self.services_by_file.borrow().get(&path) {
+            return Some(cached.clone());
         }
         let documents = files::parse(self.context, std::slice::from_ref(&path), None)?;
         let services = Rc::new(documents.services(self.context, self.variables));
-        self.others.borrow_mut().insert(path, services.clone());
+        self.services_by_file.borrow_mut().insert(path, services.clone());
         Some(services)
     }
 }

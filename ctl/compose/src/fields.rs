@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::node::{Map, Node, Value};
 
 /// Maximum length of a value in a message.
-const SHOWN_BYTES_MAX: usize = 100;
+const QUOTED_BYTES_MAX: usize = 100;
 
 /// Least similarity at which a known key is proposed for an unknown one.
 const SIMILARITY_MIN: f64 = 0.8;
@@ -31,13 +31,13 @@ impl<'a> Item<'a> {
         problems.error(&self.node.position, &self.path, message);
     }
 
-    /// Reports a key without effect, unless the user ignores it.
+    /// Reports an error for a key without effect, unless the user has passed `--ignore` for it.
     pub(crate) fn unsupported(&self, message: impl Display) {
         let problems = &self.context.problems;
         problems.unsupported(&self.node.position, &self.path, message);
     }
 
-    /// Warns of a key that Docker accepts, unless the user ignores it.
+    /// Only warns of a key without effect, because Docker accepts it. `--ignore` silences this.
     pub(crate) fn ignored(&self, message: impl Display) {
         if !self.context.problems.is_ignored(&self.path) {
             self.warning(message);
@@ -66,7 +66,7 @@ impl<'a> Item<'a> {
         text
     }
 
-    /// Parses the text. `parse` explains what is valid.
+    /// Parses the text, and reports the error of `parse`, which should say what is valid.
     pub(crate) fn parse<T, E: Display>(&self, parse: impl Fn(&str) -> Result<T, E>) -> Option<T> {
         let text = self.text()?;
         self.check(text, parse(text))
@@ -74,7 +74,7 @@ impl<'a> Item<'a> {
 
     /// Reports the error of a parser.
     pub(crate) fn check<T, E: Display>(&self, text: &str, result: Result<T, E>) -> Option<T> {
-        let report = |error| self.error(format_args!("invalid value {}: {error}", shown(text)));
+        let report = |error| self.error(format_args!("invalid value {}: {error}", quoted(text)));
         result.map_err(report).ok()
     }
 
@@ -121,7 +121,7 @@ impl<'a> Item<'a> {
         map.iter().map(|(key, node)| (key.as_str(), self.child(key, node))).collect()
     }
 
-    /// The values of a map whose keys are known. A key without a value has an empty map.
+    /// Starts to read a map with a fixed set of keys. A null value counts as an empty map.
     pub(crate) fn fields(&self) -> Option<Fields<'a>> {
         let map = match &self.node.value {
             Value::Map(map) => map,
@@ -166,10 +166,10 @@ pub(crate) fn split(text: &str) -> (String, Option<String>) {
     }
 }
 
-/// A value in a message.
-fn shown(text: &str) -> String {
-    if text.len() > SHOWN_BYTES_MAX {
-        format!("{:?}…", &text[..text.floor_char_boundary(SHOWN_BYTES_MAX)])
+/// Quotes a value for a message, and truncates it if it is long.
+fn quoted(text: &str) -> String {
+    if text.len() > QUOTED_BYTES_MAX {
+        format!("{:?}…", &text[..text.floor_char_boundary(QUOTED_BYTES_MAX)])
     } else {
         format!("{text:?}")
     }
@@ -183,7 +183,7 @@ pub(crate) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// The value of a key; `None` if it has none.
+    /// Marks a key as known, and returns its value; `None` if it is absent or null.
     pub(crate) fn get(&mut self, key: &'static str) -> Option<Item<'a>> {
         #[cfg(test)]
         crate::tests::reference::record(&self.item.path, key);
@@ -203,8 +203,7 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// Like [`Self::requested`], but also without the `usual` values, which select what happens
-    /// anyway.
+    /// Like [`Self::requested`], but also `None` for `usual` values, which select the default.
     fn unusual(&mut self, key: &'static str, usual: &[&str]) -> Option<Item<'a>> {
         let item = self.requested(key);
         item.filter(|item| item.node.text().is_none_or(|text| !usual.contains(&text)))
@@ -265,16 +264,16 @@ impl<'a> Fields<'a> {
         self.get(key)?.flag()
     }
 
-    /// One of several texts.
+    /// One of `choices`, in any case. An exact match wins, because `z` and `Z` are both choices.
     pub(crate) fn choice(
         &mut self,
         key: &'static str,
         choices: &[&'static str],
     ) -> Option<&'static str> {
         self.parse(key, |text| {
-            let same = choices.iter().copied().find(|choice| *choice == text);
+            let exact = choices.iter().copied().find(|choice| *choice == text);
             let mut others = choices.iter().copied();
-            let found = same.or_else(|| others.find(|other| other.eq_ignore_ascii_case(text)));
+            let found = exact.or_else(|| others.find(|other| other.eq_ignore_ascii_case(text)));
             found.ok_or_else(|| format!("use {}", choices.join(", ")))
         })
     }
@@ -316,7 +315,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The label of a service whose flag has the name of this key.
+/// The service label that a user probably means by an unknown key: `swarm.route` for `routes`.
 fn label_for(key: &str) -> Option<&'static str> {
     let name = format!("swarm.{}", key.replace('_', "-"));
     let is_meant = |label: &&str| *label == name || name.strip_suffix('s') == Some(label);

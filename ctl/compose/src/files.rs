@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::context::{Context, Variables, plain};
+use crate::context::{Context, Variables, normalize};
 use crate::extends::Extends;
 use crate::fields::Item;
 use crate::interpolate::interpolate;
@@ -17,7 +17,7 @@ use crate::yaml;
 const NAMES: [&str; 4] =
     ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
-/// Names of the file that changes it on one machine, whatever its own name is.
+/// Names of the override file, the preferred one first. Each goes with any name of the main file.
 const OVERRIDE_NAMES: [&str; 4] = [
     "compose.override.yml",
     "compose.override.yaml",
@@ -25,8 +25,7 @@ const OVERRIDE_NAMES: [&str; 4] = [
     "docker-compose.override.yaml",
 ];
 
-/// Name of the variable that lists the files.
-const FILES: &str = "COMPOSE_FILE";
+const FILES_VARIABLE: &str = "COMPOSE_FILE";
 
 /// Files that include each other can be this deep.
 const INCLUDES_MAX: usize = 16;
@@ -38,21 +37,22 @@ pub(crate) struct Documents {
     nodes: Vec<Node>,
 }
 
-/// The files of the user: those of the input or of a variable, or the ones of the directory. Adds the
-/// variables of their `.env`.
+/// Finds the compose files: from the input, else from `COMPOSE_FILE`, else by their usual names.
+/// Also loads the variables of the environment files that the user selects, or else of `.env`.
 pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
     let input = context.input;
-    let given = given_env_files(context);
-    context.add_env_files(&given);
+    let env_files = given_env_files(context);
+    context.add_env_files(&env_files);
     let start = project_directory(input).unwrap_or_else(|| input.directory.clone());
-    let is_listed = given.is_empty() && input.files.is_empty() && lists_files(context, &start);
-    if is_listed {
+    let dotenv_lists_files =
+        env_files.is_empty() && input.files.is_empty() && lists_files(context, &start);
+    if dotenv_lists_files {
         let paths = context.env_files_in(&start);
         context.add_env_files(&paths);
     }
     let names = if input.files.is_empty() {
         let separator = context.variable("COMPOSE_PATH_SEPARATOR").filter(|text| !text.is_empty());
-        context.setting(FILES, separator.as_deref().unwrap_or(":"))
+        context.compose_list(FILES_VARIABLE, separator.as_deref().unwrap_or(":"))
     } else {
         input.files.clone()
     };
@@ -62,12 +62,13 @@ pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
     };
     let paths =
         if names.is_empty() { search(context, &start)? } else { names.iter().map(path).collect() };
-    let first = paths.first().filter(|path| path.as_os_str() != "-");
-    let directory = first
-        .and_then(|first| first.parent())
+    let first_file = paths.first().filter(|path| path.as_os_str() != "-");
+    let directory = first_file
+        .and_then(|first_file| first_file.parent())
         .filter(|_| input.project_directory.is_none())
         .unwrap_or(&start);
-    if given.is_empty() && (!is_listed || directory != start) {
+    let has_read_dotenv = dotenv_lists_files && directory == start;
+    if env_files.is_empty() && !has_read_dotenv {
         let paths = context.env_files_in(directory);
         context.add_env_files(&paths);
     }
@@ -77,14 +78,14 @@ pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
 /// The directory at which relative paths start, if the user selects it.
 pub(crate) fn project_directory(input: &Input) -> Option<PathBuf> {
     let directory = input.project_directory.as_ref()?;
-    Some(plain(&input.directory.join(directory)))
+    Some(normalize(&input.directory.join(directory)))
 }
 
 /// The files that the user selects instead of `.env`.
 fn given_env_files(context: &Context) -> Vec<PathBuf> {
     let input = context.input;
     let names = if input.env_files.is_empty() {
-        context.setting("COMPOSE_ENV_FILES", ",")
+        context.compose_list("COMPOSE_ENV_FILES", ",")
     } else {
         input.env_files.clone()
     };
@@ -92,17 +93,18 @@ fn given_env_files(context: &Context) -> Vec<PathBuf> {
     paths.collect()
 }
 
-/// Whether the `.env` of the working directory selects the files. Otherwise it may belong to another program,
-/// in a directory below the application.
+/// Whether the `.env` in `directory` sets `COMPOSE_FILE`. If not, it must not be loaded yet: the
+/// application may be in a parent directory, and this `.env` may belong to another program.
 fn lists_files(context: &Context, directory: &Path) -> bool {
     if context.input.dialect != Dialect::Compose {
         return false;
     }
-    // Errors in other lines are only reported if the file belongs to the application.
-    let sets_files = |line: &&str| line.contains(FILES) && !line.trim_start().starts_with('#');
+    // The file is not parsed here, because its errors only count if it belongs to the application.
+    let sets_files =
+        |line: &&str| line.contains(FILES_VARIABLE) && !line.trim_start().starts_with('#');
     let found = context.read_variables(&directory.join(".env"), |text| {
         let lines = text.lines().filter(sets_files);
-        Ok(lines.map(|_| (FILES.to_owned(), None)).collect())
+        Ok(lines.map(|_| (FILES_VARIABLE.to_owned(), None)).collect())
     });
     found.is_ok_and(|found| !found.is_empty())
 }
@@ -120,11 +122,11 @@ fn search(context: &Context, start: &Path) -> Option<Vec<PathBuf>> {
         let Some(found) = paths.find(|path| context.has_file(path)) else {
             continue;
         };
-        let mut later = OVERRIDE_NAMES.iter().map(|name| directory.join(name));
+        let mut overrides = OVERRIDE_NAMES.iter().map(|name| directory.join(name));
         // Stacks skip the override file, whose settings are for the machine of a developer.
         let is_local = input.dialect == Dialect::Compose;
-        let later = later.find(|path| is_local && context.has_file(path));
-        return Some([found].into_iter().chain(later).collect());
+        let override_file = overrides.find(|path| is_local && context.has_file(path));
+        return Some([found].into_iter().chain(override_file).collect());
     }
     let directory = start.display().to_string();
     let message = format!("it has no {}: use {flag} FILE", NAMES[0]);
@@ -139,19 +141,19 @@ pub(crate) fn parse(
     directory: Option<PathBuf>,
 ) -> Option<Documents> {
     let first = paths.first()?;
-    let working = &context.input.directory;
+    let working_directory = &context.input.directory;
     let directory = directory.unwrap_or_else(|| {
         if first.as_os_str() == "-" {
-            working.clone()
+            working_directory.clone()
         } else {
-            first.parent().unwrap_or(working).to_owned()
+            first.parent().unwrap_or(working_directory).to_owned()
         }
     });
     let mut nodes = vec![];
     let mut is_complete = true;
     for path in paths {
         // Messages name the file relative to the working directory, as the user would write it.
-        let name = path.strip_prefix(working).unwrap_or(path).display().to_string();
+        let name = path.strip_prefix(working_directory).unwrap_or(path).display().to_string();
         let text = match context.read_text(path) {
             Ok(text) => text,
             Err(error) => {
@@ -183,7 +185,7 @@ impl Documents {
     pub(crate) fn name(&self, context: &Context) -> Option<String> {
         let mut names = self.nodes.iter().rev().filter_map(|node| node.get("name")?.text());
         let value = |name: &str| context.variable(name);
-        // An error is reported when all variables are replaced.
+        // An error is dropped here, because `merge` interpolates the name again and reports it.
         names.next().and_then(|name| interpolate(name, &value, &mut |_| {}).ok())
     }
 
@@ -234,7 +236,7 @@ fn replace_variables(context: &Context, variables: &Variables, document: &mut No
     if context.input.keeps_variables {
         return;
     }
-    let value = |name: &str| context.variable_of(name, variables);
+    let value = |name: &str| context.variable_or(name, variables);
     let Value::Map(map) = &mut document.value else {
         return;
     };
@@ -263,7 +265,7 @@ fn replace(
             });
             match replaced {
                 Ok(replaced) => *text = replaced,
-                Err(problem) => context.problems.unknown(position, &path.join("."), problem),
+                Err(problem) => context.problems.unresolved(position, &path.join("."), problem),
             }
         }
         Value::Null | Value::Text(_) => {}
@@ -320,11 +322,12 @@ fn include(
             for (name, object) in objects {
                 let merged = match own.get(&name) {
                     // The same file, included twice.
-                    Some(known) if known.position == object.position => continue,
-                    Some(known) if known.tag != Tag::Merge => continue,
-                    Some(known) => {
+                    Some(existing) if existing.position == object.position => continue,
+                    // With `!reset` or `!override`, the document discards the included object.
+                    Some(existing) if existing.tag != Tag::Merge => continue,
+                    Some(existing) => {
                         let mut path = vec![section.clone(), name.clone()];
-                        merge(object, known.clone(), &mut path, context.input.dialect)
+                        merge(object, existing.clone(), &mut path, context.input.dialect)
                     }
                     None => object,
                 };
@@ -352,8 +355,8 @@ fn included(item: &Item, variables: &Variables, trail: &mut Vec<PathBuf>) -> Opt
         (vec![item.text()?.to_owned()], None, vec![])
     };
     let paths: Vec<PathBuf> = paths.iter().map(|path| resolve(path)).collect();
-    if let Some(again) = paths.iter().find(|path| trail.contains(path)) {
-        item.error(format_args!("{} includes itself", again.display()));
+    if let Some(repeated) = paths.iter().find(|path| trail.contains(path)) {
+        item.error(format_args!("{} includes itself", repeated.display()));
         return None;
     }
     if trail.len() > INCLUDES_MAX {

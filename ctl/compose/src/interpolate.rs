@@ -3,7 +3,7 @@
 /// Maximum depth of defaults within defaults.
 const DEPTH_MAX: usize = 16;
 
-/// Maximum length of a text with its variables, in bytes. The largest config has less.
+/// Maximum length of the result, in bytes. It exceeds the size limit of a config.
 const BYTES_MAX: usize = 1 << 20;
 
 /// Replaces the variables of a text. `missing` receives the names of those without value and default.
@@ -27,14 +27,14 @@ struct Template<'t> {
 }
 
 impl<'t> Template<'t> {
-    /// Processes the text up to its end or, in a default, up to the brace that closes it. The output only
-    /// receives the text if `is_used`.
+    /// Processes the text up to its end or, in a default, up to the closing brace. `is_used` is
+    /// false in a branch that is only parsed, such as the default of a variable that is set.
     fn expand(&mut self, is_used: bool, depth: usize) -> Result<(), String> {
         if depth > DEPTH_MAX {
             return Err(format!("defaults are nested deeper than {DEPTH_MAX} levels"));
         }
         // Braces within a default, such as those of a Go template.
-        let mut open = 0_usize;
+        let mut open_braces = 0_usize;
         loop {
             let is_special = |c: char| c == '$' || (depth > 0 && matches!(c, '{' | '}'));
             let Some(at) = self.rest.find(is_special) else {
@@ -50,13 +50,13 @@ impl<'t> Template<'t> {
             self.rest = &special[1..];
             match special.as_bytes()[0] {
                 b'$' => self.variable(is_used, depth)?,
-                b'}' if open == 0 => return Ok(()),
+                b'}' if open_braces == 0 => return Ok(()),
                 b'}' => {
-                    open -= 1;
+                    open_braces -= 1;
                     self.push("}", is_used)?;
                 }
                 _ => {
-                    open += 1;
+                    open_braces += 1;
                     self.push("{", is_used)?;
                 }
             }
@@ -70,23 +70,24 @@ impl<'t> Template<'t> {
             return self.push("$", is_used);
         }
         let Some(rest) = self.rest.strip_prefix('{') else {
-            return match self.name() {
-                Some(name) => self.value_of(name, is_used),
+            return match self.take_name() {
+                Some(name) => self.push_variable(name, is_used),
                 // Regular expressions and password hashes have a plain `$`.
                 None => self.push("$", is_used),
             };
         };
         self.rest = rest;
         let problem = "${ must be followed by the name of a variable: write $$ for a plain $";
-        let name = self.name().ok_or(problem)?;
+        let name = self.take_name().ok_or(problem)?;
         if let Some(rest) = self.rest.strip_prefix('}') {
             self.rest = rest;
-            return self.value_of(name, is_used);
+            return self.push_variable(name, is_used);
         }
-        let ignores_empty = self.rest.strip_prefix(':');
-        let operator = ignores_empty.unwrap_or(self.rest);
+        // With a colon before the operator, an empty variable counts as unset.
+        let after_colon = self.rest.strip_prefix(':');
+        let operator = after_colon.unwrap_or(self.rest);
         let value = if is_used { (self.value)(name) } else { None };
-        let value = value.filter(|value| ignores_empty.is_none() || !value.is_empty());
+        let value = value.filter(|value| after_colon.is_none() || !value.is_empty());
         self.rest = operator.get(1..).unwrap_or_default();
         match operator.as_bytes().first() {
             Some(b'-') => {
@@ -109,7 +110,7 @@ impl<'t> Template<'t> {
         }
     }
 
-    fn name(&mut self) -> Option<&'t str> {
+    fn take_name(&mut self) -> Option<&'t str> {
         let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let end = self.rest.find(|c| !is_part(c)).unwrap_or(self.rest.len());
         let (name, rest) = self.rest.split_at(end);
@@ -120,7 +121,7 @@ impl<'t> Template<'t> {
         Some(name)
     }
 
-    fn value_of(&mut self, name: &str, is_used: bool) -> Result<(), String> {
+    fn push_variable(&mut self, name: &str, is_used: bool) -> Result<(), String> {
         if !is_used {
             return Ok(());
         }
@@ -148,6 +149,7 @@ impl<'t> Template<'t> {
 mod tests {
     use super::*;
 
+    /// The interpolated text, followed by the names of the variables that were reported as missing.
     fn outcome(text: &str) -> Result<String, String> {
         let value = |name: &str| match name {
             "V" => Some("1.2".to_owned()),

@@ -1,4 +1,4 @@
-//! Reads compose files: text in, and a typed, checked [`Project`] or all errors with their positions out.
+//! Reads compose files into a typed, checked [`Project`], or returns all errors with positions.
 //!
 //! The crate has no I/O of its own: a [`Source`] gives it files and variables. A file passes these steps:
 //!

@@ -14,31 +14,31 @@ use crate::fields::{Fields, Item};
 pub(crate) fn of_deploy(fields: &mut Fields) -> (ResourceRequirements, Vec<Device>) {
     let mut resources = ResourceRequirements::default();
     let mut devices = vec![];
-    let Some(mut both) = fields.get("resources").and_then(|item| item.fields()) else {
+    let Some(mut section) = fields.get("resources").and_then(|item| item.fields()) else {
         return (resources, devices);
     };
-    if let Some(mut limits) = both.get("limits").and_then(|item| item.fields()) {
-        let set = &mut resources.limits;
-        set.nano_cpus = limits.parse("cpus", nano_cpus).unwrap_or_default();
-        set.memory_bytes = limits.bytes("memory").unwrap_or_default();
-        set.pids = limits.parse("pids", limit).unwrap_or_default();
+    if let Some(mut limits) = section.get("limits").and_then(|item| item.fields()) {
+        let amounts = &mut resources.limits;
+        amounts.nano_cpus = limits.parse("cpus", nano_cpus).unwrap_or_default();
+        amounts.memory_bytes = limits.bytes("memory").unwrap_or_default();
+        amounts.pids = limits.parse("pids", limit).unwrap_or_default();
         limits.finish();
     }
-    if let Some(mut reserved) = both.get("reservations").and_then(|item| item.fields()) {
-        let set = &mut resources.reservations;
-        set.nano_cpus = reserved.parse("cpus", nano_cpus).unwrap_or_default();
-        set.memory_bytes = reserved.bytes("memory").unwrap_or_default();
+    if let Some(mut reserved) = section.get("reservations").and_then(|item| item.fields()) {
+        let amounts = &mut resources.reservations;
+        amounts.nano_cpus = reserved.parse("cpus", nano_cpus).unwrap_or_default();
+        amounts.memory_bytes = reserved.bytes("memory").unwrap_or_default();
         for item in reserved.items("generic_resources") {
-            set.generic.0.extend(generic(&item));
+            amounts.generic.0.extend(generic_resource(&item));
         }
         devices = reserved.items("devices").iter().flat_map(gpus).collect();
         reserved.finish();
     }
-    both.finish();
+    section.finish();
     (resources, devices)
 }
 
-fn generic(item: &Item) -> Option<(String, u64)> {
+fn generic_resource(item: &Item) -> Option<(String, u64)> {
     let mut fields = item.fields()?;
     let spec = fields.required("discrete_resource_spec");
     fields.finish();
@@ -49,7 +49,7 @@ fn generic(item: &Item) -> Option<(String, u64)> {
     Some(amount)
 }
 
-/// Unlimited is -1 for containers, and 0 in a spec.
+/// Parses a count. Compose files write -1 for unlimited, which is 0 in a spec.
 fn limit(text: &str) -> Result<u64, String> {
     match text {
         "-1" => Ok(0),
@@ -76,21 +76,21 @@ pub(crate) fn of_container(fields: &mut Fields, resources: &mut ResourceRequirem
     let pids = fields.parse("pids_limit", limit);
     let limits = &mut resources.limits;
     let reserved = &mut resources.reservations.memory_bytes;
-    same(fields, "cpus", "limits.cpus", &mut limits.nano_cpus, cpus.or(quota));
-    same(fields, "mem_limit", "limits.memory", &mut limits.memory_bytes, memory);
-    same(fields, "pids_limit", "limits.pids", &mut limits.pids, pids);
-    same(fields, "mem_reservation", "reservations.memory", reserved, reservation);
+    set_and_compare(fields, "cpus", "limits.cpus", &mut limits.nano_cpus, cpus.or(quota));
+    set_and_compare(fields, "mem_limit", "limits.memory", &mut limits.memory_bytes, memory);
+    set_and_compare(fields, "pids_limit", "limits.pids", &mut limits.pids, pids);
+    set_and_compare(fields, "mem_reservation", "reservations.memory", reserved, reservation);
     resources.swap_bytes =
         fields.get("memswap_limit").and_then(|item| swap(&item, limits.memory_bytes));
     resources.memory_swappiness = fields.number("mem_swappiness");
     resources.cpu.shares = fields.number("cpu_shares").unwrap_or_default();
     resources.cpu.cpuset_cpus = fields.text("cpuset");
     if let Some(block_io) = fields.get("blkio_config").and_then(|item| item.fields()) {
-        of_block_devices(block_io, resources);
+        read_block_io(block_io, resources);
     }
 }
 
-fn of_block_devices(mut block_io: Fields, resources: &mut ResourceRequirements) {
+fn read_block_io(mut block_io: Fields, resources: &mut ResourceRequirements) {
     resources.block_io.weight = block_io.number("weight").unwrap_or_default();
     for (key, kind) in [
         ("device_read_bps", BlockIoKind::ReadBytes),
@@ -117,24 +117,24 @@ fn of_block_devices(mut block_io: Fields, resources: &mut ResourceRequirements) 
     block_io.finish();
 }
 
-/// Sets a value from `key`, and reports a conflict with the `other` key in `deploy.resources`.
-fn same<T: Copy + Default + PartialEq + Display>(
+/// Stores the value of `key`. Reports an error if `deploy_key` has already set a different value.
+fn set_and_compare<T: Copy + Default + PartialEq + Display>(
     fields: &Fields,
     key: &str,
-    other: &str,
+    deploy_key: &str,
     value: &mut T,
-    given: Option<T>,
+    new_value: Option<T>,
 ) {
-    let Some(given) = given else { return };
-    if *value != T::default() && *value != given {
+    let Some(new_value) = new_value else { return };
+    if *value != T::default() && *value != new_value {
         fields.item.error(format_args!(
-            "{key:?} and \"deploy.resources.{other}\" have different values: remove one of them"
+            "{key:?} and \"deploy.resources.{deploy_key}\" have different values: remove one of them"
         ));
     }
-    *value = given;
+    *value = new_value;
 }
 
-/// Converts `memswap_limit`, the sum of memory and swap, to the swap alone.
+/// Converts `memswap_limit`, the sum of memory and swap, to swap alone. -1 is unlimited, 0 unset.
 fn swap(item: &Item, memory_bytes: u64) -> Option<i64> {
     if item.node.text() == Some("-1") {
         return Some(-1);

@@ -17,15 +17,16 @@ use crate::source::Dialect;
 /// Settings of a local container, in addition to those of the task.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Local {
-    /// Without its task and the networks of the project. `links` and `volumes_from` name services.
+    /// Lacks the task and the networks of the project, which `Project::container` adds. Its `links`
+    /// and `volumes_from` still name services, not containers.
     pub(crate) spec: LocalSpec,
-    /// The services whose namespaces it joins, instead of the modes of the spec.
+    /// The service in `network_mode: service:NAME`; the next two fields are for `pid` and `ipc`.
     pub(crate) network_of: Option<String>,
     pub(crate) pid_of: Option<String>,
     pub(crate) ipc_of: Option<String>,
     /// Links to containers outside of the project.
     pub(crate) external_links: Vec<String>,
-    /// Driver of the volumes without a name; can be empty.
+    /// Driver of anonymous volumes; empty for the default.
     pub(crate) volume_driver: String,
 }
 
@@ -37,7 +38,8 @@ impl Local {
         self.network_of.is_none() && (*mode == NetworkMode::Listed || is_default)
     }
 
-    /// Sets the MAC address on the network that the mode names.
+    /// Sets the MAC address on the network that `network_mode` names. Only an endpoint can hold the
+    /// address, so the network moves from the mode to the list of endpoints.
     pub(crate) fn set_mac_address(&mut self, mac_address: String) {
         let mode = &mut self.spec.network_mode;
         if matches!(mode, NetworkMode::Bridge | NetworkMode::Named(_)) {
@@ -54,12 +56,12 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
     let exposed = fields.items("expose");
     let exposed = exposed.iter().filter_map(|item| item.parse(syntax::port::exposed));
     let exposed_ports = exposed.flatten().collect();
-    let (network_mode, network_of) = shared(fields, "network_mode");
+    let (network_mode, network_of) = namespace_mode(fields, "network_mode");
     if fields.item.context.input.dialect == Dialect::Stack {
         return of_stack(network_mode);
     }
-    let (pid_mode, pid_of) = shared::<PidMode>(fields, "pid");
-    let (ipc_mode, ipc_of) = shared(fields, "ipc");
+    let (pid_mode, pid_of) = namespace_mode::<PidMode>(fields, "pid");
+    let (ipc_mode, ipc_of) = namespace_mode(fields, "ipc");
     let (ports, port_ranges) = ports::of_node(fields);
     let driver = fields.requested("volume_driver").and_then(|item| item.text());
     let spec = LocalSpec {
@@ -120,7 +122,7 @@ fn of_stack(network_mode: NetworkMode) -> Local {
 }
 
 /// Reads the mode of a namespace, or the name in `service:NAME`.
-fn shared<T>(fields: &mut Fields, key: &'static str) -> (T, Option<String>)
+fn namespace_mode<T>(fields: &mut Fields, key: &'static str) -> (T, Option<String>)
 where
     T: Default + FromStr<Err: Display>,
 {

@@ -17,8 +17,7 @@ use crate::mounts;
 use crate::node::{Map, Node, Tag, Value};
 use crate::source::Dialect;
 
-/// Merges a value into an earlier one, which it follows in a file or extends. `path` has the keys that
-/// lead to it.
+/// Merges `over` into `base`, the earlier value at the keys of `path`.
 pub(crate) fn merge(base: Node, over: Node, path: &mut Vec<String>, dialect: Dialect) -> Node {
     let keys: Vec<&str> = path.iter().map(String::as_str).collect();
     let rule = rule(&keys, dialect);
@@ -26,10 +25,10 @@ pub(crate) fn merge(base: Node, over: Node, path: &mut Vec<String>, dialect: Dia
         return without_tags(over);
     }
     let (base, over) = match rule {
-        Rule::Pairs => (keyed(base, pair), keyed(over, pair)),
-        Rule::Names => (keyed(base, name), keyed(over, name)),
+        Rule::Pairs => (list_to_map(base, pair), list_to_map(over, pair)),
+        Rule::Names => (list_to_map(base, name), list_to_map(over, name)),
         Rule::Build => (with_context(base), with_context(over)),
-        Rule::Texts => (listed(base), listed(over)),
+        Rule::Texts => (text_to_list(base), text_to_list(over)),
         Rule::Hosts if base.map().is_some() && over.map().is_some() => (base, over),
         Rule::Hosts => (host_list(base), host_list(over)),
         Rule::Replace
@@ -54,6 +53,7 @@ pub(crate) fn merge(base: Node, over: Node, path: &mut Vec<String>, dialect: Dia
     without_tags(Node { position, tag: Tag::Merge, value })
 }
 
+/// Converts the short syntax of `build`, a text, to a map with the key `context`.
 fn with_context(node: Node) -> Node {
     match node.value {
         Value::Text(_) => Node {
@@ -81,12 +81,13 @@ enum Rule {
     Hosts,
     /// A text is the value of the key `context`.
     Build,
+    /// Items with the same [`crate::ports::merge_key`] replace each other.
     Ports,
-    /// By their path in the container.
+    /// Items with the same path in the container replace each other.
     Volumes,
-    /// Also by their path in the container.
+    /// Merged like [`Rule::Volumes`].
     Devices,
-    /// Secrets and configs.
+    /// Secrets and configs with the same [`content_key`] replace each other.
     Sources,
 }
 
@@ -98,8 +99,8 @@ fn rule(path: &[&str], dialect: Dialect) -> Rule {
             ["environment" | "labels" | "sysctls" | "annotations"] | ["deploy", "labels"] => {
                 Rule::Pairs
             }
-            // A later entry without a value also replaces the earlier one: it selects the user's
-            // value.
+            // A later entry replaces the earlier one even if it has no value, because a variable
+            // without a value selects the user's value.
             ["environment" | "labels" | "sysctls" | "annotations", _] => Rule::Replace,
             ["build"] => Rule::Build,
             ["build", "args" | "labels" | "additional_contexts" | "ssh"] => Rule::Pairs,
@@ -114,6 +115,7 @@ fn rule(path: &[&str], dialect: Dialect) -> Rule {
             ["secrets" | "configs"] => Rule::Sources,
             _ => Rule::Append,
         },
+        // In a stack, a later network, volume, secret or config replaces the earlier one whole.
         [_, _] if is_stack => Rule::Replace,
         ["networks", _, "ipam", "config"] => Rule::Replace,
         [_, _, "labels" | "driver_opts"] => Rule::Pairs,
@@ -121,7 +123,7 @@ fn rule(path: &[&str], dialect: Dialect) -> Rule {
     }
 }
 
-/// Options of one log driver mean nothing to another.
+/// Whether a later file changes the log driver, so that the earlier options must be dropped.
 fn is_other_driver(path: &[&str], earlier: &Map, later: &Map) -> bool {
     let driver = |map: &Map| map.get("driver").and_then(Node::text).map(str::to_owned);
     let drivers = (driver(earlier), driver(later));
@@ -141,8 +143,8 @@ fn merge_maps(mut earlier: Map, later: Map, path: &mut Vec<String>, dialect: Dia
                 entry.insert(without_tags(node));
             }
             Entry::Occupied(mut entry) => {
-                let nothing = Node::new(&node.position, Value::Null);
-                let base = std::mem::replace(entry.get_mut(), nothing);
+                let placeholder = Node::new(&node.position, Value::Null);
+                let base = std::mem::replace(entry.get_mut(), placeholder);
                 entry.insert(merge(base, node, path, dialect));
             }
         }
@@ -167,10 +169,10 @@ fn merge_lists(earlier: Vec<Node>, later: Vec<Node>, rule: Rule, dialect: Dialec
             Rule::Ports => crate::ports::merge_key(&item, dialect),
             Rule::Volumes => mounts::target(&item),
             Rule::Devices => device_path(&item),
-            Rule::Sources => source(&item, dialect),
+            Rule::Sources => content_key(&item, dialect),
             _ => item.text().map(str::to_owned),
         };
-        // Items without a key are never the same.
+        // An item without a key gets its unique index instead, so it never replaces another.
         merged.insert(key.ok_or(index), item);
     }
     merged.into_values().collect()
@@ -188,16 +190,15 @@ fn device_path(item: &Node) -> Option<String> {
     Some(path.to_owned())
 }
 
-/// The name of a secret or config, or the file that contains it.
-fn source(item: &Node, dialect: Dialect) -> Option<String> {
+/// Identifies a secret or config: by its target in `docker compose`, if set; else by its source.
+fn content_key(item: &Node, dialect: Dialect) -> Option<String> {
     let text = |key| item.get(key).and_then(Node::text);
     let target = text("target").filter(|_| dialect == Dialect::Compose);
     let name = item.text().or(target).or_else(|| text("source"));
     name.map(str::to_owned)
 }
 
-/// Converts a list to a map.
-fn keyed(node: Node, entry: fn(&str, &Node) -> (String, Value)) -> Node {
+fn list_to_map(node: Node, entry: fn(&str, &Node) -> (String, Value)) -> Node {
     let Node { position, tag, value } = node;
     let value = match value {
         Value::List(items) if items.iter().all(|item| item.text().is_some()) => {
@@ -223,8 +224,7 @@ fn name(text: &str, _: &Node) -> (String, Value) {
     (text.to_owned(), Value::Null)
 }
 
-/// Converts a text to a list.
-fn listed(node: Node) -> Node {
+fn text_to_list(node: Node) -> Node {
     match node.value {
         Value::Text(_) => {
             Node { position: node.position.clone(), tag: node.tag, value: Value::List(vec![node]) }
@@ -261,8 +261,8 @@ fn without_tags(mut node: Node) -> Node {
         Value::Map(map) => {
             map.retain(|_, value| value.tag != Tag::Reset);
             for value in map.values_mut() {
-                let nothing = Node::new(&value.position, Value::Null);
-                *value = without_tags(std::mem::replace(value, nothing));
+                let placeholder = Node::new(&value.position, Value::Null);
+                *value = without_tags(std::mem::replace(value, placeholder));
             }
         }
         Value::List(items) => {

@@ -1,4 +1,4 @@
-//! Volumes, paths of the host and temporary file systems of a service.
+//! Volumes, bind mounts and tmpfs mounts of a service.
 
 use types::container_spec::{BindRecursive, Mount, MountKind, Propagation, Relabel};
 
@@ -20,7 +20,7 @@ fn tmpfs_mount(item: &Item) -> Option<Mount> {
     if item.context.input.dialect != Dialect::Stack {
         return Some(mount);
     }
-    // Docker ignores the whole key in a stack.
+    // `docker stack deploy` ignores the key `tmpfs`, so both outcomes below warn the user.
     if let Some(option) = mount.tmpfs_options.first() {
         item.ignored(format_args!("it has no effect: services lack the option {option:?}"));
         return None;
@@ -31,22 +31,22 @@ fn tmpfs_mount(item: &Item) -> Option<Mount> {
 
 fn mount(item: &Item) -> Option<Mount> {
     let mut mount = match item.node.map() {
-        None => short(item)?,
-        Some(_) => long(item)?,
+        None => short_syntax(item)?,
+        Some(_) => long_syntax(item)?,
     };
     if let Err(error) = mount.target.value() {
         item.error(error);
     }
     let is_local = item.context.input.dialect == Dialect::Compose;
     if mount.kind == MountKind::Bind && item.node.map().is_none() {
-        // On a node of a swarm, a missing directory is a mistake.
+        // The short syntax creates a missing source locally, but not on the nodes of a swarm.
         mount.bind.create_mountpoint = is_local;
     }
     Some(mount)
 }
 
 /// Parses `[SOURCE:]TARGET[:OPTIONS]`. A source that is a path starts with `/`, `.` or `~`.
-fn short(item: &Item) -> Option<Mount> {
+fn short_syntax(item: &Item) -> Option<Mount> {
     let text = &without_unknown_options(item, item.text()?);
     let Some((source, rest)) = text.split_once(':').filter(|(source, _)| is_path(source)) else {
         return item.check(text, syntax::volume::volume(text));
@@ -59,8 +59,9 @@ fn short(item: &Item) -> Option<Mount> {
             item.check(text, Err("the path in the container must be absolute"))
         };
     }
+    // The parser only accepts absolute sources, so `/` stands in for the real one.
     let mount = item.check(text, syntax::volume::volume(&format!("/:{rest}")))?;
-    Some(Mount { source: path(item, source), ..mount })
+    Some(Mount { source: host_path(item, source), ..mount })
 }
 
 /// Removes unknown options with a warning, because Docker ignores them too.
@@ -87,13 +88,13 @@ fn is_path(source: &str) -> bool {
     source.starts_with(['/', '.', '~'])
 }
 
-fn path(item: &Item, path: &str) -> String {
+fn host_path(item: &Item, path: &str) -> String {
     let file = &item.node.position.file;
     let path = item.context.resolve(file, path);
     path.to_string_lossy().into_owned()
 }
 
-fn long(item: &Item) -> Option<Mount> {
+fn long_syntax(item: &Item) -> Option<Mount> {
     let mut fields = item.fields()?;
     fields.required("type")?;
     let kind = match fields.choice("type", &["volume", "bind", "tmpfs", "image"])? {
@@ -115,7 +116,7 @@ fn long(item: &Item) -> Option<Mount> {
             item.error("a bind mount needs a source: a path of the host");
             source
         }
-        MountKind::Bind => path(item, &source),
+        MountKind::Bind => host_path(item, &source),
         MountKind::Volume | MountKind::Tmpfs | MountKind::Image => source,
     };
     // This key is accepted and ignored, because it only has an effect on macOS.
@@ -125,7 +126,7 @@ fn long(item: &Item) -> Option<Mount> {
     Some(mount)
 }
 
-/// The options of each type, which other types reject.
+/// Reads the section with the options of the mount's type, and rejects those of other types.
 fn options(fields: &mut Fields, mount: &mut Mount) {
     for (key, kind) in [
         ("bind", MountKind::Bind),

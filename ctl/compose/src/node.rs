@@ -59,7 +59,7 @@ impl Node {
         self.map()?.get(key)
     }
 
-    /// Number of values, including this one.
+    /// The cost of this tree in a `yaml::Budget`: one for each value, and more for long texts.
     pub(crate) fn count(&self) -> usize {
         1 + match &self.value {
             Value::Null => 0,

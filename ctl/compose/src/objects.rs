@@ -29,7 +29,7 @@ pub(crate) struct Volume {
 #[derive(Clone, Debug)]
 pub(crate) struct Content {
     pub(crate) spec: ContentSpec,
-    /// `None` if a driver provides it, or if it can only be mounted.
+    /// `None` if a driver provides it, if `path` is a directory, or if the input skips contents.
     pub(crate) data: Option<SecretBytes>,
     /// The file that contains it.
     pub(crate) path: Option<String>,
@@ -42,12 +42,12 @@ pub(crate) struct Network {
     pub(crate) driver: Option<NetworkDriver>,
 }
 
-/// The needed objects of a section.
+/// Reads the objects of a top-level section whose keys pass `is_needed`.
 pub(crate) fn objects<'a, T>(
     root: &mut Fields<'a>,
     section: &'static str,
     is_needed: impl Fn(&str) -> bool,
-    spec: impl Fn(&mut Fields<'a>) -> T,
+    read_spec: impl Fn(&mut Fields<'a>) -> T,
 ) -> Vec<Object<T>> {
     let entries = root.get(section).map_or_else(Vec::new, |item| item.entries());
     let needed = entries.into_iter().filter(|(key, _)| is_needed(key));
@@ -56,14 +56,14 @@ pub(crate) fn objects<'a, T>(
         let name = fields.text("name");
         let (is_external, name) = external(&mut fields, name);
         let spec = if is_external {
-            conflicts(&item);
+            reject_external_settings(&item);
             let is_local = item.context.input.dialect == Dialect::Compose;
             if is_local && matches!(section, "secrets" | "configs") {
                 item.error("only services of a swarm can use external ones: use \"file\"");
             }
             None
         } else {
-            let spec = spec(&mut fields);
+            let spec = read_spec(&mut fields);
             fields.finish();
             Some(spec)
         };
@@ -83,16 +83,16 @@ fn external(fields: &mut Fields, name: String) -> (bool, String) {
     let Some(mut inner) = item.fields() else {
         return (true, name);
     };
-    let other = inner.text("name");
+    let inner_name = inner.text("name");
     inner.finish();
-    if !name.is_empty() && !other.is_empty() {
+    if !name.is_empty() && !inner_name.is_empty() {
         item.error("the name is set twice: remove \"external.name\"");
     }
-    (true, if name.is_empty() { other } else { name })
+    (true, if name.is_empty() { inner_name } else { name })
 }
 
-/// Reports settings of an object that exists already.
-fn conflicts(item: &Item) {
+/// An external object exists already, so any key except its name would have no effect.
+fn reject_external_settings(item: &Item) {
     for (key, value) in item.entries() {
         if !matches!(key, "name" | "external") && !key.starts_with("x-") {
             let message = "it has no effect on an external object: remove it or \"external\"";
@@ -110,6 +110,7 @@ pub(crate) fn network(fields: &mut Fields) -> Network {
         let message = format!("driver option encrypted: {other:?} must be true or false");
         fields.item.error(message);
     }
+    // `default` is valid, and means the same as no driver.
     let driver = fields.parse("driver", |text| {
         let mut drivers = NetworkDriver::ALL.into_iter();
         let found = drivers.find(|driver| driver.to_string() == text);
@@ -195,8 +196,8 @@ pub(crate) fn config(fields: &mut Fields) -> Content {
 /// `driver`, it has none of them.
 fn content(fields: &mut Fields, bytes_max: usize, driver: Option<Driver>) -> Content {
     let sources = ["file", "environment", "content"].map(|key| fields.get(key));
-    let count = sources.iter().flatten().count();
-    if count != usize::from(driver.is_none()) {
+    let needs_source = driver.is_none();
+    if sources.iter().flatten().count() != usize::from(needs_source) {
         let message =
             "exactly one of \"file\", \"environment\", \"content\" and \"external\" is required";
         fields.item.error(message);
@@ -212,6 +213,7 @@ fn content(fields: &mut Fields, bytes_max: usize, driver: Option<Driver>) -> Con
         let path = path.as_ref()?;
         let read = context.read(path, bytes_max);
         let report = |error: std::io::Error| {
+            // A local container can bind-mount a directory, so it needs no data.
             if !is_local || error.kind() != std::io::ErrorKind::IsADirectory {
                 item.error(format_args!("{}: {error}", path.display()));
             }

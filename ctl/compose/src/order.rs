@@ -11,7 +11,7 @@ use crate::service::Service;
 use crate::source::Dialect;
 
 impl Project {
-    /// The services whose images the build of a service needs, each after those that it needs itself.
+    /// The services whose images must be built before that of `service`, in the order of building.
     ///
     /// # Errors
     /// If one of them cannot be built, or they need each other.
@@ -27,21 +27,22 @@ impl Project {
                 order.extend(trail.pop());
                 continue;
             };
-            let failed = |problem: &str| {
-                let own = &current.name;
-                format!("services.{own}.build.additional_contexts: service {name:?} {problem}")
+            let error_message = |problem: &str| {
+                let key = &current.name;
+                format!("services.{key}.build.additional_contexts: service {name:?} {problem}")
             };
             match self.services.iter().find(|other| other.name == *name) {
-                None => return Err(failed("does not exist, or needs --profile")),
+                None => return Err(error_message("does not exist, or needs --profile")),
                 Some(other) if other.build.is_none() => {
-                    return Err(failed("has no section build: use docker-image://IMAGE"));
+                    return Err(error_message("has no section build: use docker-image://IMAGE"));
                 }
                 Some(_) if trail.iter().any(|waiting| waiting.name == *name) => {
-                    return Err(failed("needs this image itself"));
+                    return Err(error_message("needs this image itself"));
                 }
                 Some(other) => trail.push(other),
             }
         }
+        // The last entry is `service` itself.
         order.pop();
         Ok(order)
     }
@@ -74,19 +75,20 @@ impl Project {
     }
 }
 
-/// Returns the groups of services, and those that wait for each other.
+/// Sorts services topologically into groups that can start together. Also returns, by name, the
+/// services that can never start, because they are in a cycle or depend on one.
 fn levels(services: &[Service]) -> (Vec<Vec<&Service>>, BTreeMap<&str, &Service>) {
     let names: BTreeSet<&str> = services.iter().map(|service| service.name.as_str()).collect();
     // Services with the names of those that they wait for.
     let mut waiting: Vec<(&Service, BTreeSet<&str>)> = vec![];
     let mut dependents: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (index, service) in services.iter().enumerate() {
-        let known: BTreeSet<&str> =
+        let dependencies: BTreeSet<&str> =
             service.local_dependencies().filter(|name| names.contains(name)).collect();
-        for name in &known {
+        for name in &dependencies {
             dependents.entry(name).or_default().push(index);
         }
-        waiting.push((service, known));
+        waiting.push((service, dependencies));
     }
     let mut levels = vec![];
     let mut ready: BTreeSet<usize> = waiting
@@ -122,7 +124,7 @@ impl Service {
         [&local.network_of, &local.pid_of, &local.ipc_of].into_iter().filter_map(Option::as_deref)
     }
 
-    /// Names of the services to whose containers its own ones refer, so that they are replaced together.
+    /// Names of the services whose containers it refers to. It is replaced whenever they are.
     pub fn references(&self) -> impl Iterator<Item = &str> {
         let named = self
             .local
@@ -153,8 +155,8 @@ impl Service {
     }
 }
 
-/// Reports dependencies that can never be fulfilled. A stack runs without them, because `docker stack deploy`
-/// ignores all.
+/// Reports dependencies that can never be fulfilled. Missing services and cycles are only warnings
+/// in a stack, because `docker stack deploy` ignores `depends_on`; these dependencies are removed.
 pub(crate) fn check(context: &Context, project: &mut Project) {
     let is_stack = context.input.dialect == Dialect::Stack;
     let locate = |service: &Service, name: &str| {
@@ -220,7 +222,7 @@ pub(crate) fn check(context: &Context, project: &mut Project) {
 /// A service that waits for itself, and the names that lead from it back to it.
 fn cycle<'s>(circular: &BTreeMap<&'s str, &'s Service>) -> Option<(&'s Service, Vec<&'s str>)> {
     let mut service = *circular.values().next()?;
-    // Each of them waits for another one, so this ends at a service that was there before.
+    // Each service in `circular` waits for another one in it, so this walk must repeat a service.
     let mut trail: Vec<&str> = vec![];
     while !trail.contains(&service.name.as_str()) {
         trail.push(&service.name);

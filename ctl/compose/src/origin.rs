@@ -43,8 +43,8 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Fields of services in Docker's JSON, without `TaskTemplate`, and their keys in the files. The first
-/// one that a field starts with applies.
+/// Prefixes of fields in Docker's JSON of a service, without `TaskTemplate`, each with its key in
+/// the compose files. The first matching prefix applies.
 const FIELDS: &[(&str, &str)] = &[
     ("ContainerSpec.Image", "image"),
     ("ContainerSpec.Labels", "labels"),
@@ -115,17 +115,18 @@ impl Project {
     }
 }
 
-/// The position of the last key of a path that exists, or below it the value that contains a text.
+/// Follows `path` as far as its keys exist. If a child of that node has `value` as its key or
+/// contains it, returns the origin of the child, and otherwise that of the node.
 pub(crate) fn locate(tree: &Node, path: &[&str], value: Option<&str>) -> Origin {
     let mut node = tree;
-    let mut found = vec![];
+    let mut keys = vec![];
     for key in path {
         let Some(next) = node.get(key) else { break };
         node = next;
-        found.push((*key).to_owned());
+        keys.push((*key).to_owned());
     }
     if let Some(text) = value {
-        let below: Vec<(String, &Node)> = match &node.value {
+        let children: Vec<(String, &Node)> = match &node.value {
             Value::List(items) => {
                 let items = items.iter().enumerate();
                 items.map(|(index, item)| (index.to_string(), item)).collect()
@@ -134,19 +135,21 @@ pub(crate) fn locate(tree: &Node, path: &[&str], value: Option<&str>) -> Origin 
             Value::Null | Value::Text(_) => vec![],
         };
         let mut matching =
-            below.into_iter().filter(|(key, node)| key == text || contains(node, text));
+            children.into_iter().filter(|(key, node)| key == text || contains(node, text));
         if let Some((key, item)) = matching.next() {
-            found.push(key);
+            keys.push(key);
             node = item;
         }
     }
-    Origin { position: node.position.clone(), path: found.join(".") }
+    Origin { position: node.position.clone(), path: keys.join(".") }
 }
 
+/// Whether `text` is a value in the tree, or a part of one, such as the `80` in `8080:80/tcp`.
 fn contains(node: &Node, text: &str) -> bool {
+    const SEPARATORS: [char; 4] = [':', '/', '=', '-'];
     match &node.value {
         Value::Null => false,
-        Value::Text(own) => own.split([':', '/', '=', '-']).any(|part| part == text) || own == text,
+        Value::Text(whole) => whole.split(SEPARATORS).any(|part| part == text) || whole == text,
         Value::List(items) => items.iter().any(|item| contains(item, text)),
         Value::Map(map) => map.values().any(|node| contains(node, text)),
     }

@@ -1,5 +1,5 @@
-//! Labels that are settings of swarm. Some belong to the container and others to the service, which is easy to
-//! confuse.
+//! Checks the `swarm.*` labels, which are settings. Some belong in `labels` (the container) and
+//! others in `deploy.labels` (the service), which is easy to confuse.
 
 use types::Labels;
 use types::bandwidth::{Bandwidth, RECEIVE_LABEL, SEND_LABEL};
@@ -7,7 +7,7 @@ use types::service::labels;
 
 use crate::fields::Item;
 
-const OF_CONTAINER: [&str; 2] = [RECEIVE_LABEL, SEND_LABEL];
+const CONTAINER_LABELS: [&str; 2] = [RECEIVE_LABEL, SEND_LABEL];
 
 /// Checks the key `labels` of a service.
 pub(crate) fn check_container(service: &Item, labels: &Labels) {
@@ -17,7 +17,7 @@ pub(crate) fn check_container(service: &Item, labels: &Labels) {
     for key in labels.keys().map(String::as_str) {
         if labels::ALL.contains(&key) {
             service.warning(format_args!("label {key} has no effect: move it to deploy.labels"));
-        } else if key.starts_with("swarm.network-") && !OF_CONTAINER.contains(&key) {
+        } else if key.starts_with("swarm.network-") && !CONTAINER_LABELS.contains(&key) {
             service.warning(format_args!(
                 "label {key:?} has no effect: use {RECEIVE_LABEL} or {SEND_LABEL}"
             ));
@@ -27,7 +27,7 @@ pub(crate) fn check_container(service: &Item, labels: &Labels) {
 
 /// Checks the key `deploy.labels`.
 pub(crate) fn check_service(deploy: &Item, labels: &Labels) {
-    for key in OF_CONTAINER.iter().filter(|key| labels.contains_key(**key)) {
+    for key in CONTAINER_LABELS.iter().filter(|key| labels.contains_key(**key)) {
         deploy.warning(format_args!(
             "label {key} has no effect: move it to the labels outside of deploy"
         ));

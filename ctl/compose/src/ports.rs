@@ -12,7 +12,7 @@ pub(crate) fn of_cluster(fields: &mut Fields) -> Vec<PublishedPort> {
     entries(fields, PublishMode::Ingress).concat()
 }
 
-/// The ports that a container publishes on its node, and those that take the first free one of a range.
+/// The fixed ports of a local container, and the ranges of which it takes the first free host port.
 pub(crate) fn of_node(fields: &mut Fields) -> (Vec<PublishedPort>, Vec<PortRange>) {
     let mut ports = vec![];
     let mut ranges = vec![];
@@ -49,21 +49,21 @@ fn ports(item: &Item, mode: PublishMode) -> Vec<PublishedPort> {
     };
     // This key is accepted and ignored, because it is only a hint for other programs.
     fields.text("app_protocol");
-    let text = short(item.node);
+    let text = to_short_syntax(item.node);
     fields.required("target");
-    // `short` has read these keys, and this marks them as known.
+    // `to_short_syntax` has read these keys, and this marks them as known.
     for key in ["published", "protocol"] {
         fields.text(key);
     }
     fields.finish();
     let ports = text.map(|text| item.check(&text, syntax::port::ports(&text)));
-    let complete = |port| PublishedPort { host_ip: address, name: name.clone(), mode, ..port };
+    let with_settings = |port| PublishedPort { host_ip: address, name: name.clone(), mode, ..port };
     let ports = ports.flatten().unwrap_or_default();
-    ports.into_iter().map(complete).collect()
+    ports.into_iter().map(with_settings).collect()
 }
 
-/// The short form of a map.
-fn short(node: &Node) -> Option<String> {
+/// Writes an entry in long syntax as `PUBLISHED:TARGET/PROTOCOL`, so that one parser serves both.
+fn to_short_syntax(node: &Node) -> Option<String> {
     let text = |key| node.get(key).and_then(Node::text);
     let target = text("target")?;
     let published = text("published").unwrap_or_default();
@@ -78,7 +78,7 @@ pub(crate) fn separate(node: Node, dialect: Dialect) -> Vec<Node> {
     else {
         return vec![node];
     };
-    // A local container publishes only one port of such a range, so the range stays whole.
+    // For `8000-8010:80`, a local container takes one free host port, so the range stays whole.
     if dialect == Dialect::Compose && PortRange::of(&ports).is_some() {
         return vec![node];
     }
@@ -94,12 +94,12 @@ pub(crate) fn separate(node: Node, dialect: Dialect) -> Vec<Node> {
     texts.map(|text| Node::new(&node.position, Value::Text(text))).collect()
 }
 
-/// The part of a port that a later file cannot change, but repeats to change the rest. `None` if it is not
-/// valid.
+/// The identity of a port when files are merged: a later entry with the same key replaces the
+/// earlier one. `None` if the entry is invalid.
 pub(crate) fn merge_key(node: &Node, dialect: Dialect) -> Option<String> {
     // As in Docker Compose, a port on 0.0.0.0 replaces one without an address.
     let address = node.get("host_ip").and_then(Node::text).unwrap_or("0.0.0.0");
-    let text = node.text().map(str::to_owned).or_else(|| short(node))?;
+    let text = node.text().map(str::to_owned).or_else(|| to_short_syntax(node))?;
     let port = syntax::port::ports(&text).ok()?.into_iter().next()?;
     let published = port.published_port;
     let protocol = port.protocol;
@@ -107,8 +107,8 @@ pub(crate) fn merge_key(node: &Node, dialect: Dialect) -> Option<String> {
         Dialect::Stack if published == 0 => Some(format!(":{}/{protocol}", port.target_port)),
         Dialect::Stack => Some(format!("{published}/{protocol}")),
         Dialect::Compose => {
-            let shown = port.host_ip.map_or(address.to_owned(), |ip| ip.to_string());
-            Some(format!("{shown} {published} {} {protocol}", port.target_port))
+            let host_ip = port.host_ip.map_or(address.to_owned(), |ip| ip.to_string());
+            Some(format!("{host_ip} {published} {} {protocol}", port.target_port))
         }
     }
 }

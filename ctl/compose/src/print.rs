@@ -4,9 +4,10 @@ use crate::node::{Node, Value};
 use crate::project::Project;
 
 /// Keys whose values are texts, even if they look like numbers or booleans.
-const TEXTS: &[&str] = &["environment", "labels", "driver_opts", "options", "sysctls", "version"];
-/// Words that mean something else without quotes.
-const WORDS: &[&str] = &["yes", "no", "on", "off", "y", "n", "null", "~", "true", "false"];
+const TEXT_KEYS: &[&str] =
+    &["environment", "labels", "driver_opts", "options", "sysctls", "version"];
+/// Words that YAML reads as a boolean or as null unless they are quoted.
+const YAML_KEYWORDS: &[&str] = &["yes", "no", "on", "off", "y", "n", "null", "~", "true", "false"];
 
 /// How a value that looks like a number or boolean is meant.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -23,11 +24,12 @@ impl Project {
         let mut text = String::new();
         write(&mut text, &self.tree, 0, Meaning::AsItLooks);
         let text = text.trim_start_matches('\n').to_owned() + "\n";
+        // After interpolation, each `$` is literal, and must be escaped to be read again.
         if self.has_variables { text } else { text.replace('$', "$$") }
     }
 }
 
-/// Writes a value behind its key or the mark of a list item.
+/// Writes a value after its `key:`, or after the `-` of a list item.
 fn write(text: &mut String, node: &Node, indent: usize, meaning: Meaning) {
     match &node.value {
         Value::Null => {}
@@ -39,29 +41,30 @@ fn write(text: &mut String, node: &Node, indent: usize, meaning: Meaning) {
         Value::Map(map) if map.is_empty() => text.push_str(" {}"),
         Value::List(items) => {
             for item in items {
-                line(text, indent);
+                start_line(text, indent);
                 text.push('-');
                 write(text, item, indent + 1, meaning);
             }
         }
         Value::Map(map) => {
             for (index, (key, value)) in map.iter().enumerate() {
-                // The first key of a list item follows its mark.
+                // The first key of a list item is on the line of its `-`.
                 if index == 0 && text.ends_with('-') {
                     text.push(' ')
                 } else {
-                    line(text, indent)
+                    start_line(text, indent)
                 }
                 text.push_str(&scalar(key, Meaning::Text));
                 text.push(':');
-                let meaning = if TEXTS.contains(&key.as_str()) { Meaning::Text } else { meaning };
+                let meaning =
+                    if TEXT_KEYS.contains(&key.as_str()) { Meaning::Text } else { meaning };
                 write(text, value, indent + 1, meaning);
             }
         }
     }
 }
 
-fn line(text: &mut String, indent: usize) {
+fn start_line(text: &mut String, indent: usize) {
     text.push('\n');
     text.extend(std::iter::repeat_n("  ", indent));
 }
@@ -73,7 +76,7 @@ fn scalar(value: &str, meaning: Meaning) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_.-@=".contains(c);
     let is_word = value.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/' || c == '_')
         && value.chars().all(is_plain)
-        && !WORDS.contains(&value.to_lowercase().as_str());
+        && !YAML_KEYWORDS.contains(&value.to_lowercase().as_str());
     if is_word || (meaning == Meaning::AsItLooks && (is_number || is_flag)) {
         return value.to_owned();
     }

@@ -89,10 +89,10 @@ impl fmt::Display for Errors {
 pub(crate) struct Problems {
     errors: RefCell<Vec<Problem>>,
     warnings: RefCell<Vec<Problem>>,
-    /// Keys whose errors the user ignores.
+    /// Keys or whole paths that the user has passed to `--ignore`.
     ignored: Vec<String>,
-    /// Values whose variables could not be replaced. Their other errors are only consequences.
-    unknown: RefCell<Vec<(Position, String)>>,
+    /// Position and path of values whose interpolation failed. Their other errors are suppressed.
+    uninterpolated: RefCell<Vec<(Position, String)>>,
 }
 
 impl Problems {
@@ -102,17 +102,17 @@ impl Problems {
 
     pub(crate) fn error(&self, position: &Position, path: &str, message: impl fmt::Display) {
         let is_here = |(at, keys): &(Position, String)| at == position && keys == path;
-        if !self.unknown.borrow().iter().any(is_here) {
+        if !self.uninterpolated.borrow().iter().any(is_here) {
             add(&self.errors, position, path, message);
         }
     }
 
     /// Reports a value whose variables cannot be replaced.
-    pub(crate) fn unknown(&self, position: &Position, path: &str, message: impl fmt::Display) {
+    pub(crate) fn unresolved(&self, position: &Position, path: &str, message: impl fmt::Display) {
         self.error(position, path, message);
-        let mut unknown = self.unknown.borrow_mut();
-        if unknown.len() < PROBLEMS_MAX {
-            unknown.push((position.clone(), path.to_owned()));
+        let mut uninterpolated = self.uninterpolated.borrow_mut();
+        if uninterpolated.len() < PROBLEMS_MAX {
+            uninterpolated.push((position.clone(), path.to_owned()));
         }
     }
 
@@ -160,7 +160,7 @@ fn add(
     let mut problems = problems.borrow_mut();
     let problem =
         Problem { position: position.clone(), path: path.to_owned(), message: message.to_string() };
-    // An alias repeats the problems of its anchor.
+    // A YAML alias repeats the problems of its anchor, so duplicates are dropped.
     if problems.len() < PROBLEMS_MAX && !problems.contains(&problem) {
         problems.push(problem);
     }

@@ -20,7 +20,7 @@ use crate::{order, origin};
 /// An application whose files are valid.
 #[derive(Clone, Debug)]
 pub struct Project {
-    /// Given by the user or the files; otherwise that of the directory.
+    /// Set by the user or in the files; otherwise derived from the name of the directory.
     pub name: String,
     /// Directory at which relative paths start.
     pub directory: PathBuf,
@@ -28,7 +28,7 @@ pub struct Project {
     pub files: Vec<PathBuf>,
     /// Services in the order of the files, without those whose profiles are not enabled.
     pub services: Vec<Service>,
-    /// Values that the user probably did not want.
+    /// Warnings about values that the user probably did not intend.
     pub warnings: Vec<Problem>,
     pub(crate) networks: Vec<Object<Network>>,
     pub(crate) volumes: Vec<Object<Volume>>,
@@ -101,7 +101,7 @@ fn name(context: &Context, documents: &files::Documents) -> String {
         .clone()
         .or_else(|| context.given_project_name())
         .or_else(|| documents.name(context));
-    name.unwrap_or_else(|| name_of(&documents.directory))
+    name.unwrap_or_else(|| name_from_directory(&documents.directory))
 }
 
 fn read(context: &mut Context) -> Option<Project> {
@@ -117,7 +117,8 @@ fn read(context: &mut Context) -> Option<Project> {
     let tree = documents.merge(context, &context.variables, &mut paths.clone())?;
     let root = Item { node: &tree, path: String::new(), context };
     let mut root = root.fields()?;
-    version(&mut root);
+    check_version(&mut root);
+    // The name was read above. This marks the key as known.
     root.text("name");
     let services = services(&mut root);
     let used = |uses: fn(&Service) -> Vec<&str>| -> BTreeSet<String> {
@@ -129,7 +130,7 @@ fn read(context: &mut Context) -> Option<Project> {
     });
     let configs =
         used(|service| service.configs.iter().map(|config| config.source.as_str()).collect());
-    // A stack contains all of them; containers only need those that they use.
+    // A stack contains all secrets and configs; local containers only need those that they use.
     let is_stack = context.input.dialect == Dialect::Stack;
     let is_needed = |used: BTreeSet<String>| move |key: &str| is_stack || used.contains(key);
     let mut project = Project {
@@ -145,7 +146,7 @@ fn read(context: &mut Context) -> Option<Project> {
         tree: tree.clone(),
         has_variables: context.input.keeps_variables,
     };
-    misplaced_services(&mut root);
+    report_misplaced_services(&mut root);
     root.finish();
     check_references(context, &project);
     order::check(context, &mut project);
@@ -158,7 +159,7 @@ fn services(root: &mut Fields) -> Vec<Service> {
     let context = root.item.context;
     let input = context.input;
     let selected = if input.profiles.is_empty() {
-        context.setting("COMPOSE_PROFILES", ",")
+        context.compose_list("COMPOSE_PROFILES", ",")
     } else {
         input.profiles.clone()
     };
@@ -173,7 +174,7 @@ fn services(root: &mut Fields) -> Vec<Service> {
 }
 
 /// Rejects versions whose keys have another meaning. Otherwise, the version has no effect.
-fn version(root: &mut Fields) {
+fn check_version(root: &mut Fields) {
     root.parse("version", |text| {
         let (major, minor) = text.split_once('.').unwrap_or((text, "0"));
         match (major, minor.parse::<u32>()) {
@@ -184,7 +185,7 @@ fn version(root: &mut Fields) {
 }
 
 /// Explains files of version 1, whose services have no section.
-fn misplaced_services(root: &mut Fields) {
+fn report_misplaced_services(root: &mut Fields) {
     let known = ["version", "name", "services", "networks", "volumes", "secrets", "configs"];
     let entries = root.item.entries().into_iter();
     for (_, item) in entries.filter(|(key, _)| !known.contains(key) && !key.starts_with("x-")) {
@@ -194,14 +195,14 @@ fn misplaced_services(root: &mut Fields) {
     }
 }
 
-/// Names of all objects start with that of the project, also those of containers.
+/// The project name is the prefix of all names, so it must be valid in a container name.
 fn is_valid_name(name: &str) -> bool {
     let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name.bytes().all(is_valid)
 }
 
 /// The name of a directory without the characters that names cannot have.
-fn name_of(directory: &Path) -> String {
+fn name_from_directory(directory: &Path) -> String {
     let name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
     let is_valid = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     let name: String = name.chars().filter(is_valid).collect();
@@ -223,31 +224,31 @@ fn check_references(context: &Context, project: &Project) {
     for service in &project.services {
         for attachment in &service.networks {
             let name = &attachment.network;
-            if name != DEFAULT_NETWORK && !has(&project.networks, name) {
+            if name != DEFAULT_NETWORK && !defines(&project.networks, name) {
                 report(service, "networks", "network", name);
             }
         }
         for mount in &service.spec.task.container.mounts {
-            let is_named = mount.kind == types::container_spec::MountKind::Volume;
-            if is_named && !mount.source.is_empty() && !has(&project.volumes, &mount.source) {
+            let is_volume = mount.kind == types::container_spec::MountKind::Volume;
+            if is_volume && !mount.source.is_empty() && !defines(&project.volumes, &mount.source) {
                 report(service, "volumes", "volume", &mount.source);
             }
         }
-        let of_build = service.build.iter().flat_map(|build| &build.secrets);
-        for secret in of_build.filter(|secret| !has(&project.secrets, &secret.source)) {
+        let build_secrets = service.build.iter().flat_map(|build| &build.secrets);
+        for secret in build_secrets.filter(|secret| !defines(&project.secrets, &secret.source)) {
             report(service, "secrets", "secret", &secret.source);
         }
         for (contents, defined, kind) in [
             (&service.secrets, &project.secrets, "secret"),
             (&service.configs, &project.configs, "config"),
         ] {
-            for content in contents.iter().filter(|content| !has(defined, &content.source)) {
+            for content in contents.iter().filter(|content| !defines(defined, &content.source)) {
                 report(service, &format!("{kind}s"), kind, &content.source);
             }
         }
     }
 }
 
-fn has<T>(objects: &[Object<T>], key: &str) -> bool {
+fn defines<T>(objects: &[Object<T>], key: &str) -> bool {
     objects.iter().any(|object| object.key == key)
 }

@@ -29,7 +29,7 @@ pub struct Service {
     /// Settings in a cluster, without those that refer to other objects.
     pub(crate) spec: ServiceSpec,
     pub(crate) local: Local,
-    /// Name of its container; can be empty.
+    /// The key `container_name`; empty if the name is generated.
     pub(crate) container_name: String,
     pub(crate) networks: Vec<Attachment>,
     pub(crate) secrets: Vec<ContentUse>,
@@ -89,7 +89,7 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
     unsupported::report(&mut fields, is_stack);
     let mut spec = ServiceSpec::default();
     let mut task = TaskSpec { container: container::container(&mut fields), ..TaskSpec::default() };
-    let build = image(name, &mut fields, &mut task);
+    let build = read_build(name, &mut fields, &mut task);
     task.log_driver = logging(&mut fields);
     let restart = deploy::deploy(&mut fields, &mut spec, &mut task);
     if is_stack {
@@ -99,14 +99,15 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
     let mut local = local::local(&mut fields, restart);
     let mut networks = attachments::networks(&mut fields, local.has_networks());
     let mac_address = fields.text("mac_address");
+    // The address applies to the first network, or locally to the one that `network_mode` names.
     match networks.first_mut() {
         _ if mac_address.is_empty() => {}
-        Some(first) => first.mac_address = mac_address,
+        Some(network) => network.mac_address = mac_address,
         None if is_stack => {}
         None => local.set_mac_address(mac_address),
     }
     if is_stack {
-        name_as_alias(&mut fields, &mut networks);
+        add_container_name_alias(&mut fields, &mut networks);
     }
     spec.task = Arc::new(task);
     let service = Service {
@@ -132,7 +133,7 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
 }
 
 /// Keeps a service of a stack reachable under `container_name`, unless the user ignores the key.
-fn name_as_alias(fields: &mut Fields, networks: &mut [Attachment]) {
+fn add_container_name_alias(fields: &mut Fields, networks: &mut [Attachment]) {
     let item = fields.requested("container_name");
     let Some(item) = item.filter(|item| !item.context.problems.is_ignored(&item.path)) else {
         return;
@@ -140,9 +141,9 @@ fn name_as_alias(fields: &mut Fields, networks: &mut [Attachment]) {
     let Some(name) = item.text() else { return };
     // Managers only accept aliases that consist of DNS labels.
     let is_label = |label: &str| {
-        let is_outer = |c: char| c.is_ascii_alphanumeric();
-        let is_valid = label.chars().all(|c| is_outer(c) || matches!(c, '-' | '_'));
-        is_valid && label.len() < 64 && label.starts_with(is_outer) && label.ends_with(is_outer)
+        let is_alnum = |c: char| c.is_ascii_alphanumeric();
+        let is_valid = label.chars().all(|c| is_alnum(c) || matches!(c, '-' | '_'));
+        is_valid && label.len() < 64 && label.starts_with(is_alnum) && label.ends_with(is_alnum)
     };
     if networks.is_empty() || !name.split('.').all(is_label) {
         return item.warning("it has no effect: tasks are named after their service");
@@ -154,7 +155,7 @@ fn name_as_alias(fields: &mut Fields, networks: &mut [Attachment]) {
 }
 
 /// Reads the build, and names its image as Docker Compose does if the files do not.
-fn image(name: &str, fields: &mut Fields, task: &mut TaskSpec) -> Option<Build> {
+fn read_build(name: &str, fields: &mut Fields, task: &mut TaskSpec) -> Option<Build> {
     let build = fields.get("build");
     match (fields.get("image"), &build) {
         (None, None) => fields.item.error("the key \"image\" is required"),
@@ -169,6 +170,7 @@ fn image(name: &str, fields: &mut Fields, task: &mut TaskSpec) -> Option<Build> 
 
 fn pull(fields: &mut Fields, is_built: bool) -> Pull {
     match fields.choice("pull_policy", &["always", "missing", "if_not_present", "never", "build"]) {
+        // `always` does not apply to an image that is built, which a download would replace.
         Some("always") if !is_built => Pull::Always,
         Some("never" | "build") => Pull::Never,
         _ => Pull::Missing,

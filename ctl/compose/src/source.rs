@@ -1,4 +1,4 @@
-//! The caller's files and environment, and what to read.
+//! The input of the crate: access to files and variables, and the options for reading them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,8 +15,8 @@ pub trait Source {
 /// The files of an application, and how to read them.
 #[derive(Clone, Debug, Default)]
 pub struct Input {
-    /// Paths in the order in which they are merged; `-` is standard input. If empty, those of
-    /// `COMPOSE_FILE` in [`Dialect::Compose`], or the file of the directory that `docker compose` reads.
+    /// Paths in the order in which they are merged; `-` is standard input. If empty, `COMPOSE_FILE`
+    /// applies (only in [`Dialect::Compose`]), or else a file with a usual name is searched.
     pub files: Vec<String>,
     /// The absolute working directory of the user.
     pub directory: PathBuf,
@@ -33,7 +33,7 @@ pub struct Input {
     pub profiles: Vec<String>,
     /// Services that are included although their profiles are not enabled.
     pub services: Vec<String>,
-    /// Keys that have no effect here, and whose errors the user ignores.
+    /// Unsupported or unknown keys that are accepted silently, from the flag `--ignore`.
     pub ignored: Vec<String>,
     /// Whether `$VARIABLE` stays as it is.
     pub keeps_variables: bool,
@@ -45,8 +45,8 @@ pub struct Input {
 /// Differences between the two commands that read the same files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
-    /// `docker stack deploy`: files merge ports by published port, and values of `env_file` keep their
-    /// quotes.
+    /// `docker stack deploy`, for a cluster. For example, ports of several files are merged by
+    /// published port, and values in an `env_file` keep their quotes.
     #[default]
     Stack,
     /// `docker compose`, as in the Compose Specification.

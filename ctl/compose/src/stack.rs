@@ -24,7 +24,7 @@ impl Project {
             networks: self.cluster_networks(),
             secrets: self.cluster_contents(&secrets),
             configs: self.cluster_contents(&self.configs),
-            services: self.services.iter().map(|service| self.service(service)).collect(),
+            services: self.services.iter().map(|service| self.service_spec(service)).collect(),
         }
     }
 
@@ -33,7 +33,8 @@ impl Project {
         format!("{}_{key}", self.name)
     }
 
-    /// The name of an object with this key.
+    /// The name of the object with this key: its `name`, else the key itself if it is external,
+    /// else the key with the project as prefix.
     pub(crate) fn name_in<T>(&self, objects: &[Object<T>], key: &str) -> String {
         let object = objects.iter().find(|object| object.key == key);
         let external = || object.filter(|object| object.spec.is_none()).map(|_| key.to_owned());
@@ -41,7 +42,7 @@ impl Project {
         name.or_else(external).unwrap_or_else(|| self.full_name(key))
     }
 
-    fn labels(&self, own: &Labels) -> Labels {
+    fn with_stack_label(&self, own: &Labels) -> Labels {
         let mut labels = own.clone();
         labels.insert(STACK_LABEL.to_owned(), self.name.clone());
         labels
@@ -54,38 +55,38 @@ impl Project {
         let is_defined = self.networks.iter().any(|network| network.key == DEFAULT_NETWORK);
         let default = (is_used(DEFAULT_NETWORK) && !is_defined).then(|| NetworkSpec {
             name: self.full_name(DEFAULT_NETWORK),
-            labels: self.labels(&Labels::new()),
+            labels: self.with_stack_label(&Labels::new()),
             ..NetworkSpec::default()
         });
         let used =
             self.networks.iter().filter(|network| is_used(&network.key)).filter_map(|network| {
-                let given = network.spec.as_ref()?;
+                let defined = network.spec.as_ref()?;
                 Some(NetworkSpec {
                     name: self.name_in(&self.networks, &network.key),
-                    labels: self.labels(&given.spec.labels),
-                    driver: given.driver.unwrap_or_default(),
-                    ..given.spec.clone()
+                    labels: self.with_stack_label(&defined.spec.labels),
+                    driver: defined.driver.unwrap_or_default(),
+                    ..defined.spec.clone()
                 })
             });
         default.into_iter().chain(used).collect()
     }
 
     fn cluster_contents(&self, contents: &[Object<Content>]) -> Vec<StackContent> {
-        let own = contents.iter().filter_map(|object| {
-            let given = object.spec.as_ref()?;
-            let mut spec = given.spec.clone();
+        let non_external = contents.iter().filter_map(|object| {
+            let defined = object.spec.as_ref()?;
+            let mut spec = defined.spec.clone();
             spec.name = self.name_in(contents, &object.key);
-            spec.labels = self.labels(&spec.labels);
-            let data = given.data.clone();
+            spec.labels = self.with_stack_label(&spec.labels);
+            let data = defined.data.clone();
             Some(StackContent { spec, data })
         });
-        own.collect()
+        non_external.collect()
     }
 
-    fn service(&self, service: &Service) -> ServiceSpec {
+    fn service_spec(&self, service: &Service) -> ServiceSpec {
         let mut spec = service.spec.clone();
         spec.name = self.full_name(&service.name);
-        spec.labels = self.labels(&spec.labels);
+        spec.labels = self.with_stack_label(&spec.labels);
         // Sorted, so that another order in the files is not a change.
         spec.endpoint.ports.sort_by_key(|port| port.published_port);
         for dependency in &mut spec.depends_on {
@@ -96,11 +97,11 @@ impl Project {
         let container = &mut task.container;
         let image = container.image.to_string();
         spec.labels.insert(STACK_IMAGE_LABEL.to_owned(), image);
-        container.labels = self.labels(&container.labels);
-        self.complete_volumes(container, |own| self.labels(own));
+        container.labels = self.with_stack_label(&container.labels);
+        self.resolve_volumes(container, |own| self.with_stack_label(own));
         let mut secrets = service.secrets.clone();
         secrets.sort_by_key(|secret| self.name_in(&self.secrets, &secret.source));
-        // Only the managers know the IDs and versions of secrets and configs.
+        // IDs and versions are placeholders here, because only the managers know them.
         let secrets = secrets.into_iter().map(|secret| SecretReference {
             secret_id: SecretId::MIN,
             secret_name: self.name_in(&self.secrets, &secret.source),
@@ -121,7 +122,7 @@ impl Project {
     }
 
     /// Adds the names, drivers and labels of volumes to the mounts of a container.
-    pub(crate) fn complete_volumes(
+    pub(crate) fn resolve_volumes(
         &self,
         container: &mut types::ContainerSpec,
         labels: impl Fn(&Labels) -> Labels,
@@ -132,10 +133,10 @@ impl Project {
             }
             let volume = self.volumes.iter().find(|volume| volume.key == mount.source);
             mount.source = self.name_in(&self.volumes, &mount.source);
-            if let Some(given) = volume.and_then(|volume| volume.spec.as_ref()) {
-                mount.volume.labels.extend(given.labels.clone());
+            if let Some(defined) = volume.and_then(|volume| volume.spec.as_ref()) {
+                mount.volume.labels.extend(defined.labels.clone());
                 mount.volume.labels = labels(&mount.volume.labels);
-                mount.volume.driver_config = given.driver.clone();
+                mount.volume.driver_config = defined.driver.clone();
             }
         }
     }
@@ -148,19 +149,20 @@ impl Project {
                 ..NetworkAttachmentSpec::default()
             }];
         }
-        let attachment = |given: &Attachment| {
-            let target = NetworkTarget::from(self.name_in(&self.networks, &given.network));
-            let is_of_node =
+        let to_spec = |attachment: &Attachment| {
+            let target = NetworkTarget::from(self.name_in(&self.networks, &attachment.network));
+            let is_predefined =
                 matches!(target, NetworkTarget::Host | NetworkTarget::None | NetworkTarget::Bridge);
-            let mut aliases = given.aliases.clone();
-            for name in [&service.name, &given.container_name] {
-                if !is_of_node && !name.is_empty() && !aliases.contains(name) {
+            let mut aliases = attachment.aliases.clone();
+            for name in [&service.name, &attachment.container_name] {
+                if !is_predefined && !name.is_empty() && !aliases.contains(name) {
                     aliases.push(name.clone());
                 }
             }
-            NetworkAttachmentSpec { target, aliases, driver_options: given.driver_options.clone() }
+            let driver_options = attachment.driver_options.clone();
+            NetworkAttachmentSpec { target, aliases, driver_options }
         };
-        let mut attachments: Vec<_> = service.networks.iter().map(attachment).collect();
+        let mut attachments: Vec<_> = service.networks.iter().map(to_spec).collect();
         attachments.sort_by_key(|attachment| attachment.target.to_string());
         attachments
     }

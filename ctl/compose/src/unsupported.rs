@@ -2,10 +2,10 @@
 
 use crate::fields::{Fields, Item};
 
-/// A key, values that are the only behavior anyway, and what to use instead.
+/// A key, its accepted values (which describe what happens anyway), and the advice for others.
 type Key = (&'static str, &'static [&'static str], &'static str);
 
-const EVERYWHERE: &[Key] = &[
+const UNSUPPORTED_EVERYWHERE: &[Key] = &[
     ("cgroupns_mode", &["private"], "use \"cgroup\""),
     ("cpu_count", &[], "use \"cpus\""),
     ("cpu_percent", &[], "use \"cpus\""),
@@ -24,7 +24,7 @@ const EVERYWHERE: &[Key] = &[
     ("pull_refresh_after", &[], "use \"pull_policy: always\""),
 ];
 
-const IN_SWARM: &[Key] = &[
+const UNSUPPORTED_IN_STACKS: &[Key] = &[
     ("annotations", &[], "use \"labels\""),
     ("cgroup_parent", &[], "set limits in \"deploy.resources\""),
     ("external_links", &[], "connect both applications to the same external network"),
@@ -45,7 +45,7 @@ const IN_SWARM: &[Key] = &[
     ("mac_address", &[], "tasks get their addresses from the network: remove it"),
 ];
 
-/// The keys of these lists with which `docker stack deploy` runs a file, so that they are only warnings.
+/// The unsupported keys that `docker stack deploy` ignores. In a stack, they only cause warnings.
 const IGNORED_BY_DOCKER: [&str; 11] = [
     "cgroup_parent",
     "cgroupns_mode",
@@ -65,19 +65,20 @@ const IGNORED_BY_DOCKER: [&str; 11] = [
 const DISCARDED: [&str; 3] = ["cpu_count", "cpu_percent", "oom_kill_disable"];
 
 /// Keys that `docker stack deploy` ignores too, but that stacks apply here.
-const APPLIED: [&str; 4] = ["devices", "domainname", "security_opt", "shm_size"];
+const APPLIED_HERE: [&str; 4] = ["devices", "domainname", "security_opt", "shm_size"];
 
 /// The warning for a key that only has an effect here.
 pub(crate) const IS_APPLIED: &str = "it is applied, although \"docker stack deploy\" ignores it";
 
 /// Warns of the keys with which a stack runs differently than in Docker.
 fn warn_of_applied(fields: &mut Fields) {
-    let mut items: Vec<Item> = APPLIED.iter().filter_map(|key| fields.requested(key)).collect();
+    let mut items: Vec<Item> =
+        APPLIED_HERE.iter().filter_map(|key| fields.requested(key)).collect();
     let mode = fields.get("network_mode");
     items.extend(mode.filter(|item| matches!(item.node.text(), Some("host" | "bridge" | "none"))));
     let deploy = fields.item.node.get("deploy");
     if deploy.is_none_or(|deploy| deploy.get("restart_policy").is_none()) {
-        // Services restart by default.
+        // Services always restart by default, so these two values change nothing.
         let is_default =
             |item: &Item| matches!(item.node.text(), Some("always" | "unless-stopped"));
         items.extend(fields.get("restart").filter(|item| !is_default(item)));
@@ -89,12 +90,12 @@ fn warn_of_applied(fields: &mut Fields) {
 
 /// Reports the keys of a service that have no effect.
 pub(crate) fn report(fields: &mut Fields, is_stack: bool) {
-    let in_swarm = IN_SWARM.iter().filter(|_| is_stack);
-    // Commands such as `ps` and `down` also work with the projects of Docker Compose.
+    let stack_keys = UNSUPPORTED_IN_STACKS.iter().filter(|_| is_stack);
+    // Commands such as `ps` and `down` only warn, so that they work on any Docker Compose project.
     let creates_nothing = fields.item.context.input.skips_contents;
-    for (key, usual, instead) in EVERYWHERE.iter().chain(in_swarm) {
-        let is_ignored = DISCARDED.contains(key) || is_stack && IGNORED_BY_DOCKER.contains(key);
-        if creates_nothing || is_ignored {
+    for (key, usual, instead) in UNSUPPORTED_EVERYWHERE.iter().chain(stack_keys) {
+        let docker_ignores = DISCARDED.contains(key) || is_stack && IGNORED_BY_DOCKER.contains(key);
+        if creates_nothing || docker_ignores {
             fields.ignored(key, usual, instead);
         } else {
             fields.unsupported(key, usual, instead);

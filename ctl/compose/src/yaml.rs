@@ -12,6 +12,9 @@ use crate::problem::{File, Position, Problems};
 /// Maximum depth of nested maps and lists. Applications need about ten.
 const DEPTH_MAX: usize = 64;
 
+/// The anchor ID that the parser reports for a value without an anchor.
+const NO_ANCHOR: usize = 0;
+
 /// A text counts as one more value for each of these bytes, so that the limit on values also limits
 /// the memory of texts that aliases repeat.
 pub(crate) const TEXT_BYTES_PER_VALUE: usize = 64;
@@ -73,9 +76,9 @@ pub(crate) fn documents(
 
 /// The cause of a syntax error in the words of a user.
 fn explain(text: &str, error: &ScanError) -> String {
-    // The parser can notice a mistake in the line after it.
-    let before = error.marker().line().saturating_sub(2);
-    let mut lines = text.lines().skip(before).take(2);
+    // The parser may notice a mistake one line late, so look at the previous line too.
+    let skipped_lines = error.marker().line().saturating_sub(2);
+    let mut lines = text.lines().skip(skipped_lines).take(2);
     if lines.clone().any(|line| line.contains(|c: char| c.is_whitespace() && !c.is_ascii())) {
         return "replace the non-breaking space here or in the line before by a normal one"
             .to_owned();
@@ -106,26 +109,28 @@ fn too_deep() -> String {
     format!("values are nested deeper than {DEPTH_MAX} levels")
 }
 
+/// Builds trees of nodes from the events of the parser.
 struct Builder<'a> {
     file: &'a Arc<File>,
     budget: &'a Budget,
     problems: &'a Problems,
     /// Maps and lists that are not complete yet.
     frames: Vec<Frame>,
-    anchors: HashMap<usize, Complete>,
+    anchors: HashMap<usize, Subtree>,
     documents: Vec<Node>,
 }
 
 /// A value with all that it contains.
 #[derive(Clone)]
-struct Complete {
+struct Subtree {
     node: Node,
-    /// Number of its values.
+    /// Its cost in the [`Budget`].
     count: usize,
     /// Levels of maps and lists.
     height: usize,
 }
 
+/// A map or list that is still open, and becomes a [`Subtree`] at its end.
 struct Frame {
     position: Position,
     tag: Tag,
@@ -141,7 +146,7 @@ enum Content {
         map: Map,
         /// The key whose value follows.
         key: Option<Key>,
-        /// The maps of `<<`.
+        /// The values of the merge key `<<`, whose entries are added when the map is closed.
         merged: Vec<Node>,
     },
 }
@@ -165,13 +170,13 @@ impl Builder<'_> {
         match event {
             Event::Scalar { value, style, anchor_id, tag, .. } => {
                 let is_plain = matches!(style, ScalarStyle::Plain { .. });
-                let is_text = tag.as_deref().is_some_and(granit_parser::Tag::is_yaml_core_schema);
+                let is_typed = tag.as_deref().is_some_and(granit_parser::Tag::is_yaml_core_schema);
                 if is_plain && value == "<<" && self.expects_key() {
                     self.set_key(Key::Merge);
                     return Ok(());
                 }
                 let is_null = matches!(&*value, "" | "~" | "null" | "Null" | "NULL");
-                let value = if is_plain && !is_text && is_null {
+                let value = if is_plain && !is_typed && is_null {
                     Value::Null
                 } else {
                     Value::Text(value.into_owned())
@@ -181,7 +186,7 @@ impl Builder<'_> {
                 let node = Node { position, tag, value };
                 let count = node.count();
                 self.budget.spend(count)?;
-                self.complete(Complete { node, count, height: 0 }, anchor_id)
+                self.attach(Subtree { node, count, height: 0 }, anchor_id)
             }
             Event::SequenceStart { anchor_id, tag, .. } => {
                 self.open(position, tag.as_deref(), anchor_id, Content::List(vec![]))
@@ -199,7 +204,7 @@ impl Builder<'_> {
                     .ok_or("the alias is part of its own anchor")?;
                 self.budget.spend(target.count)?;
                 target.node.position = self.position(span.start);
-                self.complete(target, 0)
+                self.attach(target, NO_ANCHOR)
             }
             // The other events carry no values.
             _ => Ok(()),
@@ -235,20 +240,20 @@ impl Builder<'_> {
         let value = match frame.content {
             Content::List(items) => Value::List(items),
             Content::Map { mut map, merged, .. } => {
-                for from in merged {
-                    self.merge(&mut map, from)?;
+                for source in merged {
+                    self.merge(&mut map, source)?;
                 }
                 Value::Map(map)
             }
         };
         let node = Node { position: frame.position, tag: frame.tag, value };
-        let complete = Complete { node, count: frame.count, height: frame.height };
-        self.complete(complete, frame.anchor)
+        let subtree = Subtree { node, count: frame.count, height: frame.height };
+        self.attach(subtree, frame.anchor)
     }
 
     /// Adds the keys of a map, or of a list of maps, that are not there yet.
-    fn merge(&self, map: &mut Map, from: Node) -> Result<(), String> {
-        match from.value {
+    fn merge(&self, map: &mut Map, source: Node) -> Result<(), String> {
+        match source.value {
             Value::Map(entries) => {
                 for (key, node) in entries {
                     map.entry(key).or_insert(node);
@@ -259,16 +264,16 @@ impl Builder<'_> {
             Value::Null | Value::Text(_) => {
                 let message =
                     "<< merges the keys of a map: use an alias, such as \"<<: *defaults\"";
-                self.problems.error(&from.position, "", message);
+                self.problems.error(&source.position, "", message);
                 Ok(())
             }
         }
     }
 
-    /// Adds a complete value to the map or list that contains it. `anchor` is 0 if it has none.
-    fn complete(&mut self, mut value: Complete, anchor: usize) -> Result<(), String> {
+    /// Adds a complete value to the map or list that contains it.
+    fn attach(&mut self, mut value: Subtree, anchor: usize) -> Result<(), String> {
         self.check_depth(value.height)?;
-        if anchor != 0 {
+        if anchor != NO_ANCHOR {
             self.budget.spend(value.count)?;
             self.anchors.insert(anchor, value.clone());
         }
@@ -312,9 +317,9 @@ impl Builder<'_> {
         matches!(content, Some(Content::Map { key: None, .. }))
     }
 
-    fn set_key(&mut self, new: Key) {
+    fn set_key(&mut self, next_key: Key) {
         if let Some(Frame { content: Content::Map { key, .. }, .. }) = self.frames.last_mut() {
-            *key = Some(new);
+            *key = Some(next_key);
         }
     }
 }

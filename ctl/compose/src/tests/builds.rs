@@ -3,7 +3,8 @@
 use super::Machine;
 use crate::Dialect;
 
-/// The services that are built before `a`. Each of `needs` is a service with its contexts.
+/// Concatenates the names of the services that are built before `a`. Each of `needs` is a service
+/// with its `additional_contexts`. The service `plain` has an image and no build.
 fn bases(needs: &[(&str, &str)]) -> Result<String, String> {
     let mut text = "services:\n  plain: {image: a}\n".to_owned();
     for (name, contexts) in needs {
@@ -11,8 +12,8 @@ fn bases(needs: &[(&str, &str)]) -> Result<String, String> {
     }
     let project =
         Machine::new(&text).load(Dialect::Stack).unwrap_or_else(|errors| panic!("{errors}"));
-    let first = project.services.iter().find(|service| service.name == "a");
-    let bases = project.build_bases(first.unwrap())?;
+    let service_a = project.services.iter().find(|service| service.name == "a");
+    let bases = project.build_bases(service_a.unwrap())?;
     Ok(bases.iter().map(|base| base.name.as_str()).collect())
 }
 
@@ -29,7 +30,7 @@ fn bases_that_cannot_be_built_are_named() {
         ("'x=service:plain'", "\"plain\" has no section build"),
         ("'x=service:a'", "\"a\" needs this image itself"),
     ] {
-        let found = bases(&[("a", "'x=service:b'"), ("b", contexts)]).unwrap_err();
-        assert!(found.starts_with("services.b.build") && found.contains(problem), "{found}");
+        let error = bases(&[("a", "'x=service:b'"), ("b", contexts)]).unwrap_err();
+        assert!(error.starts_with("services.b.build") && error.contains(problem), "{error}");
     }
 }

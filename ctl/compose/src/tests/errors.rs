@@ -3,7 +3,7 @@
 use super::*;
 
 /// A file with one service, whose keys are in the fourth line.
-fn with(keys: &str) -> String {
+fn file_with(keys: &str) -> String {
     format!("services:\n  a:\n    image: x\n    {keys}\n")
 }
 
@@ -78,11 +78,12 @@ fn keys_without_effect_say_what_to_use_instead() {
             "enviroment: {A: 1}",
             "unknown key: did you mean \"environment\"? (--ignore enviroment skips it)",
         ),
+        // "ok" stands for a file that loads without an error.
         ("build: ./web", "ok"),
         ("privileged: false", "ok"),
         ("x-note: anything", "ok"),
     ] {
-        let machine = Machine::new(&with(keys));
+        let machine = Machine::new(&file_with(keys));
         match machine.load(Dialect::Stack) {
             Ok(_) => assert_eq!(expected, "ok", "{keys}"),
             Err(errors) => assert!(errors.to_string().contains(expected), "{keys}: {errors}"),
@@ -121,20 +122,20 @@ fn no_value_is_dropped_silently() {
             "secrets.s.driver: only services of a swarm",
         ),
     ] {
-        let errors = Machine::new(&with(keys)).errors(dialect);
+        let errors = Machine::new(&file_with(keys)).errors(dialect);
         assert!(errors.contains(expected), "{keys}: {errors}");
     }
-    let placement = &service(&with("platform: linux/arm64/v8")).task.placement;
+    let placement = &service(&file_with("platform: linux/arm64/v8")).task.placement;
     assert_eq!(placement.constraints, ["node.platform.os==linux", "node.platform.arch==arm64"]);
     for keys in ["profiles: []", "profiles:"] {
-        assert_eq!(service(&with(keys)), service(&with("")), "{keys}");
+        assert_eq!(service(&file_with(keys)), service(&file_with("")), "{keys}");
     }
 }
 
 #[test]
 fn only_local_containers_use_the_file_of_a_parent_directory() {
     let input = |dialect| Input { directory: "/app/src".into(), dialect, ..Input::default() };
-    let machine = Machine::new(&with(""));
+    let machine = Machine::new(&file_with(""));
     assert!(load(&input(Dialect::Compose), &machine).is_ok());
     let errors = load(&input(Dialect::Stack), &machine).unwrap_err();
     assert_eq!(errors.to_string(), "/app/src: it has no compose.yaml: use -c FILE");
@@ -150,7 +151,7 @@ fn builds_have_the_flags_of_the_command() {
     assert_eq!(service.image(), format!("{}-a", project.name));
     assert_eq!(build.context, "/app/web");
     assert_eq!(build.flags, ["--build-arg=V=1", "--pull", "--file=/app/web/D"]);
-    let errors = Machine::new(&with("build: {taget: a}")).errors(Dialect::Compose);
+    let errors = Machine::new(&file_with("build: {taget: a}")).errors(Dialect::Compose);
     assert!(errors.contains("did you mean \"target\"?"), "{errors}");
 }
 
@@ -159,7 +160,7 @@ fn all_errors_are_reported_at_once() {
     let text = "services:\n  a:\n    image: X Y\n    ports: ['99999:80', '80:80/icmp']\n    user: [1]\n  b:\n    \
         depends_on: [c]\n    image: x\n    stop_grace_period: 10\n    shm_size: ${SIZE:?}\n";
     let errors = Machine::new(text).load(Dialect::Compose).unwrap_err();
-    let places: Vec<(u32, &str)> =
+    let positions: Vec<(u32, &str)> =
         errors.0.iter().map(|problem| (problem.position.line(), problem.path.as_str())).collect();
     let expected = [
         (3, "services.a.image"),
@@ -170,7 +171,7 @@ fn all_errors_are_reported_at_once() {
         (9, "services.b.stop_grace_period"),
         (10, "services.b.shm_size"),
     ];
-    assert_eq!(places, expected, "{errors}");
+    assert_eq!(positions, expected, "{errors}");
 }
 
 #[test]

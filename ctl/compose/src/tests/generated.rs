@@ -5,7 +5,7 @@ use proptest::test_runner::{Config, RngSeed};
 
 use super::*;
 
-/// Keys of services with valid and invalid values.
+/// Lines of a service, valid and invalid. A random service is a set of indexes into this list.
 const LINES: &[&str] = &[
     "image: x",
     "command: run $A ${B:-c}",
@@ -44,11 +44,11 @@ proptest! {
         let mut text = "x-base: &base {image: y, user: '1'}\nnetworks: {n: }\nvolumes: {v: }\nservices:\n".to_owned();
         for (index, lines) in services.iter().enumerate() {
             text += &format!("  s{index}:\n    image: z\n");
-            let mut known = vec!["image"];
+            let mut used_keys = vec!["image"];
             for line in lines.iter().map(|line| LINES[*line]) {
                 let key = line.split(':').next().unwrap();
-                if !known.contains(&key) {
-                    known.push(key);
+                if !used_keys.contains(&key) {
+                    used_keys.push(key);
                     text += &format!("    {line}\n");
                 }
             }

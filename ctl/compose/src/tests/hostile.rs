@@ -6,13 +6,14 @@ use super::*;
 
 #[test]
 fn files_beyond_the_limits_are_refused() {
-    let mut aliases = "a: &a0 [x, x, x, x, x, x, x, x, x]\n".to_owned();
-    let mut chain = "a: &a0 [x]\n".to_owned();
+    // Each anchor repeats the previous one: nine times to grow in size, or once to grow in depth.
+    let mut billion_laughs = "a: &a0 [x, x, x, x, x, x, x, x, x]\n".to_owned();
+    let mut alias_chain = "a: &a0 [x]\n".to_owned();
     for number in 1..100 {
-        let before = number - 1;
-        let items = vec![format!("*a{before}"); 9].join(", ");
-        writeln!(aliases, "a{number}: &a{number} [{items}]").unwrap();
-        writeln!(chain, "a{number}: &a{number} [*a{before}]").unwrap();
+        let previous = number - 1;
+        let items = vec![format!("*a{previous}"); 9].join(", ");
+        writeln!(billion_laughs, "a{number}: &a{number} [{items}]").unwrap();
+        writeln!(alias_chain, "a{number}: &a{number} [*a{previous}]").unwrap();
     }
     let extends = |base: &str| {
         let services = (0..5000).map(|number| format!("  s{number}: {{extends: base}}\n"));
@@ -20,13 +21,14 @@ fn files_beyond_the_limits_are_refused() {
     };
     let environment = (0..500).map(|number| format!("V{number}: 1, ")).collect::<String>();
     for (name, text, expected) in [
-        ("aliases", aliases, "more than 100000 values"),
-        ("depth by aliases", chain, "nested deeper than 64 levels"),
+        ("aliases", billion_laughs, "more than 100000 values"),
+        ("depth by aliases", alias_chain, "nested deeper than 64 levels"),
         ("size", " ".repeat(100 << 20), "more than 2097152 bytes"),
         ("lists", "[".repeat(10_000), "nested deeper than 64 levels"),
         (
             "maps",
             (0..10_000).map(|level| " ".repeat(level.min(200)) + "a:\n").collect(),
+            // Any error will do, and each error names the file.
             "compose.yaml",
         ),
         ("values", format!("[{}a]", "a, ".repeat(400_000)), "more than 100000 values"),

@@ -19,10 +19,11 @@ fn later_files_change_earlier_ones() {
     let mounts = container.mounts.iter().map(|mount| mount.source.as_str());
     assert_eq!(mounts.collect::<Vec<_>>(), ["/c", "/b"]);
     assert_eq!(container.capability_add, [types::Text::from("CAP_CHOWN")].into());
+    // `!reset` has left only the label with the name of the stack.
     assert_eq!(container.labels.len(), 1);
     let ports = spec.endpoint.ports.iter().map(|port| (port.published_port, port.target_port));
     assert_eq!(ports.collect::<Vec<_>>(), [(80, 8080), (81, 81), (82, 9)]);
-    // The Compose Specification adds a port that differs in any part.
+    // `docker compose` only merges ports that are equal in all parts, so all 3 + 2 ports remain.
     let project = machine.load_files(Dialect::Compose, &["compose.yaml", "later.yaml"]).unwrap();
     let container = project.container(&project.services[0], 1);
     assert_eq!(container.spec.ports.len(), 5);
@@ -58,6 +59,7 @@ fn included_applications_keep_their_paths_and_variables() {
     let db = "name: other\nservices: {db: {image: \"db:$TAG\", volumes: [./data:/data]}}";
     let machine = Machine::new(text).file("db/compose.yaml", db).file("db/.env", "TAG=17");
     let project = machine.load(Dialect::Stack).unwrap();
+    // The name comes from the directory `/app`, not from the included file.
     assert_eq!(project.name, "app");
     let container = &project.stack().services[1].task.container;
     assert_eq!(container.image, "db:17");

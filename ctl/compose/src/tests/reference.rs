@@ -21,14 +21,14 @@ const INTRODUCTION: &str = include_str!("reference/introduction.txt");
 const SAMPLES: &str = include_str!("reference/samples.txt");
 
 /// The keys in the samples that stand for a name that users choose.
-const NAMES: [&str; 3] = ["NAME", "other", "nofile"];
+const PLACEHOLDER_NAMES: [&str; 3] = ["NAME", "other", "nofile"];
 
 thread_local! {
-    /// The paths of the keys that the reader has looked for; `None` in other tests.
+    /// The paths that [`record`] collects; `None` unless a test has turned the recording on.
     static KNOWN: RefCell<Option<BTreeSet<String>>> = const { RefCell::new(None) };
 }
 
-/// Notes that the reader knows a key of the map at this path.
+/// Records that the crate has looked up a key in the map at `path`. `Fields::get` calls this.
 pub(crate) fn record(path: &str, key: &str) {
     KNOWN.with_borrow_mut(|known| {
         if let Some(known) = known {
@@ -68,7 +68,7 @@ struct Sample {
     indent: usize,
     key: &'static str,
     value: Value,
-    /// Changes of the map around the key that the value needs.
+    /// A patch for the map that contains the key, without which the value would not be valid.
     context: Value,
     /// The reason if the key has no effect.
     note: Option<&'static str>,
@@ -122,8 +122,8 @@ fn all_rows() -> Vec<Row> {
     rows(&mut samples, 0, &file, "")
 }
 
-/// The rows of the samples with this indentation and of those below them. They belong into the map of
-/// `file` to which `pointer` leads.
+/// Consumes the samples with this indentation and their children, and returns their rows. Their
+/// keys are inserted into `file` at the JSON pointer `pointer`.
 fn rows(
     samples: &mut Peekable<impl Iterator<Item = Sample>>,
     indent: usize,
@@ -132,20 +132,21 @@ fn rows(
 ) -> Vec<Row> {
     let mut all = Vec::new();
     while let Some(sample) = samples.next_if(|sample| sample.indent == indent) {
-        let mut without = file.clone();
-        patch(without.pointer_mut(pointer).unwrap(), &sample.context);
-        let mut with = without.clone();
-        with.pointer_mut(pointer).unwrap()[sample.key] = sample.value.clone();
-        let own = format!("{pointer}/{}", sample.key);
-        let path = own[1..].replace('/', ".");
+        let mut file_without_key = file.clone();
+        patch(file_without_key.pointer_mut(pointer).unwrap(), &sample.context);
+        let mut file_with_key = file_without_key.clone();
+        file_with_key.pointer_mut(pointer).unwrap()[sample.key] = sample.value.clone();
+        let key_pointer = format!("{pointer}/{}", sample.key);
+        let path = key_pointer[1..].replace('/', ".");
         let mut outcomes = [Dialect::Compose, Dialect::Stack]
-            .map(|dialect| Outcome::of(&path, &with, &without, dialect));
-        let inner = format!("{own}{}", first_entry(&sample.value));
-        let mut children = rows(samples, indent + 2, &with, &inner);
+            .map(|dialect| Outcome::of(&path, &file_with_key, &file_without_key, dialect));
+        let child_pointer = format!("{key_pointer}{}", first_entry(&sample.value));
+        let mut children = rows(samples, indent + 2, &file_with_key, &child_pointer);
         for child in &mut children {
             child.note = child.note.or(sample.note);
-            for (outcome, of_child) in outcomes.iter_mut().zip(&child.outcomes) {
-                if *outcome == Outcome::NoEffect && *of_child == Outcome::Supported {
+            // A section counts as supported if one of its keys is.
+            for (outcome, child_outcome) in outcomes.iter_mut().zip(&child.outcomes) {
+                if *outcome == Outcome::NoEffect && *child_outcome == Outcome::Supported {
                     *outcome = Outcome::Supported;
                 }
             }
@@ -161,7 +162,7 @@ fn first_entry(value: &Value) -> String {
     if value.is_array() {
         return "/0".to_owned();
     }
-    let name = NAMES.iter().find(|name| value.get(name).is_some());
+    let name = PLACEHOLDER_NAMES.iter().find(|name| value.get(name).is_some());
     name.map_or_else(String::new, |name| format!("/{name}"))
 }
 
@@ -189,8 +190,8 @@ fn page(rows: &[Row]) -> String {
         page += &format!("\n## {heading}\n\n| key | `compose up` | stacks | reason |\n");
         page += "|---|---|---|---|\n";
         for row in rows {
-            let (own, key) = row.path.split_once(".NAME.").unwrap_or(("", &row.path));
-            if own == section {
+            let (row_section, key) = row.path.split_once(".NAME.").unwrap_or(("", &row.path));
+            if row_section == section {
                 let is_repeated = rows.iter().filter(|other| other.path == row.path).count() > 1;
                 page += &line(row, key, is_repeated);
             }
@@ -200,7 +201,7 @@ fn page(rows: &[Row]) -> String {
 }
 
 fn line(row: &Row, key: &str, shows_value: bool) -> String {
-    let mut key = NAMES
+    let mut key = PLACEHOLDER_NAMES
         .iter()
         .fold(key.replace(".0.", "[]."), |key, name| key.replace(&format!(".{name}."), ".NAME."));
     if shows_value {

@@ -10,7 +10,7 @@ use super::*;
 
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/samples");
 
-/// The files of the samples, with variables as Docker had them.
+/// The files of the samples, with the variables that were set when Docker's requests were recorded.
 struct Samples;
 
 impl Source for Samples {
@@ -43,6 +43,7 @@ fn stack(files: &[&str]) -> StackSpec {
 
 #[test]
 fn samples_produce_the_objects_of_docker() {
+    // A `+` joins the names of files that are merged.
     for name in ["shop", "edge", "monitor", "batch", "base+production", "wide"] {
         let files: Vec<&str> = name.split('+').collect();
         let mut found = stack(&files);
@@ -74,8 +75,8 @@ fn samples_produce_the_objects_of_docker() {
         assert_eq!(found.services.len(), expected.len(), "{name}");
         for (found, expected) in found.services.iter().zip(&expected) {
             let [found, expected] =
-                [found, expected].map(|stack| serde_json::to_value(stack).unwrap());
-            // In both directions, with the path of a difference.
+                [found, expected].map(|spec| serde_json::to_value(spec).unwrap());
+            // Containment in both directions is equality, but a failure names the differing path.
             check_contains(&found, &expected, name);
             check_contains(&expected, &found, name);
         }
@@ -107,7 +108,7 @@ fn network(json: &Value) -> NetworkSpec {
 
 /// The service in a request of Docker. Its fields have the names of our specs, with few exceptions.
 fn service(json: &Value) -> ServiceSpec {
-    let is_wide = json["Name"] == "demo_all";
+    let is_wide_sample = json["Name"] == "demo_all";
     let mut json = json.clone();
     if json["Mode"]["Replicated"] == json!({}) {
         json["Mode"]["Replicated"]["Replicas"] = json!(1);
@@ -123,8 +124,8 @@ fn service(json: &Value) -> ServiceSpec {
         *preference = preference["Spread"]["SpreadDescriptor"].take();
     }
     let container = &mut task["ContainerSpec"];
-    if is_wide {
-        // Docker's command loses it.
+    if is_wide_sample {
+        // `wide.yml` sets `oom_score_adj`, but `docker stack deploy` omits it from its request.
         container["OomScoreAdj"] = json!(100);
     }
     for mount in container["Mounts"].as_array_mut().into_iter().flatten() {
@@ -142,7 +143,7 @@ fn service(json: &Value) -> ServiceSpec {
     }
     remove_empty(&mut json);
     let spec: ServiceSpec = serde_json::from_value(json.clone()).unwrap();
-    // A field that our specs do not have would be lost in them.
+    // Deserialization drops unknown fields silently, so check that the spec has kept all of them.
     check_contains(&serde_json::to_value(&spec).unwrap(), &json, "");
     spec
 }
@@ -228,9 +229,9 @@ fn printed_files_describe_the_same_stack() {
         let project = load(&input, &Samples).unwrap();
         let text = project.to_yaml();
         let printed = Printed(text.clone().into_bytes());
-        let again = load(&Input { files: vec!["printed.yml".to_owned()], ..input }, &printed)
+        let reloaded = load(&Input { files: vec!["printed.yml".to_owned()], ..input }, &printed)
             .unwrap_or_else(|errors| panic!("{name}: {errors}\n{text}"));
-        assert_eq!(again.stack(), project.stack(), "{name}:\n{text}");
+        assert_eq!(reloaded.stack(), project.stack(), "{name}:\n{text}");
     }
 }
 

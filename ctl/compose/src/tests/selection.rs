@@ -9,6 +9,7 @@ fn images(machine: &Machine, dialect: Dialect, files: &[&str]) -> String {
     images.join(" ")
 }
 
+/// `env` is the content of `.env`. The image in `sub/x.yaml` shows the values of `V` and `W`.
 fn application(env: &str) -> Machine {
     Machine::new("services: {a: {image: base}, b: {image: backup, profiles: [nightly]}}")
         .file("production.yaml", "services: {a: {image: production}}")
@@ -19,18 +20,19 @@ fn application(env: &str) -> Machine {
 
 #[test]
 fn env_file_selects_files_and_profiles() {
-    let both = "COMPOSE_FILE=compose.yaml:production.yaml\nCOMPOSE_PROFILES=a, nightly\n";
-    let separated = "COMPOSE_PATH_SEPARATOR=;\nCOMPOSE_FILE=compose.yaml;production.yaml";
+    let both_set = "COMPOSE_FILE=compose.yaml:production.yaml\nCOMPOSE_PROFILES=a, nightly\n";
+    let custom_separator = "COMPOSE_PATH_SEPARATOR=;\nCOMPOSE_FILE=compose.yaml;production.yaml";
     for (env, expected) in [
-        (both, "production backup"),
+        (both_set, "production backup"),
         ("\u{feff}COMPOSE_FILE=production.yaml\r\n", "production"),
-        (separated, "production"),
+        (custom_separator, "production"),
         ("COMPOSE_FILE=sub/x.yaml\nV=top", "top-sub"),
         ("COMPOSE_FILE=\n", "base"),
     ] {
         assert_eq!(images(&application(env), Dialect::Compose, &[]), expected, "{env}");
     }
-    let machine = application(both);
+    // A stack ignores both variables. Explicit files and the environment take precedence.
+    let machine = application(both_set);
     assert_eq!(images(&machine, Dialect::Stack, &[]), "base");
     assert_eq!(images(&machine, Dialect::Compose, &["compose.yaml"]), "base backup");
     let machine = machine.variable("COMPOSE_FILE", "compose.yaml").variable("COMPOSE_PROFILES", "");
@@ -87,5 +89,6 @@ fn only_new_containers_need_contents() {
         ..Input::default()
     };
     assert!(load(&input, &machine).is_ok());
+    // Otherwise, the missing environment file and the missing secret are both errors.
     assert_eq!(machine.load(Dialect::Compose).unwrap_err().0.len(), 2);
 }

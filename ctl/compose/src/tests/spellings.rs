@@ -56,6 +56,7 @@ fn env_files_as_people_save_them_have_the_same_result() {
         let keys = if name == ".env" { "environment: [A, B]" } else { "env_file: a.env" };
         Machine::new(&format!("services: {{a: {{image: x, {keys}}}}}")).file(name, bytes)
     };
+    // A byte order mark; CRLF; CR; a byte order mark and a comment in Latin-1.
     let variants: [&[u8]; 4] = [
         b"\xef\xbb\xbfA=1\nB=2\n",
         b"A=1\r\nB=2\r\n",
@@ -81,13 +82,14 @@ fn values_that_docker_compose_takes_are_read() {
         let text = format!("services: {{a: {{image: x, {keys}}}}}");
         let project = Machine::new(&text).load(Dialect::Compose).unwrap();
         let mut spec = project.container(&project.services[0], 1).spec;
-        // Only services use it.
+        // Local containers ignore the restart policy of the task, so it may differ.
         std::sync::Arc::make_mut(&mut spec.task).restart_policy = Default::default();
         spec
     };
-    for (keys, same) in [
+    for (keys, equivalent_keys) in [
         ("platform: ''", ""),
         ("cpus: 1, cpu_quota: -1", "cpus: 1"),
+        // The unknown option `roz` is dropped.
         ("volumes: ['/a:/b:ro,roz']", "volumes: ['/a:/b:ro']"),
         ("volumes: ['./a:/b:roz']", "volumes: ['./a:/b']"),
         ("deploy: {restart_policy: {condition: unless-stopped}}", "restart: unless-stopped"),
@@ -100,7 +102,7 @@ fn values_that_docker_compose_takes_are_read() {
             "restart: unless-stopped",
         ),
     ] {
-        assert_eq!(spec(keys), spec(same), "{keys}");
+        assert_eq!(spec(keys), spec(equivalent_keys), "{keys}");
     }
 }
 

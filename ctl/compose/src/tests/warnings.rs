@@ -2,6 +2,7 @@
 
 use super::*;
 
+/// Loads a stack whose service `a` has these keys. `ignored` has the values of `--ignore`.
 fn stack(keys: &str, ignored: &[&str]) -> Project {
     let text = format!("services: {{a: {{image: x, {keys}}}, b: {{image: x}}}}");
     let input = Input {
@@ -63,6 +64,7 @@ fn mode_without_a_leading_zero_is_decimal() {
     let project = stack("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 400}}]", &[]);
     assert!(warnings(&project).contains("write 0400"));
     let spec = project.stack().services.remove(0);
+    // Decimal 400 is octal 620.
     assert_eq!(spec.task.container.mounts[0].tmpfs_mode, 0o620);
 }
 

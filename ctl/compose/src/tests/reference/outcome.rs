@@ -12,7 +12,7 @@ use crate::{Container, Dialect, Errors, Problem, Project};
 pub(super) enum Outcome {
     Supported,
     NoEffect,
-    /// Without an effect.
+    /// The key has no effect, and causes this warning.
     Warning(String),
     SupportedWithWarning(String),
     Refused(String),
@@ -20,13 +20,14 @@ pub(super) enum Outcome {
 
 impl Outcome {
     /// Compares a file that has the key at `path` with one that lacks it or has another value.
-    pub(super) fn of(path: &str, with: &Value, without: &Value, dialect: Dialect) -> Self {
-        let project = match load(with, dialect) {
+    pub(super) fn of(path: &str, file: &Value, baseline: &Value, dialect: Dialect) -> Self {
+        let project = match load(file, dialect) {
             Ok(project) => project,
             Err(Errors(errors)) => return Self::Refused(reason(path, &errors)),
         };
-        let other = load(without, dialect);
-        let is_same = other.is_ok_and(|other| result(&other, dialect) == result(&project, dialect));
+        let baseline_project = load(baseline, dialect);
+        let is_same = baseline_project
+            .is_ok_and(|other| fingerprint(&other, dialect) == fingerprint(&project, dialect));
         match (is_same, &project.warnings[..]) {
             (true, []) => Self::NoEffect,
             (false, []) => Self::Supported,
@@ -46,6 +47,7 @@ impl Outcome {
     }
 }
 
+/// Loads a file on a machine that has the other files and variables to which the samples refer.
 fn load(file: &Value, dialect: Dialect) -> Result<Project, Errors> {
     let included = "services: {third: {image: 'cache:${A:-0}', volumes: [./data:/data]}}";
     Machine::new(&file.to_string())
@@ -59,8 +61,8 @@ fn load(file: &Value, dialect: Dialect) -> Result<Project, Errors> {
 
 /// The message about the key, or else about the keys around it.
 fn reason(path: &str, problems: &[Problem]) -> String {
-    let own = problems.iter().find(|problem| problem.path == path);
-    let message = &own.unwrap_or(&problems[0]).message;
+    let about_key = problems.iter().find(|problem| problem.path == path);
+    let message = &about_key.unwrap_or(&problems[0]).message;
     assert!(
         !message.contains("it must be") && !message.contains("is required"),
         "the sample of {path} is not valid: {message}"
@@ -72,8 +74,8 @@ fn reason(path: &str, problems: &[Problem]) -> String {
     text.trim_start_matches("it has no effect: ").to_owned()
 }
 
-/// All parts of a project that the command uses.
-fn result(project: &Project, dialect: Dialect) -> String {
+/// The debug text of all parts of a project that the command uses, for comparisons.
+fn fingerprint(project: &Project, dialect: Dialect) -> String {
     let mut text = match dialect {
         Dialect::Stack => format!("{:?}", project.stack()),
         Dialect::Compose => format!("{:?}", (project.local_networks(), project.local_volumes())),

@@ -12,13 +12,13 @@ use subtle::ConstantTimeEq as _;
 
 use crate::address::parameter;
 
-const COOKIE: &str = "swarm-dashboard=";
+const COOKIE_PREFIX: &str = "swarm-dashboard=";
 
 pub(crate) struct Access {
     port: u16,
     token: String,
-    /// The random start of all paths. Browsers send a cookie to all ports of a host, but only for its path, so
-    /// the server of another user cannot obtain it.
+    /// The random prefix of all paths. Browsers send a cookie to every port of a host, but only
+    /// below its path, so the local server of another user cannot obtain it.
     pub(crate) base: String,
 }
 
@@ -42,7 +42,7 @@ impl Access {
     }
 
     pub(crate) fn cookie(&self) -> String {
-        format!("{COOKIE}{}; Path={}; HttpOnly; SameSite=Strict", self.token, self.base)
+        format!("{COOKIE_PREFIX}{}; Path={}; HttpOnly; SameSite=Strict", self.token, self.base)
     }
 
     pub(crate) fn check<'a>(
@@ -54,11 +54,12 @@ impl Access {
         let header =
             |name: &str| headers.get(name).map(|header| String::from_utf8_lossy(header.as_bytes()));
         let is_token = |text: &str| bool::from(text.as_bytes().ct_eq(self.token.as_bytes()));
-        // The port is not checked, because the user may connect through a tunnel with another one.
+        // The host check stops DNS rebinding. Any port is allowed, because a tunnel can change it.
         let host = header("host").unwrap_or_default();
         if !matches!(host.split(':').next(), Some("127.0.0.1" | "localhost")) {
             return Verdict::Refused("The host must be 127.0.0.1 or localhost.");
         }
+        // Browsers omit `Origin` from same-origin GET requests, but always send it with POST.
         let has_own_origin = header("origin")
             .map_or(method == Method::GET, |origin| origin == format!("http://{host}"));
         if has_own_origin
@@ -75,7 +76,7 @@ impl Access {
         let cookies = header("cookie").unwrap_or_default();
         let has_token = cookies
             .split(';')
-            .filter_map(|cookie| cookie.trim().strip_prefix(COOKIE))
+            .filter_map(|cookie| cookie.trim().strip_prefix(COOKIE_PREFIX))
             .any(is_token);
         let path = uri.path().strip_prefix(&self.base).filter(|_| has_token);
         path.map_or(
@@ -92,6 +93,7 @@ mod tests {
     #[test]
     fn requests_need_token_host_and_origin() {
         let access = Access { port: 1, token: "t".to_owned(), base: "/b/".to_owned() };
+        // Each request has a valid host and cookie, and the header of its row replaces or adds one.
         for (method, uri, (name, value), expected) in [
             (Method::GET, "/?token=t", ("cookie", ""), "Login"),
             (Method::GET, "/?token=t", ("host", "localhost.example.com"), "Refused"),

@@ -1,4 +1,4 @@
-//! The changes that users can make, and their commands.
+//! The changes that users can make in the dashboard, and the equivalent `swarmctl` commands.
 
 use crate::address::parameter;
 use crate::snapshot::Snapshot;
@@ -36,9 +36,9 @@ const VERBS: [(Verb, &str, &str, &str); 12] = [
 ];
 
 impl Verb {
-    pub(crate) fn of(query: &str) -> Result<Self, String> {
+    pub(crate) fn from_query(query: &str) -> Result<Self, String> {
         let key = parameter(query, "verb");
-        let found = VERBS.iter().find(|(_, known, ..)| *known == key).map(|(verb, ..)| *verb);
+        let found = VERBS.iter().find(|(_, verb_key, ..)| *verb_key == key).map(|(verb, ..)| *verb);
         found.ok_or_else(|| {
             format!("invalid verb {key:?}: use one of {}", VERBS.map(|(_, key, ..)| key).join(", "))
         })
@@ -67,13 +67,13 @@ impl Verb {
 pub struct Action {
     pub verb: Verb,
     pub name: String,
-    /// The replicas, or the deployment to which a rollback returns.
+    /// The replica count for scaling, or the number of the deployment to which a rollback returns.
     pub number: Option<u64>,
 }
 
 impl Action {
     pub(crate) fn parse(query: &str) -> Result<Self, String> {
-        let verb = Verb::of(query)?;
+        let verb = Verb::from_query(query)?;
         let name = parameter(query, "name").trim().to_owned();
         let number = match parameter(query, "number").trim() {
             "" if verb != Verb::Scale => None,
@@ -97,28 +97,28 @@ impl Action {
 
     /// The arguments of `swarmctl` that do the same.
     pub(crate) fn command(&self) -> String {
-        let (.., start) = VERBS[self.verb as usize];
+        let (.., subcommand) = VERBS[self.verb as usize];
         let name = quote(&self.name);
         match (self.verb, self.number) {
-            (Verb::Scale, Some(number)) => format!("{start} {name}={number}"),
+            (Verb::Scale, Some(number)) => format!("{subcommand} {name}={number}"),
             (Verb::RollBack | Verb::RollBackStack, Some(number)) => {
-                format!("{start} --to {number} {name}")
+                format!("{subcommand} --to {number} {name}")
             }
-            (verb, _) if verb.has_content() => format!("{start} {name} FILE"),
-            _ => format!("{start} {name}"),
+            (verb, _) if verb.has_content() => format!("{subcommand} {name} FILE"),
+            _ => format!("{subcommand} {name}"),
         }
     }
 
-    /// Identifies the deployments and trial steps on which the action is based. The server refuses
-    /// the action if they have changed since its plan: a second rollback would restore the bad
-    /// version.
+    /// A fingerprint of the deployments and trial steps on which the action is based. The server
+    /// refuses the action if this differs from when the plan was shown: for example, a second
+    /// rollback would restore the bad version.
     pub(crate) fn basis(&self, swarm: &Snapshot) -> String {
         let services = swarm.services.iter().filter(|service| match self.verb {
             Verb::RollBack | Verb::Promote => service.name() == self.name,
             Verb::RollBackStack => service.stack() == Some(&self.name),
             _ => false,
         });
-        let marks = services.map(|service| {
+        let positions = services.map(|service| {
             let step = service
                 .service
                 .trial
@@ -126,7 +126,7 @@ impl Action {
                 .map_or(0, |trial| trial.passed_steps);
             format!("{}.{step}", service.service.present_deployment().number)
         });
-        marks.collect::<Vec<_>>().join("-")
+        positions.collect::<Vec<_>>().join("-")
     }
 }
 

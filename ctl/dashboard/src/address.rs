@@ -17,6 +17,7 @@ pub(crate) enum Page {
     Container(String),
     Routes,
     Volumes,
+    /// Secrets and configs.
     Contents,
     Events,
     Audit,
@@ -33,7 +34,7 @@ pub(crate) enum Tab {
 
 impl Page {
     pub(crate) fn parse(path: &str) -> Self {
-        // Each segment is decoded like the value of a parameter without a name.
+        // Percent-decodes each segment with the query parser, as the value of an unnamed parameter.
         let decoded: Vec<_> = path
             .split_terminator('/')
             .map(|segment| parameter(&format!("={segment}"), ""))
@@ -66,7 +67,7 @@ impl Page {
     }
 }
 
-/// The relative address of an object.
+/// The relative URL of an object. `kind` is the first path segment, such as `services`.
 pub(crate) fn of(kind: &str, name: &str) -> String {
     format!("{kind}/{}", form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>())
 }
@@ -74,7 +75,7 @@ pub(crate) fn of(kind: &str, name: &str) -> String {
 /// The decoded value of a parameter in a query. Empty if the parameter is missing.
 pub(crate) fn parameter(query: &str, name: &str) -> String {
     let found = form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == name);
-    found.unwrap_or_default().1.into_owned()
+    found.map(|(_, value)| value.into_owned()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -15,12 +15,13 @@ use crate::snapshot::{Deployment, Findings, Machine, Snapshot};
 pub type Call<'a, T> = LocalBoxFuture<'a, Result<T, String>>;
 pub type Feed<T> = LocalBoxStream<'static, Result<T, String>>;
 
-/// A connection with the role of the user. Without a node, a call concerns the machine of the daemon.
+/// A connection to the daemon, with the permissions of the user. Where a call takes a `node`,
+/// `None` means the machine of that daemon.
 pub trait Backend {
-    /// A cheap call that shows changes. It connects again after a failure.
+    /// Polls cheaply whether the swarm has changed. Reconnects if the connection has failed.
     fn pulse(&self) -> Call<'_, Pulse>;
     fn snapshot(&self) -> Call<'_, Snapshot>;
-    /// The checks of `doctor` that cause work on all nodes.
+    /// Runs the expensive checks of `swarmctl doctor`, which cause work on all nodes.
     fn examine(&self) -> Call<'_, Findings>;
     fn machine(&self, node: Option<NodeId>) -> Call<'_, Machine>;
     /// The deployments of a service or stack, oldest first.
@@ -34,7 +35,7 @@ pub trait Backend {
     /// The events of the last day, and all that follow.
     fn events(&self, is_audit: bool) -> Call<'_, Feed<Vec<Event>>>;
     fn plan(&self, action: Action) -> Call<'_, ChangePlan>;
-    /// `content` is that of a secret or config.
+    /// Executes the action. `content` is the new data if it concerns a secret or config.
     fn apply(&self, action: Action, content: Vec<u8>) -> Call<'_, ()>;
 }
 
@@ -42,7 +43,7 @@ pub trait Backend {
 pub struct Pulse {
     /// Differs after each change of the swarm; 0 if the daemon has none.
     pub version: u64,
-    /// Why the data can be old.
+    /// The reason why the data may be outdated, such as a lost quorum.
     pub warning: Option<String>,
 }
 

@@ -9,8 +9,10 @@ use crate::address::parameter;
 use crate::parts::{Tone, badge, command, differences, prose, table};
 use crate::snapshot::Snapshot;
 
-/// The fields for the content of a secret or config have no name, so that requests for a plan omit
-/// the content. Only the confirmation sends it.
+const TASKS_MAX: usize = 50;
+
+/// Renders the dialog. The inputs for the content of a secret or config have no `name`, so the
+/// requests for a plan omit the content, and only the confirmation sends it.
 pub(crate) fn form(
     swarm: &Snapshot,
     verb: Verb,
@@ -20,7 +22,7 @@ pub(crate) fn form(
     let name = parameter(query, "name");
     let number = parameter(query, "number");
     let node = name.parse().ok().and_then(|id| swarm.nodes.get(&id));
-    let confirmed = planned
+    let confirmation_query = planned
         .as_ref()
         .ok()
         .map(|(_, action)| format!("{}&basis={}", action.query(), action.basis(swarm)));
@@ -58,7 +60,7 @@ pub(crate) fn form(
             p.error #failure role="alert" {}
             footer {
                 button type="button" data-close autofocus[!verb.has_content()] { "Cancel" }
-                button.primary #confirm disabled[confirmed.is_none()] value=[confirmed] { "Confirm" }
+                button.primary #confirm disabled[confirmation_query.is_none()] value=[confirmation_query] { "Confirm" }
             }
         }
     }
@@ -66,7 +68,8 @@ pub(crate) fn form(
 
 fn plan(plan: &ChangePlan) -> Markup {
     let count = |effect| plan.tasks.iter().filter(|task| task.effect == effect).count();
-    let tasks = table(&["Task", "Effect", "Node"], plan.tasks.iter().take(50), |task| {
+    let shown_tasks = plan.tasks.iter().take(TASKS_MAX);
+    let tasks = table(&["Task", "Effect", "Node"], shown_tasks, |task| {
         let effect = match task.effect {
             TaskEffect::Start => badge(Tone::Good, "starts"),
             TaskEffect::Stop => badge(Tone::Quiet, "stops"),

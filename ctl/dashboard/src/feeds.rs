@@ -13,7 +13,7 @@ use types::{Event, NodeId, Timestamp};
 use crate::backend::LogSource;
 use crate::meter::{self, Meter};
 use crate::snapshot::{Deployment, Machine};
-use crate::source::{RETRY_PAUSE, Source, limited};
+use crate::source::{RETRY_PAUSE, Source, with_timeout};
 
 pub(crate) const LINES_MAX: usize = 300;
 const LINE_BYTES_MAX: usize = 2000;
@@ -28,12 +28,13 @@ const OWN_MACHINE_PERIOD: Duration = Duration::from_millis(700);
 pub(crate) enum Need {
     Statistics(Option<NodeId>),
     Machine(Option<NodeId>),
-    /// The number differs after each change of the services, so that the feed starts again.
+    /// The number is the sum of the services' versions, so that each change restarts the feed.
     History(Of, u64),
     Logs(LogSource),
     Events {
         is_audit: bool,
     },
+    /// The expensive checks of `swarmctl doctor`.
     Examination,
 }
 
@@ -47,7 +48,7 @@ pub(crate) struct Feeds {
     pub(crate) meter: Meter,
     pub(crate) machines: BTreeMap<Option<NodeId>, Machine>,
     pub(crate) history: Option<Vec<Deployment>>,
-    /// Oldest first, each with a number of its own.
+    /// Log lines, oldest first, each with a unique number for the ID of its HTML element.
     pub(crate) lines: VecDeque<(u64, LogLine)>,
     line_count: u64,
     pub(crate) events: VecDeque<Event>,
@@ -74,7 +75,7 @@ impl Feeds {
                 line.line = [&line.line[..LINE_BYTES_MAX], "…".as_bytes()].concat();
             }
             self.line_count += 1;
-            let index = self.lines.partition_point(|(_, known)| known.timestamp <= line.timestamp);
+            let index = self.lines.partition_point(|(_, other)| other.timestamp <= line.timestamp);
             self.lines.insert(index, (self.line_count, line));
             if self.lines.len() > LINES_MAX {
                 self.lines.pop_front();
@@ -93,14 +94,14 @@ impl Feeds {
         }
     }
 
-    /// Removes the problem and the lists of a feed that was stopped.
+    /// Removes the error of a stopped feed and, for a machine, its containers and volumes.
     pub(crate) fn forget(&mut self, need: &Need) {
-        self.changed(need).machines.retain(|node, _| *need != Need::Machine(*node));
+        self.mark_changed(need).machines.retain(|node, _| *need != Need::Machine(*node));
     }
 
-    /// Marks the feeds as changed by one of them, whose earlier problem is removed.
-    fn changed(&mut self, need: &Need) -> &mut Self {
-        self.problems.retain(|(known, _)| known != need);
+    /// Records that the feed of `need` has new data, which clears its last error.
+    fn mark_changed(&mut self, need: &Need) -> &mut Self {
+        self.problems.retain(|(other, _)| other != need);
         self.has_changed = true;
         self
     }
@@ -114,7 +115,7 @@ impl Need {
             match self.read(source, feeds).await {
                 Ok(pause) => sleep(pause).await,
                 Err(problem) => {
-                    feeds.borrow_mut().changed(&self).problems.push((self.clone(), problem));
+                    feeds.borrow_mut().mark_changed(&self).problems.push((self.clone(), problem));
                     sleep(retry_pause).await;
                     retry_pause = OTHER_MACHINE_PERIOD.min(2 * retry_pause);
                 }
@@ -125,24 +126,25 @@ impl Need {
     /// Reads the data once, or until its stream ends. Returns the pause before the next read.
     async fn read(&self, source: &Source, feeds: &RefCell<Feeds>) -> Result<Duration, String> {
         let backend = &source.backend;
-        let changed = || std::cell::RefMut::map(feeds.borrow_mut(), |feeds| feeds.changed(self));
+        let changed_feeds =
+            || std::cell::RefMut::map(feeds.borrow_mut(), |feeds| feeds.mark_changed(self));
         match self {
             Self::Statistics(node) => {
-                let mut feed = limited(backend.statistics(*node, meter::PERIOD)).await?;
-                while let Some(counters) = limited(Box::pin(feed.try_next())).await? {
-                    changed().meter.add(*node, counters, Timestamp::now());
+                let mut feed = with_timeout(backend.statistics(*node, meter::PERIOD)).await?;
+                while let Some(counters) = with_timeout(Box::pin(feed.try_next())).await? {
+                    changed_feeds().meter.add(*node, counters, Timestamp::now());
                 }
             }
             Self::Machine(node) => {
-                let machine = limited(backend.machine(*node)).await?;
-                changed().machines.insert(*node, machine);
+                let machine = with_timeout(backend.machine(*node)).await?;
+                changed_feeds().machines.insert(*node, machine);
                 return Ok(node.map_or(OWN_MACHINE_PERIOD, |_| OTHER_MACHINE_PERIOD));
             }
             Self::History(of, _) => {
-                let history = limited(backend.history(of.clone())).await?;
-                changed().history = Some(history);
+                let history = with_timeout(backend.history(of.clone())).await?;
+                changed_feeds().history = Some(history);
             }
-            Self::Logs(of) => {
+            Self::Logs(log_source) => {
                 let since = feeds
                     .borrow()
                     .lines
@@ -150,24 +152,24 @@ impl Need {
                     .map_or(0, |(_, line)| line.timestamp.saturating_add(1));
                 let tail = Some(feeds.borrow().tail);
                 let options = LogOptions { follow: true, tail, since, ..LogOptions::default() };
-                let mut feed = limited(backend.logs(of.clone(), options)).await?;
-                changed();
+                let mut feed = with_timeout(backend.logs(log_source.clone(), options)).await?;
+                // The stream is open, so an earlier error no longer applies.
+                changed_feeds();
                 while let Some(lines) = feed.try_next().await? {
-                    changed().add_lines(lines);
+                    changed_feeds().add_lines(lines);
                     tokio::task::yield_now().await;
                 }
             }
             Self::Events { is_audit } => {
-                let mut feed = limited(backend.events(*is_audit)).await?;
-                changed().events.clear();
+                let mut feed = with_timeout(backend.events(*is_audit)).await?;
+                changed_feeds().events.clear();
                 while let Some(events) = feed.try_next().await? {
-                    changed().add_events(events);
+                    changed_feeds().add_events(events);
                 }
             }
             Self::Examination => {
                 source.wants_examination.notify_one();
-                // Each examination is recorded in the audit log, so an open page does not repeat
-                // it.
+                // Request it only once, because each examination adds to the audit log.
                 std::future::pending::<()>().await;
             }
         }
@@ -188,6 +190,7 @@ mod tests {
             ..LogLine::default()
         };
         feeds.add_lines((0..2000).rev().map(line).collect());
+        // The even timestamps match the filter, and `LINES_MAX` of them remain.
         assert!(feeds.lines.iter().map(|(_, line)| line.timestamp).eq((1400..2000).step_by(2)));
         assert!(feeds.lines.iter().all(|(_, line)| line.line.ends_with("…".as_bytes())));
     }

@@ -1,8 +1,9 @@
 //! The web pages of `swarmctl dashboard`.
 //!
-//! A [`Backend`] makes all calls, so this crate has no rules of the swarm. Pages are pure functions of a
-//! [`Snapshot`] and of their own feeds, such as logs. Each open page has a stream of server-sent events with
-//! its newest HTML, which a script merges into the document. Everything runs in the caller's task.
+//! A [`Backend`] makes all calls to the daemon, so this crate only presents data. Pages are pure
+//! functions of a [`Snapshot`] and of their feeds, which are page-specific data such as logs. Each
+//! open page has a stream of server-sent events with its newest HTML, which a script merges into
+//! the document. Everything runs in the caller's task.
 
 mod access;
 mod action;

@@ -60,12 +60,12 @@ pub(crate) fn with_view<T>(
 /// Keeps `html` up to date, and never returns. A slow browser only receives the newest version.
 pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::Sender<String>) {
     let feeds = RefCell::new(Feeds::new(filter));
-    let mut open = OpenPage {
+    let mut open_page = OpenPage {
         source,
         page,
         feeds: &feeds,
         earlier_lines: if filter.is_empty() { UNFILTERED_LINES } else { SEARCHED_LINES },
-        supplies: FuturesUnordered::new(),
+        feed_futures: FuturesUnordered::new(),
         running: Vec::new(),
     };
     let mut states = source.subscribe().await;
@@ -78,20 +78,20 @@ pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::
             _ = frames.tick() => true,
             Ok(()) = states.changed() => false,
             // Polling runs the feeds. A feed only ends after it was aborted.
-            Some(_) = open.supplies.next() => continue,
+            Some(_) = open_page.feed_futures.next() => continue,
         };
         let state = states.borrow().clone();
         let is_new_snapshot = !Rc::ptr_eq(&shown_snapshot, &state.swarm);
         if is_new_snapshot {
-            open.divide_earlier_lines(&state);
-            open.start_and_stop_feeds(&state);
+            open_page.divide_earlier_lines(&state);
+            open_page.start_and_stop_feeds(&state);
         }
         if next_sample <= Instant::now() {
-            open.sample_load(&state);
+            open_page.sample_load(&state);
             next_sample = Instant::now() + meter::PERIOD / 2;
         }
         if is_new_snapshot || (is_frame_due && feeds.borrow().has_changed) {
-            let new = open.read(&state, pages::live).into_string();
+            let new = open_page.read(&state, pages::live).into_string();
             html.send_if_modified(|old| std::mem::replace(old, new) != *old);
             shown_snapshot = state.swarm;
             feeds.borrow_mut().has_changed = false;
@@ -107,8 +107,8 @@ struct OpenPage<'a> {
     /// The number of earlier log lines to read from all tasks together.
     earlier_lines: usize,
     /// The futures that write to `feeds`.
-    supplies: FuturesUnordered<Abortable<LocalBoxFuture<'a, ()>>>,
-    /// The need that each of these futures supplies.
+    feed_futures: FuturesUnordered<Abortable<LocalBoxFuture<'a, ()>>>,
+    /// The need of each running feed, with the handle that stops its future.
     running: Vec<(Need, AbortHandle)>,
 }
 
@@ -135,19 +135,19 @@ impl OpenPage<'_> {
         }
         for need in needs {
             if self.running.iter().all(|(running, _)| *running != need) {
-                let supply = need.clone().supply(self.source, self.feeds).boxed_local();
-                let (supply, handle) = abortable(supply);
-                self.supplies.push(supply);
+                let future = need.clone().supply(self.source, self.feeds).boxed_local();
+                let (future, handle) = abortable(future);
+                self.feed_futures.push(future);
                 self.running.push((need, handle));
             }
         }
     }
 
-    /// Adds a point to the charts. The update that follows also advances the times on the page, and
-    /// its banner.
+    /// Adds a point to the charts. It always causes an update, which also refreshes relative times
+    /// such as "5 seconds ago" and the banner.
     fn sample_load(&self, state: &State) {
-        let measured = self.read(state, |view| view.measured());
-        let is_measured = |key: &str| measured.as_ref().is_none_or(|keys| keys.contains(key));
+        let meter_keys = self.read(state, |view| view.meter_keys());
+        let is_measured = |key: &str| meter_keys.as_ref().is_none_or(|keys| keys.contains(key));
         let mut feeds = self.feeds.borrow_mut();
         feeds.meter.sample(is_measured, Timestamp::now());
         feeds.has_changed = true;

@@ -1,4 +1,4 @@
-//! Turns the counters of nodes into rates, and keeps their course since a page was opened.
+//! Turns the counters of nodes into rates, and keeps their history since a page was opened.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,20 +12,21 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(2);
 /// A node without a measurement for this time is not counted.
 const AGE_MAX: Duration = Duration::from_secs(7);
 
-/// When the course has this many points, each pair of neighbors is merged into one.
+/// When the history has this many points, each pair of neighbors is merged into one.
 const POINTS_MAX: usize = 300;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Load {
     pub(crate) cpus: f64,
+    /// Memory in use.
     pub(crate) bytes: f64,
-    /// Per second.
+    /// Routed requests per second; `errors` is the rate of those that failed.
     pub(crate) requests: f64,
     pub(crate) errors: f64,
 }
 
 impl Load {
-    fn zip(self, other: Self, combine: fn(f64, f64) -> f64) -> Self {
+    fn combine_with(self, other: Self, combine: fn(f64, f64) -> f64) -> Self {
         Self {
             cpus: combine(self.cpus, other.cpus),
             bytes: combine(self.bytes, other.bytes),
@@ -38,9 +39,9 @@ impl Load {
 #[derive(Default)]
 pub(crate) struct Meter {
     nodes: HashMap<Option<NodeId>, Reading>,
-    /// Each point has the peaks of its period.
-    pub(crate) course: Vec<(Timestamp, Load)>,
-    /// How often the course was halved. Each point covers two to the power of this many samples.
+    /// The points of the charts. A point that covers several samples has their maximum.
+    pub(crate) history: Vec<(Timestamp, Load)>,
+    /// How often the history was halved. Each point covers two to the power of this many samples.
     merges: u32,
     samples: u64,
     pub(crate) latest: Option<Load>,
@@ -71,26 +72,27 @@ impl Meter {
         Some(sum(self.nodes.get(&Some(node))?.rates.as_ref()?.iter()))
     }
 
-    /// Adds the sum of the selected containers and services to the course.
+    /// Adds the sum of the selected containers and services to the history.
     pub(crate) fn sample(&mut self, selects: impl Fn(&str) -> bool, now: Timestamp) {
         self.nodes.retain(|_, node| now.since(node.at) < AGE_MAX);
         let mut rates = self.nodes.values().filter_map(|node| node.rates.as_ref()).peekable();
         self.latest =
             rates.peek().is_some().then(|| sum(rates.flatten().filter(|(key, _)| selects(key))));
         let Some(load) = self.latest else { return };
-        match self.course.last_mut().filter(|_| !self.samples.is_multiple_of(1 << self.merges)) {
-            Some((_, peak)) => *peak = peak.zip(load, f64::max),
-            None => self.course.push((now, load)),
+        let starts_point = self.samples.is_multiple_of(1 << self.merges);
+        match self.history.last_mut().filter(|_| !starts_point) {
+            Some((_, peak)) => *peak = peak.combine_with(load, f64::max),
+            None => self.history.push((now, load)),
         }
         self.samples += 1;
-        if self.course.len() == POINTS_MAX {
-            self.course = self
-                .course
+        if self.history.len() == POINTS_MAX {
+            self.history = self
+                .history
                 .chunks(2)
                 .map(|pair| {
                     let (start, first) = pair[0];
                     let (_, second) = pair[1];
-                    (start, first.zip(second, f64::max))
+                    (start, first.combine_with(second, f64::max))
                 })
                 .collect();
             self.merges += 1;
@@ -99,7 +101,7 @@ impl Meter {
 }
 
 fn sum<'a>(rates: impl Iterator<Item = &'a (String, Load)>) -> Load {
-    rates.fold(Load::default(), |sum, (_, load)| sum.zip(*load, |a, b| a + b))
+    rates.fold(Load::default(), |sum, (_, load)| sum.combine_with(*load, |a, b| a + b))
 }
 
 fn rates(
@@ -107,10 +109,10 @@ fn rates(
     new: &WatchStatisticsResponse,
     elapsed: Duration,
 ) -> Vec<(String, Load)> {
-    let before: HashMap<_, _> =
+    let old_containers: HashMap<_, _> =
         old.containers.iter().map(|container| (&container.id, container)).collect();
     let containers = new.containers.iter().map(|new| {
-        let old = before.get(&new.id).unwrap_or(&new);
+        let old = old_containers.get(&new.id).unwrap_or(&new);
         let cpus = new.cpu_nanos.saturating_sub(old.cpu_nanos) as f64
             / new.time.saturating_sub(old.time).max(1) as f64;
         (
@@ -142,6 +144,7 @@ mod tests {
     #[test]
     fn day_of_measurements_keeps_start_and_peak_in_few_points() {
         let mut meter = Meter::default();
+        // Constant load: half a CPU, 10 requests and 1 error per second. Memory has a single peak.
         for second in (0..86_400).step_by(2) {
             let now = Timestamp::from_secs(second);
             let container = |name: &str| ContainerStatistics {
@@ -165,13 +168,14 @@ mod tests {
             meter.sample(|name| name != "db", now);
         }
         assert_eq!(
-            meter.course[0],
+            meter.history[0],
             (Timestamp::from_secs(2), Load { cpus: 0.5, bytes: 0.0, requests: 10.0, errors: 1.0 })
         );
         assert!(
-            meter.course.len() < POINTS_MAX
-                && meter.course.iter().any(|(_, load)| load.bytes > 0.0)
+            meter.history.len() < POINTS_MAX
+                && meter.history.iter().any(|(_, load)| load.bytes > 0.0)
         );
+        // The last measurement is now older than `AGE_MAX`.
         meter.sample(|_| true, Timestamp::from_secs(90_000));
         assert_eq!(meter.latest, None);
     }

@@ -31,7 +31,7 @@ const MENU: [(&str, &str, bool); 11] = [
 ];
 
 pub(crate) fn document(view: &View<'_>, base: &str) -> Markup {
-    let searched = (*view.page == Page::Search).then_some(&view.feeds.filter);
+    let search_text = (*view.page == Page::Search).then_some(&view.feeds.filter);
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -48,7 +48,7 @@ pub(crate) fn document(view: &View<'_>, base: &str) -> Markup {
                 header #top {
                     a.brand href="." { img src="icon.svg" alt="" width="24" height="24"; "swarm" }
                     form action="search" role="search" {
-                        input #search type="search" name="q" value=[searched] data-filter[searched.is_some()]
+                        input #search type="search" name="q" value=[search_text] data-filter[search_text.is_some()]
                             placeholder="Search (press /)" aria-label="Search" autocomplete="off";
                     }
                     span.context { (view.swarm.name) @if view.swarm.is_reader { " · read-only" } }
@@ -70,7 +70,7 @@ pub(crate) fn live(view: &View<'_>) -> Markup {
     html! {
         nav #menu aria-label="Pages" {
             @for (address, title, _) in entries {
-                a href=(address) aria-current=[(*title == entry(view.page)).then_some("page")] { (title) }
+                a href=(address) aria-current=[(*title == menu_title(view.page)).then_some("page")] { (title) }
             }
         }
         main #main tabindex="-1" {
@@ -85,8 +85,8 @@ pub(crate) fn live(view: &View<'_>) -> Markup {
     }
 }
 
-/// The title of the entry in the menu to which a page belongs.
-fn entry(page: &Page) -> &'static str {
+/// The title of the menu entry to which a page belongs.
+fn menu_title(page: &Page) -> &'static str {
     match page {
         Page::Overview => "Overview",
         Page::Stacks | Page::Stack(..) => "Stacks",
@@ -110,7 +110,7 @@ fn title(view: &View<'_>) -> String {
         Page::Node(id) => {
             view.swarm.nodes.get(id).map_or_else(|| id.to_string(), |node| node.node.hostname())
         }
-        page => entry(page).to_owned(),
+        page => menu_title(page).to_owned(),
     }
 }
 
@@ -127,6 +127,8 @@ fn missing(view: &View<'_>) -> Markup {
     }
 }
 
+/// The main part of a page; `None` if its object does not exist. A list without rows shows a hint,
+/// and an example command unless that is empty.
 fn content(view: &View<'_>) -> Option<Markup> {
     let (table, hint, example) = match view.page {
         Page::Overview => return Some(overview::page(view)),
@@ -177,13 +179,13 @@ fn content(view: &View<'_>) -> Option<Markup> {
         }
         Page::Search => (search(view), "Search for a name, ID, image, host or label.", ""),
     };
-    Some(list(view, table, hint, example))
+    Some(list_page(view, table, hint, example))
 }
 
-fn list(view: &View<'_>, table: Option<Markup>, hint: &str, example: &str) -> Markup {
+fn list_page(view: &View<'_>, table: Option<Markup>, hint: &str, example: &str) -> Markup {
     html! {
         header {
-            h1 { (entry(view.page)) }
+            h1 { (menu_title(view.page)) }
             @if *view.page != Page::Search { (streams::filter(view)) }
             @if *view.page == Page::Contents {
                 @for verb in [Verb::CreateSecret, Verb::CreateConfig] { (button(view.swarm, verb, "", None)) }
@@ -212,10 +214,11 @@ fn containers(view: &View<'_>) -> Option<Markup> {
     ])
 }
 
-fn sections<const N: usize>(all: [(&str, Option<Markup>); N]) -> Option<Markup> {
-    all.iter()
+fn sections<const N: usize>(tables: [(&str, Option<Markup>); N]) -> Option<Markup> {
+    tables
+        .iter()
         .any(|(_, table)| table.is_some())
-        .then(|| html! { @for (title, table) in all { (section(title, table)) } })
+        .then(|| html! { @for (title, table) in tables { (section(title, table)) } })
 }
 
 fn search(view: &View<'_>) -> Option<Markup> {

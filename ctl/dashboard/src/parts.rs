@@ -1,4 +1,4 @@
-//! The elements of which pages consist.
+//! Reusable HTML components of the pages, such as badges, links, buttons and tables.
 
 use maud::{Markup, Render, html};
 use syntax::human;
@@ -58,11 +58,11 @@ pub(crate) fn prose(text: &str) -> Markup {
     prose_with(text, str::to_owned)
 }
 
-/// Like [`prose`], and shows each command as `adapt` returns it.
-pub(crate) fn prose_with(text: &str, adapt: impl Fn(&str) -> String) -> Markup {
+/// Like [`prose`], but passes each command through `rewrite_command`.
+pub(crate) fn prose_with(text: &str, rewrite_command: impl Fn(&str) -> String) -> Markup {
     html! {
         @for (index, part) in text.split('`').enumerate() {
-            @if index % 2 == 1 { code { (adapt(part)) } } @else { (part) }
+            @if index % 2 == 1 { code { (rewrite_command(part)) } } @else { (part) }
         }
     }
 }
@@ -87,12 +87,13 @@ pub(crate) fn command(swarm: &Snapshot, arguments: &str) -> Markup {
     }
 }
 
+/// A button that copies the command for opening a shell in the container.
 pub(crate) fn shell(swarm: &Snapshot, container: &str) -> Markup {
     let line = format!("{} exec -it {} sh", swarm.program, crate::action::quote(container));
     html! { @if !swarm.is_reader { button.small data-copy=(line) title=(line) { "Copy exec" } } }
 }
 
-/// A table with a row for each of the first items. `None` without items.
+/// A table with a row for each of the first [`ROWS_MAX`] items. `None` without items.
 pub(crate) fn table<T>(
     columns: &[&str],
     items: impl IntoIterator<Item = T>,
@@ -100,10 +101,10 @@ pub(crate) fn table<T>(
 ) -> Option<Markup> {
     let mut items = items.into_iter().fuse();
     let rows: Vec<_> = items.by_ref().take(ROWS_MAX).map(row).collect();
-    (!rows.is_empty()).then(|| frame(columns, &rows, items.count()))
+    (!rows.is_empty()).then(|| table_markup(columns, &rows, items.count()))
 }
 
-fn frame(columns: &[&str], rows: &[Markup], more: usize) -> Markup {
+fn table_markup(columns: &[&str], rows: &[Markup], omitted_rows: usize) -> Markup {
     html! {
         .table tabindex="0" {
             table {
@@ -111,7 +112,7 @@ fn frame(columns: &[&str], rows: &[Markup], more: usize) -> Markup {
                 tbody { @for row in rows { (row) } }
             }
         }
-        @if more > 0 { p.note { (more) " more are not shown. The search finds them." } }
+        @if omitted_rows > 0 { p.note { (omitted_rows) " more are not shown. The search finds them." } }
     }
 }
 

@@ -1,4 +1,4 @@
-//! HTTP on a loopback port.
+//! The HTTP server on a loopback port: static files, pages, their event streams, and actions.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -28,12 +28,12 @@ use crate::action::{Action, Verb};
 use crate::address::{Page, parameter};
 use crate::backend::Backend;
 use crate::feeds::Feeds;
-use crate::source::{RETRY_PAUSE, Source, limited};
+use crate::source::{RETRY_PAUSE, Source, with_timeout};
 use crate::{dialog, live, pages};
 
 const CONNECTIONS_MAX: usize = 256;
 /// Time limit for the headers of a request.
-const HEADERS_MAX: Duration = Duration::from_secs(10);
+const HEADERS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum size of a secret or config in a request. It exceeds the limits of the cluster, so that
 /// users usually receive the error of the cluster.
@@ -43,7 +43,7 @@ const CONTENT_BYTES_MAX: usize = 2 << 20;
 /// server. With more pages, the oldest one pauses until it is used again.
 const STREAMS_MAX: usize = 4;
 
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     form-action 'self'; base-uri 'self'; frame-ancestors 'none'";
 
 type Response = http::Result<
@@ -87,7 +87,7 @@ impl Server {
     async fn accept(&self) {
         let mut connections = FuturesUnordered::new();
         let mut http = http1::Builder::new();
-        http.timer(TokioTimer::new()).header_read_timeout(HEADERS_MAX);
+        http.timer(TokioTimer::new()).header_read_timeout(HEADERS_TIMEOUT);
         loop {
             let accepted = tokio::select! {
                 accepted = self.listener.accept(), if connections.len() < CONNECTIONS_MAX => accepted,
@@ -98,6 +98,7 @@ impl Server {
                     TokioIo::new(stream),
                     service_fn(|request| self.respond(request)),
                 )),
+                // The pause avoids a busy loop, for example while file descriptors are exhausted.
                 Err(_) => tokio::time::sleep(RETRY_PAUSE / 20).await,
             }
         }
@@ -111,7 +112,8 @@ impl Server {
             Verdict::Permitted(path) => path,
             Verdict::Refused(reason) => return text(403, reason),
             Verdict::Login => {
-                // After a link from elsewhere, a redirect would be requested without the strict cookie.
+                // If the user came from another site, the browser would follow an HTTP redirect
+                // without the `SameSite=Strict` cookie. A refresh counts as same-site.
                 let head =
                     if request.headers.get("sec-fetch-site").is_some_and(|header| header != "none")
                     {
@@ -119,7 +121,7 @@ impl Server {
                     } else {
                         head(303, "text/html").header("location", base)
                     };
-                return whole(
+                return with_body(
                     head.header("set-cookie", self.access.cookie()),
                     "<link rel=icon href=\"".to_owned() + base + "icon.svg\">",
                 );
@@ -127,13 +129,13 @@ impl Server {
         };
         match (&request.method, path) {
             (&Method::GET, "style.css") => {
-                whole(head(200, "text/css"), include_str!("../assets/style.css"))
+                with_body(head(200, "text/css"), include_str!("../assets/style.css"))
             }
             (&Method::GET, "script.js") => {
-                whole(head(200, "text/javascript"), include_str!("../assets/script.js"))
+                with_body(head(200, "text/javascript"), include_str!("../assets/script.js"))
             }
             (&Method::GET, "icon.svg") => {
-                whole(head(200, "image/svg+xml"), include_str!("../assets/icon.svg"))
+                with_body(head(200, "image/svg+xml"), include_str!("../assets/icon.svg"))
             }
             (&Method::GET, _) => match path.strip_prefix("live/") {
                 Some(path) => self.stream(Page::parse(path), parameter(query, "q")),
@@ -166,13 +168,14 @@ impl Server {
             "plan" => {
                 let planned = async {
                     let action = Action::parse(query)?;
-                    Ok((limited(backend.plan(action.clone())).await?, action))
+                    Ok((with_timeout(backend.plan(action.clone())).await?, action))
                 };
                 return Ok(html(
                     200,
-                    &dialog::form(&swarm, Verb::of(query)?, query, &planned.await),
+                    &dialog::form(&swarm, Verb::from_query(query)?, query, &planned.await),
                 ));
             }
+            // The remaining path is `apply`.
             _ => {
                 let action = Action::parse(query)?;
                 if action.basis(&swarm) != parameter(query, "basis") {
@@ -184,17 +187,18 @@ impl Server {
                 let content = Limited::new(body, CONTENT_BYTES_MAX).collect().await.map_err(|_| {
                     format!("the content is incomplete or too large: a secret can have {SECRET_BYTES_MAX} bytes, a config {CONFIG_BYTES_MAX}")
                 })?;
-                limited(backend.apply(action, content.to_bytes().into())).await?;
+                with_timeout(backend.apply(action, content.to_bytes().into())).await?;
             }
         }
         Ok(text(200, "Done"))
     }
 
+    /// The server-sent events of an open page. They end with `pause` when newer pages displace it.
     fn stream(&self, page: Page, filter: String) -> Response {
         let mut streams = self.streams.borrow_mut();
-        let (place, displaced) = oneshot::channel();
+        let (keep_alive, displaced) = oneshot::channel();
         streams.retain(|stream| !stream.is_closed());
-        streams.push_back(place);
+        streams.push_back(keep_alive);
         if streams.len() > STREAMS_MAX {
             streams.pop_front();
         }
@@ -218,25 +222,25 @@ impl Server {
     }
 }
 
-fn head(status: u16, kind: &str) -> Builder {
+fn head(status: u16, media_type: &str) -> Builder {
     Builder::new()
         .status(status)
-        .header("content-type", format!("{kind}; charset=utf-8"))
-        .header("content-security-policy", POLICY)
+        .header("content-type", format!("{media_type}; charset=utf-8"))
+        .header("content-security-policy", CONTENT_SECURITY_POLICY)
         .header("x-content-type-options", "nosniff")
         .header("referrer-policy", "same-origin")
         .header("cache-control", "no-store")
 }
 
-fn whole(head: Builder, body: impl Into<Bytes>) -> Response {
+fn with_body(head: Builder, body: impl Into<Bytes>) -> Response {
     head.body(StreamBody::new(stream::iter([Ok(Frame::data(body.into()))]).boxed_local()))
 }
 
 fn text(status: u16, text: &str) -> Response {
-    whole(head(status, "text/plain"), escape::text(text).into_owned())
+    with_body(head(status, "text/plain"), escape::text(text).into_owned())
 }
 
-/// Templates escape markup, and this escapes control characters and marks of the reading direction.
+/// Templates only escape markup, so this escapes control characters and bidirectional marks.
 fn html(status: u16, markup: &Markup) -> Response {
-    whole(head(status, "text/html"), escape::text(&markup.0).into_owned())
+    with_body(head(status, "text/html"), escape::text(&markup.0).into_owned())
 }

@@ -16,10 +16,11 @@ pub type Findings = Vec<(String, Finding)>;
 /// The objects of the swarm at one time. There are no nodes unless the daemon is a manager.
 #[derive(Default)]
 pub struct Snapshot {
-    /// The context or socket, for the header.
+    /// The name of the client's context, or the socket, which the page header shows.
     pub name: String,
-    /// The start of commands that reach the same daemon.
+    /// The prefix of displayed commands: `swarmctl` with the flag that selects this daemon.
     pub program: String,
+    /// Whether the user has the role reader, and so cannot change anything.
     pub is_reader: bool,
     /// The node of the daemon, unless the user is remote.
     pub own_node: Option<NodeId>,
@@ -30,7 +31,7 @@ pub struct Snapshot {
     pub configs: Vec<Config>,
     pub networks: Vec<types::Network>,
     pub routes: Vec<RouteView>,
-    /// The addresses for DNS.
+    /// The addresses of the proxies, to which the DNS records of routes must point.
     pub proxies: String,
     pub findings: Findings,
 }
@@ -59,6 +60,7 @@ pub struct Job {
 
 pub struct RouteView {
     pub status: RouteStatus,
+    /// The state of the certificate, as text for the user.
     pub certificate: String,
 }
 
@@ -91,7 +93,7 @@ impl NodeView {
 }
 
 impl Snapshot {
-    /// Orders by name, and tasks that have ended last.
+    /// Sorts services, secrets and configs by name. Among the tasks, ended ones come last.
     pub(crate) fn sort(&mut self) {
         self.services.sort_by(|a, b| natural::order(a.name(), b.name()));
         self.secrets.sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));

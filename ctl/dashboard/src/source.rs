@@ -1,4 +1,4 @@
-//! Keeps one snapshot up to date for all open pages. Without any, it makes no call.
+//! Keeps one snapshot up to date for all open pages. While no page is open, it does not poll.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -14,7 +14,7 @@ use crate::snapshot::{Findings, Snapshot};
 const PULSE_PERIOD: Duration = Duration::from_millis(300);
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const EXAMINATION_PERIOD: Duration = Duration::from_mins(5);
-const CALL_MAX: Duration = Duration::from_secs(30);
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Age at which a snapshot is read again although its version is current. Some facts, such as a
 /// late certificate, do not change the version.
@@ -26,9 +26,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(4);
 pub(crate) struct Source {
     pub(crate) backend: Box<dyn Backend>,
     state: watch::Sender<State>,
-    is_wanted: Notify,
+    wants_refresh: Notify,
     pub(crate) wants_examination: Notify,
-    /// The last check of the machines.
+    /// The time and result of the last examination: the expensive checks of `swarmctl doctor`.
     pub(crate) examination: RefCell<Option<Examination>>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// Why the snapshot can be old.
+    /// The warning for the top of the page, if the snapshot may be outdated.
     pub(crate) fn banner(&self, now: Timestamp) -> Option<String> {
         let age = now.since(self.confirmed_at);
         match self.problem.as_deref() {
@@ -56,11 +56,10 @@ impl State {
     }
 }
 
-/// Adds a time limit.
-pub(crate) async fn limited<T>(call: Call<'_, T>) -> Result<T, String> {
-    timeout(CALL_MAX, call)
+pub(crate) async fn with_timeout<T>(call: Call<'_, T>) -> Result<T, String> {
+    timeout(CALL_TIMEOUT, call)
         .await
-        .unwrap_or_else(|_| Err(format!("no response within {CALL_MAX:?}")))
+        .unwrap_or_else(|_| Err(format!("no response within {CALL_TIMEOUT:?}")))
 }
 
 impl Source {
@@ -68,7 +67,7 @@ impl Source {
         let source = Self {
             backend,
             state: watch::Sender::default(),
-            is_wanted: Notify::new(),
+            wants_refresh: Notify::new(),
             wants_examination: Notify::new(),
             examination: RefCell::default(),
         };
@@ -79,7 +78,7 @@ impl Source {
     /// Briefly waits for a fresh state. It stays up to date while the receiver exists.
     pub(crate) async fn subscribe(&self) -> watch::Receiver<State> {
         let mut receiver = self.state.subscribe();
-        self.is_wanted.notify_one();
+        self.wants_refresh.notify_one();
         drop(timeout(RETRY_PAUSE, receiver.changed()).await);
         receiver
     }
@@ -93,30 +92,30 @@ impl Source {
     async fn examine_on_request(&self) {
         loop {
             self.wants_examination.notified().await;
-            let last = self
+            let last_success = self
                 .examination
                 .borrow()
                 .as_ref()
                 .filter(|(_, findings)| findings.is_ok())
                 .map(|(at, _)| *at);
-            if last.is_none_or(|at| Timestamp::now().since(at) > EXAMINATION_PERIOD) {
+            if last_success.is_none_or(|at| Timestamp::now().since(at) > EXAMINATION_PERIOD) {
                 self.examine().await;
             }
         }
     }
 
     async fn follow(&self) {
-        let mut known = None;
+        let mut last_read = None;
         loop {
             while self.state.is_closed() {
-                self.is_wanted.notified().await;
+                self.wants_refresh.notified().await;
             }
             let start = Instant::now();
-            let pause = match self.refresh(&mut known).await {
-                // A large swarm that keeps changing must not keep its manager busy.
+            let pause = match self.refresh(&mut last_read).await {
+                // Pause as long as the read took, to limit the load on a large swarm.
                 Ok(()) => start.elapsed().clamp(PULSE_PERIOD, RETRY_PAUSE),
                 Err(error) => {
-                    known = None;
+                    last_read = None;
                     self.state.send_modify(|state| {
                         state.problem = Some(format!("The connection is lost: {error}"))
                     });
@@ -125,17 +124,18 @@ impl Source {
             };
             tokio::select! {
                 () = sleep(pause) => {}
-                () = self.is_wanted.notified() => {}
+                () = self.wants_refresh.notified() => {}
             }
         }
     }
 
-    /// Reads a new snapshot if the last one is outdated. `known` has its version and time.
-    async fn refresh(&self, known: &mut Option<(u64, Instant)>) -> Result<(), String> {
-        let pulse = limited(self.backend.pulse()).await?;
-        // Without a quorum, the version stays while the problems change.
-        let has_changed = self.state.borrow().problem != pulse.warning;
-        let age_max = if has_changed {
+    /// Reads a new snapshot if the last one is outdated. `last_read` has its version and time.
+    async fn refresh(&self, last_read: &mut Option<(u64, Instant)>) -> Result<(), String> {
+        let pulse = with_timeout(self.backend.pulse()).await?;
+        // Without a quorum or a swarm (version 0), the version does not show changes, so the
+        // snapshot expires sooner. A new warning makes it expire at once.
+        let warning_has_changed = self.state.borrow().problem != pulse.warning;
+        let age_max = if warning_has_changed {
             Duration::ZERO
         } else if pulse.version == 0 || pulse.warning.is_some() {
             RETRY_PAUSE
@@ -143,14 +143,15 @@ impl Source {
             SNAPSHOT_AGE_MAX
         };
         let mut swarm = self.state.borrow().swarm.clone();
-        if known.is_none_or(|(version, at)| version != pulse.version || at.elapsed() > age_max) {
-            let mut new = limited(self.backend.snapshot()).await?;
+        if last_read.is_none_or(|(seen, at)| seen != pulse.version || at.elapsed() > age_max) {
+            let mut new = with_timeout(self.backend.snapshot()).await?;
             new.sort();
             if new.own_node != swarm.own_node || new.is_swarm() != swarm.is_swarm() {
+                // The findings are stale once the daemon has another swarm or role.
                 self.examination.take();
             }
             swarm = Rc::new(new);
-            *known = Some((pulse.version, Instant::now()));
+            *last_read = Some((pulse.version, Instant::now()));
         }
         self.state.send_replace(State {
             swarm,
@@ -161,7 +162,7 @@ impl Source {
     }
 
     pub(crate) async fn examine(&self) {
-        let findings = limited(self.backend.examine()).await;
+        let findings = with_timeout(self.backend.examine()).await;
         self.examination.replace(Some((Timestamp::now(), findings)));
     }
 }

@@ -11,7 +11,8 @@ use crate::feeds::{Feeds, Need};
 use crate::snapshot::{ServiceView, Snapshot};
 use crate::source::Examination;
 
-/// Most nodes that a page contacts. All open pages together stay below the 128 requests of a connection.
+/// Maximum number of nodes that a page contacts. With it, all open pages together stay below the
+/// limit of 128 concurrent requests on the connection to the daemon.
 pub(crate) const NODES_MAX: usize = 25;
 
 pub(crate) struct View<'a> {
@@ -50,8 +51,8 @@ impl<'a> View<'a> {
         tasks.collect()
     }
 
-    /// The keys of the meter that the charts of the page add up; `None` for all.
-    pub(crate) fn measured(&self) -> Option<HashSet<String>> {
+    /// The container names and service IDs whose load the charts add up; `None` for all.
+    pub(crate) fn meter_keys(&self) -> Option<HashSet<String>> {
         match self.page {
             Page::Container(name) => Some([name.clone()].into()),
             Page::Service(..) | Page::Stack(..) => {
@@ -67,7 +68,7 @@ impl<'a> View<'a> {
     /// first.
     pub(crate) fn measured_nodes(&self) -> Vec<NodeId> {
         let is_routed = self.services().iter().any(|service| service.service.spec.has_routes());
-        let busy: BTreeSet<_> = self
+        let task_nodes: BTreeSet<_> = self
             .tasks()
             .iter()
             .filter(|task| self.swarm.runs(task))
@@ -75,7 +76,7 @@ impl<'a> View<'a> {
             .collect();
         let ready = self.swarm.nodes.values().filter(|node| node.is_ready());
         let mut nodes: Vec<_> = ready
-            .filter(|node| (is_routed && node.has_proxy) || busy.contains(&node.node.id))
+            .filter(|node| (is_routed && node.has_proxy) || task_nodes.contains(&node.node.id))
             .collect();
         nodes.sort_by_key(|node| !node.has_proxy);
         nodes.iter().map(|node| node.node.id).collect()
@@ -85,10 +86,12 @@ impl<'a> View<'a> {
         self.swarm.nodes.len() > NODES_MAX
     }
 
+    /// The feeds that the page needs. For a large swarm, the overview and lists skip other nodes.
     pub(crate) fn needs(&self) -> Vec<Need> {
         let swarm = self.swarm;
         let ready =
             swarm.nodes.values().filter(|node| node.is_ready()).map(|node| Some(node.node.id));
+        // The daemon's own machine is requested as `None`, which needs no further connection.
         let machine = |node: Option<NodeId>| Need::Machine(node.filter(|_| node != swarm.own_node));
         let history = |of| {
             vec![Need::History(

@@ -9,53 +9,55 @@ use crate::view::View;
 
 /// The charts of processor and memory.
 pub(super) fn without_requests(view: &View<'_>) -> Markup {
-    all(view, false)
+    let has_requests = false;
+    all(view, has_requests)
 }
 
 pub(super) fn all(view: &View<'_>, has_requests: bool) -> Markup {
     html! {
         .charts {
-            (chart(view, "Processor", |usage| usage.cpus, 0.05, |cpus| format!("{cpus:.2} CPUs")))
-            (chart(view, "Memory", |usage| usage.bytes, 1e6, |bytes| human::memory(bytes as u64)))
+            (chart(view, "Processor", |load| load.cpus, 0.05, |cpus| format!("{cpus:.2} CPUs")))
+            (chart(view, "Memory", |load| load.bytes, 1e6, |bytes| human::memory(bytes as u64)))
             @if has_requests {
-                (chart(view, "Requests", |usage| usage.requests, 1.0, |rate| format!("{rate:.1}/s")))
-                (chart(view, "Errors (5xx)", |usage| usage.errors, 1.0, |rate| format!("{rate:.1}/s")))
+                (chart(view, "Requests", |load| load.requests, 1.0, |rate| format!("{rate:.1}/s")))
+                (chart(view, "Errors (5xx)", |load| load.errors, 1.0, |rate| format!("{rate:.1}/s")))
             }
         }
     }
 }
 
-/// A chart of 300 by 60 units. Its scale reaches at least `top_min`, so that noise stays small.
+/// An SVG chart of 300 by 60 units, with zero at y = 59 and the top of the scale 52 units higher.
+/// The scale reaches at least `scale_min`, so that noise stays small.
 fn chart(
     view: &View<'_>,
     title: &str,
     value: fn(&Load) -> f64,
-    top_min: f64,
-    text: fn(f64) -> String,
+    scale_min: f64,
+    format_value: fn(f64) -> String,
 ) -> Markup {
     let meter = &view.feeds.meter;
-    let peak = meter.course.iter().map(|(_, load)| value(load)).fold(0.0, f64::max);
-    let [start, end] = [meter.course.first(), meter.course.last()]
+    let peak = meter.history.iter().map(|(_, load)| value(load)).fold(0.0, f64::max);
+    let [start, end] = [meter.history.first(), meter.history.last()]
         .map(|sample| sample.map(|(at, _)| *at).unwrap_or_default());
     let points: String = meter
-        .course
+        .history
         .iter()
         .map(|(at, load)| {
             format!(
                 "{:.1},{:.1} ",
                 300.0 * at.since(start).div_duration_f64(end.since(start)),
-                59.0 - 52.0 * value(load) / peak.max(top_min)
+                59.0 - 52.0 * value(load) / peak.max(scale_min)
             )
         })
         .collect();
     html! {
         figure.card {
-            figcaption { span.note { (title) } b { (meter.latest.map_or("–".to_owned(), |usage| text(value(&usage)))) } }
+            figcaption { span.note { (title) } b { (meter.latest.map_or("–".to_owned(), |load| format_value(value(&load)))) } }
             svg viewBox="0 0 300 60" preserveAspectRatio="none" aria-hidden="true" {
                 @if start < end { polygon points={ (points) "300,60 0,60" } {} polyline points=(points) {} }
             }
             p.note {
-                @if start.is_set() { "Peak " (text(peak)) " since " (clock(start)) } @else { "No measurement yet" }
+                @if start.is_set() { "Peak " (format_value(peak)) " since " (clock(start)) } @else { "No measurement yet" }
             }
         }
     }

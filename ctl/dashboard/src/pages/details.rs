@@ -26,28 +26,29 @@ pub(super) fn stack(view: &View<'_>, name: &str, tab: Tab) -> Option<Markup> {
     })
 }
 
-pub(super) fn service(view: &View<'_>, shown: &ServiceView, tab: Tab) -> Markup {
-    let service = &shown.service;
-    let spec = &shown.service.spec;
-    let button = |verb, number| button(view.swarm, verb, shown.name(), number);
-    let ended = service.update_status.as_ref().filter(|_| states::update(shown).is_none());
+pub(super) fn service(view: &View<'_>, service_view: &ServiceView, tab: Tab) -> Markup {
+    let service = &service_view.service;
+    let spec = &service_view.service.spec;
+    let button = |verb, number| button(view.swarm, verb, service_view.name(), number);
+    let finished =
+        service.update_status.as_ref().filter(|_| states::update(service_view).is_none());
     let details = facts(&[
         ("Image", image(&spec.task.container.image.to_string())),
         ("Mode", html! { (spec.mode.as_str()) }),
-        ("Stack", shown.stack().map(|stack| link("stacks", stack)).unwrap_or_default()),
-        ("Reached at", html! { (lists::endpoints(shown)) }),
+        ("Stack", service_view.stack().map(|stack| link("stacks", stack)).unwrap_or_default()),
+        ("Reached at", html! { (lists::endpoints(service_view)) }),
         (
             "Constraints",
             html! { @for constraint in &spec.task.placement.constraints { code { (constraint) } " " } },
         ),
-        ("Schedule", html! { @if let Some(job) = &shown.job { (job.schedule) } }),
+        ("Schedule", html! { @if let Some(job) = &service_view.job { (job.schedule) } }),
         ("Autoscaling", html! { @if let Some(scaling) = &service.scaling { (scaling.reason) } }),
-        ("Last update", html! { @if let Some(ended) = ended { (ended.message) } }),
+        ("Last update", html! { @if let Some(finished) = finished { (finished.message) } }),
     ]);
     html! {
         header {
-            h1 { (shown.name()) (states::service(shown)) }
-            @if shown.job.is_some() {
+            h1 { (service_view.name()) (states::service(service_view)) }
+            @if service_view.job.is_some() {
                 (button(Verb::RunJob, None))
             } @else {
                 @if spec.mode.replicas().is_some() { (button(Verb::Scale, spec.mode.replicas())) }
@@ -56,11 +57,13 @@ pub(super) fn service(view: &View<'_>, shown: &ServiceView, tab: Tab) -> Markup 
             @if service.previous_spec.is_some() { (button(Verb::RollBack, None)) }
         }
         (details)
-        (tabs(view, "services", shown.name(), Verb::RollBack, tab, &Markup::default()))
+        (tabs(view, "services", service_view.name(), Verb::RollBack, tab, &Markup::default()))
         (section("Labels", (tab == Tab::Tasks && !spec.labels.is_empty()).then(|| labels(&spec.labels))))
     }
 }
 
+/// The tabs of a stack or service. `kind` is the first segment of its URL, `rollback` the verb for
+/// the buttons in its history, and `above_tasks` extra content for the first tab.
 fn tabs(
     view: &View<'_>,
     kind: &str,
@@ -70,7 +73,7 @@ fn tabs(
     above_tasks: &Markup,
 ) -> Markup {
     let services = view.services();
-    let nodes = view.measured_nodes().len();
+    let node_count = view.measured_nodes().len();
     let tabs = [
         (Tab::Tasks, "", "Tasks"),
         (Tab::Logs, "/logs", "Logs"),
@@ -80,8 +83,8 @@ fn tabs(
         (findings(view, |name| services.iter().any(|service| service.name() == name)))
         div { @for service in &services { (progress(view, service).unwrap_or_default()) } }
         nav.tabs aria-label="Views" {
-            @for (own, path, title) in tabs {
-                a href={ (address::of(kind, name)) (path) } aria-current=[(own == tab).then_some("page")] { (title) }
+            @for (link_tab, path, title) in tabs {
+                a href={ (address::of(kind, name)) (path) } aria-current=[(link_tab == tab).then_some("page")] { (title) }
             }
         }
         @match tab {
@@ -89,7 +92,7 @@ fn tabs(
             Tab::History => (history(view, name, rollback)),
             Tab::Tasks => {
                 (charts::all(view, services.iter().any(|service| service.service.spec.has_routes())))
-                p.note { @if nodes > NODES_MAX { "The charts cover " (NODES_MAX) " of " (nodes) " nodes." } }
+                p.note { @if node_count > NODES_MAX { "The charts cover " (NODES_MAX) " of " (node_count) " nodes." } }
                 (above_tasks)
                 (section("Tasks", lists::tasks(view)))
             }
@@ -97,16 +100,16 @@ fn tabs(
     }
 }
 
-/// An update or trial that has not ended.
-fn progress(view: &View<'_>, shown: &ServiceView) -> Option<Markup> {
-    let state = states::update(shown)?;
-    let service = &shown.service;
+/// A card with the progress of a running update or trial; `None` if there is none.
+fn progress(view: &View<'_>, service_view: &ServiceView) -> Option<Markup> {
+    let state = states::update(service_view)?;
+    let service = &service_view.service;
     let status = service.update_status.as_ref()?;
     Some(html! {
         .card.progress {
             .line {
-                (link("services", shown.name())) (state) span.note { (prose(&status.message)) }
-                @if service.open_trial().is_some() { (button(view.swarm, Verb::Promote, shown.name(), None)) }
+                (link("services", service_view.name())) (state) span.note { (prose(&status.message)) }
+                @if service.open_trial().is_some() { (button(view.swarm, Verb::Promote, service_view.name(), None)) }
             }
             @if let Some(trial) = service.open_trial() {
                 label {
@@ -127,7 +130,7 @@ fn progress(view: &View<'_>, shown: &ServiceView) -> Option<Markup> {
                     }
                 }
             } @else {
-                label { (shown.updated) " of " (shown.desired) " tasks are updated" progress max=(shown.desired) value=(shown.updated) {} }
+                label { (service_view.updated) " of " (service_view.desired) " tasks are updated" progress max=(service_view.desired) value=(service_view.updated) {} }
             }
         }
     })
@@ -135,51 +138,51 @@ fn progress(view: &View<'_>, shown: &ServiceView) -> Option<Markup> {
 
 fn history(view: &View<'_>, name: &str, rollback: Verb) -> Markup {
     html! {
-        @for (age, deployment) in view.feeds.history.iter().flatten().rev().enumerate() {
+        @for (newer_count, deployment) in view.feeds.history.iter().flatten().rev().enumerate() {
             @let record = &deployment.view;
-            details.card #{ "deployment" (record.number) } open[age == 0] {
+            details.card #{ "deployment" (record.number) } open[newer_count == 0] {
                 summary.line {
                     b { "#" (record.number) }
                     @match record.outcome {
                         Outcome::Succeeded => (badge(Tone::Good, "succeeded")),
                         Outcome::Failed if record.is_rejected => (badge(Tone::Bad, "rolled back")),
                         Outcome::Failed => (badge(Tone::Bad, "failed")),
-                        Outcome::Unfinished if age == 0 => (badge(Tone::Busy, "in progress")),
+                        Outcome::Unfinished if newer_count == 0 => (badge(Tone::Busy, "in progress")),
                         Outcome::Unfinished => (badge(Tone::Quiet, "unfinished")),
                     }
                     span { (deployment.summary) } span.note { (record.user) } (ago(view.now, record.created_at))
                 }
                 @for warning in &record.changes.warnings { p.note { (warning) } }
                 (differences(&record.changes.objects))
-                @if age > 0 { (button(view.swarm, rollback, name, Some(record.number))) }
+                @if newer_count > 0 { (button(view.swarm, rollback, name, Some(record.number))) }
             }
         }
     }
 }
 
-pub(super) fn node(view: &View<'_>, shown: &NodeView) -> Markup {
-    let node = &shown.node;
-    let name = shown.node.hostname();
-    let machine = node.description.clone().unwrap_or_default();
+pub(super) fn node(view: &View<'_>, node_view: &NodeView) -> Markup {
+    let node = &node_view.node;
+    let name = node_view.node.hostname();
+    let description = node.description.clone().unwrap_or_default();
     let button = |verb| button(view.swarm, verb, &node.id.to_string(), None);
     let details = facts(&[
-        ("Role", html! { (states::role(shown)) }),
+        ("Role", html! { (states::role(node_view)) }),
         ("Address", html! { @if let Some(address) = node.status.addr { (address) } }),
-        ("CPUs", html! { (types::cpus::decimal(machine.resources.nano_cpus)) }),
-        ("Memory", html! { (human::memory(machine.resources.memory_bytes)) }),
-        ("Version", html! { (machine.engine_version) }),
+        ("CPUs", html! { (types::cpus::decimal(description.resources.nano_cpus)) }),
+        ("Memory", html! { (human::memory(description.resources.memory_bytes)) }),
+        ("Version", html! { (description.engine_version) }),
         ("ID", html! { (node.id) }),
         ("Labels", labels(&node.spec.labels)),
     ]);
     html! {
         header {
-            h1 { (name) (states::node(shown)) }
+            h1 { (name) (states::node(node_view)) }
             @if node.spec.availability != Availability::Active { (button(Verb::Activate)) }
             @if node.spec.availability != Availability::Drain { (button(Verb::Drain)) }
         }
         (details)
         (findings(view, |subject| subject == name))
-        (charts::all(view, shown.has_proxy && !view.swarm.routes.is_empty()))
+        (charts::all(view, node_view.has_proxy && !view.swarm.routes.is_empty()))
         (section("Tasks", lists::tasks(view)))
         (section("Containers without a service", machine::containers(view)))
     }

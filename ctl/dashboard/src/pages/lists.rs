@@ -1,4 +1,4 @@
-//! Tables of the objects of a swarm that the page and its filter select. Each is `None` without any.
+//! Tables of the objects that the page and its filter select. A table without rows is `None`.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -14,7 +14,7 @@ use crate::parts::{Tone, ago, badge, button, image, labels, link, node_link, she
 use crate::snapshot::ServiceView;
 use crate::view::View;
 
-fn selected<'a>(view: &View<'a>) -> impl Iterator<Item = &'a ServiceView> {
+fn selected_services<'a>(view: &View<'a>) -> impl Iterator<Item = &'a ServiceView> {
     view.services().into_iter().filter(|service| {
         let spec = &service.service.spec;
         view.shows(
@@ -31,17 +31,17 @@ pub(super) fn stacks(view: &View<'_>) -> Option<Markup> {
             stacks.entry(name).or_default().push(service);
         }
     }
-    table(&["Name", "Tasks", "Services", "Changed"], stacks, |(name, all)| {
-        let lasting = || all.iter().filter(|service| service.job.is_none());
+    table(&["Name", "Tasks", "Services", "Changed"], stacks, |(name, services)| {
+        let non_jobs = || services.iter().filter(|service| service.job.is_none());
         let tasks = states::replicas(
-            lasting().map(|service| service.running.min(service.desired)).sum(),
-            lasting().map(|service| service.desired).sum(),
+            non_jobs().map(|service| service.running.min(service.desired)).sum(),
+            non_jobs().map(|service| service.desired).sum(),
         );
         html! { tr {
             td { (link("stacks", name)) }
-            td { (tasks) " " (all.iter().find_map(|service| states::update(service)).unwrap_or_default()) }
-            td.wide.list { @for service in &all { (link("services", service.name())) } }
-            td { (ago(view.now, all.iter().map(|service| service.service.meta.updated_at).max().unwrap_or_default())) }
+            td { (tasks) " " (services.iter().find_map(|service| states::update(service)).unwrap_or_default()) }
+            td.wide.list { @for service in &services { (link("services", service.name())) } }
+            td { (ago(view.now, services.iter().map(|service| service.service.meta.updated_at).max().unwrap_or_default())) }
         } }
     })
 }
@@ -65,7 +65,7 @@ pub(super) fn endpoints(view: &ServiceView) -> String {
 pub(super) fn services(view: &View<'_>) -> Option<Markup> {
     table(
         &["Name", "Tasks", "Image", "Reached at", "Changed"],
-        selected(view).filter(|service| service.job.is_none()),
+        selected_services(view).filter(|service| service.job.is_none()),
         |service| {
             html! { tr #(service.service.id) {
                 td { (link("services", service.name())) }
@@ -79,16 +79,16 @@ pub(super) fn services(view: &View<'_>) -> Option<Markup> {
 }
 
 pub(super) fn jobs(view: &View<'_>) -> Option<Markup> {
-    let jobs = selected(view).filter_map(|service| Some((service, service.job.as_ref()?)));
+    let jobs = selected_services(view).filter_map(|service| Some((service, service.job.as_ref()?)));
     table(&["Name", "Status", "Schedule", "Last run", "Next run", ""], jobs, |(service, job)| {
-        let last = service.service.job_status.filter(|_| !service.service.awaits_first_run());
-        let next = job.runs.next_run.map(|at| human::duration(Timestamp(at).since(view.now)));
+        let last_run = service.service.job_status.filter(|_| !service.service.awaits_first_run());
+        let time_left = job.runs.next_run.map(|at| human::duration(Timestamp(at).since(view.now)));
         html! { tr #(service.service.id) {
             td { (link("services", service.name())) }
             td { (states::service(service)) }
             td { code { (job.schedule) } }
-            td { @if let Some(last) = last { (ago(view.now, last.last_execution)) } }
-            td { @if let Some(next) = next { "in " (next.to_lowercase()) } }
+            td { @if let Some(last_run) = last_run { (ago(view.now, last_run.last_execution)) } }
+            td { @if let Some(time_left) = time_left { "in " (time_left.to_lowercase()) } }
             td.end { (button(view.swarm, Verb::RunJob, service.name(), None)) }
         } }
     })
@@ -98,11 +98,12 @@ pub(super) fn tasks(view: &View<'_>) -> Option<Markup> {
     let swarm = view.swarm;
     let mut tasks = view.tasks();
     tasks.retain(|task| {
+        let (_, state) = states::task(swarm, task);
         view.feeds.matches([
             &*task.container_name(),
             &task.status.err,
             &task.spec.container.image.to_string(),
-            &states::task(swarm, task).1,
+            &state,
         ])
     });
     table(&["Name", "State", "Node", "Image", "Since", ""], tasks, |task| {
@@ -122,9 +123,9 @@ pub(super) fn tasks(view: &View<'_>) -> Option<Markup> {
 }
 
 pub(super) fn nodes(view: &View<'_>) -> Option<Markup> {
-    let mut counts = HashMap::<_, usize>::new();
+    let mut tasks_per_node = HashMap::<_, usize>::new();
     for task in view.swarm.tasks.iter().filter(|task| view.swarm.runs(task)) {
-        *counts.entry(task.node_id).or_default() += 1;
+        *tasks_per_node.entry(task.node_id).or_default() += 1;
     }
     let nodes = view
         .swarm
@@ -145,7 +146,7 @@ pub(super) fn nodes(view: &View<'_>) -> Option<Markup> {
                 td { (node_link(Some(node))) }
                 td { (states::node(node)) }
                 td { (states::role(node)) }
-                td { (counts.get(&Some(node.node.id)).unwrap_or(&0)) }
+                td { (tasks_per_node.get(&Some(node.node.id)).unwrap_or(&0)) }
                 td { (address) }
                 td { @if let Some(machine) = &node.node.description { (machine.engine_version) } }
                 td.wide { (labels(&node.node.spec.labels)) }
@@ -160,10 +161,13 @@ pub(super) fn routes(view: &View<'_>) -> Option<Markup> {
     });
     let table = table(&["Route", "Service", "Tasks", "Certificate"], routes, |route| {
         let status = &route.status;
-        let tone = match (status.not_after > view.now, status.certificate_problem.is_empty()) {
+        let is_valid = status.not_after > view.now;
+        let tone = match (is_valid, status.certificate_problem.is_empty()) {
             _ if status.route.tls == Tls::Off => Tone::Quiet,
             (true, true) if status.late_at() > view.now => Tone::Good,
+            // The certificate is still valid, but its renewal fails or is overdue.
             (true, _) => Tone::Warning,
+            // The first certificate has not been issued yet.
             (false, true) if !status.not_after.is_set() => Tone::Busy,
             (false, _) => Tone::Bad,
         };

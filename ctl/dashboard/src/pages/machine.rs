@@ -1,4 +1,4 @@
-//! Containers without a service, and volumes.
+//! The containers that belong to no service, and the volumes: tables, and the page of a container.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -36,7 +36,8 @@ fn ports(container: &Container) -> String {
 
 pub(super) fn containers(view: &View<'_>) -> Option<Markup> {
     let swarm = view.swarm;
-    let all = view
+    // A swarm lists tasks separately. In `machines`, the key `None` is the daemon's own machine.
+    let containers = view
         .feeds
         .machines
         .iter()
@@ -55,7 +56,7 @@ pub(super) fn containers(view: &View<'_>) -> Option<Markup> {
         "Created",
         "",
     ];
-    table(&columns, all, |(node, container)| {
+    table(&columns, containers, |(node, container)| {
         html! { tr {
             td { @if node.is_none() { (link("containers", &container.name)) } @else { b { (container.name) } } }
             td { (state(container)) }
@@ -69,6 +70,7 @@ pub(super) fn containers(view: &View<'_>) -> Option<Markup> {
 }
 
 pub(super) fn container(view: &View<'_>, name: &str) -> Option<Markup> {
+    // Until the feed has delivered the containers, only the heading is shown.
     let Some(machine) = view.feeds.machines.get(&None) else {
         return Some(html! { header { h1 { (name) } } });
     };
@@ -108,9 +110,9 @@ pub(super) fn volumes(view: &View<'_>) -> Option<Markup> {
             } }
         });
     }
-    let mut mounts = HashMap::<_, Vec<_>>::new();
+    let mut mounts_by_node = HashMap::<_, Vec<_>>::new();
     for task in view.swarm.tasks.iter().filter(|task| !task.status.state.is_terminal()) {
-        mounts.entry(task.node_id).or_default().extend(
+        mounts_by_node.entry(task.node_id).or_default().extend(
             task.spec.container.mounts.iter().map(|mount| (&mount.source, &task.service_name)),
         );
     }
@@ -126,7 +128,7 @@ pub(super) fn volumes(view: &View<'_>) -> Option<Markup> {
         &["Name", "Node", "Data", "Services"],
         volumes.filter(|(_, volume)| view.feeds.matches([&*volume.name])),
         |(node, volume)| {
-            let mounts = mounts.get(&Some(node.node.id)).into_iter().flatten();
+            let mounts = mounts_by_node.get(&Some(node.node.id)).into_iter().flatten();
             let users: BTreeSet<_> = mounts
                 .filter(|(source, _)| can_name(source, &volume.name))
                 .map(|(_, service)| *service)

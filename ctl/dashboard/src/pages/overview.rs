@@ -12,6 +12,7 @@ use crate::parts::{Tone, badge, command, link, node_link, prose_with, section};
 use crate::snapshot::NodeView;
 use crate::view::View;
 
+/// Limits on what is shown: problems, cards (one for each node) and tiles (one for each task).
 const FINDINGS_MAX: usize = 20;
 const CARDS_MAX: usize = 300;
 const TILES_MAX: usize = 100;
@@ -57,7 +58,7 @@ pub(super) fn page(view: &View<'_>) -> Markup {
             }
         }
         (findings(view, |_| true))
-        (verdict(view))
+        (check_status(view))
         div {
             @for service in &swarm.services {
                 @if let Some(state) = states::update(service) { p.card.line { (link("services", service.name())) (state) } }
@@ -89,7 +90,7 @@ pub(super) fn findings(view: &View<'_>, selects: impl Fn(&str) -> bool) -> Marku
     html! {
         section aria-label="Problems" {
             @for group in groups.iter().take(FINDINGS_MAX) {
-                @let finding = &group[0].1;
+                @let (_, finding) = group[0];
                 .card.finding {
                     @if finding.is_error { (badge(Tone::Bad, "error")) } @else { (badge(Tone::Warning, "warning")) }
                     div {
@@ -106,8 +107,8 @@ pub(super) fn findings(view: &View<'_>, selects: impl Fn(&str) -> bool) -> Marku
     }
 }
 
-/// The remedy of a problem. Its commands for objects of the swarm start like all commands on the
-/// page, so that they reach the same daemon. Its other commands can be meant for another machine.
+/// Renders the remedy of a problem. Commands for objects of the swarm get the prefix that reaches
+/// this daemon. Other commands stay unchanged, because they can be meant for another machine.
 fn remedy(view: &View<'_>, finding: &Finding) -> Markup {
     prose_with(&finding.remedy, |command| match command.splitn(3, ' ').collect::<Vec<_>>()[..] {
         ["swarmctl", object, rest] if SWARM_OBJECTS.contains(&object) => {
@@ -125,8 +126,8 @@ fn subject(view: &View<'_>, name: &str) -> Markup {
     }
 }
 
-/// States which checks the problems come from.
-fn verdict(view: &View<'_>) -> Markup {
+/// Shows whether all is well, and when the expensive checks of the machines last ran.
+fn check_status(view: &View<'_>) -> Markup {
     let is_fine = all_findings(view).next().is_none() && view.banner.is_none();
     html! {
         .line.card[is_fine] {
@@ -146,14 +147,15 @@ fn verdict(view: &View<'_>) -> Markup {
 }
 
 fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
-    let size = node
+    let total = node
         .node
         .description
         .as_ref()
         .map(|description| description.resources.clone())
         .unwrap_or_default();
     let reserved = || tasks.iter().map(|task| &task.spec.resources.reservations);
-    let (kind, load) = if view.is_large() {
+    // A large swarm is not measured, so reservations are shown. A load is [nano CPUs, bytes].
+    let (label_suffix, load) = if view.is_large() {
         (
             " reserved",
             Some([
@@ -165,18 +167,19 @@ fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
         ("", view.feeds.meter.of_node(node.node.id).map(|usage| [usage.cpus * 1e9, usage.bytes]))
     };
     let load = load.filter(|_| node.is_ready());
-    let [cpu, bytes] = load.unwrap_or_default();
-    let cpu = 100.0 * cpu.abs() / size.nano_cpus.max(1) as f64;
+    let [nano_cpus, bytes] = load.unwrap_or_default();
+    // An empty sum of floats is -0.0, which would be printed with its sign.
+    let cpu = 100.0 * nano_cpus.abs() / total.nano_cpus.max(1) as f64;
     let meters = [
         ("CPU", cpu, format!("{cpu:.0} %")),
-        ("Memory", 100.0 * bytes / size.memory_bytes.max(1) as f64, human::memory(bytes as u64)),
+        ("Memory", 100.0 * bytes / total.memory_bytes.max(1) as f64, human::memory(bytes as u64)),
     ];
     html! {
         article.card.down[!node.is_ready()] #(node.node.id) {
             header { h3 { (node_link(Some(node))) } span.note { (states::role(node)) } (states::node(node)) }
             @for (name, percent, text) in meters {
                 label.load {
-                    span { (name) (kind) }
+                    span { (name) (label_suffix) }
                     progress max="100" value=(percent.ceil()) {}
                     span { @if load.is_some() { (text) } @else { "–" } }
                 }

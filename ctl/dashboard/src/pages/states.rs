@@ -1,4 +1,4 @@
-//! The states of objects as words with a tone.
+//! The states of tasks, nodes and services as badges: a text, and a [`Tone`] for its color.
 
 use maud::{Markup, html};
 use types::node::{Availability, NodeState};
@@ -18,13 +18,14 @@ pub(super) fn task(swarm: &Snapshot, task: &Task) -> (Tone, String) {
         TaskState::Running => Tone::Good,
         TaskState::Failed | TaskState::Rejected => Tone::Bad,
         state if state.is_terminal() => Tone::Quiet,
+        // The task has not started yet. An error at this stage explains why it waits.
         _ if task.status.err.is_empty() => Tone::Busy,
         _ => Tone::Warning,
     };
     (tone, task.status.state.to_string())
 }
 
-/// The name of a task. For a global service, it omits the ID of the node.
+/// The name of a task. A task of a global service (slot 0) is named only after its service.
 pub(super) fn task_name(task: &Task) -> String {
     if task.slot == 0 { task.service_name.clone() } else { task.name() }
 }

@@ -1,4 +1,4 @@
-//! Logs and events, which follow their source.
+//! The live views of container logs and of events.
 
 use std::collections::HashMap;
 
@@ -40,11 +40,13 @@ pub(super) fn logs(view: &View<'_>) -> Markup {
 }
 
 fn without_colors(line: &str) -> String {
-    // This makes all other escape sequences visible, so each remaining one is a color up to its
+    // This escapes all sequences except colors, so each remaining ESC starts a color that ends at
     // `m`.
     let line = types::escape::colored_line(line);
     let mut parts = line.split('\x1b');
-    parts.next().into_iter().chain(parts.filter_map(|part| Some(part.split_once('m')?.1))).collect()
+    let before_first_color = parts.next();
+    let colored = parts.filter_map(|part| part.split_once('m')).map(|(_color, text)| text);
+    before_first_color.into_iter().chain(colored).collect()
 }
 
 pub(super) fn events(view: &View<'_>) -> Option<Markup> {
@@ -57,18 +59,18 @@ pub(super) fn events(view: &View<'_>) -> Option<Markup> {
             td { (clock(event.time)) }
             td { @if is_audit { (event.attribute("user")) } @else { (event.kind) } }
             td { b.clipped { (event.action) } }
-            td { span.clipped title=(event.id) { (short(event.attributes.get("name").unwrap_or(&event.id))) } }
+            td { span.clipped title=(event.id) { (abbreviate(event.attributes.get("name").unwrap_or(&event.id))) } }
             td.wide.list {
                 @for (key, value) in event.attributes.iter().filter(|(key, _)| is_detail(key)) {
-                    span { span.note { (key) " " } (short(value)) }
+                    span { span.note { (key) " " } (abbreviate(value)) }
                 }
             }
         } }
     })
 }
 
-/// Drops the digest of an image, and most of the ID of a container.
-fn short(value: &str) -> &str {
+/// Turns a full container ID into its short ID, and drops the digest of an image reference.
+fn abbreviate(value: &str) -> &str {
     if value.len() == 64 && value.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         short_id(value)
     } else {

@@ -1,8 +1,8 @@
 //! Contacts nodes that have no session with the leader, and announces the managers to them.
 //!
-//! A node only knows the managers of its last session. It cannot find others that replaced them
-//! while it was off, or that were restored from a backup at other addresses. Managers that were
-//! replaced in a recovery and return learn of it in the same way.
+//! A node only knows the managers of its last session. It cannot find new managers that replaced
+//! these while it was off, or that were restored from a backup at other addresses. An old manager
+//! that returns after a recovery also learns from the announcement that it was replaced.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,10 +17,10 @@ use types::NodeId;
 
 use crate::loop_context::LoopContext;
 
-/// Interval for selecting nodes. Also the time that nodes have to find a new leader. Those that
-/// have waited for long do not look for one all the time.
+/// Interval for selecting nodes. After an election, it gives nodes time to find the leader on their
+/// own. It is short, because a node that has long been without a leader only retries rarely.
 const PERIOD: Duration = Duration::from_millis(500);
-/// Delay before a node is contacted again, doubled from the first to the second value.
+/// Bounds of the delay before a node is contacted again, which doubles with each attempt.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(16);
 /// Time limit for contacting a node.
@@ -40,8 +40,8 @@ async fn announce(context: &LoopContext) {
     loop {
         tokio::time::sleep(PERIOD).await;
         let state = leader.store.state();
-        let is_lost = |node: NodeId| !leader.dispatcher.has_session(node);
-        let due = schedule.select(&state, is_lost, Instant::now());
+        let lacks_session = |node: NodeId| !leader.dispatcher.has_session(node);
+        let due = schedule.select(&state, lacks_session, Instant::now());
         context.monitor.record_run(leader.system.now(), state.version(), due.len());
         let request = request(&state);
         let calls = due.into_iter().map(|(node, addr)| {
@@ -82,25 +82,27 @@ fn request(state: &State) -> AnnounceManagersRequest {
 
 /// Time of the next attempt for each node without a session, and the delay after it.
 #[derive(Debug, Default)]
-struct Schedule(BTreeMap<NodeId, (Instant, Duration)>);
+struct Schedule {
+    attempts: BTreeMap<NodeId, (Instant, Duration)>,
+}
 
 impl Schedule {
     /// Returns the nodes to contact now.
     fn select(
         &mut self,
         state: &State,
-        is_lost: impl Fn(NodeId) -> bool,
+        lacks_session: impl Fn(NodeId) -> bool,
         now: Instant,
     ) -> Vec<(NodeId, IpAddr)> {
         let lost: BTreeMap<NodeId, IpAddr> = state
             .nodes()
-            .filter(|node| is_lost(node.id))
+            .filter(|node| lacks_session(node.id))
             .filter_map(|node| Some((node.id, node.status.addr?)))
             .collect();
-        self.0.retain(|node, _| lost.contains_key(node));
+        self.attempts.retain(|node, _| lost.contains_key(node));
         let mut due = vec![];
         for (node, addr) in lost {
-            let (next_at, pause) = self.0.entry(node).or_insert((now, RETRY_PAUSE_MIN));
+            let (next_at, pause) = self.attempts.entry(node).or_insert((now, RETRY_PAUSE_MIN));
             if *next_at <= now {
                 due.push((node, addr));
                 *next_at = now + *pause;
@@ -131,7 +133,7 @@ mod tests {
             proposer.propose(vec![action]).await.unwrap();
         }
         let state = store.state();
-        let first = NodeId::from_number(1);
+        let lost_node = NodeId::from_number(1);
         let mut schedule = Schedule::default();
         let start = Instant::now();
         let mut contacted = vec![];
@@ -141,11 +143,11 @@ mod tests {
             let due = schedule.select(&state, |node| node != NodeId::from_number(2), now);
             contacted.extend(due.iter().map(|(node, _)| (second, *node)));
         }
-        let expected = [0, 1, 3, 7, 15, 31, 47].map(|second| (second, first));
+        let expected = [0, 1, 3, 7, 15, 31, 47].map(|second| (second, lost_node));
         assert_eq!(contacted, expected);
         // After a session, the node is contacted immediately.
         let now = start + Duration::from_secs(60);
         assert!(schedule.select(&state, |_| false, now).is_empty());
-        assert_eq!(schedule.select(&state, |node| node == first, now).len(), 1);
+        assert_eq!(schedule.select(&state, |node| node == lost_node, now).len(), 1);
     }
 }

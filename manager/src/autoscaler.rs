@@ -11,7 +11,7 @@ pub(crate) const NAME: &str = "autoscaler";
 
 /// Runs until this manager loses leadership.
 pub(crate) async fn run(context: LoopContext) {
-    let planner = WithReports {
+    let planner = ReportPlanners {
         autoscaler: Autoscaler::default(),
         error_rates: ErrorRates::default(),
         dispatcher: context.leader.dispatcher.clone(),
@@ -19,13 +19,14 @@ pub(crate) async fn run(context: LoopContext) {
     leader_loop::drive(NAME, Box::new(planner), context).await;
 }
 
-struct WithReports {
+/// Combines both planners, because each report can be taken from the dispatcher only once.
+struct ReportPlanners {
     autoscaler: Autoscaler,
     error_rates: ErrorRates,
     dispatcher: Dispatcher,
 }
 
-impl Planner for WithReports {
+impl Planner for ReportPlanners {
     fn observe(&mut self, change: &Change) {
         self.autoscaler.observe(change);
         self.error_rates.observe(change);

@@ -25,15 +25,15 @@ use crate::{Error, Parts, RestoredState};
 pub enum Bootstrap {
     /// With a new cluster and these initial objects.
     Create(Box<(Cluster, Node)>),
-    /// By joining the Raft group of these managers, or with its existing log.
+    /// By joining the Raft group of the managers at these addresses, or with its existing log.
     Join(Vec<String>),
     /// As the only manager of a cluster that is restored from a backup.
     Restore(Box<RestoredState>),
 }
 
 impl Bootstrap {
-    /// Creates the Raft group of a restored cluster, which the manager then finds as its own. Also
-    /// returns the snapshot with which this group starts.
+    /// For `Restore`, writes the new Raft group to storage, and returns `Join` with the snapshot
+    /// from which that group starts. Returns the other variants unchanged.
     pub(crate) async fn prepare(
         self,
         parts: &Parts,
@@ -116,7 +116,7 @@ impl InitialState {
     }
 }
 
-/// Creates the keys that encrypt the managers' disks.
+/// With autolock, creates the unlock key that protects the keys on the managers' disks.
 fn initial_lock(is_locked: bool) -> Result<ClusterLock, identity::Error> {
     if !is_locked {
         return Ok(ClusterLock::default());
@@ -153,7 +153,7 @@ fn ingress(encrypted: bool, system: &System) -> Network {
             name: "ingress".to_owned(),
             ingress: true,
             encrypted,
-            // Clients of both address families see their own address.
+            // Without this, IPv6 clients could not reach ports through the routing mesh.
             ipv6: true,
             options: [(PROXY_ADDRESS_OPTION.to_owned(), PROXY_ADDRESS_DEFAULT.to_owned())].into(),
             ..NetworkSpec::default()

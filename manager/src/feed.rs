@@ -1,7 +1,7 @@
 //! Feeds committed changes to a planner, each commit exactly once.
 //!
-//! Planners may count changes, as the scheduler does. The watch starts before the state is read, so
-//! that no change is missed; changes that the state already contains are skipped.
+//! A repeated change would corrupt the counters of a planner such as the scheduler. The watch
+//! starts before the state is read, so that no change is missed; changes in that state are skipped.
 
 use store::{Event, Planner, Store, Watch, without_delaying_raft};
 use types::Version;
@@ -28,6 +28,7 @@ impl Feed {
     /// Lets the planner read the complete state.
     pub(crate) fn resync(&mut self, planner: &mut dyn Planner) {
         let state = self.store.state();
+        // With many tasks this takes long, and must not block the thread that sends heartbeats.
         without_delaying_raft(state.tasks_count(), || planner.resync(&state));
         self.seen = state.version();
     }
@@ -68,15 +69,17 @@ mod tests {
 
     /// Counts nodes, as the scheduler counts tasks.
     #[derive(Default)]
-    struct Counter(usize);
+    struct Counter {
+        nodes: usize,
+    }
 
     impl Planner for Counter {
         fn observe(&mut self, change: &Change) {
-            self.0 += usize::from(change.old.is_none());
+            self.nodes += usize::from(change.old.is_none());
         }
 
         fn resync(&mut self, state: &State) {
-            self.0 = state.nodes().count();
+            self.nodes = state.nodes().count();
         }
 
         fn plan(&mut self, _: &mut PlanContext<'_>) -> Plan {
@@ -84,7 +87,7 @@ mod tests {
         }
     }
 
-    fn node(number: u128) -> Action {
+    fn create_node(number: u128) -> Action {
         let node = Node::new(NodeId::from_number(number));
         Action::Create(node.into())
     }
@@ -95,20 +98,20 @@ mod tests {
         let proposer = LocalProposer::new(store.clone());
         let mut counter = Counter::default();
         let mut feed = Feed::new(store.clone());
-        // Part of both the watch and the state.
-        proposer.propose(vec![node(1)]).await.unwrap();
+        // This commit is in the watch and also in the state that `resync` reads.
+        proposer.propose(vec![create_node(1)]).await.unwrap();
         feed.resync(&mut counter);
         feed.catch_up(&mut counter);
-        assert_eq!(counter.0, 1);
-        proposer.propose(vec![node(2)]).await.unwrap();
+        assert_eq!(counter.nodes, 1);
+        proposer.propose(vec![create_node(2)]).await.unwrap();
         feed.wait(&mut counter).await;
-        assert_eq!(counter.0, 2);
+        assert_eq!(counter.nodes, 2);
         // A rejected transaction increments the version and changes nothing.
-        proposer.propose(vec![node(2)]).await.unwrap_err();
+        proposer.propose(vec![create_node(2)]).await.unwrap_err();
         feed.resync(&mut counter);
-        proposer.propose(vec![node(3)]).await.unwrap();
+        proposer.propose(vec![create_node(3)]).await.unwrap();
         feed.catch_up(&mut counter);
-        assert_eq!(counter.0, 3);
+        assert_eq!(counter.nodes, 3);
     }
 
     #[tokio::test]
@@ -118,10 +121,11 @@ mod tests {
         let mut counter = Counter::default();
         let mut feed = Feed::new(store.clone());
         feed.resync(&mut counter);
+        // More commits than the watch buffers, so it reports `Resync`.
         for number in 1..=5000 {
-            proposer.propose(vec![node(number)]).await.unwrap();
+            proposer.propose(vec![create_node(number)]).await.unwrap();
         }
         feed.catch_up(&mut counter);
-        assert_eq!(counter.0, 5000);
+        assert_eq!(counter.nodes, 5000);
     }
 }

@@ -1,4 +1,5 @@
-//! Joins the Raft group: declares this member, and waits until the leader has added it.
+//! Joins the Raft group: requests membership, waits until the leader has made this member a voter,
+//! and ensures that the node object records ("declares") its Raft ID and address.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use types::{NodeId, System};
 
 use crate::members::declaration::Declarations;
 
-/// Delay between attempts, doubled from the first to the second value.
+/// Bounds of the delay between attempts, which doubles each time.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Time after which a member that the leader has not added repeats its request.
@@ -54,7 +55,7 @@ impl Joining {
     }
 
     fn is_voter(&self, status: &Status) -> bool {
-        own(status).is_some_and(|member| member.voter && member.addr == self.addr)
+        own_member(status).is_some_and(|member| member.voter && member.addr == self.addr)
     }
 
     /// Requests membership from any manager.
@@ -70,8 +71,9 @@ impl Joining {
                 Err(error) => problem = format!("{manager}: {}", chain(&error)),
             }
         }
-        if own(&status).is_some_and(|member| member.voter) {
-            // The only manager changes its own address.
+        if own_member(&status).is_some_and(|member| member.voter) {
+            // No other manager has accepted the request. A voter may be the only manager, so it
+            // tries to update its address itself.
             let changed = self.raft.add_member(status.member_id, &self.addr).await;
             return changed.map_err(|error| format!("{problem}; {}", chain(&error)));
         }
@@ -79,6 +81,6 @@ impl Joining {
     }
 }
 
-fn own(status: &Status) -> Option<&Member> {
+fn own_member(status: &Status) -> Option<&Member> {
     status.members.iter().find(|member| member.id == status.member_id)
 }

@@ -17,7 +17,7 @@ use crate::loops::{LOOPS, Loop, OnPanic};
 
 /// Pause before a new leader that could not read the group's state tries again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Delay before a failed loop starts again, doubled from the first to the second value.
+/// Bounds of the delay before a failed loop starts again, which doubles with each failure.
 const RESTART_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RESTART_PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -34,7 +34,7 @@ pub(crate) async fn run(leader: &Leader, shutdown: CancellationToken) {
                 }
             }
         }
-        // Decisions need everything that previous leaders committed.
+        // The loops must see all that previous leaders committed, so wait until it is applied.
         if let Err(error) = raft.read_barrier().await {
             tracing::info!(%error, "lost leadership before starting leader loops");
             // The status may still show this manager as the leader.
@@ -43,9 +43,9 @@ pub(crate) async fn run(leader: &Leader, shutdown: CancellationToken) {
         }
         let term = status.borrow().term;
         let leading = shutdown.child_token();
-        let lost = async {
+        let leadership_lost = async {
             // A closed channel means that the Raft member has stopped.
-            drop(status.wait_for(|s| !s.is_leader || s.term != term).await);
+            drop(status.wait_for(|status| !status.is_leader || status.term != term).await);
             leading.cancel();
         };
         let lead = lead(leader, &leading);
@@ -53,14 +53,14 @@ pub(crate) async fn run(leader: &Leader, shutdown: CancellationToken) {
             tokio::pin!(lead);
             tokio::select! {
                 () = &mut lead => !shutdown.is_cancelled(),
-                () = lost => {
+                () = leadership_lost => {
                     lead.await;
                     false
                 }
             }
         };
         if has_failed {
-            // A loop has ended: transfer leadership, or start again.
+            // A loop has failed. If no other manager takes over, the loops start again here.
             drop(raft.transfer_leadership(None).await);
         }
     }
@@ -71,7 +71,7 @@ async fn lead(leader: &Leader, shutdown: &CancellationToken) {
     let proposer: Arc<dyn Propose> =
         Arc::new(RaftProposer::leading(leader.raft.clone(), leader.system.clone()));
     let mut loops = JoinSet::new();
-    for (row, monitor) in LOOPS.iter().zip(&*leader.monitors) {
+    for (definition, monitor) in LOOPS.iter().zip(&*leader.monitors) {
         let context = LoopContext {
             leader: leader.clone(),
             proposer: proposer.clone(),
@@ -80,8 +80,8 @@ async fn lead(leader: &Leader, shutdown: &CancellationToken) {
         };
         let system = leader.system.clone();
         let monitor = monitor.clone();
-        let run = move || row.run(context.clone());
-        loops.spawn(keep_running(row, run, system, monitor, shutdown.clone()));
+        let run = move || definition.run(context.clone());
+        loops.spawn(keep_running(definition, run, system, monitor, shutdown.clone()));
     }
     tracing::info!(loops = loops.len(), "became leader");
     while loops.join_next().await.is_some() {
@@ -96,7 +96,7 @@ async fn lead(leader: &Leader, shutdown: &CancellationToken) {
 
 /// Runs a loop until the token is canceled, or until it fails and must not start again.
 async fn keep_running<F: Future<Output = ()>>(
-    row: &Loop,
+    definition: &Loop,
     run: impl Fn() -> F,
     system: System,
     monitor: LoopMonitor,
@@ -105,7 +105,7 @@ async fn keep_running<F: Future<Output = ()>>(
     let mut pause = RESTART_PAUSE_MIN;
     loop {
         let started_at = Instant::now();
-        // A loop that starts again creates new state.
+        // Unwind safety holds, because each start creates the state of the loop from scratch.
         let ended = AssertUnwindSafe(run()).catch_unwind().await;
         let problem = match ended {
             Ok(()) if shutdown.is_cancelled() => return,
@@ -113,8 +113,8 @@ async fn keep_running<F: Future<Output = ()>>(
             Err(_) => "panicked",
         };
         monitor.record_failure(system.now(), problem);
-        tracing::error!(name = row.name, reason = problem, on_panic = ?row.on_panic, "leader loop failed");
-        if row.on_panic == OnPanic::StepDown {
+        tracing::error!(name = definition.name, reason = problem, on_panic = ?definition.on_panic, "leader loop failed");
+        if definition.on_panic == OnPanic::StepDown {
             return;
         }
         if started_at.elapsed() > RESTART_PAUSE_MAX {
@@ -137,10 +137,10 @@ mod tests {
 
     use super::*;
 
-    /// Runs a loop that always panics for ten minutes. Returns how often it started, the number of
-    /// counted failures, and its last error.
+    /// For ten minutes, keeps running a loop that panics at once. Returns how often it started, the
+    /// number of counted failures, and its last error.
     async fn panicking(on_panic: OnPanic) -> (u32, u64, String) {
-        let row = LOOPS.iter().find(|row| row.on_panic == on_panic).unwrap();
+        let definition = LOOPS.iter().find(|definition| definition.on_panic == on_panic).unwrap();
         let system = System::new(|| Timestamp::from_secs(1), OsRandom);
         let monitor = LoopMonitor::default();
         let starts = AtomicU32::new(0);
@@ -148,7 +148,8 @@ mod tests {
             starts.fetch_add(1, Ordering::Relaxed);
             panic!("on purpose");
         };
-        let running = keep_running(row, run, system, monitor.clone(), CancellationToken::new());
+        let running =
+            keep_running(definition, run, system, monitor.clone(), CancellationToken::new());
         drop(tokio::time::timeout(Duration::from_secs(600), running).await);
         let progress = monitor.progress();
         let (_, error) = progress.last_error.unwrap();
@@ -163,7 +164,7 @@ mod tests {
             (1, 1, panicked.clone()),
             "`lead` ends with the first loop that does"
         );
-        // After 1, 2, 4, 8, 16 and 32 s, then every minute.
+        // The pauses are 1, 2, 4, 8, 16 and 32 s, then a minute, which allows 15 starts in 600 s.
         assert_eq!(panicking(OnPanic::Restart).await, (15, 15, panicked));
     }
 }

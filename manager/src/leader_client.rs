@@ -20,12 +20,12 @@ use types::logs::{LogBatch, LogOptions, LogSelector};
 use types::network_check::NodeCheck;
 use types::{ContainerRequest, NodeId};
 
-/// How long a request to a container waits for a new leader, and for its connection to the node.
-const PERMIT_MAX: Duration = Duration::from_secs(10);
+/// How long a request for a container waits for a leader, and for its node to connect to it.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between two attempts.
-const PERMIT_RETRY: Duration = Duration::from_millis(100);
+const PERMIT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The leader's services on this manager, and connections to other leaders.
+/// This manager's own services, which answer while it leads, and the means to reach another leader.
 pub(crate) struct LeaderClient {
     pub(crate) node_id: NodeId,
     pub(crate) raft: Raft,
@@ -35,7 +35,7 @@ pub(crate) struct LeaderClient {
 }
 
 impl LeaderClient {
-    /// Sends a request to the leader, unless it is this manager.
+    /// Sends a request to the leader. Fails as unavailable if there is none, or it is this manager.
     async fn forward<T, F>(&self, send: impl FnOnce(Channel) -> F + Send) -> Result<T, Status>
     where
         F: Future<Output = Result<T, Status>> + Send,
@@ -43,13 +43,13 @@ impl LeaderClient {
         let leader = {
             let status = self.raft.status();
             let status = status.borrow();
-            // A new leader starts its services within moments. It must not send requests to itself.
+            // A new leader gets here until its services have started, and must not call itself.
             status.leader_addr().filter(|_| !status.is_leader).map(str::to_owned)
         };
-        let missing = || Status::unavailable("the swarm has no leader at the moment, try again");
+        let no_leader = || Status::unavailable("the swarm has no leader at the moment, try again");
         let channel = self
             .dialer
-            .dial(&leader.ok_or_else(missing)?)
+            .dial(&leader.ok_or_else(no_leader)?)
             .await
             .map_err(|error| Status::unavailable(chain(&*error)))?;
         send(channel).await
@@ -87,9 +87,9 @@ impl LeaderRequests for LeaderClient {
             let mut leader = ControlClient::new(leader);
             leader.service_logs(request).await
         });
-        let lost = |status| Error::Logs(message(status));
-        let batches = forwarded.await.map_err(lost)?;
-        Ok(batches.map(move |batch| batch.map(LogBatch::from).map_err(lost)).boxed())
+        let logs_error = |status| Error::Logs(message(status));
+        let batches = forwarded.await.map_err(logs_error)?;
+        Ok(batches.map(move |batch| batch.map(LogBatch::from).map_err(logs_error)).boxed())
     }
 
     async fn check_networks(&self, with_hosts: bool) -> Result<Vec<NodeCheck>, Error> {
@@ -106,7 +106,7 @@ impl LeaderRequests for LeaderClient {
             .map_err(|status| Error::Checks(message(status)));
         let nodes = forwarded?.nodes.into_iter();
         nodes
-            .map(|node| NodeCheck::try_from(node).map_err(|e| Error::Checks(e.to_string())))
+            .map(|node| NodeCheck::try_from(node).map_err(|error| Error::Checks(error.to_string())))
             .collect()
     }
 
@@ -115,19 +115,19 @@ impl LeaderRequests for LeaderClient {
         node: NodeId,
         request: ContainerRequest,
     ) -> Result<String, Error> {
-        let until = Instant::now() + PERMIT_MAX;
+        let deadline = Instant::now() + PERMIT_TIMEOUT;
         loop {
             let refused = match self.permit(node, &request).await {
                 Ok(permission) => return Ok(permission),
                 Err(refused) => refused,
             };
-            // Another manager becomes the leader, or the node connects to it.
+            // These codes occur during an election, and until the node has a session.
             let is_temporary =
                 matches!(refused.code(), Code::Unavailable | Code::FailedPrecondition);
-            if !is_temporary || Instant::now() >= until {
+            if !is_temporary || Instant::now() >= deadline {
                 return Err(Error::Container(message(refused)));
             }
-            tokio::time::sleep(PERMIT_RETRY).await;
+            tokio::time::sleep(PERMIT_RETRY_PAUSE).await;
         }
     }
 }

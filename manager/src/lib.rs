@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | leadership: starts and stops the leader loops | `leader` | [`Manager::stop`] |
 //! | joining the Raft group | `join_raft` | after joining |
+//! | counting ended tasks | `task_ends` | [`Manager::stop`] |
 //! | writing events to disk | `event_log` | [`Manager::stop`] |
 //! | tasks of front ends, such as a listener | [`Manager::tasks`] | [`Manager::stop`] |
 //!

@@ -20,8 +20,9 @@ pub(crate) struct Leader {
     pub(crate) log_broker: LogBroker,
     pub(crate) system: System,
     pub(crate) nodes: Arc<dyn NodeDialer>,
+    /// Reaches ACME authorities, and resolves the hosts of routes.
     pub(crate) internet: Arc<dyn acme::Internet>,
-    /// One for each of [`LOOPS`](crate::loops::LOOPS).
+    /// The progress of each loop, in the order of [`LOOPS`](crate::loops::LOOPS).
     pub(crate) monitors: Arc<[LoopMonitor]>,
 }
 

@@ -55,7 +55,7 @@ pub struct Manager {
 }
 
 impl Manager {
-    /// Starts a manager. The first one of a cluster is the leader when this returns. Another one
+    /// Starts a manager. The first manager of a cluster is the leader when this returns. Any other
     /// joins its Raft group in the background, see [`Self::joined`].
     ///
     /// The caller must serve [`Self::routes`] at the advertised address.
@@ -68,7 +68,7 @@ impl Manager {
         let events = open_events(parts.events, &tasks).await;
         let machine = StoreStateMachine::with_snapshot(store.clone(), snapshot, events.clone());
         let raft = Raft::start(parts.raft, Arc::new(machine), parts.dialer.clone());
-        let raft = or_stopped(raft, &tasks).await?;
+        let raft = stop_tasks_on_error(raft, &tasks).await?;
         let proposer: Arc<dyn Propose> = Arc::new(RaftProposer::new(raft.clone(), system.clone()));
         let membership = LocalMembership::new(parts.node_id, raft.clone());
         let dispatcher = Dispatcher::new(dispatcher::Options {
@@ -89,8 +89,8 @@ impl Manager {
             log_broker: log_broker.clone(),
             dispatcher: dispatcher.clone(),
         });
-        let status = Arc::new(membership.clone());
-        let api = ControlApi::new(store.clone(), proposer.clone(), status, leader)
+        let group = Arc::new(membership.clone());
+        let api = ControlApi::new(store.clone(), proposer.clone(), group, leader)
             .with_registry(parts.registry)
             .with_internet(parts.internet.clone())
             .with_own_images(parts.own_images)
@@ -105,7 +105,7 @@ impl Manager {
             system: system.clone(),
         });
         let (joined_tx, joined) = watch::channel(false);
-        let this = Self {
+        let manager = Self {
             store,
             raft,
             membership,
@@ -120,22 +120,22 @@ impl Manager {
             tasks,
             system,
         };
-        this.spawn_leadership(parts.nodes, parts.internet);
-        let counting = this.task_ends.clone().count(this.store.clone());
-        this.tasks.spawn_endless("task counters", counting);
-        let remotes = this.bootstrap(bootstrap, &parts.advertise_addr).await;
+        manager.spawn_leadership(parts.nodes, parts.internet);
+        let task_counter = manager.task_ends.clone().count(manager.store.clone());
+        manager.tasks.spawn_endless("task counters", task_counter);
+        let remotes = manager.bootstrap(bootstrap, &parts.advertise_addr).await;
         if remotes.is_err() {
-            this.stop().await;
+            manager.stop().await;
         }
-        this.spawn_joining(joined_tx, parts.node_id, parts.advertise_addr, remotes?);
-        Ok(this)
+        manager.spawn_joining(joined_tx, parts.node_id, parts.advertise_addr, remotes?);
+        Ok(manager)
     }
 
     /// Creates the cluster if it is new. Returns the managers whose Raft group to join.
     async fn bootstrap(&self, bootstrap: Bootstrap, addr: &str) -> Result<Vec<String>, Error> {
         match bootstrap {
             Bootstrap::Join(remotes) => Ok(remotes),
-            // `start` has created its Raft group.
+            // Does not occur, because `Bootstrap::prepare` has turned it into `Join`.
             Bootstrap::Restore(_) => Ok(vec![]),
             Bootstrap::Create(objects) => {
                 let proposer = self.proposer();
@@ -260,7 +260,7 @@ impl Manager {
         self.joined.clone()
     }
 
-    /// Background tasks. The manager fails with the first of them, so front ends add theirs.
+    /// Background tasks, to which front ends add theirs. If one fails, [`Self::ended`] returns.
     pub fn tasks(&self) -> &TaskGroup {
         &self.tasks
     }
@@ -301,7 +301,7 @@ impl Manager {
 }
 
 /// Waits for the start of the Raft member. If that fails, stops the tasks that are already running.
-async fn or_stopped(
+async fn stop_tasks_on_error(
     raft: impl Future<Output = Result<Raft, raft::Error>>,
     tasks: &TaskGroup,
 ) -> Result<Raft, raft::Error> {
@@ -318,7 +318,7 @@ fn leader_addr(raft: &Raft) -> LeaderAddr {
     Arc::new(move || status.borrow().leader_addr().map(str::to_owned))
 }
 
-/// Opens the stored events. A manager also works without them.
+/// Opens the event log on disk. Without options or after an error, events only stay in memory.
 async fn open_events(options: Option<DiskOptions>, tasks: &TaskGroup) -> EventLog {
     let Some(options) = options else {
         return EventLog::default();

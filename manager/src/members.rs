@@ -1,7 +1,8 @@
 //! Makes the Raft group follow the store: adds declared managers, removes all other members.
 //!
-//! A new manager declares its member ([`declaration`]) before the leader adds it, and a demoted one
-//! stays declared until the leader has removed it. So the next leader can always continue.
+//! A node *declares* a member by storing its Raft ID and address ([`declaration`]). A new manager
+//! does so before the leader adds it, and a demoted one stays declared until the leader has removed
+//! it. So the store always shows a new leader what remains to be done.
 //!
 //! ```text
 //! promotion   the new manager declares member 7 in its node   plan: Add(7)
@@ -35,8 +36,8 @@ const ADD_TIMEOUT: Duration = Duration::from_secs(3);
 /// Runs until this manager loses leadership.
 pub(crate) async fn run(context: LoopContext) {
     let shutdown = context.shutdown.clone();
-    let both = futures::future::join(reconcile(&context), timeouts::store_factor(&context));
-    shutdown.run_until_cancelled(both).await;
+    let loops = futures::future::join(reconcile(&context), timeouts::store_factor(&context));
+    shutdown.run_until_cancelled(loops).await;
 }
 
 async fn reconcile(context: &LoopContext) {
@@ -55,12 +56,12 @@ async fn reconcile(context: &LoopContext) {
             Instant::now(),
         );
         monitor.record_run(system.now(), state.version(), steps.len());
-        let mut is_done = steps.is_empty();
+        let mut has_changed = false;
         for step in &steps {
             match execute(context, step).await {
                 Ok(()) => {
                     tracing::info!(?step, "Raft membership changed");
-                    is_done = true;
+                    has_changed = true;
                     break;
                 }
                 Err(problem) => {
@@ -69,10 +70,11 @@ async fn reconcile(context: &LoopContext) {
                 }
             }
         }
-        if is_done && !steps.is_empty() {
+        if has_changed {
             continue;
         }
-        let retry_at = (!is_done).then(|| Instant::now() + RETRY_PAUSE);
+        // Any steps that were planned have all failed.
+        let retry_at = (!steps.is_empty()).then(|| Instant::now() + RETRY_PAUSE);
         let wake_at = retry_at.into_iter().chain(undeclared.next_removal()).min();
         tokio::select! {
             () = alarm(wake_at) => {}
@@ -103,17 +105,18 @@ async fn group_changed(raft: &Raft, planned: &raft::Status) {
     }
 }
 
-/// Waits until a node changes that is or was a manager. Reports the versions of other changes.
-async fn nodes_changed(watch: &mut Watch, unrelated: impl Fn(types::Version)) {
+/// Waits for a change of a node that is or was a manager. Passes the version of each other commit
+/// to `on_unrelated_commit`, so that the status of the loop shows no lag.
+async fn nodes_changed(watch: &mut Watch, on_unrelated_commit: impl Fn(types::Version)) {
     let is_manager = |node: &Node| node.role == NodeRole::Manager || node.manager_status.is_some();
-    let is_node = |change: &Change| {
+    let concerns_manager = |change: &Change| {
         let sides = change.old.iter().chain(&change.new);
         sides.filter_map(Object::as_node).any(is_manager)
     };
     loop {
         match watch.next().await {
-            Event::Commit(commit) if !commit.changes.iter().any(is_node) => {
-                unrelated(commit.version);
+            Event::Commit(commit) if !commit.changes.iter().any(concerns_manager) => {
+                on_unrelated_commit(commit.version);
             }
             Event::Commit(_) | Event::Resync => return,
         }

@@ -18,18 +18,19 @@ impl LocalMembership {
         Self { self_id, raft }
     }
 
-    /// Addresses of the managers, the leader first. This manager, whose current address is `own`,
-    /// is the last one unless it leads: if it was removed, it cannot respond for the group.
-    pub fn addrs(&self, own: &str) -> Vec<String> {
-        addrs(&self.raft.status().borrow(), own)
+    /// Addresses of the managers, the leader first. This manager is listed with `own_addr`, and
+    /// last unless it leads, because it may have been removed from the group without knowing it.
+    pub fn addrs(&self, own_addr: &str) -> Vec<String> {
+        addrs(&self.raft.status().borrow(), own_addr)
     }
 }
 
-fn addrs(status: &Status, own: &str) -> Vec<String> {
+fn addrs(status: &Status, own_addr: &str) -> Vec<String> {
     let is_own = |member: &Member| member.id == status.member_id;
     let mut members: Vec<&Member> = status.members.iter().filter(|member| member.voter).collect();
     members.sort_by_key(|member| (Some(member.id) != status.leader, is_own(member)));
-    let addr = |member: &Member| if is_own(member) { own.to_owned() } else { member.addr.clone() };
+    let addr =
+        |member: &Member| if is_own(member) { own_addr.to_owned() } else { member.addr.clone() };
     members.into_iter().map(addr).collect()
 }
 

@@ -21,7 +21,7 @@ pub struct Parts {
     pub dialer: Arc<dyn raft::Dialer>,
     /// Connects to other nodes.
     pub nodes: Arc<dyn NodeDialer>,
-    /// Whether the machines of other nodes answer gossip.
+    /// Returns whether the machine of a node answers gossip, which continues without its daemon.
     pub answers: Answers,
     /// Identity of this node, which external CAs require.
     pub tls: Tls,
@@ -43,6 +43,6 @@ pub struct Parts {
 /// Connects to nodes that do not have to be managers.
 #[boxed::future]
 pub trait NodeDialer: Send + Sync + 'static {
-    /// Connects to the services of a node for other nodes, and verifies its identity.
+    /// Connects to the gRPC services that a node offers to its peers, and verifies its identity.
     async fn dial_node(&self, node: NodeId, addr: IpAddr) -> Result<Channel, raft::BoxError>;
 }

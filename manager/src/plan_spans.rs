@@ -1,4 +1,4 @@
-//! Spans of leader loops: the plans for services whose last request is traced.
+//! Tracing spans for the work that leader loops do on a service whose last request was traced.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use store::{Action, Object, Store};
 use trace::Span;
 use types::{ServiceId, Timestamp};
 
-/// Starts a span for each traced service whose tasks the transaction of a loop advances. The loop
-/// began to plan at `planned_at`.
+/// Starts a span for each traced service whose tasks `actions` create, allocate or assign. The
+/// spans begin at `planned_at`, when the loop began to plan.
 pub(crate) fn begin(
-    name: &'static str,
+    loop_name: &'static str,
     store: &Store,
     actions: &[Action],
     planned_at: Timestamp,
@@ -18,7 +18,7 @@ pub(crate) fn begin(
         return vec![];
     }
     let state = store.state();
-    let mut tasks: BTreeMap<ServiceId, usize> = BTreeMap::new();
+    let mut task_counts: BTreeMap<ServiceId, usize> = BTreeMap::new();
     for action in actions {
         let service = match action {
             Action::Create(Object::Task(task)) => Some(task.service_id),
@@ -28,13 +28,13 @@ pub(crate) fn begin(
             _ => None,
         };
         if let Some(service) = service {
-            *tasks.entry(service).or_default() += 1;
+            *task_counts.entry(service).or_default() += 1;
         }
     }
     let span = |(service, count)| {
         let parent = state.service(service)?.trace_at(planned_at)?;
-        let span = Span::caused_by(Some(parent), name, planned_at);
+        let span = Span::caused_by(Some(parent), loop_name, planned_at);
         Some(span.with("swarm.service.id", service).with("swarm.tasks", count))
     };
-    tasks.into_iter().filter_map(span).collect()
+    task_counts.into_iter().filter_map(span).collect()
 }

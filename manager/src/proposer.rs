@@ -9,8 +9,8 @@ use store::{
 };
 use types::{System, Version};
 
-/// Time limit for confirming the state. Nodes wait 5 s for a response that depends on it, and a
-/// partitioned manager should respond with the reason.
+/// Time limit for a read barrier. It is below the 5 s that nodes wait for a response, so that a
+/// partitioned manager can still answer with the reason.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Leader that may commit a proposal.
@@ -65,11 +65,12 @@ impl Propose for RaftProposer {
             ProposeScope::AnyLeader => self.raft.propose(data).await,
             ProposeScope::OwnLeadership => self.raft.propose_leading(data).await,
         };
-        let Committed { index, response } = proposed.map_err(refused)?;
+        let Committed { index, response } = proposed.map_err(to_propose_error)?;
         match codec::decode_outcome(&response) {
             Ok(outcome) => Ok(outcome?),
             Err(error) => {
                 tracing::error!(index, %error, "failed to decode proposal result");
+                // `Timeout` is the error for a proposal whose result is unknown.
                 Err(ProposeError::Timeout)
             }
         }
@@ -80,7 +81,7 @@ impl Propose for RaftProposer {
         let confirmed = tokio::time::timeout(timeout, self.raft.read_barrier())
             .await
             .map_err(|_| ProposeError::NoLeader)?;
-        confirmed.map_err(|error| match refused(error) {
+        confirmed.map_err(|error| match to_propose_error(error) {
             // A read that was not confirmed has no effect that could appear later.
             ProposeError::Timeout => ProposeError::NoLeader,
             other => other,
@@ -88,14 +89,14 @@ impl Propose for RaftProposer {
     }
 }
 
-fn refused(error: Error) -> ProposeError {
+fn to_propose_error(error: Error) -> ProposeError {
     match error {
         Error::NoLeader => ProposeError::NoLeader,
         Error::Indeterminate { .. } | Error::Timeout { .. } => ProposeError::Timeout,
         Error::TooLarge { size_bytes, max_bytes } => {
             ProposeError::TooLarge { bytes: size_bytes, max: max_bytes }
         }
-        // The leader has an earlier version, and nothing was written.
+        // The leader runs an older swarmd that rejects the entry, so nothing was written.
         Error::Refused { reason } => ProposeError::Refused(Refusal {
             action: 0,
             reason: RefusalReason::Conflict,

@@ -10,8 +10,8 @@ use types::{ClusterId, Node, NodeId, NodeRole, System, Version};
 use crate::Error;
 use crate::state_machine::DecodedSnapshot;
 
-/// Number of log entries that are skipped. The restored state is newer than all that the nodes have
-/// received since the backup, so they follow it, also if it does not contain their tasks.
+/// The log index jumps ahead by this much. Nodes may have seen versions newer than the backup, and
+/// the jump makes the restored state newer still, so they accept it even if it lacks their tasks.
 const ENTRIES_SKIPPED: u64 = 1_000_000_000;
 
 /// Reasons why a backup cannot be restored.
@@ -42,16 +42,19 @@ pub struct RestoredState {
     encoded: Vec<u8>,
     state: State,
     index: u64,
+    /// The Raft members in the backup, which must never join the new group.
     removed: Vec<u64>,
-    node: Action,
+    /// Creates or updates the node of this machine.
+    node_action: Action,
     node_id: NodeId,
     system: System,
 }
 
 impl RestoredState {
-    /// Decodes the state of a backup and issues a certificate to this machine. A manager with the
-    /// same hostname continues on this machine, with its labels and availability, unless `volumes`
-    /// lacks one that its tasks need: they would start on an empty one.
+    /// Decodes the state of a backup and issues a certificate to this machine. If a manager in the
+    /// backup has the same hostname, this machine takes over its node, with labels and
+    /// availability. It does not if `volumes` lacks a volume of that node's tasks, which would
+    /// start without data.
     pub fn new(
         encoded: Vec<u8>,
         hostname: &str,
@@ -67,7 +70,7 @@ impl RestoredState {
         let cluster = state.cluster().ok_or_else(|| invalid(&"the cluster object is missing"))?;
         let key = PrivateKey::generate()?;
         let csr_pem = key.csr_pem()?;
-        let (node, is_known) = match previous(&state, hostname, volumes) {
+        let (node, is_known) = match predecessor(&state, hostname, volumes) {
             Some(node) => (Node::clone(node), true),
             None => (Node::new(NodeId::generate(&mut system.random())), false),
         };
@@ -85,23 +88,24 @@ impl RestoredState {
             ..node
         };
         let members = state.nodes().filter_map(|node| node.manager_status.as_ref());
+        let action = if is_known { Action::Update } else { Action::Create };
         let this = Self {
             identity: Identity::new(key, &chain, roots)?,
             cluster_id: cluster.id,
             index: state.version().index + ENTRIES_SKIPPED,
             removed: members.map(|member| member.raft_id).collect(),
             node_id: node.id,
-            node: if is_known { Action::Update(node.into()) } else { Action::Create(node.into()) },
+            node_action: action(node.into()),
             state: state.clone(),
             encoded,
             system,
         };
         // Applies the first transaction to a copy, so that an unusable backup fails before anything
         // is written.
-        let mut restored = state;
+        let mut trial_state = state;
         let version = Version { index: this.index + 1 };
-        let first = this.transaction(ManagerStatus::default());
-        let applied = restored.apply(version, &first);
+        let first_transaction = this.transaction(ManagerStatus::default());
+        let applied = trial_state.apply(version, &first_transaction);
         applied.map_err(|error| invalid(&error))?;
         Ok(this)
     }
@@ -109,7 +113,7 @@ impl RestoredState {
     /// The first transaction of the restored cluster.
     fn transaction(&self, member: ManagerStatus) -> Transaction {
         let recover = Action::Recover { node: self.node_id, member };
-        Transaction { now: self.system.now(), actions: vec![self.node.clone(), recover] }
+        Transaction { now: self.system.now(), actions: vec![self.node_action.clone(), recover] }
     }
 
     /// Creates the Raft group, reachable at `addr`. The manager finds it when it starts. Returns
@@ -126,18 +130,18 @@ impl RestoredState {
             state: std::mem::take(&mut self.encoded),
             removed: std::mem::take(&mut self.removed),
         };
-        let own = addr.to_owned();
-        let first = move |raft_id| {
-            let member = ManagerStatus { raft_id, addr: own };
+        let own_addr = addr.to_owned();
+        let first_transaction = move |raft_id| {
+            let member = ManagerStatus { raft_id, addr: own_addr };
             codec::encode_transaction(&self.transaction(member))
         };
-        raft::create_group(options, addr.to_owned(), seed, Box::new(first)).await?;
+        raft::create_group(options, addr.to_owned(), seed, Box::new(first_transaction)).await?;
         Ok(snapshot)
     }
 }
 
 /// The manager with this hostname, if there is exactly one and this machine has its volumes.
-fn previous<'a>(state: &'a State, hostname: &str, volumes: &[NodeVolume]) -> Option<&'a Node> {
+fn predecessor<'a>(state: &'a State, hostname: &str, volumes: &[NodeVolume]) -> Option<&'a Node> {
     let nodes = state.nodes().map(|node| &**node);
     let mut managers =
         nodes.filter(|node| node.spec.role == NodeRole::Manager && node.hostname() == hostname);
@@ -181,8 +185,8 @@ mod tests {
         };
         let mut state = State::default();
         state.apply(Version { index: 1 }, &transaction).unwrap();
-        assert!(previous(&state, "n1", &volumes).is_some());
-        assert!(previous(&state, "n1", &[]).is_none());
+        assert!(predecessor(&state, "n1", &volumes).is_some());
+        assert!(predecessor(&state, "n1", &[]).is_none());
     }
 
     #[test]

@@ -12,8 +12,8 @@ pub struct StoreStateMachine {
     store: Store,
     decoded: Mutex<Option<DecodedSnapshot>>,
     events: EventLog,
-    /// Contains the changes of the last transaction.
-    applied: Mutex<Watch>,
+    /// A watch of `store`, from which `record` takes the changes of the transaction just applied.
+    commits: Mutex<Watch>,
 }
 
 /// The state of a snapshot that this manager has just written. Decoding a large one again takes
@@ -38,13 +38,13 @@ impl StoreStateMachine {
         decoded: Option<DecodedSnapshot>,
         events: EventLog,
     ) -> Self {
-        Self { applied: Mutex::new(store.watch()), store, decoded: Mutex::new(decoded), events }
+        Self { commits: Mutex::new(store.watch()), store, decoded: Mutex::new(decoded), events }
     }
 
     /// Records the events of the transaction that was just applied.
     fn record(&self, version: Version, now: Timestamp, record: EventRecord) {
-        let mut applied = self.applied.lock();
-        let commit = match applied.try_next() {
+        let mut commits = self.commits.lock();
+        let commit = match commits.try_next() {
             Some(Event::Commit(commit)) => Some(commit),
             // The transaction changed nothing.
             Some(Event::Resync) | None => None,
@@ -62,14 +62,14 @@ impl StoreStateMachine {
 impl StateMachine for StoreStateMachine {
     fn apply(&self, index: u64, data: &[u8]) -> Result<Vec<u8>, BoxError> {
         let version = Version { index };
-        let (transaction, record) = known_transaction(data)?;
+        let (transaction, record) = decode_supported(data)?;
         let outcome = self.store.apply(version, &transaction);
         self.record(version, transaction.now, record);
         Ok(codec::encode_outcome(version, &outcome))
     }
 
     fn check(&self, data: &[u8]) -> Result<(), BoxError> {
-        known_transaction(data).map(drop)
+        decode_supported(data).map(drop)
     }
 
     fn snapshot(&self) -> Box<dyn FnOnce() -> Vec<u8> + Send> {
@@ -84,11 +84,12 @@ impl StateMachine for StoreStateMachine {
 
     fn timeout_factor(&self) -> Option<u32> {
         let state = self.store.state();
-        // A new manager reports its version only after it has joined, which can need longer
-        // timeouts.
-        let mut versions = state.managers().filter_map(|manager| manager.description.as_ref());
-        let follows = versions.all(|description| description.feature_level >= TIMEOUT_LEVEL);
-        let cluster = state.cluster().filter(|_| follows);
+        // The factor only applies if all managers support it. One without a description is skipped:
+        // it reports its level only after joining, for which it may need the longer timeouts.
+        let mut descriptions = state.managers().filter_map(|manager| manager.description.as_ref());
+        let all_support_factor =
+            descriptions.all(|description| description.feature_level >= TIMEOUT_LEVEL);
+        let cluster = state.cluster().filter(|_| all_support_factor);
         cluster.map(|cluster| cluster.timeout_factor.max(1))
     }
 
@@ -104,14 +105,15 @@ impl StateMachine for StoreStateMachine {
             self.events.skip();
         }
         self.store.replace(state);
-        drop(self.applied.lock().try_next());
+        // Discards the `Resync` of the replacement, so that `record` finds the next commit.
+        drop(self.commits.lock().try_next());
         Ok(())
     }
 }
 
 /// Decodes a transaction unless a newer version has written it. Skipping such a transaction would
 /// make the state differ from that of the other managers, so it is an error.
-fn known_transaction(data: &[u8]) -> Result<(Transaction, EventRecord), BoxError> {
+fn decode_supported(data: &[u8]) -> Result<(Transaction, EventRecord), BoxError> {
     let (transaction, record) = codec::decode_entry(data).map_err(|error| {
         format!("a newer version of swarmd wrote this change ({error}): install it on this manager")
     })?;
@@ -161,7 +163,8 @@ mod tests {
         let snapshot = codec::encode_snapshot(&state);
         let newer = codec::encode_transaction(&newer);
         let current = codec::encode_transaction(&create(cluster(FEATURE_LEVEL)));
-        // An action without a known kind, and the removal of an object of an unknown kind.
+        // Protobuf bytes that append an action (field 2) to the transaction: an empty one, whose
+        // kind is unknown, and the removal of an object of the unknown kind 99.
         let unknown: [&[u8]; 2] = [&[0x12, 0], &[0x12, 4, 0x1a, 2, 8, 99]];
         let unknown = unknown.map(|action| [&current[..], action].concat());
 
@@ -193,6 +196,7 @@ mod tests {
             state.apply(Version { index: version }, &transaction).unwrap();
             state
         };
+        // The decoded state (version 3) is for index 7. Other indexes use the bytes (version 4).
         for (index, expected) in [(7, 3), (8, 4)] {
             let decoded = DecodedSnapshot { index: 7, state: snapshot(3) };
             let store = Store::new();

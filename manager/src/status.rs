@@ -54,7 +54,7 @@ pub struct ManagerMonitor {
     pub(crate) store: Store,
     pub(crate) raft: Raft,
     pub(crate) dispatcher: Dispatcher,
-    /// One for each of [`LOOPS`].
+    /// The progress of each loop, in the order of [`LOOPS`].
     pub(crate) loops: Arc<[LoopMonitor]>,
     pub(crate) task_ends: TaskEnds,
 }
@@ -76,21 +76,21 @@ impl ManagerMonitor {
         self.raft.status().borrow().clone()
     }
 
-    /// Activities of the loops without which services would not run, by name.
+    /// The name and progress indicator of each loop that services depend on, for the watchdog.
     pub fn activities(&self) -> impl Iterator<Item = (&'static str, Activity)> {
         let loops = LOOPS.iter().zip(&*self.loops);
-        let needed = loops.filter(|(row, _)| row.on_panic == OnPanic::StepDown);
-        needed.map(|(row, monitor)| (row.name, monitor.activity().clone()))
+        let essential = loops.filter(|(definition, _)| definition.on_panic == OnPanic::StepDown);
+        essential.map(|(definition, monitor)| (definition.name, monitor.activity().clone()))
     }
 
     /// Combines the progress of all loops.
     fn loops(&self) -> Vec<LoopStatus> {
         let last_change = self.store.last_change();
-        let status = |(row, monitor): (&Loop, &LoopMonitor)| {
+        let status = |(definition, monitor): (&Loop, &LoopMonitor)| {
             let progress = monitor.progress();
             LoopStatus {
-                name: row.name,
-                purpose: row.purpose,
+                name: definition.name,
+                purpose: definition.purpose,
                 last_run: progress.last_run,
                 last_error: progress.last_error,
                 errors: progress.errors,

@@ -1,4 +1,4 @@
-//! Declares the Raft member of a node in its node object, on behalf of managers that join.
+//! Declares a joining manager's Raft member: stores its Raft ID and address in its node object.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ impl Declarations {
         if node.manager_status.as_ref() == Some(&member) {
             return Ok(());
         }
-        // Fails if the node is demoted or removed at the same time.
+        // The update has the version that was read, so it fails after a demotion or removal.
         let mut changed = Node::clone(node);
         changed.manager_status = Some(member);
         let proposed = self.proposer.propose(vec![Action::Update(changed.into())]);
@@ -64,8 +64,8 @@ impl Admission for Declarations {
             return Err(raft::Error::MemberRemoved { id });
         }
         let group = self.raft.current_status();
-        if group.members.iter().any(|member| member.id == id && member.voter && member.addr != addr)
-        {
+        let voter = group.members.iter().find(|member| member.id == id && member.voter);
+        if voter.is_some_and(|voter| voter.addr != addr) {
             // The address changes in the group before it does in the store, because the group may
             // need the vote of this member to change the store.
             self.raft.add_member(id, addr).await?;

@@ -1,4 +1,4 @@
-//! Plans how the Raft group follows the store. Pure.
+//! Plans the steps that make the Raft group match the store, without any I/O.
 //!
 //! A node object declares the Raft member of its node: the member belongs to the group if the
 //! desired role of the node is manager.
@@ -10,9 +10,8 @@ use raft::{Member, Status};
 use tokio::time::Instant;
 use types::{Node, NodeId, NodeRole};
 
-/// Time after which a member that no node object has declared is removed. Managers declare a member
-/// before it joins, so this only delays the removal of members that managers of another version
-/// have added.
+/// Time after which a member that no node object has declared is removed. Managers of this version
+/// declare a member before it joins, but those of another version may add it first.
 pub(crate) const UNDECLARED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A change of the group or of the store.
@@ -20,7 +19,7 @@ pub(crate) const UNDECLARED_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) enum Step {
     /// Complete a change of the voters that a previous leader began.
     Complete,
-    /// The node has no Raft member: record this, and the role of a demoted node.
+    /// Record that the node no longer has a Raft member, and make a demoted node a worker.
     Release(NodeId),
     /// Remove a member from the group.
     Remove(u64),
@@ -28,7 +27,7 @@ pub(crate) enum Step {
     Add { id: u64, addr: String },
 }
 
-/// Members that no node object declares.
+/// Tracks the members that no node object declares, and when each is due for removal.
 #[derive(Debug, Default)]
 pub(crate) struct Undeclared {
     removals: BTreeMap<u64, Instant>,
@@ -73,11 +72,11 @@ pub(crate) fn plan<'a>(
     }
     let members: BTreeMap<u64, &Member> =
         group.members.iter().map(|member| (member.id, member)).collect();
-    let mut unknown: BTreeSet<u64> = members.keys().copied().collect();
+    let mut undeclared_ids: BTreeSet<u64> = members.keys().copied().collect();
     let mut releases = vec![];
     let mut additions = vec![];
     let mut removals = BTreeSet::new();
-    let mut known = BTreeSet::new();
+    let mut declared_ids = BTreeSet::new();
     for node in nodes {
         let is_worker = node.spec.role == NodeRole::Worker;
         let Some(declared) = &node.manager_status else {
@@ -87,26 +86,27 @@ pub(crate) fn plan<'a>(
             continue;
         };
         let id = declared.raft_id;
-        unknown.remove(&id);
-        known.insert(id);
+        undeclared_ids.remove(&id);
+        declared_ids.insert(id);
         match members.get(&id) {
             Some(_) if is_worker => {
                 removals.insert(id);
             }
             Some(member) if member.voter => {}
+            // A removed ID can never join again, so its declaration is cleared even for a manager.
             None if is_worker || is_removed(id) => releases.push(Step::Release(node.id)),
             Some(_) | None => additions.push(Step::Add { id, addr: declared.addr.clone() }),
         }
     }
-    undeclared.update(&unknown, known, now);
-    removals.extend(unknown.iter().filter(|id| undeclared.is_due(**id, now)));
+    undeclared.update(&undeclared_ids, declared_ids, now);
+    removals.extend(undeclared_ids.iter().filter(|id| undeclared.is_due(**id, now)));
     let mut removals: Vec<&Member> = removals.iter().map(|id| members[id]).collect();
     removals.retain(|member| keeps_quorum_without(group, member));
-    // Members that do not vote or respond contribute nothing. The leader removes itself last,
-    // because this ends its leadership.
+    // Learners and unreachable members go first, because they add nothing to the quorum. The leader
+    // removes itself last, because this ends its leadership.
     removals.sort_by_key(|member| {
-        let is_known = !unknown.contains(&member.id);
-        (member.id == group.member_id, member.voter, member.reachable, is_known)
+        let is_declared = !undeclared_ids.contains(&member.id);
+        (member.id == group.member_id, member.voter, member.reachable, is_declared)
     });
     let removals = removals.into_iter().map(|member| Step::Remove(member.id));
     releases.into_iter().chain(removals).chain(additions).collect()

@@ -1,5 +1,5 @@
-//! Stores the factor of Raft's timeouts, so that restarted managers begin with it and users can see
-//! it.
+//! Raft multiplies its timeouts by a factor on slow networks. This loop stores the factor in the
+//! cluster object, so that restarted managers begin with it and users can see it.
 
 use std::time::Duration;
 
@@ -8,17 +8,18 @@ use types::Cluster;
 
 use crate::loop_context::LoopContext;
 
-/// Time for which a factor must last. Brief changes are not worth a write.
+/// Time for which a new factor must stay the same. Brief changes are not worth a write.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// Runs until it is dropped, or until the Raft member stops.
 pub(super) async fn store_factor(context: &LoopContext) {
     let store = &context.leader.store;
     let mut status = context.leader.raft.status();
+    // A stored 0 means that the factor was never set, and counts as 1.
     let stored = || store.state().cluster().map_or(1, |cluster| cluster.timeout_factor.max(1));
     loop {
-        let other = status.wait_for(|status| status.timeout_factor != stored()).await;
-        let Ok(timeout_factor) = other.map(|status| status.timeout_factor) else {
+        let changed = status.wait_for(|status| status.timeout_factor != stored()).await;
+        let Ok(timeout_factor) = changed.map(|status| status.timeout_factor) else {
             return;
         };
         tokio::time::sleep(SETTLE_TIME).await;

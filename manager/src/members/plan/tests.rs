@@ -10,8 +10,8 @@ fn id(number: u64) -> NodeId {
     NodeId::from_number(number.into())
 }
 
-/// A node from `desired role, observed role, member`: `mm1` is a manager with member 1, `wm-` a
-/// demoted one without a member.
+/// Builds a node from three characters: desired role, observed role (`m` manager, `w` worker), and
+/// declared member ID (`-` for none). `wm2` is a demoted manager that still declares member 2.
 fn node(number: u64, text: &str) -> Node {
     let role = |letter| match letter {
         'm' => NodeRole::Manager,
@@ -40,7 +40,7 @@ fn group(shape: &str) -> Status {
     Status { member_id: 1, members: members.map(member).collect(), ..Status::default() }
 }
 
-fn text(step: Step) -> String {
+fn describe(step: Step) -> String {
     match step {
         Step::Complete => "complete".to_owned(),
         Step::Release(node) => {
@@ -52,7 +52,8 @@ fn text(step: Step) -> String {
     }
 }
 
-/// Plans after all timeouts. Members above 5 were removed.
+/// The steps for a `group` shape and a list of `node` texts, once `UNDECLARED_TIMEOUT` has passed.
+/// Member IDs above 5 count as removed from the group.
 fn steps(shape: &str, nodes: &str) -> String {
     let nodes: Vec<Node> =
         (1..).zip(nodes.split(' ')).map(|(number, text)| node(number, text)).collect();
@@ -63,7 +64,7 @@ fn steps(shape: &str, nodes: &str) -> String {
         let is_removed = |id| id > 5;
         steps = plan(&group(shape), is_removed, nodes.iter(), &mut undeclared, now);
     }
-    let steps: Vec<String> = steps.into_iter().map(text).collect();
+    let steps: Vec<String> = steps.into_iter().map(describe).collect();
     steps.join(", ")
 }
 

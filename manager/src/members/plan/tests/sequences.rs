@@ -20,7 +20,7 @@ struct Machine {
 }
 
 struct Model {
-    random: u64,
+    random_state: u64,
     machines: BTreeMap<u64, Machine>,
     nodes: BTreeMap<u64, Node>,
     group: Status,
@@ -36,10 +36,10 @@ struct Model {
 impl Model {
     fn new(seed: u64) -> Self {
         let mut machines: BTreeMap<u64, Machine> =
-            (1..=MACHINES).map(|number| (number, Machine::default())).collect();
+            (1..=MACHINES).map(|node_number| (node_number, Machine::default())).collect();
         machines.insert(1, Machine { member: Some(1), is_off: false });
         Self {
-            random: seed,
+            random_state: seed,
             machines,
             nodes: [(1, node(1, "mm1"))].into(),
             group: group("V"),
@@ -53,16 +53,15 @@ impl Model {
     }
 
     /// A random number below `limit` (splitmix64).
-    fn below(&mut self, limit: u64) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random;
+    fn random_below(&mut self, limit: u64) -> u64 {
+        self.random_state = self.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.random_state;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         (mixed ^ (mixed >> 31)) % limit
     }
 
-    /// Updates which members respond.
-    fn observe(&mut self) {
+    fn update_reachability(&mut self) {
         let is_on = |id| {
             let mut machines = self.machines.values();
             machines.any(|machine| machine.member == Some(id) && !machine.is_off)
@@ -72,47 +71,49 @@ impl Model {
         }
     }
 
-    fn has_quorum(&self, without: Option<u64>) -> bool {
+    fn has_quorum(&self, failed_member: Option<u64>) -> bool {
         let voters = self.group.members.iter().filter(|member| member.voter);
-        let reachable = voters.clone().filter(|voter| voter.reachable && Some(voter.id) != without);
+        let reachable =
+            voters.clone().filter(|voter| voter.reachable && Some(voter.id) != failed_member);
         reachable.count() > voters.count() / 2
     }
 
-    fn event(&mut self) {
-        let number = 1 + self.below(MACHINES);
-        let machine = self.machines[&number];
-        let event = self.below(12);
+    fn random_event(&mut self) {
+        let node_number = 1 + self.random_below(MACHINES);
+        let machine = self.machines[&node_number];
+        let event = self.random_below(12);
         match event {
-            0 | 1 => self.promote(number),
-            2 | 3 => self.demote(number),
-            4 => self.remove(number),
+            0 | 1 => self.promote(node_number),
+            2 | 3 => self.demote(node_number),
+            4 => self.remove(node_number),
+            // The machine fails, sometimes with its disk, unless that would cost the quorum.
             5 | 6 if self.has_quorum(machine.member) => {
-                let has_lost_disk = event == 6 && self.below(2) == 0;
+                let has_lost_disk = event == 6 && self.random_below(2) == 0;
                 let member = machine.member.filter(|_| !has_lost_disk);
                 if has_lost_disk {
                     self.lost.extend(machine.member);
                 }
-                self.machines.insert(number, Machine { member, is_off: true });
+                self.machines.insert(node_number, Machine { member, is_off: true });
             }
-            7 => self.machines.entry(number).or_default().is_off = false,
+            7 => self.machines.entry(node_number).or_default().is_off = false,
             8 => self.elect(),
-            9 => self.run_daemon(number),
+            9 => self.run_daemon(node_number),
             _ => self.reconcile(),
         }
-        self.events.push(format!("event {event} at {number}"));
-        let pause = Duration::from_secs(self.below(6));
+        self.events.push(format!("event {event} at {node_number}"));
+        let pause = Duration::from_secs(self.random_below(6));
         self.now += pause;
-        self.observe();
+        self.update_reachability();
     }
 
     /// Joins or promotes a node.
-    fn promote(&mut self, number: u64) {
-        let joined = self.nodes.entry(number).or_insert_with(|| node(number, "mm-"));
+    fn promote(&mut self, node_number: u64) {
+        let joined = self.nodes.entry(node_number).or_insert_with(|| node(node_number, "mm-"));
         joined.spec.role = NodeRole::Manager;
     }
 
     /// Demotes a node, unless the control API rejects it.
-    fn demote(&mut self, number: u64) {
+    fn demote(&mut self, node_number: u64) {
         let managers = || self.nodes.iter().filter(|(_, node)| node.spec.role == NodeRole::Manager);
         let member = |node: &Node| node.manager_status.as_ref().map(|status| status.raft_id);
         let voters: BTreeMap<u64, bool> = self
@@ -122,30 +123,30 @@ impl Model {
             .filter(|member| member.voter)
             .map(|member| (member.id, member.reachable))
             .collect();
-        let others: Vec<bool> = managers()
-            .filter(|(other, _)| **other != number)
+        let other_voters: Vec<bool> = managers()
+            .filter(|(other, _)| **other != node_number)
             .filter_map(|(_, node)| voters.get(&member(node)?).copied())
             .collect();
-        let Some(node) = self.nodes.get(&number) else {
+        let Some(node) = self.nodes.get(&node_number) else {
             return;
         };
         let is_voter = member(node).is_some_and(|id| voters.contains_key(&id));
-        let reachable = others.iter().filter(|is_reachable| **is_reachable).count();
-        if managers().count() > 1 && (!is_voter || reachable > others.len() / 2) {
-            let node = self.nodes.get_mut(&number).unwrap();
+        let reachable = other_voters.iter().filter(|is_reachable| **is_reachable).count();
+        if managers().count() > 1 && (!is_voter || reachable > other_voters.len() / 2) {
+            let node = self.nodes.get_mut(&node_number).unwrap();
             node.spec.role = NodeRole::Worker;
         }
     }
 
     /// Removes a node, unless the control API rejects it.
-    fn remove(&mut self, number: u64) {
+    fn remove(&mut self, node_number: u64) {
         let is_worker = |node: &Node| {
             let roles = [node.spec.role, node.role];
             roles == [NodeRole::Worker; 2] && node.manager_status.is_none()
         };
-        if self.nodes.get(&number).is_some_and(is_worker) {
-            self.nodes.remove(&number);
-            self.machines.insert(number, Machine::default());
+        if self.nodes.get(&node_number).is_some_and(is_worker) {
+            self.nodes.remove(&node_number);
+            self.machines.insert(node_number, Machine::default());
         }
     }
 
@@ -158,15 +159,15 @@ impl Model {
             .filter(|member| member.voter && member.reachable)
             .map(|member| member.id)
             .collect();
-        let index = self.below(voters.len() as u64);
+        let index = self.random_below(voters.len() as u64);
         self.group.member_id = voters[usize::try_from(index).unwrap()];
         self.undeclared = Undeclared::default();
     }
 
     /// The daemon of a node performs its next step.
-    fn run_daemon(&mut self, number: u64) {
+    fn run_daemon(&mut self, node_number: u64) {
         let (Some(node), Some(machine)) =
-            (self.nodes.get_mut(&number), self.machines.get_mut(&number))
+            (self.nodes.get_mut(&node_number), self.machines.get_mut(&node_number))
         else {
             return;
         };
@@ -175,7 +176,7 @@ impl Model {
         }
         let is_removed = machine.member.is_some_and(|id| self.removed.contains(&id));
         if node.spec.role == NodeRole::Manager {
-            // It has renewed its certificate.
+            // A promoted node renews its certificate, which makes it a manager.
             node.role = NodeRole::Manager;
         }
         match node.spec.role {
@@ -213,13 +214,14 @@ impl Model {
                     let mut nodes = self.nodes.values_mut();
                     let node = nodes.find(|node| node.id == released).unwrap();
                     node.manager_status = None;
+                    // Workers sort before managers, so this completes a demotion but no promotion.
                     node.role = node.role.min(node.spec.role);
                 }
                 Step::Remove(id) if id == self.group.member_id => self.elect(),
                 Step::Remove(id) => {
                     self.group.members.retain(|member| member.id != id);
                     self.removed.insert(id);
-                    self.group.is_changing = self.below(4) == 0;
+                    self.group.is_changing = self.random_below(4) == 0;
                 }
                 Step::Add { id, addr } => {
                     let mut machines = self.machines.values();
@@ -227,8 +229,9 @@ impl Model {
                         continue;
                     }
                     self.group.members.retain(|member| member.id != id);
-                    let voter = self.below(2) == 0;
-                    self.group.is_changing = voter && self.below(4) == 0;
+                    // The step may end early, with a learner or with an unfinished change.
+                    let voter = self.random_below(2) == 0;
+                    self.group.is_changing = voter && self.random_below(4) == 0;
                     self.group.members.push(Member { id, addr, voter, reachable: true });
                 }
             }
@@ -246,21 +249,21 @@ impl Model {
         voters.map(|voter| voter.id).collect()
     }
 
-    fn check(&self) {
+    fn check_invariants(&self) {
         assert!(self.has_quorum(None), "the group has lost its quorum");
         let undeclared = &self.voters() - &self.declared();
         assert!(undeclared.is_subset(&self.lost), "{undeclared:?} belong to no node");
     }
 
-    /// Without further failures, the group consists of the declared managers.
+    /// Turns all machines on, and checks that the group converges to the declared managers.
     fn settle(&mut self) {
         for machine in self.machines.values_mut() {
             machine.is_off = false;
         }
         for _ in 0..100 {
-            self.observe();
-            self.check();
-            (1..=MACHINES).for_each(|number| self.run_daemon(number));
+            self.update_reachability();
+            self.check_invariants();
+            (1..=MACHINES).for_each(|node_number| self.run_daemon(node_number));
             self.reconcile();
             self.now += Duration::from_secs(1);
         }
@@ -269,7 +272,7 @@ impl Model {
             .nodes
             .iter()
             .filter(|(_, node)| node.spec.role == NodeRole::Manager)
-            .filter_map(|(number, _)| self.machines[number].member);
+            .filter_map(|(node_number, _)| self.machines[node_number].member);
         assert_eq!(self.voters(), managers.collect());
         assert_eq!(self.voters(), self.declared());
         assert!(self.nodes.values().all(|node| node.role == node.spec.role));
@@ -278,13 +281,13 @@ impl Model {
 
 #[test]
 fn random_sequences_end_with_the_declared_managers() {
-    let only: Option<u64> = number_from_env("SEED");
-    for seed in only.map_or(0..short_or_long(500, 10_000), |seed| seed..seed + 1) {
+    let only_seed: Option<u64> = number_from_env("SEED");
+    for seed in only_seed.map_or(0..short_or_long(500, 10_000), |seed| seed..seed + 1) {
         let mut model = Model::new(seed);
         let run = std::panic::AssertUnwindSafe(|| {
             for _ in 0..EVENTS {
-                model.event();
-                model.check();
+                model.random_event();
+                model.check_invariants();
             }
             model.settle();
         });

@@ -1,4 +1,4 @@
-//! Everything that requests use.
+//! The parts of the daemon that the handlers of requests use.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,11 +7,12 @@ use worker_api::MachineApi;
 
 use crate::Daemon;
 
-/// The parts of the daemon that answer requests.
+/// The state that all requests share.
 pub struct Parts {
     pub daemon: Arc<dyn Daemon>,
     pub builds: crate::Builds,
     pub machine: MachineApi,
+    /// The router to the containers of all nodes, and the open exec and attach sessions.
     pub containers: crate::sessions::Containers,
     /// Events of this machine.
     pub events: ::events::Journal,

@@ -8,7 +8,7 @@ use crate::daemon::AuditObject;
 use crate::request::Request;
 use crate::route::Route;
 
-/// Calls that readers may not make, although they change no object and return no keys or files.
+/// Calls that only read and return no keys or files, although the reader role may not make them.
 const READS: &[&str] = &[
     "GET /containers/json",
     "GET /distribution/{name..}/json",
@@ -20,7 +20,8 @@ const READS: &[&str] = &[
     "POST /containers/{id}/wait",
 ];
 
-/// Calls whose user is in the entry of the Raft log: they only use [`Request::cluster`].
+/// Calls that only change the store, through [`Request::cluster`]. Their entry in the Raft log
+/// already names the user.
 const IN_RAFT_LOG: &[&str] = &[
     "DELETE /configs/{id}",
     "DELETE /nodes/{id}",
@@ -36,7 +37,7 @@ const IN_RAFT_LOG: &[&str] = &[
     "POST /swarm/update",
 ];
 
-/// Parts of a session, whose start and end the node of the container records.
+/// Calls of exec, attach and copy sessions, which the node of the container records itself.
 const SESSIONS: &[&str] = &[
     "GET /containers/{id}/archive",
     "POST /containers/{id}/attach",
@@ -71,10 +72,14 @@ pub(crate) async fn object(route: &Route, request: &mut Request) -> AuditObject 
     };
     let key = request.key().to_owned();
     let (name, subject) = match route.path {
-        "/containers/create" => (parameters(request, &["name"]), field(request, "Image").await),
-        "/networks/create" | "/volumes/create" => (field(request, "Name").await, String::new()),
+        "/containers/create" => {
+            (parameters(request, &["name"]), body_field(request, "Image").await)
+        }
+        "/networks/create" | "/volumes/create" => {
+            (body_field(request, "Name").await, String::new())
+        }
         "/networks/{id}/connect" | "/networks/{id}/disconnect" => {
-            (key, field(request, "Container").await)
+            (key, body_field(request, "Container").await)
         }
         "/commit" => (parameters(request, &["container"]), parameters(request, &["repo", "tag"])),
         "/images/create" => (parameters(request, &["fromImage", "repo", "tag"]), String::new()),
@@ -86,9 +91,9 @@ pub(crate) async fn object(route: &Route, request: &mut Request) -> AuditObject 
     AuditObject { kind, name, subject }
 }
 
-/// Reads a text in the JSON body, and keeps the body for the handler. Like the handler, this
-/// ignores the case of the name.
-async fn field(request: &mut Request, name: &str) -> String {
+/// Reads a string field of the JSON body, and keeps the body for the handler. Like the handler,
+/// this ignores the case of the field's name.
+async fn body_field(request: &mut Request, name: &str) -> String {
     let object = request.object().await;
     let fields = object.iter().flat_map(Map::iter);
     let values: Vec<&str> = fields
@@ -110,23 +115,27 @@ mod tests {
 
     #[test]
     fn every_call_that_changes_something_or_enters_a_container_is_audited() {
-        let has_end =
+        let ends_with_any =
             |route: &Route, ends: &[&str]| ends.iter().any(|end| route.path.ends_with(end));
         for route in ROUTES {
             let operation = route.operation;
             let path = route.path;
             let is_read = match route.method {
                 _ if matches!(route.action, Action::Refuse(_)) => true,
-                Method::GET => !has_end(route, &["/export", "/get", "/archive", "/unlockkey"]),
+                Method::GET => {
+                    !ends_with_any(route, &["/export", "/get", "/archive", "/unlockkey"])
+                }
                 Method::HEAD => true,
-                _ => has_end(route, &["/wait"]),
+                _ => ends_with_any(route, &["/wait"]),
             };
-            let of_cluster = ["/configs/", "/nodes/", "/secrets/", "/services/", "/swarm/update"];
-            let is_of_cluster = of_cluster.iter().any(|start| path.starts_with(start));
-            let is_session =
-                has_end(route, &["/archive", "/attach", "/exec", "/resize", "/exec/{id}/start"]);
+            let store_paths = ["/configs/", "/nodes/", "/secrets/", "/services/", "/swarm/update"];
+            let changes_store = store_paths.iter().any(|start| path.starts_with(start));
+            let is_session = ends_with_any(
+                route,
+                &["/archive", "/attach", "/exec", "/resize", "/exec/{id}/start"],
+            );
             let is_audited = is_recorded(route)
-                || is_of_cluster && IN_RAFT_LOG.contains(&operation)
+                || changes_store && IN_RAFT_LOG.contains(&operation)
                 || is_session && SESSIONS.contains(&operation);
             assert_eq!(is_audited, !is_read, "{operation}");
         }

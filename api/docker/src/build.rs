@@ -1,5 +1,5 @@
-//! `POST /build`: a build whose context is the body of the request. It uses the same engine as BuildKit's
-//! protocol, and only has other parameters and messages.
+//! `POST /build`: a build whose context is the body of the request. It uses the same builder as
+//! BuildKit's protocol; only the parameters and the progress messages differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,9 +29,9 @@ use crate::response::{Answer, empty};
 use crate::{Error, credentials, parameters, upload};
 
 /// The value of `remote` for a context that the session provides.
-const OF_SESSION: &str = "client-session";
+const SESSION_CONTEXT: &str = "client-session";
 
-/// Parameters with the same values as options of BuildKit.
+/// Pairs of a query parameter and the BuildKit option that takes its value unchanged.
 const OPTIONS: [(&str, &str); 12] = [
     ("dockerfile", "filename"),
     ("target", "target"),
@@ -72,7 +72,7 @@ pub(crate) async fn build(request: Request) -> Answer {
         };
         let result = tokio::select! {
             result = building => result,
-            () = canceled(&api, &id) => Err("build canceled".to_owned().into()),
+            () = wait_for_cancel(&api, &id) => Err("build canceled".to_owned().into()),
         };
         printer.end(result, &progress).await
     });
@@ -89,7 +89,7 @@ pub(crate) async fn cancel(request: Request) -> Answer {
     Ok(empty(StatusCode::OK))
 }
 
-async fn canceled(api: &Parts, id: &str) {
+async fn wait_for_cancel(api: &Parts, id: &str) {
     let mut ids = api.builds.canceled.subscribe();
     while !matches!(ids.recv().await.as_deref(), Ok(canceled) if canceled == id) {}
 }
@@ -103,7 +103,7 @@ fn prepare(request: &Request) -> Result<(Job, Printer), Error> {
     let mut options = Options::parse(&attributes(query)?).map_err(Error::invalid)?;
     match query.get("remote") {
         "" => options = options.with_archive(),
-        OF_SESSION if query.get("session").is_empty() => {
+        SESSION_CONTEXT if query.get("session").is_empty() => {
             return Err(Error::field("session", "it is required for this context"));
         }
         _ => {}
@@ -119,6 +119,7 @@ fn prepare(request: &Request) -> Result<(Job, Printer), Error> {
         "" => vec![],
         text => options::typed_list(text).map_err(|problem| Error::field("outputs", problem))?,
     };
+    // The output `moby` is the node's image store, and `cacheonly` means no output.
     if outputs.is_empty() {
         outputs.push(Typed { kind: "moby".to_owned(), ..Typed::default() });
     }
@@ -144,7 +145,7 @@ fn attributes(query: &Query) -> Result<Attributes, Error> {
             set(option, query.get(parameter));
         }
     }
-    // An argument without a value is only declared.
+    // A build argument whose value is `null` is skipped, so it keeps its default.
     for (name, value) in json_parameter::<BTreeMap<String, Option<String>>>(query, "buildargs")? {
         value.map(|value| set(&format!("build-arg:{name}"), &value));
     }
@@ -159,7 +160,7 @@ fn attributes(query: &Query) -> Result<Attributes, Error> {
         set("image-resolve-mode", "pull");
     }
     match query.get("remote") {
-        OF_SESSION => {}
+        SESSION_CONTEXT => {}
         "upload-request" => {
             return Err(Error::field("remote", "not supported: send the archive as the body"));
         }
@@ -184,7 +185,7 @@ struct Printer {
 
 enum Format {
     Quiet,
-    /// The lines of Docker's first builder. Contains the steps whose titles were written.
+    /// The lines of Docker's classic builder. Contains the steps whose titles were written.
     Text(BTreeSet<u32>),
     /// BuildKit's messages.
     Trace(Steps),
@@ -194,9 +195,9 @@ impl Printer {
     async fn event(&mut self, event: Event, progress: &Progress) {
         let message = match &mut self.format {
             Format::Quiet => None,
-            Format::Text(shown) => {
-                Some(text(event, shown)).filter(|text| !text.is_empty()).map(stream)
-            }
+            Format::Text(shown) => Some(classic_lines(event, shown))
+                .filter(|text| !text.is_empty())
+                .map(stream_message),
             Format::Trace(steps) => {
                 let status = steps.status(event, Timestamp::now()).encode_to_vec();
                 Some(json!({"id": "moby.buildkit.trace", "aux": STANDARD.encode(status)}))
@@ -214,14 +215,16 @@ impl Printer {
     ) -> Result<(), Error> {
         let messages = match (result, self.format) {
             (Ok(None), _) => vec![],
-            (Ok(Some(id)), Format::Quiet) => vec![stream(format!("{id}\n"))],
+            (Ok(Some(id)), Format::Quiet) => vec![stream_message(format!("{id}\n"))],
             (Ok(Some(id)), Format::Trace(_)) => {
                 vec![json!({"id": "moby.image.id", "aux": {"ID": id}})]
             }
             (Ok(Some(id)), Format::Text(_)) => {
-                let built = stream(format!("Successfully built {}\n", id.0.short()));
-                let tagged =
-                    self.names.iter().map(|name| stream(format!("Successfully tagged {name}\n")));
+                let built = stream_message(format!("Successfully built {}\n", id.0.short()));
+                let tagged = self
+                    .names
+                    .iter()
+                    .map(|name| stream_message(format!("Successfully tagged {name}\n")));
                 [json!({"aux": {"ID": id}}), built].into_iter().chain(tagged).collect()
             }
             (Err(failure), _) => match failure.exit_code.and_then(|code| u8::try_from(code).ok()) {
@@ -236,21 +239,21 @@ impl Printer {
     }
 }
 
-fn stream(text: String) -> Value {
+fn stream_message(text: String) -> Value {
     Value::Object([("stream".to_owned(), text.into())].into_iter().collect())
 }
 
-/// The lines of Docker's first builder for an event.
-fn text(event: Event, shown: &mut BTreeSet<u32>) -> String {
+/// The lines of Docker's classic builder for an event.
+fn classic_lines(event: Event, shown: &mut BTreeSet<u32>) -> String {
     match event {
         Event::Step { number, title, state } => {
             // Internal steps are not shown.
-            let Some(at) = title.position else {
+            let Some(position) = title.position else {
                 return String::new();
             };
             let title = shown
                 .insert(number)
-                .then(|| format!("Step {}/{} : {}\n", at.number, at.total, title.text));
+                .then(|| format!("Step {}/{} : {}\n", position.number, position.total, title.text));
             let cached = if state == StepState::Cached { " ---> Using cache\n" } else { "" };
             title.unwrap_or_default() + cached
         }

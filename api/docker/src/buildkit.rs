@@ -1,4 +1,4 @@
-//! BuildKit's protocol, which `docker build` speaks: gRPC on two connections that leave HTTP.
+//! BuildKit's protocol, which `docker build` uses: gRPC on two connections upgraded from HTTP/1.
 //!
 //! On `/grpc` the client calls the daemon ([`control`]), and on `/session` the daemon calls the client
 //! ([`session`]). BuildKit lets clients send a graph of steps; here they can only name a Dockerfile, which is all
@@ -28,7 +28,7 @@ use crate::Error;
 use crate::request::Request;
 use crate::response::{Answer, empty};
 
-/// Time limit for a client that has opened a connection and says nothing.
+/// Time limit for the first call on `/grpc`, and for keep-alive pings on `/session`.
 const SILENCE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// `POST /grpc`
@@ -56,10 +56,10 @@ where
     F: Future<Output = hyper::Result<()>> + Send,
 {
     const PROTOCOL: HeaderValue = HeaderValue::from_static("h2c");
-    let is_wanted = request.headers.get(header::UPGRADE) == Some(&PROTOCOL);
+    let requests_h2c = request.headers.get(header::UPGRADE) == Some(&PROTOCOL);
     let upgrade = request
         .upgrade
-        .filter(|_| is_wanted)
+        .filter(|_| requests_h2c)
         .ok_or_else(|| Error::invalid("no upgrade proto in request: h2c is required"))?;
     request.api.containers.reserve()?.spawn(async move {
         if let Err(error) = async { serve(upgrade.await?).await }.await {

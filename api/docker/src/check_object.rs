@@ -1,4 +1,4 @@
-//! Checks the services and networks of a Docker daemon with the rules that would apply to them here.
+//! Checks whether the services and networks of a Docker daemon would be accepted by swarmd.
 
 use control_api::validate;
 use serde_json::{Map, Value, json};
@@ -15,8 +15,8 @@ use crate::{Error, refused, request};
 pub fn check_object(mut object: Value) -> Value {
     let mut take = |kind| object.as_object_mut()?.remove(kind);
     let checked = match (take("Service"), take("Network")) {
-        (Some(Value::Object(spec)), None) => service(spec),
-        (None, Some(Value::Object(wire))) => network(wire),
+        (Some(Value::Object(spec)), None) => check_service(spec),
+        (None, Some(Value::Object(wire))) => check_network(wire),
         _ => Err(Error::invalid("it is not a service or a network")),
     };
     match checked {
@@ -25,7 +25,7 @@ pub fn check_object(mut object: Value) -> Value {
     }
 }
 
-fn service(wire: Map<String, Value>) -> Result<Vec<String>, Error> {
+fn check_service(wire: Map<String, Value>) -> Result<Vec<String>, Error> {
     let mut spec = types::ServiceSpec::default();
     refused::decode::<ServiceSpec>(wire, refused::SERVICE)?.apply(&mut spec)?;
     validate::service_spec(&spec).map_err(|error| Error::invalid(error.to_string()))?;
@@ -48,7 +48,8 @@ fn service(wire: Map<String, Value>) -> Result<Vec<String>, Error> {
     Ok(differences)
 }
 
-fn network(mut wire: Map<String, Value>) -> Result<Vec<String>, Error> {
+fn check_network(mut wire: Map<String, Value>) -> Result<Vec<String>, Error> {
+    // Docker's answers include the VXLAN IDs that it has allocated, which need not be kept.
     if let Some(Value::Object(options)) = wire.get_mut("Options") {
         options.remove(VXLAN_IDS_OPTION);
     }

@@ -45,8 +45,8 @@ fn supported_calls() -> String {
     let mut objects: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for route in ROUTES {
         if matches!(route.action, Action::Handle(_)) {
-            let calls = objects.entry(object(route)).or_default();
-            calls.push(described(route));
+            let calls = objects.entry(object_kind(route)).or_default();
+            calls.push(list_entry(route));
         }
     }
     let mut text = String::new();
@@ -57,7 +57,7 @@ fn supported_calls() -> String {
 }
 
 /// The kind of object under which the page lists a call.
-fn object(route: &Route) -> &'static str {
+fn object_kind(route: &Route) -> &'static str {
     match route.operation.split('/').nth(1).unwrap_or_default() {
         "_ping" | "version" | "info" | "events" | "auth" => "system",
         "commit" | "distribution" => "images",
@@ -66,8 +66,9 @@ fn object(route: &Route) -> &'static str {
     }
 }
 
-/// A call with the parameters that work as in Docker, and its first version if that is a later one.
-fn described(route: &Route) -> String {
+/// A call with the parameters that work as in Docker, and its first API version unless that is the
+/// oldest supported one.
+fn list_entry(route: &Route) -> String {
     let mut notes = crate::parameters::supported(route.operation);
     if route.since != Version::MIN {
         notes.push(format!("since {}", route.since));

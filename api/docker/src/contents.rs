@@ -16,12 +16,12 @@ use crate::request::Request;
 use crate::response::{Answer, empty, json as json_response, ok};
 use crate::wire::content::{Object, Spec};
 
-/// The ID of a secret or config, and the requests for them.
+/// Implemented by the ID types of secrets and configs, so that both share the handlers below.
 pub(crate) trait ContentKind: Copy + ToString {
     const NAME: &'static str;
 
     /// The content that clients receive.
-    fn shown(content: &Content<Self>) -> &[u8];
+    fn visible_data(content: &Content<Self>) -> &[u8];
 
     /// Whether an update with this data leaves the content as it is.
     async fn is_unchanged(
@@ -29,7 +29,7 @@ pub(crate) trait ContentKind: Copy + ToString {
         content: &Content<Self>,
         data: Vec<u8>,
     ) -> Result<bool, Error> {
-        Ok(data == Self::shown(content))
+        Ok(data == Self::visible_data(content))
     }
 
     fn list(api: &ControlApi, filters: &[Filter]) -> Result<Vec<Arc<Content<Self>>>, Error>;
@@ -54,14 +54,14 @@ pub(crate) async fn list<Id: ContentKind>(request: Request) -> Answer {
     let objects: Vec<Object> = Id::list(&api, filters.as_slice())?
         .iter()
         .filter(|content| is_selected(&names, |name| content.spec.name == name))
-        .map(|content| Object::new(content, Id::shown(content)))
+        .map(|content| Object::new(content, Id::visible_data(content)))
         .collect();
     ok(&objects)
 }
 
 pub(crate) async fn inspect<Id: ContentKind>(request: Request) -> Answer {
     let content = Id::get(&request.cluster().await?, request.key())?;
-    ok(&Object::new(&content, Id::shown(&content)))
+    ok(&Object::new(&content, Id::visible_data(&content)))
 }
 
 pub(crate) async fn create<Id: ContentKind>(mut request: Request) -> Answer {
@@ -76,7 +76,7 @@ pub(crate) async fn update<Id: ContentKind>(mut request: Request) -> Answer {
     let version = request.query.version(Id::NAME)?;
     let (spec, data) = request.json::<Spec>().await?.into_parts()?;
     let stored = Id::get(&api, request.key())?;
-    // Clients send back what they have received, and `stack deploy` sends its files again.
+    // The data cannot change, but clients resend it with each update, so equal data is accepted.
     if let Some(data) = data
         && !Box::pin(Id::is_unchanged(&api, &stored, data)).await?
     {
@@ -98,7 +98,7 @@ pub(crate) async fn remove<Id: ContentKind>(request: Request) -> Answer {
 impl ContentKind for SecretId {
     const NAME: &'static str = "secret";
 
-    fn shown(_secret: &Secret) -> &[u8] {
+    fn visible_data(_secret: &Secret) -> &[u8] {
         &[]
     }
 
@@ -141,13 +141,13 @@ impl ContentKind for SecretId {
 impl ContentKind for ConfigId {
     const NAME: &'static str = "config";
 
-    /// The content that new references receive.
-    fn shown(config: &Config) -> &[u8] {
+    /// The latest version, which services receive when they begin to use the config.
+    fn visible_data(config: &Config) -> &[u8] {
         config.versions.last().map_or(&[], |version| version.data.bytes())
     }
 
     fn list(api: &ControlApi, filters: &[Filter]) -> Result<Vec<Arc<Config>>, Error> {
-        // The list has no contents. Another client can have removed a config since.
+        // The list omits the data, so each config is read again. One removed meanwhile is skipped.
         let with_content = |config: &Arc<Config>| api.get_config(config.id.as_str()).ok();
         Ok(api.list_configs(filters)?.iter().filter_map(with_content).collect())
     }

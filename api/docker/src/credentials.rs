@@ -10,6 +10,7 @@ use registry::Credentials;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+/// Accepts base64 with and without padding.
 const PADDING: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
 
@@ -52,13 +53,13 @@ pub(crate) fn of(headers: &HeaderMap) -> Option<Credentials> {
 /// The credentials of a build, for all registries of its client.
 pub(crate) fn by_registry(headers: &HeaderMap) -> BTreeMap<String, Credentials> {
     let all = decode::<BTreeMap<String, AuthConfig>>(headers, "x-registry-config");
-    let known = all.into_iter().flatten().filter_map(|(address, config)| {
+    let usable = all.into_iter().flatten().filter_map(|(address, config)| {
         let host = address.rsplit("://").next()?.split('/').next()?;
         let is_hub = ["index.docker.io", "registry-1.docker.io"].contains(&host);
         let host = if is_hub { "docker.io" } else { host };
         Some((host.to_owned(), config.into_credentials()?))
     });
-    known.collect()
+    usable.collect()
 }
 
 fn decode<T: DeserializeOwned>(headers: &HeaderMap, name: &str) -> Option<T> {
@@ -81,7 +82,7 @@ mod tests {
         };
         let password =
             Credentials::Password { username: "u?".to_owned(), password: "p".to_owned() };
-        // {"username":"u?","password":"p"} with and without padding.
+        // {"username":"u?","password":"p"} as URL-safe base64, unpadded, and as standard base64.
         for text in [
             "eyJ1c2VybmFtZSI6InU_IiwicGFzc3dvcmQiOiJwIn0=",
             "eyJ1c2VybmFtZSI6InU_IiwicGFzc3dvcmQiOiJwIn0",
@@ -89,6 +90,7 @@ mod tests {
         ] {
             assert_eq!(of(text), Some(password.clone()), "{text}");
         }
+        // An empty object, an empty header, invalid base64 and truncated JSON.
         for text in ["e30=", "", "!", "eyJ1c2VybmFtZSI6"] {
             assert_eq!(of(text), None, "{text}");
         }

@@ -59,7 +59,7 @@ pub struct NewSwarm {
 /// A request to join a swarm.
 #[derive(Clone, Debug, Default)]
 pub struct Join {
-    /// One of its managers.
+    /// The address of one of the swarm's managers.
     pub remote_addr: String,
     pub token: String,
     pub listen_addr: String,
@@ -78,10 +78,10 @@ pub struct AuditObject {
     pub subject: String,
 }
 
-/// Records the end of a request, with its error.
+/// A callback that records the end of a request, with the error message if it has failed.
 pub type AuditResult = Box<dyn FnOnce(Option<&str>) + Send>;
 
-/// The daemon, as far as requests concern the membership of its machine and the audit log.
+/// The functions of the daemon that this front end needs: swarm membership and the audit log.
 #[boxed::future]
 pub trait Daemon: Send + Sync + 'static {
     fn node(&self) -> LocalNode;
@@ -89,8 +89,8 @@ pub trait Daemon: Send + Sync + 'static {
     /// Records an authorized request.
     fn audit(&self, origin: &Origin, operation: &str, object: AuditObject) -> AuditResult;
 
-    /// The API of the cluster, if this machine is a manager at the moment. Its state can be old and it has no
-    /// caller, so handlers get it from their request.
+    /// The control API, if this machine is a manager at the moment. Its state can be stale and it
+    /// is bound to no caller, so handlers use `Request::cluster` instead.
     fn cluster(&self) -> Option<ControlApi>;
 
     /// Like [`Self::cluster`], but waits for a manager that is starting.

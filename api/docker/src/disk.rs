@@ -21,12 +21,12 @@ const TYPES: [&str; 4] = ["container", "image", "volume", "build-cache"];
 
 /// `GET /system/df`
 pub(crate) async fn usage(request: Request) -> Answer {
-    let given: Vec<&str> = request.query.all("type").collect();
-    if let Some(other) = given.iter().find(|kind| !TYPES.contains(kind)) {
+    let requested_types: Vec<&str> = request.query.all("type").collect();
+    if let Some(other) = requested_types.iter().find(|kind| !TYPES.contains(kind)) {
         let problem = format!("{other:?} is not one of {}", TYPES.join(", "));
         return Err(Error::field("type", problem));
     }
-    let is_wanted = |kind| given.is_empty() || given.contains(&kind);
+    let is_wanted = |kind| requested_types.is_empty() || requested_types.contains(&kind);
     let machine = &request.api.machine;
     let with_sizes = true;
     let mut usage = json!({
@@ -77,7 +77,8 @@ pub(crate) async fn prune_builds(request: Request) -> Answer {
         used_since: selection::prune::until(times.iter().map(String::as_str), Timestamp::now())?,
         bytes: None,
     };
-    // `docker system prune` sends the filters of all objects. No part of the cache has labels.
+    // `docker system prune` sends the same filters for all kinds of objects. The cache has no
+    // labels, so `label` selects nothing, and `label!` excludes nothing.
     let selects_none = !filters.take("label").is_empty();
     filters.take("label!");
     if !filters.as_slice().is_empty() {

@@ -53,7 +53,7 @@ impl Error {
     }
 }
 
-/// The name of a gRPC code in Docker's messages, and its status code.
+/// The gRPC codes that Docker quotes in swarm errors. The variant's name appears in the message.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     InvalidArgument,
@@ -99,7 +99,7 @@ impl From<control_api::Unconfirmed> for Error {
 }
 
 impl From<ControlError> for Error {
-    /// The codes and prefixes are those of Docker, which clients search for.
+    /// Uses Docker's status codes and `rpc error` prefixes, because clients match on them.
     fn from(error: ControlError) -> Self {
         let text = error.to_string();
         let kind = match error {
@@ -159,7 +159,7 @@ impl From<worker_api::Error> for Error {
     fn from(error: worker_api::Error) -> Self {
         let worker_api::Error { kind, message } = error;
         let status = match kind {
-            // Clients derive the exit code of `docker run` from these words.
+            // Docker's CLI turns these suffixes back into the exit codes 127 and 126.
             ErrorKind::NotStarted { exit_code } => {
                 return Self::invalid(match exit_code {
                     Some(127) => format!("{message}: executable file not found in $PATH"),

@@ -1,4 +1,4 @@
-//! `GET /events`: those of this machine, and on a manager those of the objects of the cluster.
+//! `GET /events`: the events of this machine, and on a manager also those of the cluster.
 
 use std::borrow::Cow;
 use std::future::ready;
@@ -33,27 +33,28 @@ struct WithOldFields<'a> {
 }
 
 pub(crate) async fn watch(request: Request) -> Answer {
-    let query = query(&request.query)?;
+    let query = event_query(&request.query)?;
     let watch = |query| request.api.events.watch(query, Timestamp::now());
-    let here = control_api::watch_as(request.origin.peer.caller(), query.clone(), watch)
+    let machine_events = control_api::watch_as(request.origin.peer.caller(), query.clone(), watch)
         .map_err(|deleted| Error::internal(deleted.to_string()))?
         .map(|batch| batch.events);
     let with_tasks = query.filter.requests(EventKind::Task);
     let cluster = request.unconfirmed_cluster();
     let cluster = cluster.map(|cluster| cluster.watch_events(query)).transpose()?;
-    // Clients expect to find each container of an event in their list, and Docker has no events of tasks.
+    // Local events are dropped, because clients expect each event's container in this machine's
+    // list. Docker has no task events, so they are only sent on request.
     let cluster = stream::iter(cluster).flatten().map(move |mut batch| {
         batch
             .events
             .retain(|event| !event.is_local && (with_tasks || event.kind != EventKind::Task));
         batch.events
     });
-    let events = stream::select(here, cluster).filter(|events| ready(!events.is_empty()));
+    let events = stream::select(machine_events, cluster).filter(|events| ready(!events.is_empty()));
     let parts = events.ready_chunks(BATCHES_MAX).map(|batches| lines(batches.concat()));
     Ok(response::stream(Some("application/json"), parts))
 }
 
-fn query(query: &Query) -> Result<EventQuery, Error> {
+fn event_query(query: &Query) -> Result<EventQuery, Error> {
     let time = |name: &str| {
         let at = time::point(query.get(name)).map_err(|problem| Error::field(name, problem))?;
         Ok::<_, Error>((!query.get(name).is_empty()).then_some(at))
@@ -65,13 +66,14 @@ fn query(query: &Query) -> Result<EventQuery, Error> {
     }
     Ok(EventQuery {
         filter: EventFilter::lenient(query.filters()?.as_slice().to_vec()),
+        // With only `until`, the stream begins with the oldest recorded event.
         since: since.or(until.map(|_| Timestamp(0))),
         until,
         ..EventQuery::default()
     })
 }
 
-/// Changes the attributes in which `swarmctl events` says more than Docker, or omits an empty value.
+/// Gives an event the attributes that Docker reports, where those of `swarmctl events` differ.
 fn in_terms_of_docker(event: &Event) -> Cow<'_, Event> {
     let (attribute, value) = match (event.kind, event.action.as_str()) {
         (EventKind::Image, "load" | "untag") => ("name", event.id.clone()),
@@ -109,7 +111,7 @@ mod tests {
 
     #[test]
     fn parameters_are_read_as_in_docker() {
-        let parse = |text| query(&Query::parse(text)).map_err(|error| error.message);
+        let parse = |text| event_query(&Query::parse(text)).map_err(|error| error.message);
         assert_eq!(parse(r#"filters={"color":["red"]}"#), Ok(EventQuery::default()));
         assert_eq!(parse("until=5").unwrap().since, Some(Timestamp(0)));
         assert_eq!(parse("since=0").unwrap().since, Some(Timestamp(0)));

@@ -25,8 +25,8 @@ impl Filters {
         let mut filters = vec![];
         for (key, values) in keys {
             let values: Vec<String> = match values {
-                // As in Docker, a value with `false` still counts, except in the filters that let a
-                // prune delete more.
+                // As in Docker, `{"web":false}` still selects `web`. For `all` and `dangling`, such
+                // an entry is dropped, because it could make a prune delete more.
                 Value::Object(values) => values
                     .into_iter()
                     .filter(|(_, is_set)| {
@@ -63,13 +63,13 @@ impl Filters {
         }
     }
 
-    /// The filters for comparisons, if all keys are `known`.
+    /// The filters in the form that matches objects. Fails for a key that is not `known`.
     pub(crate) fn checked(&self, known: &[&str]) -> Result<types::filter::Filters<'_>, Error> {
         let checked = types::filter::Filters::new(&self.0, known);
         checked.map_err(|error| Error::invalid(error.to_string().replace('"', "'")))
     }
 
-    /// The filters for a method that handles them.
+    /// The unchecked filters, for a callee that validates their keys itself.
     pub(crate) fn as_slice(&self) -> &[Filter] {
         &self.0
     }
@@ -84,7 +84,7 @@ impl Filters {
         taken.map(|filter| filter.value).collect()
     }
 
-    /// Removes the filters with this key. Their values are the same boolean.
+    /// Removes the filters with this key, and returns their boolean value. Fails if they disagree.
     pub(crate) fn take_flag(&mut self, key: &str) -> Result<Option<bool>, Error> {
         let mut flag = None;
         for text in self.take(key) {
@@ -99,7 +99,7 @@ impl Filters {
     }
 }
 
-/// Whether a value is one of those of a filter; all are if there is none.
+/// Whether an object passes a filter: `values` is empty, or one of them `matches`.
 pub(crate) fn is_selected(values: &[String], matches: impl Fn(&str) -> bool) -> bool {
     values.is_empty() || values.iter().any(|value| matches(value))
 }

@@ -1,5 +1,6 @@
-//! Docker's format for the outputs of a program on one connection: each part follows a header with the name
-//! of its stream and its length.
+//! Docker's multiplexed stream format, which carries stdout and stderr on one connection. Each
+//! frame has a header with the number of its stream, three zero bytes, and a big-endian 32-bit
+//! length.
 
 use bytes::Bytes;
 
@@ -19,7 +20,7 @@ pub(crate) enum Stream {
     Error = 3,
 }
 
-/// Adds a part to `output`. Without `framed`, only its text.
+/// Appends one frame with the concatenated `parts` to `output`. Unless `framed`, omits the header.
 pub(crate) fn write(output: &mut Vec<u8>, stream: Stream, parts: &[&[u8]], framed: bool) {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     output.reserve(HEADER_BYTES + length);
@@ -32,7 +33,7 @@ pub(crate) fn write(output: &mut Vec<u8>, stream: Stream, parts: &[&[u8]], frame
     }
 }
 
-/// A single part.
+/// Like [`write()`], but returns the frame.
 pub(crate) fn frame(stream: Stream, text: &[u8], framed: bool) -> Bytes {
     let mut output = Vec::new();
     write(&mut output, stream, &[text], framed);

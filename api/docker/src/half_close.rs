@@ -35,11 +35,11 @@ impl Unanswered {
 pub(crate) struct HalfClose<C> {
     connection: C,
     unanswered: Unanswered,
-    /// Starts with the end of the input.
+    /// The timer for [`GRACE`], which starts at the end of the input.
     grace: Option<Pin<Box<Sleep>>>,
-    /// Whether output waits for the client. Writing then fails if it leaves.
+    /// Whether a write is pending. The end stays hidden then: the write fails if the client leaves.
     is_blocked: bool,
-    /// The reader for which the end is delayed.
+    /// Wakes the reader from which the end is hidden, when a write completes.
     reader: Option<Waker>,
 }
 
@@ -48,7 +48,7 @@ impl<C> HalfClose<C> {
         Self { connection, unanswered, grace: None, is_blocked: false, reader: None }
     }
 
-    /// Ends the delay, for a connection that leaves HTTP without a response of hyper.
+    /// Ends the delay for a hijacked connection, on which hyper sends no response.
     pub(crate) fn answered(self) -> Self {
         self.unanswered.set(false);
         self
@@ -71,7 +71,8 @@ impl<C: AsyncRead + Unpin> AsyncRead for HalfClose<C> {
     ) -> Poll<io::Result<()>> {
         let space = buf.remaining();
         ready!(Pin::new(&mut self.connection).poll_read(cx, buf))?;
-        if space > 0 && buf.remaining() == space {
+        let is_end_of_input = space > 0 && buf.remaining() == space;
+        if is_end_of_input {
             self.reader = Some(cx.waker().clone());
             if self.is_blocked {
                 return Poll::Pending;

@@ -36,7 +36,7 @@ const BUFFER_BYTES: usize = 32 << 10;
 /// Time for a client to close its direction after the end of the output.
 const LINGER: Duration = Duration::from_secs(1);
 /// The first version whose content type says whether the output has frames.
-const TYPED: Version = Version(42);
+const MULTIPLEXED_SINCE: Version = Version(42);
 
 /// Both directions of a connection, each of which ends on its own.
 pub(crate) struct Connection {
@@ -45,7 +45,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Ends the output. The client would receive an error instead of this end if input remained unread.
+    /// Ends the output and drains the input: closing with unread input would reset the connection.
     pub(crate) async fn close(mut self) {
         let closed = async {
             self.output.shutdown().await?;
@@ -61,12 +61,12 @@ impl Connection {
 pub(crate) struct Takeover(mpsc::Sender<Connection>);
 
 impl Takeover {
-    /// Sends the head of the response, and passes the connection to the session. `early` is input that has
-    /// arrived with the request.
-    pub(crate) async fn complete(
+    /// Sends the head of the response, and passes the connection to the session. `early_input`
+    /// contains the bytes that hyper has read beyond the request.
+    pub(crate) async fn hand_over(
         self,
         headers: &HeaderMap,
-        early: Bytes,
+        early_input: Bytes,
         connection: impl AsyncRead + AsyncWrite + Send + 'static,
     ) -> io::Result<()> {
         let mut head = b"HTTP/1.1 200 OK\r\n".to_vec();
@@ -77,12 +77,12 @@ impl Takeover {
         let (input, mut output) = tokio::io::split(connection);
         output.write_all(&head).await?;
         output.flush().await?;
-        let input = AsyncReadExt::chain(io::Cursor::new(early), input);
+        let input = AsyncReadExt::chain(io::Cursor::new(early_input), input);
         let connection = Connection {
             input: ReaderStream::with_capacity(input, BUFFER_BYTES).boxed(),
             output: Box::pin(output),
         };
-        // The session has ended if the daemon stops.
+        // Sending only fails if the daemon is stopping and has canceled the session.
         drop(self.0.try_send(connection));
         Ok(())
     }
@@ -96,8 +96,11 @@ pub(crate) fn hijack<F: Future<Output = ()> + Send>(
     is_framed: bool,
     session: impl FnOnce(Connection) -> F + Send + 'static,
 ) -> Response {
-    let kind =
-        if is_framed && request.version >= TYPED { frames::MULTIPLEXED } else { frames::RAW };
+    let kind = if is_framed && request.version >= MULTIPLEXED_SINCE {
+        frames::MULTIPLEXED
+    } else {
+        frames::RAW
+    };
     if request.upgrade.is_none() && request.body.is_end_stream() {
         let (sender, mut receiver) = mpsc::channel(1);
         slot.spawn(async move {

@@ -34,18 +34,20 @@ pub(crate) async fn list(request: Request) -> Answer {
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
-    let (details, history) = described(&request).await?;
+    let (details, history) = details_and_history(&request).await?;
     let comment = history.last().map_or("", |entry| &entry.comment);
     let origin = request.api.machine.images.origin(details.id);
     ok(&wire::details(&details, comment, origin))
 }
 
 pub(crate) async fn history(request: Request) -> Answer {
-    let (details, history) = described(&request).await?;
+    let (details, history) = details_and_history(&request).await?;
     ok(&wire::history(&details, history))
 }
 
-async fn described(request: &Request) -> Result<(ImageDetails, Vec<HistoryEntry>), Error> {
+async fn details_and_history(
+    request: &Request,
+) -> Result<(ImageDetails, Vec<HistoryEntry>), Error> {
     let key = request.key();
     let images = &request.api.machine.images;
     let failed = |cause| error(key, cause);
@@ -88,11 +90,11 @@ pub(crate) async fn remove(request: Request) -> Answer {
 
 pub(crate) async fn prune(request: Request) -> Answer {
     let mut filters = request.query.filters()?;
-    let all = filters.take_flag("dangling")? == Some(false);
+    let with_tagged = filters.take_flag("dangling")? == Some(false);
     let images = &request.api.machine.images;
     let selected = images.select(filters.checked(selection::prune::KEYS)?).await?;
     let selected: BTreeSet<ImageId> = selected.iter().map(|listed| listed.image.id).collect();
-    let (removed, bytes) = images.prune(all, move |id| selected.contains(id)).await?;
+    let (removed, bytes) = images.prune(with_tagged, move |id| selected.contains(id)).await?;
     let removed = Some(wire::removals(&removed)).filter(|removed| !removed.is_empty());
     ok(&json!({"ImagesDeleted": removed, "SpaceReclaimed": bytes}))
 }
@@ -100,7 +102,7 @@ pub(crate) async fn prune(request: Request) -> Answer {
 /// The error about an image, with the words that clients search for.
 fn error(key: &str, cause: worker_api::Error) -> Error {
     match cause.kind {
-        ErrorKind::NotFound => unknown(key),
+        ErrorKind::NotFound => no_such_image(key),
         ErrorKind::Conflict => {
             Error::conflict(format!("conflict: unable to remove {key}: {cause}"))
         }
@@ -108,7 +110,7 @@ fn error(key: &str, cause: worker_api::Error) -> Error {
     }
 }
 
-fn unknown(key: &str) -> Error {
+fn no_such_image(key: &str) -> Error {
     let name = key.parse().map(Reference::with_default_tag);
     let name = name.map_or_else(|_| key.to_owned(), |name| name.to_string());
     Error::not_found(format!("No such image: {name}"))

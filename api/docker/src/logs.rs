@@ -15,8 +15,8 @@ use crate::response::{self, Answer};
 use crate::time;
 use crate::version::Version;
 
-/// The first version that states the format of logs.
-const TYPED: Version = Version(42);
+/// The first API version in which a response with logs has a content type.
+const CONTENT_TYPE_SINCE: Version = Version(42);
 
 /// The form of the lines.
 #[derive(Clone, Copy, Debug)]
@@ -72,7 +72,7 @@ impl Format {
     /// The content type of the response in this version.
     pub(crate) fn content_type(self, version: Version) -> Option<&'static str> {
         let kind = if self.framed { frames::MULTIPLEXED } else { frames::RAW };
-        (version >= TYPED).then_some(kind)
+        (version >= CONTENT_TYPE_SINCE).then_some(kind)
     }
 
     pub(crate) fn line(self, output: &mut Vec<u8>, line: &LogLine) {
@@ -80,7 +80,7 @@ impl Format {
         self.write(output, stream_of(line), line.timestamp, details, &line.text, line.is_partial);
     }
 
-    /// Adds a line with what the client has requested.
+    /// Appends a line to `output`, prefixed with its timestamp and details if they were requested.
     pub(crate) fn write(
         self,
         output: &mut Vec<u8>,
@@ -116,16 +116,16 @@ fn stream_of(line: &LogLine) -> Stream {
 pub(crate) async fn service(request: Request) -> Answer {
     let api = request.cluster().await?;
     let has_terminal = api.get_service(request.key())?.service.spec.task.container.tty;
-    of_tasks(&request, has_terminal).await
+    stream_task_logs(&request, has_terminal).await
 }
 
 pub(crate) async fn task(request: Request) -> Answer {
     let api = request.cluster().await?;
     let has_terminal = api.get_task(request.key())?.spec.container.tty;
-    of_tasks(&request, has_terminal).await
+    stream_task_logs(&request, has_terminal).await
 }
 
-async fn of_tasks(request: &Request, has_terminal: bool) -> Answer {
+async fn stream_task_logs(request: &Request, has_terminal: bool) -> Answer {
     let options = options(&request.query)?;
     let format = Format::new(&request.query, has_terminal);
     let keys = [request.key().to_owned()];
@@ -136,12 +136,11 @@ async fn of_tasks(request: &Request, has_terminal: bool) -> Answer {
         Err(error) => return Err(error.into()),
     };
     let chunks = stream::unfold(
-        // The batches are fused, because they are polled again after their end if a warning
-        // follows.
+        // `fuse` is needed: after the final warning, the ended stream is polled once more.
         (batches.fuse(), Vec::new()),
         move |(mut batches, mut incomplete)| async move {
             let chunk = match batches.next().await {
-                Some(Ok(batch)) => lines(format, batch, &mut incomplete),
+                Some(Ok(batch)) => format_batch(format, batch, &mut incomplete),
                 Some(Err(error)) => {
                     frames::frame(Stream::Error, error.to_string().as_bytes(), format.framed)
                 }
@@ -166,8 +165,9 @@ async fn of_tasks(request: &Request, has_terminal: bool) -> Answer {
     Ok(response::stream(format.content_type(request.version), chunks))
 }
 
-/// The lines of a batch. Errors follow at the end, because clients stop at the first one.
-fn lines(format: Format, batch: LogBatch, incomplete: &mut Vec<String>) -> Bytes {
+/// Formats the lines of a batch, and adds its reasons for missing logs to `incomplete`. They are
+/// reported last, because clients stop reading at the first error frame.
+fn format_batch(format: Format, batch: LogBatch, incomplete: &mut Vec<String>) -> Bytes {
     let mut output = Vec::new();
     for TaskLogLine { service_id, task_id, node_id, line } in batch.lines {
         let stream = stream_of(&line);
@@ -207,7 +207,8 @@ mod tests {
 
     #[test]
     fn partial_lines_get_no_line_break() {
-        let format = Format::new(&Query::default(), true);
+        let has_terminal = true;
+        let format = Format::new(&Query::default(), has_terminal);
         let mut output = Vec::new();
         for (text, is_partial) in [("lo", true), ("ng", false), ("token", true)] {
             format.write(

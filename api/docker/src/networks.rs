@@ -25,13 +25,13 @@ use crate::wire::network::{Endpoint, EndpointSettings, Network, NewNetwork};
 
 /// A network of this machine or of the cluster.
 #[derive(Clone)]
-struct Found {
+struct KnownNetwork {
     network: Arc<types::Network>,
     wire: Network,
     /// Whether it exists on every node.
     is_predefined: bool,
     is_used: bool,
-    place: NetworkScope,
+    scope: NetworkScope,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,46 +40,48 @@ enum NetworkScope {
     Cluster(NetworkId),
 }
 
-impl Found {
+impl KnownNetwork {
     fn candidate(&self) -> Candidate<'_> {
         Candidate {
             network: &self.network,
             is_predefined: self.is_predefined,
-            is_local: self.place == NetworkScope::Machine,
+            is_local: self.scope == NetworkScope::Machine,
             is_used: self.is_used,
         }
     }
 }
 
 /// All networks that this machine knows.
-fn all(api: &Parts, cluster: Option<&ControlApi>) -> Result<Vec<Found>, Error> {
-    // A machine that runs no containers has none.
+fn known_networks(api: &Parts, cluster: Option<&ControlApi>) -> Result<Vec<KnownNetwork>, Error> {
+    // Listing fails on a machine that runs no containers, which has no networks.
     let own = api.machine.networks.list().unwrap_or_default();
-    let mut all: Vec<Found> = own.into_iter().map(local).collect();
+    let mut all: Vec<KnownNetwork> = own.into_iter().map(from_local).collect();
     if let Some(cluster) = cluster {
         let stored = cluster.list_networks(&[])?;
         let stored = stored.iter().filter(|view| !view.predefined);
-        all.extend(stored.map(|view| Found {
-            wire: Network::new(&view.network, false),
+        let is_local = false;
+        all.extend(stored.map(|view| KnownNetwork {
+            wire: Network::new(&view.network, is_local),
             network: Arc::clone(&view.network),
             is_predefined: false,
             is_used: view.in_use,
-            place: NetworkScope::Cluster(view.network.id),
+            scope: NetworkScope::Cluster(view.network.id),
         }));
     }
     Ok(all)
 }
 
-fn local(local: LocalNetwork) -> Found {
-    let mut wire = Network::new(&local.network, true);
+fn from_local(local: LocalNetwork) -> KnownNetwork {
+    let is_local = true;
+    let mut wire = Network::new(&local.network, is_local);
     let is_used = !local.endpoints.is_empty();
     add_containers(&mut wire, local.network.id, local.endpoints);
-    Found {
+    KnownNetwork {
         wire,
         network: local.network,
         is_predefined: local.is_predefined,
         is_used,
-        place: NetworkScope::Machine,
+        scope: NetworkScope::Machine,
     }
 }
 
@@ -102,16 +104,16 @@ fn add_containers(wire: &mut Network, network: NetworkId, endpoints: Vec<LocalEn
     }
 }
 
-fn select<'a>(all: impl IntoIterator<Item = &'a Found>, key: &str) -> Vec<&'a Found> {
+fn select<'a>(all: impl IntoIterator<Item = &'a KnownNetwork>, key: &str) -> Vec<&'a KnownNetwork> {
     selection::network::select(all, key, |found| Keys {
         id: if found.is_predefined { "" } else { found.network.id.as_str() },
         name: &found.network.spec.name,
-        is_local: found.place == NetworkScope::Machine,
+        is_local: found.scope == NetworkScope::Machine,
     })
 }
 
 /// Finds a network by ID, name, or unique ID prefix. An empty scope stands for all.
-fn find<'a>(all: &'a [Found], key: &str, scope: &str) -> Result<&'a Found, Error> {
+fn find<'a>(all: &'a [KnownNetwork], key: &str, scope: &str) -> Result<&'a KnownNetwork, Error> {
     let in_scope = all.iter().filter(|found| scope.is_empty() || found.wire.scope == scope);
     match select(in_scope, key)[..] {
         [found] => Ok(found),
@@ -128,15 +130,18 @@ fn find<'a>(all: &'a [Found], key: &str, scope: &str) -> Result<&'a Found, Error
 
 /// Finds the network in the path of a request, with the cluster if it was needed. The networks of this
 /// machine are also found without a quorum.
-async fn lookup(request: &Request, scope: &str) -> Result<(Found, Option<ControlApi>), Error> {
+async fn lookup(
+    request: &Request,
+    scope: &str,
+) -> Result<(KnownNetwork, Option<ControlApi>), Error> {
     let api = &request.api;
     let key = canonical_key(request.key());
     // Only the exact ID or name of a network of this machine needs no confirmation. For other keys,
     // the cluster can have a network that matches better, or equally well.
-    let known = all(api, request.unconfirmed_cluster().as_ref())?;
+    let known = known_networks(api, request.unconfirmed_cluster().as_ref())?;
     let own = match find(&known, key, scope) {
         own if scope == "local" => return Ok((own?.clone(), None)),
-        Ok(own) if own.place == NetworkScope::Machine => Some(own.clone()),
+        Ok(own) if own.scope == NetworkScope::Machine => Some(own.clone()),
         Ok(_) | Err(_) => None,
     };
     let own = match own {
@@ -145,17 +150,17 @@ async fn lookup(request: &Request, scope: &str) -> Result<(Found, Option<Control
     };
     match request.cluster_of_manager().await {
         Ok(cluster) => {
-            let all = all(api, cluster.as_ref())?;
+            let all = known_networks(api, cluster.as_ref())?;
             Ok((find(&all, key, scope)?.clone(), cluster))
         }
         Err(unavailable) => own.map(|own| (own, None)).ok_or(unavailable),
     }
 }
 
-/// The key with which a container gets this network: the preferred one, unless the node would select
-/// another network with it. The node prefers its own ones, because it does not know all of the cluster.
-fn key_for_container(all: &[Found], found: &Found, preferred: &str) -> String {
-    let own = all.iter().filter(|other| other.place == NetworkScope::Machine);
+/// The key to store in a container for the network `found`: `preferred`, or the ID if `preferred`
+/// also matches another network of this machine, which the node would select first.
+fn key_for_container(all: &[KnownNetwork], found: &KnownNetwork, preferred: &str) -> String {
+    let own = all.iter().filter(|other| other.scope == NetworkScope::Machine);
     let mut selected = select(own, preferred).into_iter();
     if selected.all(|other| other.wire.id == found.wire.id) {
         canonical_key(preferred).to_owned()
@@ -164,12 +169,13 @@ fn key_for_container(all: &[Found], found: &Found, preferred: &str) -> String {
     }
 }
 
-/// Rejects networks of a new container that are ambiguous. Missing ones are reported when it starts.
+/// Replaces the network keys of a new container with unambiguous ones, or fails. A missing network
+/// is only reported when the container starts.
 pub(crate) fn resolve(request: &Request, endpoints: &mut [NetworkEndpoint]) -> Result<(), Error> {
     if endpoints.is_empty() {
         return Ok(());
     }
-    let all = all(&request.api, request.unconfirmed_cluster().as_ref())?;
+    let all = known_networks(&request.api, request.unconfirmed_cluster().as_ref())?;
     for NetworkEndpoint { network, .. } in endpoints {
         if !select(&all, network).is_empty() {
             *network = key_for_container(&all, find(&all, network, "")?, network);
@@ -180,8 +186,8 @@ pub(crate) fn resolve(request: &Request, endpoints: &mut [NetworkEndpoint]) -> R
 
 pub(crate) async fn list(request: Request) -> Answer {
     let filters = request.query.filters()?;
-    let mut given = filters.as_slice().iter();
-    let needs_cluster = given.any(|filter| {
+    let mut all_filters = filters.as_slice().iter();
+    let needs_cluster = all_filters.any(|filter| {
         matches!((&*filter.key, &*filter.value), ("scope", "swarm") | ("driver", "overlay"))
     });
     let cluster = match request.cluster_of_manager().await {
@@ -192,7 +198,7 @@ pub(crate) async fn list(request: Request) -> Answer {
     };
     let filters = Checked::new(filters.as_slice(), filter::NETWORK)
         .map_err(|error| Error::invalid(error.to_string()))?;
-    let mut all = all(&request.api, cluster.as_ref())?;
+    let mut all = known_networks(&request.api, cluster.as_ref())?;
     all.retain(|found| found.candidate().matches(&filters));
     for found in &mut all {
         // Only the description of a single network lists its containers.
@@ -203,22 +209,22 @@ pub(crate) async fn list(request: Request) -> Answer {
 
 pub(crate) async fn inspect(request: Request) -> Answer {
     let (mut found, cluster) = lookup(&request, request.query.get("scope")).await?;
-    if let NetworkScope::Cluster(id) = found.place {
+    if let NetworkScope::Cluster(id) = found.scope {
         let endpoints = request.api.machine.networks.endpoints_on(&found.network);
         add_containers(&mut found.wire, id, endpoints);
     }
     if request.origin.peer.caller() == Caller::Reader {
         hide_local_containers(&request.api, &mut found.wire).await;
     }
-    let (NetworkScope::Cluster(id), Some(cluster)) = (found.place, cluster) else {
+    let (NetworkScope::Cluster(id), Some(cluster)) = (found.scope, cluster) else {
         return ok(&found.wire);
     };
     let details = cluster.get_network(id.as_str())?;
-    let is_absent = found.wire.containers.is_empty();
+    let has_no_containers = found.wire.containers.is_empty();
     let is_verbose = request.query.flag("verbose");
     let mut answer = json!(with_details(found.wire, &details, is_verbose));
-    if is_absent {
-        // In Docker, the node lacks the network until a container uses it.
+    if has_no_containers {
+        // Docker reports `null` here: a node only creates the network when a container uses it.
         answer["Containers"] = Value::Null;
     }
     ok(&answer)
@@ -238,11 +244,11 @@ pub(crate) async fn create(mut request: Request) -> Answer {
         Err(_) if !is_global => request.unconfirmed_cluster(),
         cluster => cluster?,
     };
-    let taken = all(&request.api, cluster.as_ref())?
+    let is_name_taken = known_networks(&request.api, cluster.as_ref())?
         .iter()
-        // The machine refuses the names of its predefined networks with another status.
+        // A local network with a predefined name is refused below, with another status code.
         .any(|other| other.wire.name == name && (is_global || !other.is_predefined));
-    if taken {
+    if is_name_taken {
         return Err(Error::conflict(format!("network with name {name} already exists")));
     }
     let (id, warnings) = if is_global {
@@ -262,7 +268,7 @@ pub(crate) async fn create(mut request: Request) -> Answer {
 pub(crate) async fn remove(request: Request) -> Answer {
     let (found, cluster) = lookup(&request, "").await?;
     let name = &found.wire.name;
-    match (found.place, cluster) {
+    match (found.scope, cluster) {
         (NetworkScope::Cluster(id), Some(cluster)) => {
             cluster.remove_network_after_tasks(id.as_str()).await?;
         }
@@ -300,7 +306,7 @@ struct Connection {
 pub(crate) async fn connect(mut request: Request) -> Answer {
     let connection: Connection = request.json().await?;
     let (found, _) = lookup(&request, "").await?;
-    let network = key_for_container(&all(&request.api, None)?, &found, &found.wire.name);
+    let network = key_for_container(&known_networks(&request.api, None)?, &found, &found.wire.name);
     let settings = connection.endpoint_config.unwrap_or_default();
     let links = settings.links.clone();
     let endpoint = settings.into_endpoint(network);
@@ -314,7 +320,7 @@ pub(crate) async fn disconnect(mut request: Request) -> Answer {
     // A container of this machine also leaves a network of the cluster without a quorum.
     let cluster =
         request.cluster_of_manager().await.unwrap_or_else(|_| request.unconfirmed_cluster());
-    let all = all(&request.api, cluster.as_ref())?;
+    let all = known_networks(&request.api, cluster.as_ref())?;
     let networks = &request.api.machine.networks;
     let container = &connection.container;
     match find(&all, request.key(), "") {
@@ -324,8 +330,9 @@ pub(crate) async fn disconnect(mut request: Request) -> Answer {
         }
         // A stopped container can still have a network that was removed.
         Err(missing) => {
-            let left = networks.disconnect(container, request.key(), false).await;
-            left.or(Err(missing))?;
+            let force = false;
+            let disconnected = networks.disconnect(container, request.key(), force).await;
+            disconnected.or(Err(missing))?;
         }
     }
     Ok(empty(StatusCode::OK))

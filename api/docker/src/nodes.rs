@@ -19,7 +19,7 @@ pub(crate) async fn list(request: Request) -> Answer {
         return Err(crate::Error::internal(text));
     }
     let cluster = api.cluster()?;
-    // Every stored node was accepted.
+    // No node is ever pending here, so a filter without `accepted` matches nothing.
     let nodes = if is_selected(&membership, |value| value == "accepted") {
         api.list_nodes(filters.as_slice())?.nodes
     } else {

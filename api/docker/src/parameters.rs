@@ -1,4 +1,4 @@
-//! The treatment of the parameters of calls.
+//! The query parameters of each call, and whether they work as in Docker, differ or are refused.
 
 use std::fmt::Write as _;
 
@@ -8,9 +8,11 @@ use Treatment::{Different, Refused, Yes};
 
 #[derive(Clone, Copy, Debug)]
 enum Treatment {
+    /// The parameter works as in Docker.
     Yes,
+    /// The parameter differs from Docker in this way.
     Different(&'static str),
-    /// Any other value than an empty one is an error.
+    /// Setting the parameter is an error, for this reason.
     Refused(&'static str),
 }
 
@@ -117,7 +119,7 @@ const PARAMETERS: &[Parameters] = &[
 /// Rejects a request that sets a refused parameter.
 pub(crate) fn check(request: &Request) -> Result<(), Error> {
     for (operation, names, treatment) in PARAMETERS {
-        let is_set = |name: &&str| request.query.all(name).any(|value| !is_empty(value));
+        let is_set = |name: &&str| request.query.all(name).any(|value| !means_unset(value));
         if let Refused(reason) = treatment
             && *operation == request.operation
             && let Some(name) = names.split(' ').find(is_set)
@@ -129,7 +131,7 @@ pub(crate) fn check(request: &Request) -> Result<(), Error> {
 }
 
 /// Clients send these values for parameters that the user has not set.
-fn is_empty(value: &str) -> bool {
+fn means_unset(value: &str) -> bool {
     ["", "0", "false", "False", "null", "[]", "{}"].contains(&value)
 }
 
@@ -142,7 +144,7 @@ pub(crate) fn supported(call: &str) -> Vec<String> {
         .collect()
 }
 
-/// The table of the other parameters, for the compatibility page.
+/// The tables of differing and refused parameters and BuildKit options, for the compatibility page.
 pub(crate) fn rendered() -> String {
     let mut text = String::from("\n| call | parameters | answer |\n|---|---|---|\n");
     for (operation, names, treatment) in PARAMETERS {

@@ -11,8 +11,8 @@ use crate::wire::plugin::FILTER_KEYS;
 use crate::{Error, credentials};
 
 pub(crate) async fn list(request: Request) -> Answer {
-    let given = request.query.filters()?;
-    let filters = given.checked(FILTER_KEYS)?;
+    let requested_filters = request.query.filters()?;
+    let filters = requested_filters.checked(FILTER_KEYS)?;
     let mut plugins = request.api.machine.plugins.list();
     plugins.retain(|plugin| plugin.matches(&filters));
     plugins.iter_mut().for_each(|plugin| redact(plugin, &request));
@@ -25,7 +25,7 @@ pub(crate) async fn inspect(request: Request) -> Answer {
     ok(&plugin)
 }
 
-/// Plugins have no other place for passwords than their settings, and can print them when they fail.
+/// Hides a plugin's settings and error from readers, because both can contain passwords.
 fn redact(plugin: &mut Plugin, request: &Request) {
     if request.origin.peer.caller() == Caller::Reader {
         plugin.settings.env.clear();
@@ -43,8 +43,8 @@ pub(crate) async fn privileges(request: Request) -> Answer {
     ok(&plugins.privileges(remote, credentials.as_ref()).await?)
 }
 
-/// Reports no progress: after a status of 200, clients change and enable the plugin with this name, even if
-/// the stream ends with an error.
+/// Installs a plugin before it responds, without progress. After a status of 200, clients configure
+/// and enable the plugin with this name, even if the stream ends with an error.
 pub(crate) async fn pull(mut request: Request) -> Answer {
     let new = NewPlugin {
         granted: request.list().await?,

@@ -24,7 +24,7 @@ impl Progress {
         drop(self.0.send(Ok(message)).await);
     }
 
-    /// Sends a message that a slow client may miss.
+    /// Sends a message without waiting, or drops it if the client's queue is full.
     pub(crate) fn offer(&self, message: Value) {
         drop(self.0.try_send(Ok(message)));
     }
@@ -38,7 +38,8 @@ where
 {
     let (sender, mut messages) = mpsc::channel(MESSAGES_MAX);
     let working = caught(work(Progress(sender.clone())));
-    // A task of its own, so that a client that does not read cannot stop a download that others wait for.
+    // The work has its own task. If the response polled it, a client that does not read would stall
+    // a download that other requests share.
     let mut task = JoinSet::new();
     task.spawn(async move {
         let panicked = || Err(Error::internal("the request panicked: see the daemon's log"));
@@ -47,12 +48,12 @@ where
         }
     });
     let first = messages.recv().await.transpose()?;
-    let others = stream::poll_fn(move |context| {
+    let later_messages = stream::poll_fn(move |context| {
         // The stream owns the task, so that the end of the response aborts the work.
         let _owned = &task;
         messages.poll_recv(context)
     });
-    let lines = stream::iter(first.map(Ok)).chain(others).map(|message| {
+    let lines = stream::iter(first.map(Ok)).chain(later_messages).map(|message| {
         let message = message.unwrap_or_else(|error| failure(&error.message, None));
         Ok(Bytes::from(format!("{message}\r\n")))
     });

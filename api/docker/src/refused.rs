@@ -1,5 +1,5 @@
-//! Fields of Docker's API that have no equal here, with the reason. A request that sets one of them is
-//! rejected, because ignoring it would change the result without notice.
+//! Fields of Docker's API that swarmd does not support, with the reason. A request that sets one of
+//! them is rejected, because ignoring it would change the result without notice.
 
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -107,11 +107,11 @@ pub(crate) fn decode<T: DeserializeOwned>(
     request::decode(object)
 }
 
-/// Whether a request sets the field to something else than an empty value.
+/// Whether `object` has a value at `path` other than null, false, zero or an empty one.
 fn is_set(object: &Map<String, Value>, path: &str) -> bool {
     let (name, rest) = path.split_once('.').unwrap_or((path, ""));
-    let list = name.strip_suffix("[]");
-    let name = list.unwrap_or(name);
+    let list_name = name.strip_suffix("[]");
+    let name = list_name.unwrap_or(name);
     let has_value = |value: &Value| match (value, rest) {
         (value, "") => !is_empty(value),
         (Value::Object(inner), rest) => is_set(inner, rest),
@@ -119,7 +119,7 @@ fn is_set(object: &Map<String, Value>, path: &str) -> bool {
     };
     // Names are compared without case, so a request can contain the same field several times.
     let mut fields = object.iter().filter(|(key, _)| key.eq_ignore_ascii_case(name));
-    fields.any(|(_, value)| match (value, list) {
+    fields.any(|(_, value)| match (value, list_name) {
         (Value::Array(values), Some(_)) => values.iter().any(has_value),
         (_, Some(_)) => false,
         (value, None) => has_value(value),

@@ -37,16 +37,16 @@ pub(crate) async fn pull(request: Request) -> Answer {
             .tags(&name, credentials.as_ref())
             .await
             .map_err(|cause| error(&cause))?;
-        // Some registries list digests too.
+        // Some registries also list digests, which are not valid tags and are skipped.
         let tagged = tags.iter().filter_map(|tag| name.clone().with_tag(tag).ok());
         names = tagged.collect();
     }
     let pulling = progress::answer(|progress| async move {
         let mut is_newer = false;
         for name in &names {
-            let before = images.find(name);
-            is_newer |=
-                Some(pull_one(&images, name, credentials.as_ref(), &progress).await?) != before;
+            let previous_id = images.find(name);
+            is_newer |= Some(pull_one(&images, name, credentials.as_ref(), &progress).await?)
+                != previous_id;
         }
         let status = if is_newer {
             format!("Status: Downloaded newer image for {name}")
@@ -71,31 +71,31 @@ async fn pull_one(
         "status": format!("Pulling from {}", name.path()),
         "id": name.digest().or(name.tag()),
     });
-    let begun = Arc::new(Mutex::new(BTreeSet::new()));
-    let layers = Arc::clone(&begun);
+    let started_layers = Arc::new(Mutex::new(BTreeSet::new()));
+    let layers = Arc::clone(&started_layers);
     let reporter = progress.clone();
-    let first = title.clone();
+    let first_message = title.clone();
     let on_progress = Arc::new(move |step| {
         let image::Progress::Unpacking { layer, bytes } = step else {
             return;
         };
         let mut layers = layers.lock();
         if layers.is_empty() {
-            reporter.offer(first.clone());
+            reporter.offer(first_message.clone());
         }
         reporter.offer(if layers.insert(layer) {
-            of_layer(layer, "Pulling fs layer", &json!({}))
+            layer_message(layer, "Pulling fs layer", &json!({}))
         } else {
-            of_layer(layer, "Extracting", &json!({"current": bytes}))
+            layer_message(layer, "Extracting", &json!({"current": bytes}))
         });
     });
     let pulled = images.pull(name, credentials, on_progress).await?;
-    let layers = std::mem::take(&mut *begun.lock());
+    let layers = std::mem::take(&mut *started_layers.lock());
     if layers.is_empty() {
         progress.send(title).await;
     }
     for layer in layers {
-        let message = of_layer(layer, "Pull complete", &json!({}));
+        let message = layer_message(layer, "Pull complete", &json!({}));
         progress.send(message).await;
     }
     let status = format!("Digest: {}", name.digest().unwrap_or(&pulled.digest));
@@ -103,7 +103,7 @@ async fn pull_one(
     Ok(pulled.id)
 }
 
-fn of_layer(layer: Digest, status: &str, detail: &Value) -> Value {
+fn layer_message(layer: Digest, status: &str, detail: &Value) -> Value {
     json!({"status": status, "progressDetail": detail, "id": layer.short()})
 }
 
@@ -145,13 +145,14 @@ async fn push_one(
     credentials: Option<&Credentials>,
     progress: &Progress,
 ) -> Result<(), Error> {
-    let configuration = images.find(name).map(|id| id.0);
+    let config_digest = images.find(name).map(|id| id.0);
     let (sender, mut layers) = mpsc::channel::<PushedLayer>(1);
     let reporting = async {
         while let Some(layer) = layers.recv().await {
+            // Docker prints "Layer already exists", and does not report the image's config blob.
             let status = layer.status.replace("Already", "Layer already");
-            if Some(layer.digest) != configuration {
-                let message = of_layer(layer.digest, &status, &json!({}));
+            if Some(layer.digest) != config_digest {
+                let message = layer_message(layer.digest, &status, &json!({}));
                 progress.send(message).await;
             }
         }
@@ -172,11 +173,11 @@ async fn push_one(
 pub(crate) async fn login(mut request: Request) -> Answer {
     let config: AuthConfig = request.json().await?;
     let server = config.server.clone();
-    let given = config.into_credentials().ok_or_else(|| {
+    let credentials = config.into_credentials().ok_or_else(|| {
         let problem = "username and password, or a token are required";
         Error::new(StatusCode::UNAUTHORIZED, problem)
     })?;
-    let checked = request.api.machine.images.registry().login(&server, &given).await;
+    let checked = request.api.machine.images.registry().login(&server, &credentials).await;
     let token = match &checked.map_err(|cause| error(&cause))? {
         Credentials::IdentityToken { token, .. } => token.clone(),
         Credentials::Password { .. } | Credentials::RegistryToken(_) => String::new(),
@@ -184,8 +185,8 @@ pub(crate) async fn login(mut request: Request) -> Answer {
     ok(&json!({"IdentityToken": token, "Status": "Login Succeeded"}))
 }
 
-/// `GET /distribution/{name}/json`: the digest and the platforms of an image in its registry. Else the
-/// digest that it has on the nodes, so that all tasks of a service run an image that one of them has built.
+/// `GET /distribution/{name}/json`: the digest and the platforms of an image in its registry. If
+/// the registry fails, returns the digest on the nodes, so clients can pin a locally built image.
 pub(crate) async fn describe(request: Request) -> Answer {
     let name = name::parse(request.key(), "")?;
     let client = request.api.machine.images.registry().clone().with_single_attempt();
@@ -234,7 +235,7 @@ async fn description(
 pub(crate) async fn search(request: Request) -> Answer {
     let mut filters = request.query.filters()?;
     let is_official = filters.take_flag("is-official")?;
-    // Registries no longer mark automated builds.
+    // Registries no longer mark automated builds, so this filter matches nothing.
     let is_automated = filters.take_flag("is-automated")? == Some(true);
     let mut stars_min = 0;
     for text in filters.take("stars") {

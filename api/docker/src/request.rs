@@ -28,7 +28,7 @@ const JSON_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Request {
     pub(crate) api: Arc<Parts>,
     pub(crate) version: Version,
-    /// Its name in the rules and in the audit log.
+    /// Method and path pattern, which name the call in authorization rules and the audit log.
     pub(crate) operation: &'static str,
     pub(crate) origin: Origin,
     pub(crate) query: Query,
@@ -36,14 +36,14 @@ pub(crate) struct Request {
     /// Values of the parameters in its path.
     pub(crate) params: Vec<String>,
     pub(crate) body: Incoming,
-    /// The result of [`Self::object`], if the server has read the body.
+    /// The result of [`Self::object`], if the body was already read for the audit log.
     pub(crate) read_ahead: Option<Result<Map<String, Value>, Error>>,
     /// The connection after a response with status 101, if the client has requested it.
     pub(crate) upgrade: Option<hyper::upgrade::OnUpgrade>,
 }
 
 impl Request {
-    /// The object that the path selects.
+    /// The name or ID in the path; empty if the path has no parameter.
     pub(crate) fn key(&self) -> &str {
         self.params.first().map_or("", String::as_str)
     }
@@ -54,7 +54,7 @@ impl Request {
     /// Docker's texts if this machine is not a manager, or no quorum confirms its state.
     pub(crate) async fn cluster(&self) -> Result<ControlApi, Error> {
         let cluster = self.api.daemon.started_cluster().await.ok_or_else(|| self.no_manager())?;
-        // Docker's clients have no way to show that an answer is old.
+        // Docker's clients cannot mark an answer as stale, so a missing quorum is an error.
         cluster.catch_up().await?;
         Ok(cluster.on_behalf_of(&self.origin, self.operation))
     }
@@ -120,8 +120,8 @@ impl Request {
         }
         let kind = self.headers.get(header::CONTENT_TYPE);
         let kind = kind.map_or("", |kind| kind.to_str().unwrap_or("?"));
-        let essence = kind.split(';').next().unwrap_or_default().trim();
-        if !essence.eq_ignore_ascii_case("application/json") {
+        let media_type = kind.split(';').next().unwrap_or_default().trim();
+        if !media_type.eq_ignore_ascii_case("application/json") {
             return Err(Error::invalid(format!(
                 "unsupported Content-Type header ({kind}): must be 'application/json'"
             )));
@@ -137,7 +137,8 @@ impl Request {
 }
 
 pub(crate) fn parse_object(body: &[u8]) -> Result<Map<String, Value>, Error> {
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let byte_order_mark = "\u{feff}".as_bytes();
+    let body = body.strip_prefix(byte_order_mark).unwrap_or(body);
     match serde_json::from_slice(body) {
         Ok(Value::Object(object)) => Ok(object),
         Ok(Value::Null) => Ok(Map::new()),
@@ -197,13 +198,13 @@ impl Query {
         self.0.retain(|(key, _)| key != name);
     }
 
-    /// A boolean as clients write it: `1`, `true`, `True`.
+    /// A boolean parameter. As in Docker, every value is true except for a few words for false.
     pub(crate) fn flag(&self, name: &str) -> bool {
         let value = self.get(name).to_ascii_lowercase();
         !["", "0", "no", "false", "none"].contains(&value.as_str())
     }
 
-    /// Like [`Self::flag`], where Docker refuses other words.
+    /// Like [`Self::flag`], for parameters where Docker rejects a value that is not a boolean.
     pub(crate) fn strict_flag(&self, name: &str) -> Result<bool, Error> {
         match self.get(name).to_ascii_lowercase().as_str() {
             "" => Ok(false),

@@ -1,4 +1,4 @@
-//! Responses: JSON documents, streams of them, and connections that leave HTTP.
+//! Builds responses: empty ones, JSON documents and streams.
 
 use std::io;
 
@@ -47,7 +47,8 @@ pub(crate) fn ok(value: &impl Serialize) -> Answer {
     Ok(json(StatusCode::OK, value))
 }
 
-/// A successful response with a list. Only one element at a time exists: each is several kilobytes large.
+/// A successful response with a JSON array. The elements are created one at a time, because each
+/// takes several kilobytes.
 pub(crate) fn ok_list(elements: impl Iterator<Item: Serialize> + Clone) -> Answer {
     struct List<I>(I);
     impl<I: Iterator<Item: Serialize> + Clone> Serialize for List<I> {

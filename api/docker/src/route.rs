@@ -28,23 +28,23 @@ pub(crate) struct Route {
 /// The effect of a call.
 pub(crate) enum Action {
     Handle(Handler),
-    /// It exists in Docker only, for this reason.
+    /// The call is not supported, for this reason.
     Refuse(&'static str),
 }
 
 impl Route {
-    /// The parameters in a path, if it is that of this call.
+    /// The decoded parameters in `path`, or `None` if it does not match this route's pattern.
     pub(crate) fn params(&self, path: &str) -> Option<Vec<String>> {
         let pattern: Vec<&str> = self.path.split('/').collect();
         let parts: Vec<&str> = path.split('/').collect();
-        let extra = parts.len().checked_sub(pattern.len())?;
+        let extra_segments = parts.len().checked_sub(pattern.len())?;
         let mut params = vec![];
-        let mut at = 0;
+        let mut position = 0;
         for part in pattern {
             let is_param = part.starts_with('{');
-            let count = if part.ends_with("..}") { extra + 1 } else { 1 };
-            let text = parts.get(at..at + count)?.join("/");
-            at += count;
+            let count = if part.ends_with("..}") { extra_segments + 1 } else { 1 };
+            let text = parts.get(position..position + count)?.join("/");
+            position += count;
             if !is_param {
                 if text != part {
                     return None;
@@ -57,7 +57,7 @@ impl Route {
             }
             params.push(decoded.into_owned());
         }
-        (at == parts.len()).then_some(params)
+        (position == parts.len()).then_some(params)
     }
 }
 
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn only_image_names_contain_slashes() {
-        let params = |path: &'static str, given| {
+        let params = |path: &'static str, request_path| {
             let route = Route {
                 method: Method::GET,
                 operation: "",
@@ -76,10 +76,10 @@ mod tests {
                 callers: &[],
                 action: Action::Refuse(""),
             };
-            route.params(given).map(|params| params.join(" "))
+            route.params(request_path).map(|params| params.join(" "))
         };
         let image = "/images/{name..}/json";
-        for (path, given, expected) in [
+        for (path, request_path, expected) in [
             ("/info", "/info", Some("")),
             ("/info", "/info/", None),
             ("/info", "/", None),
@@ -92,7 +92,7 @@ mod tests {
             (image, "/images/json", None),
             (image, "/images/web/history", None),
         ] {
-            assert_eq!(params(path, given).as_deref(), expected, "{path} {given}");
+            assert_eq!(params(path, request_path).as_deref(), expected, "{path} {request_path}");
         }
     }
 }

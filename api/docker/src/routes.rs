@@ -18,11 +18,13 @@ const NO_UPGRADE: &str =
     "remove the plugin with force, which keeps its volumes, and install it again";
 
 /// Read access. Answers contain no secrets, and readers do not receive join tokens.
-const LOOK: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Reader];
+const READ: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Reader];
 const CHANGE: &[Caller] = &[Caller::Local, Caller::Operator];
-/// Calls about this machine. Operators can run any container on it anyway, and Docker's clients expect them.
+/// Calls about this machine. Operators may make them too: they can run any container on it anyway,
+/// and Docker's clients expect these calls to work.
 const LOCAL: &[Caller] = CHANGE;
-/// Certificates of clients are only valid while this machine is a manager of their swarm.
+/// Calls that change this machine's membership are limited to the local socket, because a client
+/// certificate is only valid while the machine is a manager of the client's swarm.
 const MEMBERSHIP: &[Caller] = &[Caller::Local];
 
 macro_rules! call {
@@ -45,7 +47,7 @@ macro_rules! refuse {
             operation: concat!(stringify!($method), " ", $path),
             path: $path,
             since: Version($since),
-            callers: LOOK,
+            callers: READ,
             action: Action::Refuse($reason),
         }
     };
@@ -56,17 +58,17 @@ const NO_WEBSOCKET: &str = "there are no WebSockets: use POST /containers/{id}/a
 /// Each row has the method, the path, the first version (24 for API 1.24), and the callers with the
 /// handler, or the reason for a refusal. More specific paths precede those with parameters.
 pub(crate) static ROUTES: &[Route] = &[
-    call!(GET, "/_ping", 24, LOOK, system::ping),
-    call!(GET, "/version", 24, LOOK, system::version),
-    call!(GET, "/info", 24, LOOK, system::info),
-    call!(GET, "/events", 24, LOOK, events::watch),
+    call!(GET, "/_ping", 24, READ, system::ping),
+    call!(GET, "/version", 24, READ, system::version),
+    call!(GET, "/info", 24, READ, system::info),
+    call!(GET, "/events", 24, READ, events::watch),
     call!(GET, "/containers/json", 24, LOCAL, list::list),
     call!(POST, "/containers/create", 24, LOCAL, create::create),
     call!(POST, "/containers/prune", 25, LOCAL, change::prune),
-    call!(GET, "/containers/{id..}/json", 24, LOOK, observe::inspect),
-    call!(GET, "/containers/{id}/logs", 24, LOOK, observe::logs),
-    call!(GET, "/containers/{id}/top", 24, LOOK, observe::top),
-    call!(GET, "/containers/{id}/stats", 24, LOOK, observe::statistics),
+    call!(GET, "/containers/{id..}/json", 24, READ, observe::inspect),
+    call!(GET, "/containers/{id}/logs", 24, READ, observe::logs),
+    call!(GET, "/containers/{id}/top", 24, READ, observe::top),
+    call!(GET, "/containers/{id}/stats", 24, READ, observe::statistics),
     call!(POST, "/containers/{id}/wait", 24, CHANGE, observe::wait),
     call!(POST, "/containers/{id}/start", 24, LOCAL, change::start),
     call!(POST, "/containers/{id}/stop", 24, LOCAL, change::stop),
@@ -83,7 +85,7 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(HEAD, "/containers/{id}/archive", 24, CHANGE, files::describe),
     call!(GET, "/containers/{id}/archive", 24, CHANGE, files::read),
     call!(PUT, "/containers/{id}/archive", 24, CHANGE, files::write),
-    call!(GET, "/containers/{id}/changes", 24, LOOK, files::changes),
+    call!(GET, "/containers/{id}/changes", 24, READ, files::changes),
     call!(GET, "/containers/{id}/export", 24, LOCAL, files::export),
     call!(POST, "/commit", 24, LOCAL, files::commit),
     call!(POST, "/containers/{id}/exec", 24, CHANGE, exec::create),
@@ -99,19 +101,19 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(POST, "/swarm/unlock", 24, MEMBERSHIP, swarm::unlock),
     call!(GET, "/swarm/unlockkey", 24, CHANGE, swarm::unlock_key),
     call!(POST, "/swarm/update", 24, CHANGE, swarm::update),
-    call!(GET, "/swarm", 24, LOOK, swarm::inspect),
-    call!(GET, "/nodes", 24, LOOK, nodes::list),
-    call!(GET, "/nodes/{id}", 24, LOOK, nodes::inspect),
+    call!(GET, "/swarm", 24, READ, swarm::inspect),
+    call!(GET, "/nodes", 24, READ, nodes::list),
+    call!(GET, "/nodes/{id}", 24, READ, nodes::inspect),
     call!(POST, "/nodes/{id}/update", 24, CHANGE, nodes::update),
     call!(DELETE, "/nodes/{id}", 24, CHANGE, nodes::remove),
-    call!(GET, "/services", 24, LOOK, services::list),
+    call!(GET, "/services", 24, READ, services::list),
     call!(POST, "/services/create", 24, CHANGE, services::create),
-    call!(GET, "/services/{id}", 24, LOOK, services::inspect),
+    call!(GET, "/services/{id}", 24, READ, services::inspect),
     call!(POST, "/services/{id}/update", 24, CHANGE, services::update),
     call!(DELETE, "/services/{id}", 24, CHANGE, services::remove),
-    call!(GET, "/services/{id}/logs", 25, LOOK, logs::service),
-    call!(GET, "/plugins", 25, LOOK, plugins::list),
-    call!(GET, "/plugins/{name..}/json", 25, LOOK, plugins::inspect),
+    call!(GET, "/services/{id}/logs", 25, READ, logs::service),
+    call!(GET, "/plugins", 25, READ, plugins::list),
+    call!(GET, "/plugins/{name..}/json", 25, READ, plugins::inspect),
     call!(GET, "/plugins/privileges", 25, LOCAL, plugins::privileges),
     call!(POST, "/plugins/pull", 25, LOCAL, plugins::pull),
     call!(POST, "/plugins/{name..}/enable", 25, LOCAL, plugins::enable),
@@ -121,44 +123,44 @@ pub(crate) static ROUTES: &[Route] = &[
     refuse!(POST, "/plugins/create", 25, ONLY_INSTALLED),
     refuse!(POST, "/plugins/{name..}/push", 25, ONLY_INSTALLED),
     refuse!(POST, "/plugins/{name..}/upgrade", 26, NO_UPGRADE),
-    call!(GET, "/tasks", 24, LOOK, tasks::list),
-    call!(GET, "/tasks/{id}", 24, LOOK, tasks::inspect),
-    call!(GET, "/tasks/{id}/logs", 29, LOOK, logs::task),
-    call!(GET, "/secrets", 25, LOOK, contents::list::<SecretId>),
+    call!(GET, "/tasks", 24, READ, tasks::list),
+    call!(GET, "/tasks/{id}", 24, READ, tasks::inspect),
+    call!(GET, "/tasks/{id}/logs", 29, READ, logs::task),
+    call!(GET, "/secrets", 25, READ, contents::list::<SecretId>),
     call!(POST, "/secrets/create", 25, CHANGE, contents::create::<SecretId>),
-    call!(GET, "/secrets/{id}", 25, LOOK, contents::inspect::<SecretId>),
+    call!(GET, "/secrets/{id}", 25, READ, contents::inspect::<SecretId>),
     call!(POST, "/secrets/{id}/update", 25, CHANGE, contents::update::<SecretId>),
     call!(DELETE, "/secrets/{id}", 25, CHANGE, contents::remove::<SecretId>),
-    call!(GET, "/configs", 30, LOOK, contents::list::<ConfigId>),
+    call!(GET, "/configs", 30, READ, contents::list::<ConfigId>),
     call!(POST, "/configs/create", 30, CHANGE, contents::create::<ConfigId>),
-    call!(GET, "/configs/{id}", 30, LOOK, contents::inspect::<ConfigId>),
+    call!(GET, "/configs/{id}", 30, READ, contents::inspect::<ConfigId>),
     call!(POST, "/configs/{id}/update", 30, CHANGE, contents::update::<ConfigId>),
     call!(DELETE, "/configs/{id}", 30, CHANGE, contents::remove::<ConfigId>),
-    call!(GET, "/networks", 24, LOOK, networks::list),
+    call!(GET, "/networks", 24, READ, networks::list),
     call!(POST, "/networks/create", 24, CHANGE, networks::create),
     call!(POST, "/networks/prune", 25, LOCAL, networks::prune),
-    call!(GET, "/networks/{id}", 24, LOOK, networks::inspect),
+    call!(GET, "/networks/{id}", 24, READ, networks::inspect),
     call!(DELETE, "/networks/{id}", 24, CHANGE, networks::remove),
     call!(POST, "/networks/{id}/connect", 24, LOCAL, networks::connect),
     call!(POST, "/networks/{id}/disconnect", 24, LOCAL, networks::disconnect),
-    call!(GET, "/images/json", 24, LOOK, images::list),
+    call!(GET, "/images/json", 24, READ, images::list),
     call!(GET, "/images/search", 24, LOCAL, registries::search),
     call!(GET, "/images/get", 24, LOCAL, images::save),
     call!(POST, "/images/create", 24, LOCAL, images::create),
     call!(POST, "/images/load", 24, LOCAL, images::load),
     call!(POST, "/images/prune", 25, LOCAL, images::prune),
-    call!(GET, "/images/{name..}/json", 24, LOOK, images::inspect),
-    call!(GET, "/images/{name..}/history", 24, LOOK, images::history),
+    call!(GET, "/images/{name..}/json", 24, READ, images::inspect),
+    call!(GET, "/images/{name..}/history", 24, READ, images::history),
     call!(GET, "/images/{name..}/get", 24, LOCAL, images::save),
     call!(POST, "/images/{name..}/push", 24, LOCAL, registries::push),
     call!(POST, "/images/{name..}/tag", 24, LOCAL, images::tag),
     call!(DELETE, "/images/{name..}", 24, LOCAL, images::remove),
     call!(POST, "/auth", 24, CHANGE, registries::login),
     call!(GET, "/distribution/{name..}/json", 30, CHANGE, registries::describe),
-    call!(GET, "/volumes", 24, LOOK, volumes::list),
+    call!(GET, "/volumes", 24, READ, volumes::list),
     call!(POST, "/volumes/create", 24, LOCAL, volumes::create),
     call!(POST, "/volumes/prune", 25, LOCAL, volumes::prune),
-    call!(GET, "/volumes/{name}", 24, LOOK, volumes::inspect),
+    call!(GET, "/volumes/{name}", 24, READ, volumes::inspect),
     call!(DELETE, "/volumes/{name}", 24, LOCAL, volumes::remove),
     refuse!(PUT, "/volumes/{name}", 42, volumes::NO_CLUSTER_VOLUMES),
     call!(GET, "/system/df", 25, LOCAL, disk::usage),
@@ -182,8 +184,8 @@ mod tests {
         for route in ROUTES {
             let is_refused = matches!(route.action, Action::Refuse(_));
             let may_read = route.callers.contains(&Caller::Reader);
-            let looks = matches!(route.method, Method::GET | Method::HEAD);
-            assert!(!may_read || looks || is_refused, "{}", route.operation);
+            let only_reads = matches!(route.method, Method::GET | Method::HEAD);
+            assert!(!may_read || only_reads || is_refused, "{}", route.operation);
         }
     }
 

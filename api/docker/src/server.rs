@@ -55,21 +55,22 @@ pub async fn serve<C>(
         Arc::new(Server { api, policy, idle_max, unsupported: UnsupportedCalls::default() });
     let mut connections = std::pin::pin!(connections);
     let mut open = JoinSet::new();
-    let mut was_full = false;
+    let mut has_warned = false;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
             Some(ended) = open.join_next() => {
-                // Requests catch their panics.
+                // Handlers catch their own panics, so the result has nothing to report.
                 drop(ended);
             }
             connection = connections.next(), if open.len() < CONNECTIONS_MAX => match connection {
                 Some(Ok(connection)) => {
                     open.spawn(Arc::clone(&server).connection(connection));
-                    if open.len() == CONNECTIONS_MAX && !std::mem::replace(&mut was_full, true) {
+                    if open.len() == CONNECTIONS_MAX && !std::mem::replace(&mut has_warned, true) {
                         tracing::warn!(CONNECTIONS_MAX, "clients of Docker's API wait for a connection");
                     }
                 }
+                // A failed connection attempt does not affect other clients.
                 Some(Err(_)) => {}
                 None => return,
             },
@@ -93,7 +94,7 @@ impl Server {
         let unanswered = Unanswered::default();
         let connection = HalfClose::new(connection, unanswered.clone());
         let idle_max = self.idle_max;
-        let (takeover, mut taken) = mpsc::channel(1);
+        let (takeover, mut takeovers) = mpsc::channel(1);
         let service = service_fn(move |mut request: http::Request<Incoming>| {
             let server = Arc::clone(&self);
             let unanswered = unanswered.clone();
@@ -120,11 +121,11 @@ impl Server {
             .with_upgrades();
         let ended = tokio::select! {
             ended = &mut served => ended.map_err(io::Error::other),
-            Some((session, headers)) = taken.recv() => {
+            Some((session, headers)) = takeovers.recv() => {
                 let Some(http1::Parts { io, read_buf, .. }) = served.into_parts() else {
                     return;
                 };
-                Takeover::complete(session, &headers, read_buf, io.into_inner().answered()).await
+                Takeover::hand_over(session, &headers, read_buf, io.into_inner().answered()).await
             }
         };
         if let Err(error) = ended {
@@ -144,7 +145,7 @@ impl Server {
         headers.insert("docker-experimental", HeaderValue::from_static("false"));
         headers.insert("ostype", HeaderValue::from_static("linux"));
         let server = concat!("Swarm/", env!("CARGO_PKG_VERSION"), " (linux)");
-        // Without this header, some clients send their next request on a connection that is closed.
+        // Announce half of the idle limit, or some clients reuse a connection that is closed.
         if let Some(idle_max) = self.idle_max
             && let Ok(value) = HeaderValue::try_from(format!("timeout={}", idle_max.as_secs() / 2))
         {
@@ -155,7 +156,7 @@ impl Server {
     }
 
     async fn answer(&self, mut request: http::Request<Incoming>) -> Answer {
-        // The limit of the buffer is not exact: one read can exceed it.
+        // hyper's buffer limit is not exact, because one read can exceed it.
         if head_bytes(&request) > HEADERS_BYTES_MAX {
             let text = format!("the request line and headers exceed {HEADERS_BYTES_MAX} bytes");
             return Err(Error::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text));
@@ -200,14 +201,14 @@ impl Server {
             read_ahead: None,
             upgrade: head.extensions.remove(),
         };
-        let mut record = None;
+        let mut record_result = None;
         if audit::is_recorded(route) {
             let object = audit::object(route, &mut request).await;
-            record = Some(self.api.daemon.audit(&origin, route.operation, object));
+            record_result = Some(self.api.daemon.audit(&origin, route.operation, object));
         }
         let answer = handle(request).await;
-        if let Some(record) = record {
-            record(answer.as_ref().err().map(|error| error.message.as_str()));
+        if let Some(record_result) = record_result {
+            record_result(answer.as_ref().err().map(|error| error.message.as_str()));
         }
         answer.inspect_err(|error| {
             if error.status == StatusCode::NOT_IMPLEMENTED {
@@ -234,13 +235,13 @@ pub(crate) fn find(
     path: &str,
     version: Version,
 ) -> Option<(&'static Route, Vec<String>)> {
-    let is_same = |route: &&Route| {
+    let has_method_and_version = |route: &&Route| {
         let is_get = *method == Method::HEAD && route.method == Method::GET;
         (route.method == *method || is_get) && route.since <= version
     };
-    // Docker has both paths for this list.
+    // Docker also accepts this one path with a trailing slash.
     let path = if path == "/networks/" { "/networks" } else { path };
-    let mut routes = ROUTES.iter().filter(is_same);
+    let mut routes = ROUTES.iter().filter(has_method_and_version);
     routes.find_map(|route| route.params(path).map(|params| (route, params)))
 }
 

@@ -15,8 +15,8 @@ use crate::wire::cluster;
 use crate::wire::service::{Service, ServiceSpec};
 use crate::{Error, refused};
 
-/// The first version whose clients pin images themselves, unless their users refuse it.
-const CLIENTS_PIN: Version = Version(30);
+/// From this API version on, clients pin images to digests themselves, unless users opt out.
+const CLIENTS_PIN_SINCE: Version = Version(30);
 
 pub(crate) async fn list(request: Request) -> Answer {
     let api = request.cluster().await?;
@@ -41,15 +41,15 @@ pub(crate) async fn inspect(request: Request) -> Answer {
 
 pub(crate) async fn create(mut request: Request) -> Answer {
     let api = request.cluster().await?;
-    let spec = written(&mut request, types::ServiceSpec::default()).await?;
+    let spec = apply_body(&mut request, types::ServiceSpec::default()).await?;
     let image = image_options(&api, &request)?;
     // The manager pins an image ID even if the client has not requested that. If it finds no such
     // image, the service is created as requested.
     let mut pinning = image.clone();
     pinning.no_resolve &= !has_image_id(&spec);
-    let is_unasked = pinning.no_resolve != image.no_resolve;
+    let is_pinning_forced = pinning.no_resolve != image.no_resolve;
     let created = match Box::pin(api.create_service_with(spec.clone(), pinning)).await {
-        Err(control_api::Error::NoImage { .. }) if is_unasked => {
+        Err(control_api::Error::NoImage { .. }) if is_pinning_forced => {
             Box::pin(api.create_service_with(spec, image)).await?
         }
         created => created?,
@@ -65,7 +65,7 @@ pub(crate) async fn update(mut request: Request) -> Answer {
     let stored = api.get_service(request.key())?.service;
     let mut update = match request.query.get("rollback") {
         "" | "none" => {
-            let spec = written(&mut request, stored.spec.clone()).await?;
+            let spec = apply_body(&mut request, stored.spec.clone()).await?;
             UpdateService::to(stored.id, version, spec)
         }
         "previous" => UpdateService::rollback(stored.id, version),
@@ -82,9 +82,9 @@ pub(crate) async fn update(mut request: Request) -> Answer {
     if let UpdateTo::Spec(spec) = &update.to {
         pinning.image.no_resolve &= !needs_resolving(&request, &stored.spec, spec);
     }
-    let is_unasked = pinning.image.no_resolve != update.image.no_resolve;
+    let is_pinning_forced = pinning.image.no_resolve != update.image.no_resolve;
     let changed = match Box::pin(api.update_service(pinning)).await {
-        Err(control_api::Error::NoImage { .. }) if is_unasked => {
+        Err(control_api::Error::NoImage { .. }) if is_pinning_forced => {
             Box::pin(api.update_service(update)).await?
         }
         changed => changed?,
@@ -94,7 +94,7 @@ pub(crate) async fn update(mut request: Request) -> Answer {
 }
 
 /// Applies the body of a request to a spec.
-async fn written(
+async fn apply_body(
     request: &mut Request,
     mut spec: types::ServiceSpec,
 ) -> Result<types::ServiceSpec, Error> {
@@ -104,7 +104,8 @@ async fn written(
     Ok(spec)
 }
 
-/// Clients cannot pin an ID, and other nodes only get images that are pinned.
+/// Whether the image is given by ID. Clients cannot pin an ID to a digest, so the manager must:
+/// other nodes only receive images that are pinned.
 fn has_image_id(spec: &types::ServiceSpec) -> bool {
     matches!(spec.task.container.image.value(), Ok(ImageName::Id(_)))
 }
@@ -124,11 +125,11 @@ fn needs_resolving(
     spec: &types::ServiceSpec,
 ) -> bool {
     let Some(name) = pinned_image(spec) else {
-        // CLI 29 sends the bare tag, for which nodes can have different images.
+        // Docker CLI 29 sends a pinned image as a bare tag, whose image can differ between nodes.
         return pinned_image(stored).is_some() || has_image_id(spec);
     };
-    // Earlier CLIs keep the platforms of the previous image for one that was built here, which
-    // would then count as an image of a registry, and get no copies.
+    // When a service changes to a locally built image, earlier CLIs keep the previous platforms.
+    // The image would then count as a registry's, and not be copied to other nodes.
     let platforms = &spec.task.placement.platforms;
     !platforms.is_empty()
         && *platforms == stored.task.placement.platforms
@@ -140,7 +141,7 @@ pub(crate) async fn remove(request: Request) -> Answer {
     Ok(empty(StatusCode::OK))
 }
 
-/// Credentials are kept with the service.
+/// The options for resolving the image. The request's credentials are stored with the service.
 fn image_options(api: &ControlApi, request: &Request) -> Result<ImageOptions, Error> {
     let credentials = credentials::of(&request.headers).map(|credentials| {
         let json = serde_json::to_vec(&credentials).expect("texts become JSON");
@@ -148,7 +149,7 @@ fn image_options(api: &ControlApi, request: &Request) -> Result<ImageOptions, Er
         sealed.map_err(|error| Error::internal(error.to_string()))
     });
     Ok(ImageOptions {
-        no_resolve: request.version >= CLIENTS_PIN,
+        no_resolve: request.version >= CLIENTS_PIN_SINCE,
         credentials: credentials.transpose()?,
         store_credentials: true,
     })

@@ -1,5 +1,5 @@
 //! Access to the containers of all nodes, and the state that outlives a request: sessions,
-//! described programs and the sizes of terminals.
+//! exec instances and the sizes of terminals.
 
 pub(crate) mod execs;
 mod terminals;
@@ -34,7 +34,7 @@ pub struct Containers {
     stop: CancellationToken,
 }
 
-/// The permission for one session.
+/// A reservation for one of the [`SESSIONS_MAX`] sessions.
 pub(crate) struct Slot {
     sessions: TaskTracker,
     permit: OwnedSemaphorePermit,
@@ -70,7 +70,7 @@ impl Slot {
         let Self { sessions, permit, stop } = self;
         let session = Box::pin(session);
         sessions.spawn(async move {
-            // The panic hook logs a panic, which only concerns this client.
+            // A panic only ends this session, and the panic hook has logged it.
             stop.run_until_cancelled(caught(session)).await;
             drop(permit);
         });

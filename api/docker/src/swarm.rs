@@ -26,7 +26,7 @@ pub(crate) async fn init(mut request: Request) -> Answer {
     ok(&request.api.daemon.init(new).await?)
 }
 
-/// Clients omit the default.
+/// Parses an availability. Clients send an empty text for the default.
 fn availability_or_default(text: &str) -> Result<Availability, Error> {
     match text {
         "" => Ok(Availability::default()),
@@ -49,6 +49,7 @@ pub(crate) async fn join(mut request: Request) -> Answer {
             availability,
         };
         result = daemon.join(attempt).await;
+        // The next manager is only tried if the failed attempt has left this node outside a swarm.
         if result.is_ok() || daemon.node().state != LocalState::Inactive {
             break;
         }

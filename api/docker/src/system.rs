@@ -37,6 +37,7 @@ pub(crate) async fn ping(request: Request) -> Answer {
         (header::CONTENT_TYPE.as_str(), "text/plain; charset=utf-8"),
         (header::CACHE_CONTROL.as_str(), "no-cache, no-store, must-revalidate"),
         (header::PRAGMA.as_str(), "no-cache"),
+        // Version 2 makes clients use BuildKit.
         ("builder-version", "2"),
         ("swarm", swarm),
     ] {
@@ -79,13 +80,13 @@ pub(crate) async fn version(_: Request) -> Answer {
 /// `GET /info`, which answers in every state of the swarm.
 pub(crate) async fn info(request: Request) -> Answer {
     let machine = sysinfo();
-    let names = uname();
+    let system_names = uname();
     let text = |text: &std::ffi::CStr| text.to_string_lossy().into_owned();
     let swarm = swarm_info(&request).await;
-    let is_unified = std::fs::exists("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
+    let is_cgroup_v2 = std::fs::exists("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
     let device = |name: &String| json!({"Source": "cdi", "ID": name});
     let info = Info {
-        id: engine_id(&text(names.nodename()), &request.api.state_dir),
+        id: engine_id(&text(system_names.nodename()), &request.api.state_dir),
         driver: "overlayfs",
         plugins: Plugins {
             volume: vec!["local"],
@@ -104,18 +105,18 @@ pub(crate) async fn info(request: Request) -> Answer {
         system_time: Timestamp::now().to_string(),
         logging_driver: "json-file",
         cgroup_driver: "cgroupfs",
-        cgroup_version: if is_unified { "2" } else { "1" },
-        kernel_version: text(names.release()),
+        cgroup_version: if is_cgroup_v2 { "2" } else { "1" },
+        kernel_version: text(system_names.release()),
         operating_system: os_release("PRETTY_NAME").unwrap_or_else(|| "Linux".to_owned()),
         os_version: os_release("VERSION_ID").unwrap_or_default(),
         os_type: "linux",
-        architecture: text(names.machine()),
+        architecture: text(system_names.machine()),
         index_server_address: INDEX_SERVER,
         registry_config: registry_config(request.api.machine.images.registry().options()),
         cpus: std::thread::available_parallelism().map_or(1, usize::from),
         mem_total: machine.totalram * u64::from(machine.mem_unit),
         docker_root_dir: request.api.state_dir.display().to_string(),
-        name: text(names.nodename()),
+        name: text(system_names.nodename()),
         server_version: engine_version(RELEASE),
         runtimes: json!({"runc": {"path": "swarm-shim"}}),
         default_runtime: "runc",
@@ -130,7 +131,7 @@ pub(crate) async fn info(request: Request) -> Answer {
     ok(&info)
 }
 
-/// The registries that the options of the daemon name. Those on this machine are always insecure.
+/// The mirrors and insecure registries in the daemon's options. Loopback is always insecure.
 fn registry_config(options: &registry::Options) -> Value {
     // An address with a password has no effect, and readers must not see it.
     let is_shown = |address: &&String| !address.contains('@');
@@ -170,8 +171,9 @@ async fn counts(request: &Request) -> Info {
     }
 }
 
-/// Identifies this daemon in every state of the swarm, in the form of a UUID. Cloned machines can have the same
-/// machine ID, and a machine can have several daemons.
+/// An ID in the form of a UUID that does not depend on swarm membership. It includes the hostname
+/// and the state directory, because clones share a machine ID and a machine can have several
+/// daemons.
 fn engine_id(hostname: &str, state_dir: &Path) -> String {
     let machine = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
     let seed = format!("{machine} {hostname} {}", state_dir.display());
@@ -179,7 +181,7 @@ fn engine_id(hostname: &str, state_dir: &Path) -> String {
     [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-")
 }
 
-/// A property of the installed system.
+/// The value of a key in `/etc/os-release`.
 fn os_release(key: &str) -> Option<String> {
     let release = std::fs::read_to_string("/etc/os-release").ok()?;
     let mut lines = release.lines();

@@ -20,7 +20,8 @@ pub(crate) async fn list(request: Request) -> Answer {
     let services = filters.take("service");
     let nodes = filters.take("node");
     let runtimes = filters.take("runtime");
-    let is_current = filters.take_flag("_up-to-date")?;
+    // Docker's CLI uses this undocumented filter to show the progress of an update.
+    let is_up_to_date = filters.take_flag("_up-to-date")?;
     let labels: Vec<Filter> = filters
         .take("label")
         .into_iter()
@@ -32,13 +33,13 @@ pub(crate) async fn list(request: Request) -> Answer {
         vec![]
     };
     if !labels.is_empty() {
-        // The labels are those of the services.
+        // The filter `label` selects tasks by the labels of their service.
         let services = api.list_services(&labels)?;
         let selected: BTreeSet<ServiceId> =
             services.iter().map(|service| service.service.id).collect();
         tasks.retain(|task| selected.contains(&task.service_id));
     }
-    if let Some(wanted) = is_current {
+    if let Some(wanted) = is_up_to_date {
         tasks.retain(|task| api.is_up_to_date(task) == Some(wanted));
     }
     let networks = networks(&api, &tasks)?;

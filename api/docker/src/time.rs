@@ -2,7 +2,7 @@
 
 use types::Timestamp;
 
-/// Parses seconds since 1970 with up to nine decimals, or a time in the format of RFC 3339.
+/// Parses Unix seconds with up to nine decimals, or an RFC 3339 time. An empty text is time zero.
 pub(crate) fn point(text: &str) -> Result<Timestamp, String> {
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());

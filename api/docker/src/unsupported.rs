@@ -1,4 +1,4 @@
-//! Reports the calls that clients make in vain, because many clients hide such errors.
+//! Logs the unsupported calls that clients make, because many clients hide these errors.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ const CALL_LEN_MAX: usize = 100;
 pub(crate) struct UnsupportedCalls(Mutex<BTreeSet<String>>);
 
 impl UnsupportedCalls {
-    /// Logs a call the first time. It must not contain the query, which can have credentials.
+    /// Logs a call the first time. `call` must not contain the query, which can have credentials.
     pub(crate) fn report(&self, call: &str) {
         let call: String = call.chars().take(CALL_LEN_MAX).collect();
         let mut reported = self.0.lock();

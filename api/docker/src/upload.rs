@@ -12,13 +12,13 @@ use tokio::time::timeout;
 
 /// Maximum number of chunks that wait for the reader.
 const CHUNKS_MAX: usize = 8;
-/// Time limit for the next chunk. The client can itself wait for a download.
+/// Time limit for the next chunk. It is long, because the client may be piping a slow download.
 const CHUNK_TIMEOUT: Duration = Duration::from_mins(5);
-/// How long the rest is received after the reader has ended. Clients that cannot send everything report a
-/// broken pipe instead of the answer.
+/// How long the unread rest of an archive is drained. A client that cannot finish sending reports a
+/// broken pipe instead of the response.
 const REST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An archive that is being received. If it is interrupted, reading fails: it does not just end.
+/// A blocking reader of an upload. An interrupted upload yields an error instead of end of file.
 pub(crate) struct Upload {
     /// An empty chunk is the end.
     chunks: mpsc::Receiver<io::Result<Bytes>>,
@@ -106,7 +106,7 @@ mod tests {
             let read = receive(chunks, |upload| on_thread(|| read_all(upload)));
             assert_eq!(read.await, expected);
         }
-        // The server drops the request of a client that has left.
+        // Dropping the future, as the server does when a client leaves, must fail the reader.
         let (done, result) = tokio::sync::oneshot::channel();
         let silent = stream::pending::<Result<Bytes, &str>>();
         let read = receive(silent, |upload| on_thread(|| done.send(read_all(upload))));

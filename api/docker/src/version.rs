@@ -9,16 +9,16 @@ use crate::Error;
 pub(crate) struct Version(pub(crate) u16);
 
 impl Version {
-    /// The oldest version that clients with a fixed one use.
+    /// The oldest version that is accepted.
     pub(crate) const MIN: Self = Self(24);
-    /// The version that clients negotiate. Later ones expect other fields in some answers.
+    /// The version that is offered in negotiation. Later ones require other fields in some answers.
     pub(crate) const MAX: Self = Self(51);
     pub(crate) const MAX_TEXT: &str = docker_wire::release::API_VERSION;
-    /// The newest version that is accepted from clients with a fixed one.
+    /// The newest version that is accepted from clients that do not negotiate.
     const ACCEPTED_MAX: Self = Self(55);
 
-    /// Splits the path of a request into the version and the rest, which begins with a slash. A path
-    /// without a version means the newest one. `None` if no version has this form.
+    /// Splits the path of a request into the version and the rest. A path without a version means
+    /// [`Self::MAX`]. Returns `None` for a malformed version, and an error for an unsupported one.
     pub(crate) fn split(path: &str) -> Option<Result<(Self, &str), Error>> {
         let Some(versioned) = path.strip_prefix("/v") else {
             return Some(Ok((Self::MAX, path)));
@@ -35,8 +35,8 @@ impl Version {
             let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
             is_number.then(|| text.parse::<u16>().unwrap_or(u16::MAX))
         };
-        let given = (number(major)?, number(minor)?);
-        Some(match given {
+        let major_and_minor = (number(major)?, number(minor)?);
+        Some(match major_and_minor {
             (1, minor) if Self(minor) < Self::MIN => Err(too_old(version)),
             (1, minor) if Self(minor) <= Self::ACCEPTED_MAX => Ok((Self(minor), rest)),
             (0, _) => Err(too_old(version)),

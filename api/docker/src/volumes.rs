@@ -9,29 +9,29 @@ use crate::refused::{self, Refused};
 use crate::request::Request;
 use crate::response::{Answer, empty, json as json_response, ok};
 use crate::version::Version;
-use crate::wire::volume::{Create, Volume, described, requested};
+use crate::wire::volume::{Create, Volume, from_wire, to_wire};
 
 pub(crate) const NO_CLUSTER_VOLUMES: &str = "there are no cluster volumes: use a volume driver";
 pub(crate) const REFUSED: &[Refused] = &[("ClusterVolumeSpec", NO_CLUSTER_VOLUMES)];
 
 pub(crate) async fn list(request: Request) -> Answer {
-    let given = request.query.filters()?;
-    let filters = given.checked(selection::volume::KEYS)?;
+    let requested_filters = request.query.filters()?;
+    let filters = requested_filters.checked(selection::volume::KEYS)?;
     let volumes: Vec<Volume> =
-        request.api.machine.volumes.select(&filters).await.into_iter().map(described).collect();
+        request.api.machine.volumes.select(&filters).await.into_iter().map(to_wire).collect();
     ok(&json!({"Volumes": volumes, "Warnings": null}))
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
     let name = request.key();
     let found = request.api.machine.volumes.get(name.to_owned()).await;
-    ok(&described(found.map_err(|cause| error(name, cause))?))
+    ok(&to_wire(found.map_err(|cause| error(name, cause))?))
 }
 
 pub(crate) async fn create(mut request: Request) -> Answer {
     let new: Create = refused::decode(request.object().await?, REFUSED)?;
-    let created = request.api.machine.volumes.create(requested(new)).await?;
-    Ok(json_response(StatusCode::CREATED, &described(created)))
+    let created = request.api.machine.volumes.create(from_wire(new)).await?;
+    Ok(json_response(StatusCode::CREATED, &to_wire(created)))
 }
 
 pub(crate) async fn remove(request: Request) -> Answer {
@@ -46,10 +46,10 @@ pub(crate) async fn remove(request: Request) -> Answer {
 pub(crate) async fn prune(request: Request) -> Answer {
     let mut filters = request.query.filters()?;
     // Before API 1.42, a prune also removes named volumes by default.
-    let all = filters.take_flag("all")?.unwrap_or(request.version < Version(42));
+    let with_named = filters.take_flag("all")?.unwrap_or(request.version < Version(42));
     let filters = filters.checked(selection::volume::PRUNE_KEYS)?;
     let volumes = &request.api.machine.volumes;
-    let (removed, bytes) = volumes.prune(volumes.unused(all, &filters).await).await?;
+    let (removed, bytes) = volumes.prune(volumes.unused(with_named, &filters).await).await?;
     ok(&json!({"VolumesDeleted": removed, "SpaceReclaimed": bytes}))
 }
 

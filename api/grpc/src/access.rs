@@ -6,13 +6,13 @@ use control_api::{ClientView, ControlApi, Error, JoinTokenView, NewClient, NewJo
 use proto::control as wire;
 use proto::objects;
 
-use crate::convert::known;
+use crate::convert::enum_value;
 
 pub(crate) async fn rotate_join_token(
     api: &ControlApi,
     request: wire::RotateJoinTokenRequest,
 ) -> Result<wire::RotateJoinTokenResponse, Error> {
-    let role = known::<objects::NodeRole, _>("role", request.role)?;
+    let role = enum_value::<objects::NodeRole, _>("role", request.role)?;
     let token = api.rotate_join_token(role).await?;
     Ok(wire::RotateJoinTokenResponse { token })
 }
@@ -23,7 +23,7 @@ pub(crate) async fn create_join_token(
 ) -> Result<wire::CreateJoinTokenResponse, Error> {
     let new = NewJoinToken {
         name: request.name,
-        role: known::<objects::NodeRole, _>("role", request.role)?,
+        role: enum_value::<objects::NodeRole, _>("role", request.role)?,
         expires_in: request.expires_in.map(Duration::from_nanos),
         uses_max: request.uses_max,
         node: Some(request.node).filter(|node| !node.is_empty()),
@@ -54,7 +54,7 @@ pub(crate) async fn create_client(
 ) -> Result<wire::CreateClientResponse, Error> {
     let new = NewClient {
         name: request.name,
-        role: known::<objects::ClientRole, _>("role", request.role)?,
+        role: enum_value::<objects::ClientRole, _>("role", request.role)?,
         expires_in: Duration::from_nanos(request.expires_in),
         csr_pem: request.csr_pem,
     };

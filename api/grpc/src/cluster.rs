@@ -21,6 +21,7 @@ pub(crate) async fn update(
     request: wire::UpdateClusterRequest,
 ) -> Result<wire::UpdateClusterResponse, Error> {
     let mut spec = request.spec.map(ClusterSpec::try_from).transpose().map_err(malformed)?;
+    // Earlier clients do not know the trusted keys, and would remove them with each update.
     if let Some(spec) = spec.as_mut().filter(|_| !request.replace_trusted_keys) {
         spec.trusted_keys = api.cluster()?.spec.trusted_keys;
     }
@@ -45,6 +46,7 @@ pub(crate) async fn rotate_root(
     api: &ControlApi,
     request: wire::RotateRootRequest,
 ) -> Result<wire::RotateRootResponse, Error> {
+    // `only_skip` starts no rotation, but lets the current one skip unreachable nodes.
     let cluster = if request.only_skip {
         api.skip_unreachable().await?
     } else {

@@ -26,17 +26,17 @@ pub(crate) fn parse<T: FromStr<Err: Display>>(field: &str, text: &str) -> Result
     text.parse().map_err(|error| Invalid::new(field, error).into())
 }
 
-/// Converts the number of an enum, for example of a role.
-pub(crate) fn known<M, T>(field: &str, number: i32) -> Result<T, Error>
+/// Converts the number of the protobuf enum `M` to the domain type `T`.
+pub(crate) fn enum_value<M, T>(field: &str, number: i32) -> Result<T, Error>
 where
     M: TryFrom<i32>,
     T: From<M>,
 {
-    let known = M::try_from(number).map(T::from);
-    known.map_err(|_| Invalid::new(field, format!("{number} is not a {field}")).into())
+    let value = M::try_from(number).map(T::from);
+    value.map_err(|_| Invalid::new(field, format!("{number} is not a {field}")).into())
 }
 
-/// An invalid message is an error of the caller.
+/// Reports a message that cannot be converted as an invalid field of the request.
 pub(crate) fn malformed(error: ConvertError) -> Error {
     Invalid::new(error.field, error.problem).into()
 }

@@ -38,7 +38,7 @@ pub struct ControlService {
 }
 
 impl ControlService {
-    /// The service alone, see [`Self::add_to`].
+    /// Routes with only this service. The server must authorize the callers.
     #[must_use]
     pub fn routes(api: ControlApi) -> Routes {
         Self::add_to(Routes::default(), api)
@@ -52,15 +52,15 @@ impl ControlService {
     }
 
     /// The API on behalf of the caller of this request.
-    fn api<T>(&self, request: &Request<T>, message: &'static str) -> ControlApi {
+    fn api<T>(&self, request: &Request<T>, request_type: &'static str) -> ControlApi {
         match authorize::origin(request) {
-            Ok(origin) => self.api.on_behalf_of(origin, method(message)),
+            Ok(origin) => self.api.on_behalf_of(origin, rpc_name(request_type)),
             Err(_) => self.api.as_caller(Caller::Anyone),
         }
     }
 }
 
-/// Brings the state up to date, unless the caller accepts an old one.
+/// Brings the state up to date, unless the caller accepts a stale one. `Some` means no quorum.
 async fn catch_up(api: &ControlApi, metadata: &MetadataMap) -> Option<Unconfirmed> {
     if metadata.contains_key(proto::STALE_KEY) { None } else { api.catch_up().await.err() }
 }
@@ -73,7 +73,7 @@ fn respond<T>(
     let mut response = result.map(Response::new);
     let metadata = match &mut response {
         Ok(response) => Some(response.metadata_mut()),
-        // An object that was not found can be newer than the unconfirmed state.
+        // A missing object may have been created after the stale state, so this error has the age.
         Err(status) => (status.code() == Code::NotFound).then(|| status.metadata_mut()),
     };
     if let Some((metadata, Unconfirmed { age })) = metadata.zip(unconfirmed) {
@@ -83,15 +83,15 @@ fn respond<T>(
     response
 }
 
-/// The name of the RPC with this request.
-fn method(message: &'static str) -> &'static str {
-    message.strip_suffix("Request").unwrap_or(message)
+/// The name of an RPC, from the name of its request type.
+fn rpc_name(request_type: &'static str) -> &'static str {
+    request_type.strip_suffix("Request").unwrap_or(request_type)
 }
 
 /// The span of an RPC, which is named after its request.
-fn span<T>(request: &Request<T>, message: &'static str) -> Span {
+fn span<T>(request: &Request<T>, request_type: &'static str) -> Span {
     let header = request.metadata().get(trace::HEADER);
-    let name = || format!("{SERVICE_NAME}/{}", method(message));
+    let name = || format!("{SERVICE_NAME}/{}", rpc_name(request_type));
     Span::response(name, header.and_then(|header| header.to_str().ok()))
 }
 

@@ -114,7 +114,7 @@ fn spec(name: &str) -> ServiceSpec {
     spec
 }
 
-fn create(spec: &ServiceSpec) -> wire::CreateServiceRequest {
+fn create_request(spec: &ServiceSpec) -> wire::CreateServiceRequest {
     wire::CreateServiceRequest { spec: Some(spec.into()), image: None }
 }
 
@@ -122,14 +122,14 @@ fn create(spec: &ServiceSpec) -> wire::CreateServiceRequest {
 async fn service_is_created_watched_updated_and_removed() {
     let mut server = serve().await;
     let client = &mut server.client;
-    let created = client.create_service(create(&spec("web"))).await.unwrap();
+    let created = client.create_service(create_request(&spec("web"))).await.unwrap();
     let service = types::Service::try_from(created.service.unwrap()).unwrap();
     assert_eq!(service.spec, spec("web"));
 
     let watched = wire::WatchServiceRequest { key: "web".into() };
     let mut watch = client.watch_service(watched).await.unwrap();
-    let first = watch.message().await.unwrap().unwrap().service.unwrap();
-    assert_eq!((first.running_tasks, first.desired_tasks), (0, 1));
+    let initial_view = watch.message().await.unwrap().unwrap().service.unwrap();
+    assert_eq!((initial_view.running_tasks, initial_view.desired_tasks), (0, 1));
 
     let mut changed = service.spec.clone();
     changed.labels.insert("a".into(), "b".into());
@@ -142,7 +142,7 @@ async fn service_is_created_watched_updated_and_removed() {
         image: None,
     };
     client.update_service(update.clone()).await.unwrap();
-    let second = tokio::time::timeout(Duration::from_secs(10), watch.message())
+    let updated_service = tokio::time::timeout(Duration::from_secs(10), watch.message())
         .await
         .unwrap()
         .unwrap()
@@ -151,7 +151,7 @@ async fn service_is_created_watched_updated_and_removed() {
         .unwrap()
         .service
         .unwrap();
-    assert_eq!(types::Service::try_from(second).unwrap().spec, changed);
+    assert_eq!(types::Service::try_from(updated_service).unwrap().spec, changed);
 
     let stale = client.update_service(update).await.unwrap_err();
     assert_eq!(stale.code(), Code::Aborted);
@@ -168,37 +168,40 @@ async fn service_is_created_watched_updated_and_removed() {
 async fn errors_have_status_codes() {
     let mut server = serve().await;
     let client = &mut server.client;
-    client.create_service(create(&spec("web"))).await.unwrap();
+    client.create_service(create_request(&spec("web"))).await.unwrap();
     let code = |result: Result<_, tonic::Status>| result.map(drop).unwrap_err().code();
-    let client_of = || client.clone();
+    let new_client = || client.clone();
     let get = |key: &str| wire::GetServiceRequest { key: key.into() };
 
-    let taken = client_of().create_service(create(&spec("web"))).await;
+    let taken = new_client().create_service(create_request(&spec("web"))).await;
     assert_eq!(code(taken), Code::AlreadyExists);
-    let wrong = client_of().create_service(create(&spec("web!"))).await;
-    assert_eq!(code(wrong), Code::InvalidArgument);
-    let empty = client_of().create_service(wire::CreateServiceRequest::default()).await;
+    let invalid_name = new_client().create_service(create_request(&spec("web!"))).await;
+    assert_eq!(code(invalid_name), Code::InvalidArgument);
+    let empty = new_client().create_service(wire::CreateServiceRequest::default()).await;
     assert_eq!(empty.unwrap_err().message(), "spec: is missing");
-    assert_eq!(client_of().get_service(get("nope")).await.unwrap_err().code(), Code::NotFound);
-    let id = client_of().get_service(get("web")).await.unwrap();
-    let service = id.service.unwrap().service.unwrap();
+    assert_eq!(new_client().get_service(get("nope")).await.unwrap_err().code(), Code::NotFound);
+    let found = new_client().get_service(get("web")).await.unwrap();
+    let service = found.service.unwrap().service.unwrap();
     let version = service.meta.unwrap().version;
-    let update = |spec: &ServiceSpec, rollback| wire::UpdateServiceRequest {
+    // A service cannot be renamed, and a new one has no earlier version to roll back to.
+    let update = |spec: &ServiceSpec| wire::UpdateServiceRequest {
         id: service.id.clone(),
         version,
         spec: Some(spec.into()),
-        rollback,
+        rollback: false,
         rollback_to: None,
         image: None,
     };
-    let renamed = client_of().update_service(update(&spec("api"), false)).await.unwrap_err();
+    let renamed = new_client().update_service(update(&spec("api"))).await.unwrap_err();
     assert_eq!(renamed.code(), Code::Unimplemented);
-    let rolled_back = client_of().update_service(update(&spec("web"), true)).await.unwrap_err();
+    let rollback = wire::UpdateServiceRequest { rollback: true, ..update(&spec("web")) };
+    let rolled_back = new_client().update_service(rollback).await.unwrap_err();
     assert_eq!(rolled_back.code(), Code::FailedPrecondition);
-    let no_cluster = client_of().get_cluster(wire::GetClusterRequest {}).await.unwrap_err();
+    // The store of this test has no cluster object, like that of a manager that is starting.
+    let no_cluster = new_client().get_cluster(wire::GetClusterRequest {}).await.unwrap_err();
     assert_eq!(no_cluster.code(), Code::Unavailable);
     let role = wire::RotateJoinTokenRequest { role: 9 };
-    let role = client_of().rotate_join_token(role).await.unwrap_err();
+    let role = new_client().rotate_join_token(role).await.unwrap_err();
     assert_eq!(role.message(), "role: 9 is not a role");
 }
 
@@ -207,14 +210,14 @@ async fn oversized_requests_are_rejected() {
     let server = serve().await;
     let mut huge = spec("web");
     Arc::make_mut(&mut huge.task).container.args = vec!["x".repeat(8 << 20)];
-    let error = server.client.create_service(create(&huge)).await.unwrap_err();
+    let error = server.client.create_service(create_request(&huge)).await.unwrap_err();
     assert_eq!(error.code(), Code::OutOfRange, "{error}");
 }
 
 #[tokio::test]
 async fn logs_report_missing_nodes() {
     let server = serve().await;
-    server.client.create_service(create(&spec("web"))).await.unwrap();
+    server.client.create_service(create_request(&spec("web"))).await.unwrap();
     let request = wire::ServiceLogsRequest { keys: vec!["web".into()], options: None };
     let mut logs = server.client.service_logs(request).await.unwrap();
     let first = logs.message().await.unwrap().unwrap();

@@ -9,13 +9,13 @@ use worker_api::images::{ImageId, Images};
 
 use super::session::Sessions;
 
-/// Maximum number of cancellations that a build has not looked at.
+/// Maximum number of cancellations that are queued for a running build.
 const CANCELED_MAX: usize = 64;
 
-/// The connections of clients that build.
+/// The sessions, cancellations and multi-platform results of all builds.
 pub struct Builds {
     pub(crate) sessions: Sessions,
-    /// IDs of builds to end.
+    /// Broadcasts the IDs from `POST /build/cancel` to the running builds.
     pub(crate) canceled: broadcast::Sender<String>,
     /// The images of builds for several platforms, by name. In the store, only the first image has
     /// the name, but a push of the name must upload all of them: older versions of buildx repeat
@@ -34,7 +34,8 @@ impl Default for Builds {
 }
 
 impl Builds {
-    /// Records the images of a build, and forgets those that have lost their name.
+    /// Records the images of a multi-platform build under each of its names. Forgets the entries
+    /// whose name no longer refers to their first image.
     pub(super) fn record(&self, store: &Images, names: &[Reference], images: &[ImageId]) {
         let mut all = self.platforms.lock();
         all.extend(names.iter().map(|name| (name.clone(), images.to_vec())));

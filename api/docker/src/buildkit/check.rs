@@ -1,4 +1,4 @@
-//! Errors and warnings with their lines of the Dockerfile, in the forms from which clients print excerpts.
+//! Build errors and lint warnings with their Dockerfile lines, from which clients print excerpts.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,11 +10,13 @@ use tonic::{Code, Status};
 use super::job::{Failure, Outcome};
 use super::messages::{Any, Attributes, RpcStatus};
 
-/// The error of a build.
+/// The gRPC error of a failed build, with the Dockerfile and the failing lines as details.
 pub(super) fn status(outcome: &Outcome, failure: &Failure) -> Status {
     let details = failure.lines.map(|lines| Any {
         kind: "github.com/moby/buildkit/errdefs.Source+json".to_owned(),
-        value: json!({"info": source(outcome), "ranges": ranges(lines)}).to_string().into_bytes(),
+        value: json!({"info": dockerfile_source(outcome), "ranges": line_ranges(lines)})
+            .to_string()
+            .into_bytes(),
     });
     Status::from(RpcStatus {
         code: Code::Unknown.into(),
@@ -37,13 +39,16 @@ pub(super) fn result(outcome: &Outcome, warnings: &[Warning]) -> Attributes {
     let warnings = warnings.iter().map(|warning| {
         json!({
             "ruleName": warning.rule.name(), "url": warning.rule.url(), "detail": warning.message,
-            "location": {"ranges": ranges(warning.lines)},
+            "location": {"ranges": line_ranges(warning.lines)},
         })
     });
-    let error = failure
-        .map(|failure| json!({"message": failure.message, "location": {"ranges": failure.lines.map(ranges)}}));
+    let error = failure.map(|failure| {
+        let ranges = failure.lines.map(line_ranges);
+        json!({"message": failure.message, "location": {"ranges": ranges}})
+    });
     let result = json!({
-        "warnings": warnings.collect::<Value>(), "sources": [source(outcome)], "buildError": error,
+        "warnings": warnings.collect::<Value>(), "sources": [dockerfile_source(outcome)],
+        "buildError": error,
     });
     let fields = [
         ("version", "1.0.0".to_owned()),
@@ -53,11 +58,11 @@ pub(super) fn result(outcome: &Outcome, warnings: &[Warning]) -> Attributes {
     fields.map(|(key, value)| (key.to_owned(), value)).into()
 }
 
-fn source(outcome: &Outcome) -> Value {
+fn dockerfile_source(outcome: &Outcome) -> Value {
     let data = STANDARD.encode(&outcome.dockerfile);
     json!({"filename": outcome.dockerfile_name, "language": "Dockerfile", "data": data})
 }
 
-fn ranges(lines: Lines) -> Value {
+fn line_ranges(lines: Lines) -> Value {
     json!([{"start": {"line": lines.first}, "end": {"line": lines.last}}])
 }

@@ -1,4 +1,4 @@
-//! The client of a build, for the builder.
+//! Implements the builder's trait [`Client`] with a BuildKit session or an uploaded archive.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +18,14 @@ use super::directory::{Directory, reason};
 use super::session::Session;
 use crate::upload::next_chunk;
 
-/// Maximum number of chunks that the build has not written.
+/// Maximum number of received chunks that wait for the builder.
 const CHUNKS_MAX: usize = 256;
 pub(super) const IGNORE: &str = ".dockerignore";
 
 /// The archive of a context.
 pub(crate) type Archive = BoxStream<'static, Result<Bytes, String>>;
 
+/// The client that has requested a build. Errors of its methods call it "it".
 pub(super) struct Caller {
     /// `None` for a client that only sends an archive.
     pub(super) session: Option<Session>,
@@ -40,7 +41,7 @@ pub(super) struct Caller {
 pub(super) struct State {
     pub(super) archive: Option<Archive>,
     pub(super) dockerfile: Vec<u8>,
-    /// Contexts whose files are not requested yet.
+    /// The open transfers of contexts that were listed but not yet read, by context name.
     listed: BTreeMap<String, Directory>,
     transfers: JoinSet<()>,
 }
@@ -81,6 +82,7 @@ impl Client for Caller {
                 }
             });
         } else {
+            // A context that was never listed is the uploaded archive.
             let archive = state.archive.take().ok_or("it has no archive")?;
             state.transfers.spawn(send_archive(archive, chunks));
         }
@@ -103,7 +105,7 @@ impl Client for Caller {
     }
 
     async fn report(&self, event: Event) {
-        // The build does not need a reader of its progress.
+        // The build continues even if the client no longer reads its progress.
         drop(self.events.send(event).await);
     }
 
@@ -120,7 +122,7 @@ impl Client for Caller {
 
     async fn forward_agent(&self, id: &str, program: UnixStream) {
         if let Some(session) = &self.session {
-            // An error closes the connection of the program, which then reports it.
+            // An error closes the socket of the SSH client in the step, which then reports it.
             drop(session.forward_agent(id, program).await);
         }
     }

@@ -44,17 +44,18 @@ use super::{SILENCE_TIMEOUT, check, targets};
 use crate::api::Parts;
 use crate::disk;
 
-/// Maximum number of calls, and of builds that have not ended, on one connection.
+/// Maximum numbers of concurrent calls and of unfinished builds on one connection.
 const CALLS_MAX: u32 = 1000;
 const BUILDS_MAX: usize = 400;
 const FRONTEND: &str = "dockerfile.v0";
-/// With this label of a worker, clients allow several platforms, archives of images, and caches in registries.
+/// Clients only allow multi-platform builds, image archives and registry caches if the worker has
+/// this label.
 const SNAPSHOTTER: &str = "org.mobyproject.buildkit.worker.snapshotter";
 /// Clients replace `host-gateway` with the address in this label.
 const HOST_GATEWAY: &str = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
 
 type Answers<T> = BoxStream<'static, Result<T, Status>>;
-/// The images of a build for those that use it as a context.
+/// The images that a build has produced, for other builds that use it as a context.
 type Images = Result<Vec<PinnedImage>, Status>;
 
 /// Answers the calls on a connection.
@@ -68,13 +69,13 @@ pub(super) async fn serve(api: Arc<Parts>, connection: Upgraded) -> hyper::Resul
     let serving = http2::Builder::new(TokioExecutor::new())
         .max_concurrent_streams(CALLS_MAX)
         .serve_connection(connection, service);
-    let silent = async {
+    let is_used_in_time = async {
         tokio::time::sleep(SILENCE_TIMEOUT).await;
         control.is_used.load(Ordering::Relaxed)
     };
     tokio::select! {
         served = serving => served,
-        false = silent => Ok(()),
+        false = is_used_in_time => Ok(()),
     }
 }
 
@@ -91,8 +92,9 @@ struct Control {
 struct Build {
     session: Option<String>,
     options: Option<Attributes>,
+    /// Set by `LLBBridge/Return`: the permission to start, or the client's error.
     returned: Option<Result<(), Status>>,
-    sender: Option<mpsc::Sender<Event>>,
+    event_sender: Option<mpsc::Sender<Event>>,
     events: Option<mpsc::Receiver<Event>>,
     result_sender: Option<oneshot::Sender<Images>>,
     result: Option<Shared<oneshot::Receiver<Images>>>,
@@ -138,9 +140,10 @@ impl Control {
         }
     }
 
-    fn build(&self, id: &str) -> Result<watch::Sender<Build>, Status> {
+    fn find_or_add_build(&self, id: &str) -> Result<watch::Sender<Build>, Status> {
         let mut builds = self.builds.lock();
         if builds.len() >= BUILDS_MAX && !builds.contains_key(id) {
+            // Forget the builds that have started and that no call uses any longer.
             builds.retain(|_, build| build.borrow().returned.is_none() || build.sender_count() > 1);
             if builds.len() >= BUILDS_MAX {
                 return Err(Status::resource_exhausted(format!(
@@ -154,7 +157,7 @@ impl Control {
             watch::Sender::new(Build {
                 result_sender: Some(result_sender),
                 result: Some(result.shared()),
-                sender: Some(sender),
+                event_sender: Some(sender),
                 events: Some(events),
                 ..Build::default()
             })
@@ -163,10 +166,10 @@ impl Control {
     }
 
     async fn solve(&self, request: wire::SolveRequest) -> Result<wire::SolveResponse, Status> {
-        let build = self.build(&request.id)?;
+        let build = self.find_or_add_build(&request.id)?;
         let mut senders = None;
         build.send_modify(|build| {
-            senders = build.sender.take().zip(build.result_sender.take());
+            senders = build.event_sender.take().zip(build.result_sender.take());
             build.session.get_or_insert_with(|| request.session.clone());
         });
         let (events, result) =
@@ -186,14 +189,15 @@ impl Control {
         events: mpsc::Sender<Event>,
     ) -> Result<Delivered, Status> {
         let attributes = if request.frontend.is_empty() {
-            let returned =
-                when(build, |state| Some(state.returned.clone()?.map(|()| state.options.clone())));
+            let returned = wait_for(build, |state| {
+                Some(state.returned.clone()?.map(|()| state.options.clone()))
+            });
             returned.await?
         } else {
             check_frontend(&request.frontend, &request.options)?;
             Some(request.options.clone())
         };
-        // There is no description after a check, or if the client only looks at the capabilities.
+        // A client that only lints or reads the capabilities describes no build, so nothing runs.
         let Some(attributes) = attributes else {
             return Ok(Delivered::default());
         };
@@ -214,7 +218,7 @@ impl Control {
 
     fn status(&self, Name { name: id }: &Name) -> Result<Answers<wire::StatusResponse>, Status> {
         let mut events = None;
-        self.build(id)?.send_modify(|build| events = build.events.take());
+        self.find_or_add_build(id)?.send_modify(|build| events = build.events.take());
         let mut events =
             events.ok_or_else(|| Status::already_exists("the progress has a reader"))?;
         let events = stream::poll_fn(move |context| events.poll_recv(context));
@@ -222,13 +226,14 @@ impl Control {
         Ok(events.map(move |event| Ok(steps.status(event, Timestamp::now()))).boxed())
     }
 
+    /// `LLBBridge/Solve`: stores the options for `Control/Solve`, or lints the Dockerfile at once.
     async fn describe(
         &self,
         id: &str,
         request: wire::FrontendRequest,
     ) -> Result<wire::FrontendResponse, Status> {
         check_frontend(&request.frontend, &request.options)?;
-        let build = self.build(id)?;
+        let build = self.find_or_add_build(id)?;
         let mut result = wire::FrontendResult::default();
         match request.options.get("requestid").map(String::as_str) {
             None => {
@@ -243,7 +248,7 @@ impl Control {
                 });
             }
             Some("frontend.lint") => {
-                let session = when(&build, |build| build.session.clone()).await;
+                let session = wait_for(&build, |build| build.session.clone()).await;
                 result.metadata = self.check(session, &request.options).await?;
             }
             Some(other) => {
@@ -291,14 +296,14 @@ impl Control {
 
     fn start(&self, id: &str, request: wire::ReturnRequest) -> Result<(), Status> {
         let returned = request.error.map_or(Ok(()), |error| Err(error.into()));
-        self.build(id)?.send_modify(|build| build.returned = Some(returned));
+        self.find_or_add_build(id)?.send_modify(|build| build.returned = Some(returned));
         Ok(())
     }
 
     async fn usage(&self) -> Result<wire::DiskUsageResponse, Status> {
         let builder = self.api.builder().map_err(Status::unimplemented)?.clone();
         let usage = blocking(move || builder.usage()).await;
-        let records = (usage.entries > 0).then(|| record(usage.bytes)).into_iter().collect();
+        let records = (usage.entries > 0).then(|| cache_record(usage.bytes)).into_iter().collect();
         Ok(wire::DiskUsageResponse { records })
     }
 
@@ -318,12 +323,12 @@ impl Control {
         let bytes = disk::prune_cache(&self.api, kept)
             .await
             .map_err(|error| Status::unknown(error.message))?;
-        Ok(stream::iter((bytes > 0).then(|| Ok(record(bytes)))).boxed())
+        Ok(stream::iter((bytes > 0).then(|| Ok(cache_record(bytes)))).boxed())
     }
 }
 
-/// Waits until another call has added something to a build.
-async fn when<T>(build: &watch::Sender<Build>, find: impl Fn(&Build) -> Option<T>) -> T {
+/// Waits until `find` returns a value, which another call of the same build provides.
+async fn wait_for<T>(build: &watch::Sender<Build>, find: impl Fn(&Build) -> Option<T>) -> T {
     let mut changes = build.subscribe();
     loop {
         if let Some(found) = find(&changes.borrow_and_update()) {
@@ -333,7 +338,7 @@ async fn when<T>(build: &watch::Sender<Build>, find: impl Fn(&Build) -> Option<T
     }
 }
 
-/// The built-in parser replaces the images of Docker's frontend.
+/// Accepts only the Dockerfile frontend and its images, which the built-in parser replaces.
 fn check_frontend(frontend: &str, options: &Attributes) -> Result<(), Status> {
     let image = options.get("source").filter(|_| frontend == "gateway.v0");
     match image.map_or(frontend, String::as_str) {
@@ -394,8 +399,8 @@ fn capabilities() -> wire::PongResponse {
     wire::PongResponse { capabilities: capabilities.into() }
 }
 
-/// The whole cache is one record.
-fn record(size_bytes: u64) -> wire::UsageRecord {
+/// The usage record for the whole build cache, whose entries clients do not see.
+fn cache_record(size_bytes: u64) -> wire::UsageRecord {
     wire::UsageRecord {
         id: disk::CACHE_ID.to_owned(),
         size_bytes,
@@ -403,7 +408,7 @@ fn record(size_bytes: u64) -> wire::UsageRecord {
     }
 }
 
-/// Answers a call with one message, which has the form of a stream of one.
+/// Answers a unary call. On the wire, its response equals a stream with one message.
 async fn unary<In, Out, F>(
     request: http::Request<Incoming>,
     handle: impl FnOnce(In) -> F + Send,

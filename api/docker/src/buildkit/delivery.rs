@@ -38,12 +38,12 @@ impl Delivered {
             ("containerimage.digest", self.pushed.unwrap_or(image.0).to_string()),
             ("image.name", names.join(",")),
         ];
-        let known = all.into_iter().filter(|(_, value)| !value.is_empty());
-        known.map(|(key, value)| (key.to_owned(), value)).collect()
+        let present = all.into_iter().filter(|(_, value)| !value.is_empty());
+        present.map(|(key, value)| (key.to_owned(), value)).collect()
     }
 }
 
-/// Rejects outputs that cannot be delivered, and adds the names in the others to the request.
+/// Rejects unsupported outputs, and adds the image names of all outputs to `request`.
 pub(super) fn check(
     outputs: &[Typed],
     request: &mut BuildRequest,
@@ -52,16 +52,13 @@ pub(super) fn check(
     for output in outputs {
         let refused = |what: &str| Err(format!("output {}: {what}", output.kind));
         let is_annotated = output.attributes.keys().any(|key| key.starts_with("annotation"));
+        let is_unnamed = attribute(output, "name").is_empty() && request.names.is_empty();
         match output.kind.as_str() {
             _ if is_annotated => return refused("annotations are not supported: use labels"),
             "moby" | "image" if options::is_true(attribute(output, "push-by-digest")) => {
                 return refused("push-by-digest is not supported: use a tag");
             }
-            "moby" | "image"
-                if pushes(output)
-                    && attribute(output, "name").is_empty()
-                    && request.names.is_empty() =>
-            {
+            "moby" | "image" if pushes(output) && is_unnamed => {
                 return refused("a push needs the name of the image");
             }
             "moby" | "image" => {}
@@ -94,7 +91,7 @@ fn pushes(output: &Typed) -> bool {
     is_image(output) && options::is_true(attribute(output, "push"))
 }
 
-/// The names that an output gives to the image. An archive gets them from the store.
+/// The names that an output gives to the image. `local` and `tar` export files, and have none.
 fn names(output: &Typed) -> Result<Vec<Reference>, String> {
     match output.kind.as_str() {
         "local" | "tar" => Ok(Vec::new()),
@@ -112,8 +109,9 @@ pub(super) struct Delivery<'a> {
 }
 
 impl Delivery<'_> {
-    /// `known` are the images from before the build, which stay in any case.
-    pub(super) async fn run(self, known: BTreeSet<ImageId>) -> Result<Delivered, String> {
+    /// Exports the outputs and the cache. An image without a name or an image output is removed
+    /// afterwards, unless it is among the `earlier_images` that existed before the build.
+    pub(super) async fn run(self, earlier_images: BTreeSet<ImageId>) -> Result<Delivered, String> {
         let Some(image) = self.built.image else {
             return Ok(Delivered::default());
         };
@@ -121,9 +119,9 @@ impl Delivery<'_> {
         let names = &self.options.request.names;
         let is_kept = !names.is_empty() || self.outputs.iter().any(is_image);
         let builder = self.api.builder()?.clone();
-        let mut all = self.built.images();
-        self.api.builds.record(store, names, &all);
-        let ids = all.clone();
+        let mut built_images = self.built.images();
+        self.api.builds.record(store, names, &built_images);
+        let ids = built_images.clone();
         let pinned =
             blocking(move || ids.iter().map(|id| builder.pin(*id)).collect::<Result<Vec<_>, _>>())
                 .await
@@ -137,9 +135,9 @@ impl Delivery<'_> {
         }
         let cached = Box::pin(self.export_cache(exported.is_ok())).await;
         if !is_kept {
-            all.retain(|id| !known.contains(id));
+            built_images.retain(|id| !earlier_images.contains(id));
             let with_named = false;
-            let pruned = store.remove_unused(with_named, move |id| all.contains(id)).await;
+            let pruned = store.remove_unused(with_named, move |id| built_images.contains(id)).await;
             pruned.map_err(|error| error.message)?;
         }
         exported.and(cached)?;
@@ -152,7 +150,7 @@ impl Delivery<'_> {
     }
 
     async fn export(&self, image: ImageId, pushed: &mut Option<Digest>) -> Result<(), String> {
-        let all = self.built.images();
+        let built_images = self.built.images();
         for (number, output) in self.outputs.iter().enumerate() {
             let mut names = names(output)?;
             if let Some(session) = &self.caller.session
@@ -162,8 +160,7 @@ impl Delivery<'_> {
                 continue;
             }
             if names.is_empty() {
-                // With `POST /build`, the names are parameters of the request instead of the
-                // output.
+                // `POST /build` has the names in its parameters instead of in the output.
                 names.clone_from(&self.options.request.names);
             }
             self.print(format!("writing image {image}\n")).await;
@@ -171,14 +168,14 @@ impl Delivery<'_> {
                 self.print(format!("naming to {}\n", name.canonical())).await;
                 if pushes(output) {
                     self.print(format!("pushing {}\n", name.canonical())).await;
-                    *pushed = Some(self.push(name, &all).await?);
+                    *pushed = Some(self.push(name, &built_images).await?);
                 }
             }
         }
         Ok(())
     }
 
-    /// Removes the image with the cache from this node, after uploading it if the build is `successful`.
+    /// Pushes the cache image if the build was `successful`, then removes it from this node.
     async fn export_cache(&self, successful: bool) -> Result<(), String> {
         let (Some(cache), Some(CacheTarget::Image(Some(name)))) =
             (self.built.cache, &self.options.request.cache_to)
@@ -191,14 +188,15 @@ impl Delivery<'_> {
             let title = "exporting cache to registry".to_owned();
             result = step(&self.caller.events, CACHE_STEP, title, pushing).await;
         }
-        // Another build may have removed the same image.
-        drop(self.api.machine.images.remove(cache.to_string(), true).await);
+        let force = true;
+        // Errors are ignored, because another build may have removed the same image.
+        drop(self.api.machine.images.remove(cache.to_string(), force).await);
         if self.options.ignores_cache_errors { Ok(()) } else { result }
     }
 
     async fn push(&self, name: &Reference, images: &[ImageId]) -> Result<Digest, String> {
         let credentials = match self.options.request.credentials.get(name.domain()) {
-            Some(given) => Some(given.clone()),
+            Some(from_request) => Some(from_request.clone()),
             None => self.caller.credentials(name.domain()).await?,
         };
         let store = &self.api.machine.images;

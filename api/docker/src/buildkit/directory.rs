@@ -24,14 +24,15 @@ use worker_api::builds::{ContextFile, FileChunk, FileKind};
 use super::messages::{Packet, Stat};
 use super::session::Session;
 
-/// Maximum size of the list of files in bytes, with [`FILE_BYTES`] for each besides its names.
+/// Maximum size of the list of files. Each file counts with its paths and [`OVERHEAD_BYTES`].
 const LIST_BYTES_MAX: usize = 256 << 20;
-const FILE_BYTES: usize = 100;
-/// Clients send several files at the same time, and builds read one after the other. So files are only
-/// requested ahead up to this number and size.
+/// Estimated memory of a list entry or a queued chunk, besides its content.
+const OVERHEAD_BYTES: usize = 100;
+/// Clients interleave the requested files, but the builder reads them in order, so later ones are
+/// buffered. These limits bound the number and size of the files that are requested ahead.
 const AHEAD_FILES_MAX: usize = 256;
 const AHEAD_BYTES_MAX: u64 = 8 << 20;
-/// Maximum size of the chunks that wait, because files can grow after they were listed.
+/// Maximum size of the buffered chunks. Files that grow after the listing exceed the limit above.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 /// Maximum size of a Dockerfile or `.dockerignore` file in bytes.
 const TEXT_BYTES_MAX: usize = 8 << 20;
@@ -62,10 +63,10 @@ impl Directory {
         let mut listed = vec![];
         let mut bytes = 0;
         for id in 0.. {
-            let Some(stat) = directory.next(Packet::STAT).await?.stat else {
+            let Some(stat) = directory.receive(Packet::STAT).await?.stat else {
                 break;
             };
-            bytes += FILE_BYTES + stat.path.len() + stat.link.len();
+            bytes += OVERHEAD_BYTES + stat.path.len() + stat.link.len();
             if bytes > LIST_BYTES_MAX {
                 return Err("the context has too many files: add a .dockerignore file".to_owned());
             }
@@ -85,7 +86,7 @@ impl Directory {
         path: &str,
     ) -> Result<Option<Vec<u8>>, String> {
         let (mut directory, listed) = Self::list(session, name, &[("followpaths", path)]).await?;
-        // With a link, the list also has its target.
+        // If `path` is a symbolic link, the list also has its target, which is the file to read.
         let is_file = |file: &ContextFile| matches!(file.kind, FileKind::File { .. });
         let is_directory =
             |file: &ContextFile| file.path == path && file.kind == FileKind::Directory;
@@ -98,7 +99,7 @@ impl Directory {
         directory.request(Packet::REQUEST, id);
         let mut text = vec![];
         loop {
-            let data = directory.next(Packet::DATA).await?.data;
+            let data = directory.receive(Packet::DATA).await?.data;
             if data.is_empty() {
                 return Ok(Some(text));
             }
@@ -109,7 +110,8 @@ impl Directory {
         }
     }
 
-    /// Passes the content of files on in this order. They are selected by their position in the list.
+    /// Sends the content of files to `chunks`, in the order of `numbers`: their positions in the
+    /// list.
     pub(crate) async fn read(
         mut self,
         numbers: Vec<u32>,
@@ -132,7 +134,7 @@ impl Directory {
             }
             loop {
                 if let Some(data) = waiting.get_mut(id).and_then(VecDeque::pop_front) {
-                    waiting_bytes -= FILE_BYTES + data.len();
+                    waiting_bytes -= OVERHEAD_BYTES + data.len();
                     let is_last = data.is_empty();
                     let sent = chunks.send(Ok(FileChunk { file, data, is_last })).await;
                     sent.map_err(|_| "the build has ended")?;
@@ -141,8 +143,8 @@ impl Directory {
                     }
                     continue;
                 }
-                let packet = self.next(Packet::DATA).await?;
-                waiting_bytes += FILE_BYTES + packet.data.len();
+                let packet = self.receive(Packet::DATA).await?;
+                waiting_bytes += OVERHEAD_BYTES + packet.data.len();
                 if waiting_bytes > WAITING_BYTES_MAX {
                     return Err("files of the context grow during the build".to_owned());
                 }
@@ -163,7 +165,7 @@ impl Directory {
         drop(self.requests.unbounded_send(Packet::new(kind, id)));
     }
 
-    async fn next(&mut self, kind: i32) -> Result<Packet, String> {
+    async fn receive(&mut self, kind: i32) -> Result<Packet, String> {
         match self.packets.message().await.map_err(|status| reason(&status))? {
             Some(packet) if packet.kind == kind => Ok(packet),
             Some(packet) if packet.kind == Packet::ERROR => {
@@ -201,7 +203,7 @@ fn context_file(stat: Stat) -> Option<ContextFile> {
         kind,
         mode: special.fold(stat.mode & 0o777, |mode, (_, linux)| mode | linux),
         modified_ns: u64::try_from(stat.modified_ns).unwrap_or_default(),
-        // The protocol has no time of the last change, so each build transfers all files.
+        // The protocol has no ctime to detect changes, so each build transfers all files.
         changed_ns: 0,
         inode,
     })

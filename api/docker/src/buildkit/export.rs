@@ -20,11 +20,12 @@ use super::session::Session;
 use crate::api::Parts;
 
 const CALL: &str = "/moby.filesync.v1.FileSend/DiffCopy";
-const OUTPUT: &str = "buildkit-attachable-exporter-id";
-/// Size of a chunk in bytes.
+/// Header with the position of the output in the client's list.
+const OUTPUT_HEADER: &str = "buildkit-attachable-exporter-id";
 const CHUNK_BYTES: u64 = 256 << 10;
 
-/// Sends the output with this number and kind: the files as a directory or an archive, or the image with `names`.
+/// Sends output `number`. The kinds `local` and `tar` are the files of the image, as a directory
+/// and as an archive; `oci` and `docker` are an image archive with `names`.
 pub(super) async fn send(
     api: &Parts,
     session: &Session,
@@ -74,22 +75,24 @@ async fn send_archive(session: &Session, number: &str, archive: Arc<File>) -> Re
         }
         Ok(())
     };
-    let calling =
-        async { session.call::<_, ()>(CALL, &[(OUTPUT, number)], messages).await?.message().await };
+    let calling = async {
+        session.call::<_, ()>(CALL, &[(OUTPUT_HEADER, number)], messages).await?.message().await
+    };
     tokio::try_join!(sending, calling).map(drop)
 }
 
 async fn send_directory(session: &Session, number: &str, archive: Arc<File>) -> Result<(), Status> {
     let listed = Arc::clone(&archive);
-    let files = blocking(move || list(&listed)).await?;
+    let files = blocking(move || index_archive(&listed)).await?;
     let (mut sender, packets) = mpsc::channel(1);
+    // As in [`super::directory`], a STAT packet without a file ends the list.
     let stats: Vec<_> = files
         .iter()
         .map(|(stat, _)| Some(stat.clone()))
         .chain([None])
         .map(|stat| Packet { stat, ..Packet::default() })
         .collect();
-    let headers = [(OUTPUT, number)];
+    let headers = [(OUTPUT_HEADER, number)];
     let mut requests = session.call(CALL, &headers, stream::iter(stats).chain(packets)).await?;
     // Failures to send are ignored, because the call itself reports why it has ended.
     while let Some(Packet { kind, id, data, .. }) = requests.message().await? {
@@ -134,20 +137,20 @@ fn chunks(
     chunks.boxed()
 }
 
-/// The files of an archive with the positions of their content, in the order that clients require. Devices and
-/// pipes are left out. Blocks.
-fn list(mut archive: &File) -> io::Result<Vec<(Stat, u64)>> {
+/// The files of an archive with the offsets of their content, sorted by path components as clients
+/// require. Devices and pipes are left out. Blocks.
+fn index_archive(mut archive: &File) -> io::Result<Vec<(Stat, u64)>> {
     archive.rewind()?;
-    let names = |path: &[u8]| -> Vec<String> {
+    let components = |path: &[u8]| -> Vec<String> {
         let path = String::from_utf8_lossy(path);
-        let names = path.split('/').filter(|name| !matches!(*name, "" | "."));
-        names.map(str::to_owned).collect()
+        let components = path.split('/').filter(|name| !matches!(*name, "" | "."));
+        components.map(str::to_owned).collect()
     };
     let mut files: BTreeMap<Vec<String>, (Stat, u64)> = BTreeMap::new();
     for entry in tar::Archive::new(BufReader::new(archive)).entries_with_seek()? {
         let entry = entry?;
         let header = entry.header();
-        let path = names(&entry.path_bytes());
+        let path = components(&entry.path_bytes());
         let link = entry.link_name_bytes().unwrap_or_default();
         let mode = header.mode()?;
         let special = Stat::SPECIAL.iter().filter(|(_, linux)| mode & linux != 0);
@@ -159,7 +162,7 @@ fn list(mut archive: &File) -> io::Result<Vec<(Stat, u64)>> {
             link: String::new(),
         };
         let mut start = entry.raw_file_position();
-        match (header.entry_type(), files.get(&names(&link))) {
+        match (header.entry_type(), files.get(&components(&link))) {
             _ if path.is_empty() => continue,
             (EntryType::Regular, _) => {}
             (EntryType::Directory, _) => stat.mode |= Stat::DIRECTORY,
@@ -167,9 +170,10 @@ fn list(mut archive: &File) -> io::Result<Vec<(Stat, u64)>> {
                 stat.mode |= Stat::SYMLINK;
                 stat.link = String::from_utf8_lossy(&link).into_owned();
             }
-            (EntryType::Link, Some((first, content))) => {
-                stat = Stat { path: stat.path, ..first.clone() };
-                start = *content;
+            // A hard link is exported as a copy of its target.
+            (EntryType::Link, Some((target, target_start))) => {
+                stat = Stat { path: stat.path, ..target.clone() };
+                start = *target_start;
             }
             _ => continue,
         }

@@ -19,7 +19,7 @@ use crate::api::Parts;
 
 /// Maximum number of events that wait for the client.
 pub(crate) const EVENTS_MAX: usize = 64;
-/// Numbers of the steps before and after those of the builder.
+/// Numbers of the progress steps that this front end adds, far above those of the builder.
 pub(super) const LOAD_STEP: u32 = u32::MAX - 1;
 pub(super) const EXPORT_STEP: u32 = u32::MAX;
 pub(super) const CACHE_STEP: u32 = u32::MAX - 2;
@@ -30,11 +30,11 @@ pub(crate) struct Job {
     /// ID of the client's session, or empty.
     pub(crate) session: String,
     pub(crate) archive: Option<Archive>,
-    /// Where the result goes. Without any, only the cache has it.
+    /// The destinations of the result. Without any, the build only fills the cache.
     pub(crate) outputs: Vec<Typed>,
 }
 
-/// The end of a build.
+/// The result of a build, with the Dockerfile from which clients print excerpts.
 pub(crate) struct Outcome {
     pub(crate) dockerfile_name: String,
     pub(crate) dockerfile: Vec<u8>,
@@ -96,7 +96,7 @@ impl Job {
             step(&events, LOAD_STEP, title, self.load(&session, caller)).await?;
             caller.session = Some(session);
         }
-        let known: BTreeSet<ImageId> = api.machine.images.ids().into_iter().collect();
+        let earlier_images: BTreeSet<ImageId> = api.machine.images.ids().into_iter().collect();
         let request = self.options.request.clone();
         let built = api.builder()?.build(request, &*caller).await?;
         let delivery = Delivery {
@@ -106,7 +106,7 @@ impl Job {
             outputs: &self.outputs,
             built,
         };
-        Ok(Box::pin(delivery.run(known)).await?)
+        Ok(Box::pin(delivery.run(earlier_images)).await?)
     }
 
     /// Gets the Dockerfile and its `.dockerignore` file, or the archive that has them.
@@ -131,6 +131,7 @@ impl Job {
         request.dockerfile = text.ok_or_else(missing)?;
         caller.state.lock().dockerfile.clone_from(&request.dockerfile);
         if request.context == builder::ContextSource::Files {
+            // `<Dockerfile>.dockerignore` takes precedence over the file in the main context.
             let mut ignore =
                 Directory::text(session, directory, &format!("{path}{IGNORE}")).await?;
             if ignore.is_none() {
@@ -143,7 +144,7 @@ impl Job {
     }
 }
 
-/// Reports the start and the end of work.
+/// Runs `work`, and reports it to the client as a step with this number and title.
 pub(super) async fn step(
     events: &mpsc::Sender<Event>,
     number: u32,

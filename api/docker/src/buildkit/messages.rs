@@ -7,7 +7,7 @@ use prost::Message;
 
 pub(crate) type Attributes = BTreeMap<String, String>;
 
-/// A message with one text: the ID of a build or secret, or the host of a registry.
+/// Any message whose first field is a string, such as an ID, a host, a digest or a URL.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Name {
     #[prost(string, tag = "1")]
@@ -68,7 +68,7 @@ pub(crate) struct SolveRequest {
     pub(crate) exporter_attributes: Attributes,
     #[prost(string, tag = "5")]
     pub(crate) session: String,
-    /// Empty if the client selects it with `LLBBridge/Solve`.
+    /// Empty if the client selects the frontend later, with `LLBBridge/Solve`.
     #[prost(string, tag = "6")]
     pub(crate) frontend: String,
     #[prost(btree_map = "string, string", tag = "7")]
@@ -89,7 +89,7 @@ pub(crate) struct CacheOptions {
     pub(crate) exports: Vec<Typed>,
 }
 
-/// An exporter or a cache.
+/// An exporter or a cache backend: its type, such as `registry`, and its options.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Typed {
     #[prost(string, tag = "1")]
@@ -244,7 +244,7 @@ pub(crate) struct Log {
     pub(crate) vertex: String,
     #[prost(message, optional, tag = "2")]
     pub(crate) time: Option<Time>,
-    /// The file descriptor.
+    /// 1 for standard output, 2 for standard error.
     #[prost(int64, tag = "3")]
     pub(crate) stream: i64,
     #[prost(bytes = "vec", tag = "4")]
@@ -308,10 +308,10 @@ pub(crate) struct Packet {
 }
 
 impl Packet {
-    /// A file of the list; without one, its end.
+    /// Describes one file of the list. A packet without `stat` ends the list.
     pub(crate) const STAT: i32 = 0;
     pub(crate) const REQUEST: i32 = 1;
-    /// A part of a file; without data, its end.
+    /// Carries a part of a file. A packet without `data` ends the file.
     pub(crate) const DATA: i32 = 2;
     pub(crate) const FINISH: i32 = 3;
     pub(crate) const ERROR: i32 = 4;
@@ -339,9 +339,9 @@ pub(crate) struct Stat {
 impl Stat {
     pub(crate) const DIRECTORY: u32 = 1 << 31;
     pub(crate) const SYMLINK: u32 = 1 << 27;
-    /// The bits of all types.
+    /// Go's `fs.ModeType`: the mask of all bits for file types.
     pub(crate) const TYPE: u32 = 0x8f28_0000;
-    /// Set-user-ID, set-group-ID and the sticky bit, in Go and in Linux.
+    /// Set-user-ID, set-group-ID and the sticky bit, each as (Go's bit, Linux's bit).
     pub(crate) const SPECIAL: [(u32, u32); 3] =
         [(1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000)];
 }

@@ -31,11 +31,11 @@ pub(crate) struct Options {
     pub(crate) request: BuildRequest,
     /// The client's directory with the Dockerfile; `None` if it is in an archive or a repository.
     pub(super) dockerfile_directory: Option<String>,
-    /// The client's names of the directories of contexts.
+    /// The client's directory for each context name. The main context has an empty name.
     pub(super) directories: BTreeMap<String, String>,
     /// Path of the archive that the session provides.
     pub(super) upload: Option<String>,
-    /// Contexts that are results of other builds, with the names of these inputs.
+    /// The frontend input for each named context that is the result of another build.
     pub(super) inputs: BTreeMap<String, String>,
     /// Whether the build succeeds although its cache cannot be exported.
     pub(super) ignores_cache_errors: bool,
@@ -48,9 +48,11 @@ impl Options {
         "Dockerfile".clone_into(&mut options.request.dockerfile_path);
         options.directories.insert(String::new(), "context".to_owned());
         for (key, value) in attributes {
-            let is_meant = |name: &str| key == name || name.ends_with(':') && key.starts_with(name);
-            let refused = REFUSED.iter().find(|(name, _)| is_meant(name));
+            let matches_key =
+                |name: &str| key == name || name.ends_with(':') && key.starts_with(name);
+            let refused = REFUSED.iter().find(|(name, _)| matches_key(name));
             let applied = match refused {
+                // Explicitly disabling a refused feature, as `--sbom=false` does, is allowed.
                 Some(_) if value.contains("disabled=true") => Ok(()),
                 Some((_, reason)) => Err(format!("not supported: {reason}")),
                 None => options.apply(key, value),
@@ -61,11 +63,12 @@ impl Options {
             options.dockerfile_directory.get_or_insert_with(|| "dockerfile".to_owned());
         }
         let resources = &mut options.request.resources;
+        // A CPU period without a quota sets no limit.
         resources.cpu = resources.cpu.filter(|cpu| cpu.quota_us > 0);
         Ok(options)
     }
 
-    /// The context is an archive that does not come from the session.
+    /// Takes the context from an archive in the request body instead of from the session.
     pub(crate) fn with_archive(mut self) -> Self {
         self.request.context = ContextSource::Archive;
         self.dockerfile_directory = None;
@@ -142,7 +145,7 @@ impl Options {
                 request.ulimits = list().map(syntax::ulimit::ulimit).collect::<Result<_, _>>()?
             }
             ("shm-size", "") => request.shm_bytes = Some(number(value)?),
-            (key, _) => limit(request, key, value)?,
+            (key, _) => set_resource_limit(request, key, value)?,
         }
         Ok(())
     }
@@ -156,7 +159,7 @@ impl Options {
             Some(("docker-image", image)) => {
                 NamedContext::Image(image.trim_start_matches('/').to_owned())
             }
-            // A check needs no files, and a build replaces the context with an image.
+            // `Files` is a placeholder: `use_target` replaces it, and a lint check reads no files.
             Some(("input" | "target", input)) => {
                 self.inputs.insert(name.to_owned(), input.to_owned());
                 NamedContext::Files
@@ -173,8 +176,8 @@ impl Options {
     }
 }
 
-/// Sets a limit of the programs, if the key is one.
-fn limit(request: &mut BuildRequest, key: &str, value: &str) -> Result<(), String> {
+/// Applies an option that limits the resources of `RUN` steps, and ignores any other key.
+fn set_resource_limit(request: &mut BuildRequest, key: &str, value: &str) -> Result<(), String> {
     let resources = &mut request.resources;
     let no_quota = CpuQuota { quota_us: 0, period_us: CPU_PERIOD_US };
     match key {
@@ -223,7 +226,7 @@ fn cache_source(cache: &Typed) -> Result<Option<CacheSource>, String> {
     }
 }
 
-/// Like a missing image, one with an invalid name is no error.
+/// `None` for an invalid name: like a missing cache image, it does not fail the build.
 fn cache_image(name: &str) -> Option<CacheSource> {
     name.parse().ok().map(CacheSource::Image)
 }

@@ -26,7 +26,7 @@ use super::messages::{CredentialsResponse, Data, Name};
 
 /// How long a build waits for its session, which clients open at the same time.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Bytes that a client may send ahead, for one call and for all.
+/// HTTP/2 flow control windows for one call and for the whole connection.
 const CALL_WINDOW_BYTES: u32 = 2 << 20;
 const SESSION_WINDOW_BYTES: u32 = 16 << 20;
 
@@ -70,7 +70,7 @@ impl Sessions {
 pub(crate) struct Session(SendRequest<Body>);
 
 impl Session {
-    /// Starts a call. Those with a single message are streams as well.
+    /// Starts a call as a bidirectional stream, which on the wire also covers unary calls.
     pub(crate) async fn call<Sent: Message + 'static, Received: Message + Default + 'static>(
         &self,
         path: &'static str,
@@ -88,7 +88,7 @@ impl Session {
         Ok(grpc.streaming(request, path, codec).await?.into_inner())
     }
 
-    /// Asks for something by its name; `None` if the client does not have it.
+    /// Makes a unary call for the object with this name; `None` if the client does not have it.
     async fn request<Received: Message + Default + 'static>(
         &self,
         path: &'static str,
@@ -152,7 +152,8 @@ impl Session {
     }
 }
 
-/// Headers only have ASCII. If one value of a key has more, all are encoded, and another header says so.
+/// Converts headers to gRPC metadata, which only allows printable ASCII. If a value has other
+/// characters, all values of its key are URL-encoded, and `<key>-encoded` is set.
 fn metadata(headers: &[(&'static str, &str)]) -> MetadataMap {
     let is_plain = |value: &str| value.bytes().all(|byte| (b' '..=b'~').contains(&byte));
     let encoded: BTreeSet<&str> =

@@ -9,10 +9,15 @@ use worker_api::builds::{Event, StepState};
 use super::job::LOAD_STEP;
 use super::messages::{Log, StatusResponse, Time, Vertex, Warning};
 
+const STDOUT: i64 = 1;
+const STDERR: i64 = 2;
+
 /// The steps of one build.
 pub(crate) struct Steps {
-    /// Clients merge the steps of all their builds by digest.
+    /// ID of the build. Clients merge the steps of all builds by digest, so each digest includes
+    /// it.
     build: String,
+    /// The start time of each step, which every later message about the step repeats.
     started: BTreeMap<u32, Time>,
 }
 
@@ -44,7 +49,7 @@ impl Steps {
             Event::Output { step, is_error, bytes } => status.logs.push(Log {
                 vertex: self.digest(step),
                 time: Some(now),
-                stream: if is_error { 2 } else { 1 },
+                stream: if is_error { STDERR } else { STDOUT },
                 data: bytes,
             }),
             Event::Warnings(warnings) => {

@@ -1,7 +1,7 @@
-//! Targets of `bake` that are contexts of others. No I/O.
+//! Targets of `docker buildx bake` that other targets use as build contexts. No I/O.
 //!
-//! A client asks for the graph of the first build, and sends it back as an input of the second. The graph here
-//! has a single source, whose URL has the ID of the build.
+//! A client requests the LLB graph of the first build, and sends it back as an input of the second.
+//! This daemon returns a placeholder graph with one source, whose URL has the ID of the build.
 
 use oci::Digest;
 use prost::Message as _;

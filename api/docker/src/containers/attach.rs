@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tonic::Code;
 use types::logs::LogOptions;
 
-use super::change::here;
+use super::change::containers_if_here;
 use super::lookup::Target;
 use super::observe::log_parts;
 use super::session::{self, End, Session, Streams};
@@ -37,7 +37,7 @@ pub(crate) async fn attach(mut request: Request) -> Answer {
     };
     let with_logs = query.flag("logs");
     let is_followed = query.flag("stream");
-    // The program can end before a client asks for all of its output.
+    // A container can exit before the client attaches. Its logs are then all of its output.
     if !is_followed || with_logs && described.state.status == "exited" {
         return earlier_output(request, &target, &streams, with_logs).await;
     }
@@ -56,7 +56,8 @@ pub(crate) async fn attach(mut request: Request) -> Answer {
     let mut session = open(&target, start).await?;
     Ok(hijack(slot, request, streams.is_framed, |mut client| async move {
         let end = session.connect(&mut client, &streams, sizes).await;
-        // Clients learn from their other requests why a container has not started.
+        // `Aborted` means that the container failed to start or was removed. Clients get that error
+        // from their start or wait request, so it is not shown twice.
         if let End::Failed(status) = &end
             && status.code() != Code::Aborted
         {
@@ -67,6 +68,7 @@ pub(crate) async fn attach(mut request: Request) -> Answer {
         } else {
             drop(session);
         }
+        // Until here, this sender has kept the terminal's entry in `terminals` from being pruned.
         drop(size);
         client.close().await;
     }))
@@ -105,23 +107,24 @@ async fn earlier_output(
 
 pub(crate) async fn resize(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
-    let new = session::terminal_size(&request.query)?;
+    let new_size = session::terminal_size(&request.query)?;
     let described = target.describe().await?;
     described.check_running()?;
     let api = &request.api;
     let size = api.containers.terminals.of(target.id, &api.machine.containers);
-    size.send_replace(Some(new));
+    size.send_replace(Some(new_size));
+    // An attached session forwards the new size itself. Without one, it is applied here.
     if described.config.tty && size.receiver_count() == 0 {
-        if let Ok(containers) = here(&target).await {
+        if let Ok(containers) = containers_if_here(&target).await {
             let key = target.id.as_str();
-            containers.resize(key, new.rows, new.columns).await?;
+            containers.resize(key, new_size.rows, new_size.columns).await?;
         } else {
-            // Only attached clients reach a terminal on another node.
-            let start = StartAttach { terminal: Some(new), ..StartAttach::default() };
+            // A terminal on another node can only be resized by attaching to it briefly.
+            let start = StartAttach { terminal: Some(new_size), ..StartAttach::default() };
             open(&target, start).await?;
         }
     }
-    let size = [("height", new.rows.to_string()), ("width", new.columns.to_string())];
+    let size = [("height", new_size.rows.to_string()), ("width", new_size.columns.to_string())];
     target.report("resize", &size).await;
     Ok(empty(StatusCode::OK))
 }

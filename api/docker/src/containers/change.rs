@@ -29,16 +29,17 @@ pub(crate) async fn start(mut request: Request) -> Answer {
         return Err(Error::invalid(problem));
     }
     parameters::check(&request)?;
+    // The keys are only validated: a start attaches no client.
     session::detach_keys(request.query.get("detachKeys"))?;
     let target = Target::of(&mut request).await?;
-    changed_if(target.containers().start(target.own_key()?).await?)
+    changed_if(target.containers().start(target.local_key()?).await?)
 }
 
 pub(crate) async fn stop(mut request: Request) -> Answer {
     let options = stop_options(&request.query)?;
     let target = Target::of(&mut request).await?;
     if target.local.is_some() {
-        return changed_if(target.containers().stop(target.own_key()?, options).await?);
+        return changed_if(target.containers().stop(target.local_key()?, options).await?);
     }
     let stop = StopRequest {
         signal: options.signal.map(Signal::number),
@@ -47,13 +48,13 @@ pub(crate) async fn stop(mut request: Request) -> Answer {
             .map(|grace| u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX)),
     };
     let stopped = target.client().stop(stop).await;
-    changed_if(stopped.map_err(|status| refusal(&target, status))?.was_running)
+    changed_if(stopped.map_err(|status| task_signal_error(&target, status))?.was_running)
 }
 
 pub(crate) async fn restart(mut request: Request) -> Answer {
     let options = stop_options(&request.query)?;
     let target = Target::of(&mut request).await?;
-    target.containers().restart(target.own_key()?, options).await?;
+    target.containers().restart(target.local_key()?, options).await?;
     changed()
 }
 
@@ -61,69 +62,72 @@ pub(crate) async fn kill(mut request: Request) -> Answer {
     let signal = signal(&request.query)?.unwrap_or(Signal::KILL);
     let target = Target::of(&mut request).await?;
     if target.local.is_some() {
-        target.containers().kill(target.own_key()?, signal).await?;
+        target.containers().kill(target.local_key()?, signal).await?;
         return changed();
     }
     let kill = KillRequest { signal: signal.number() };
-    target.client().kill(kill).await.map_err(|status| refusal(&target, status))?;
+    target.client().kill(kill).await.map_err(|status| task_signal_error(&target, status))?;
     changed()
 }
 
-/// The error of a signal to a task. Nodes of earlier versions deny these RPCs, because they have no rule for them.
-fn refusal(target: &Target, status: Status) -> Error {
+/// The error of stopping or killing a task. Nodes of earlier versions have no authorization rule
+/// for these RPCs and deny them, so the message advises calling that node directly.
+fn task_signal_error(target: &Target, status: Status) -> Error {
     let mut error = Error::from(status);
     if error.status == StatusCode::FORBIDDEN {
-        error.message = format!("{}: {}", elsewhere(target), error.message);
+        error.message = format!("{}: {}", other_node_message(target), error.message);
     }
     error
 }
 
-fn elsewhere(target: &Target) -> String {
+fn other_node_message(target: &Target) -> String {
     format!("container {} is on another node: send this request there", target.key)
 }
 
 /// The containers of this machine, if the target is one of them.
-pub(super) async fn here(target: &Target) -> Result<&Containers, Error> {
+pub(super) async fn containers_if_here(target: &Target) -> Result<&Containers, Error> {
     let containers = target.containers();
     match containers.find(target.id.as_str()).await? {
         Some(_) => Ok(containers),
-        None => Err(Error::conflict(elsewhere(target))),
+        None => Err(Error::conflict(other_node_message(target))),
     }
 }
 
 pub(crate) async fn pause(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
-    target.containers().pause(target.own_key()?, true).await?;
+    let is_paused = true;
+    target.containers().pause(target.local_key()?, is_paused).await?;
     changed()
 }
 
 pub(crate) async fn unpause(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
-    target.containers().pause(target.own_key()?, false).await?;
+    let is_paused = false;
+    target.containers().pause(target.local_key()?, is_paused).await?;
     changed()
 }
 
 pub(crate) async fn rename(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     let name = request.query.get("name");
-    target.containers().rename(target.own_key()?, name).await?;
+    target.containers().rename(target.local_key()?, name).await?;
     changed()
 }
 
 pub(crate) async fn update(mut request: Request) -> Answer {
     let object = request.object().await?;
     let warnings = refused::warnings(&object, "");
-    let mut new: HostConfig = refused::decode(object, refused::CONTAINER_UPDATE)?;
-    let restart = new.restart()?;
+    let mut host_config: HostConfig = refused::decode(object, refused::CONTAINER_UPDATE)?;
+    let restart = host_config.restart()?;
     let target = Target::of(&mut request).await?;
     let local = target.containers();
-    let key = target.own_key()?;
-    let before = local.get_local(key)?;
-    let requested = new.continue_from(&before.spec);
-    let mut resources = before.spec.task.resources.clone();
-    new.apply_resources(&mut resources)?;
+    let key = target.local_key()?;
+    let container = local.get_local(key)?;
+    let requested = host_config.continue_from(&container.spec);
+    let mut resources = container.spec.task.resources.clone();
+    host_config.apply_resources(&mut resources)?;
     control_api::validate::resources(&resources)?;
-    let limits = (resources, new.cpu_period_us());
+    let limits = (resources, host_config.cpu_period_us());
     local.update(key, restart, move |stored, period| (*stored, *period) = limits).await?;
     if !requested.is_empty() {
         local.note_requested(key, requested).await?;
@@ -145,7 +149,7 @@ pub(crate) async fn remove(mut request: Request) -> Answer {
             target.key
         )));
     }
-    target.containers().remove(target.own_key()?, force, with_volumes).await?;
+    target.containers().remove(target.local_key()?, force, with_volumes).await?;
     changed()
 }
 

@@ -40,11 +40,12 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     Ok(json_response(StatusCode::CREATED, &answer))
 }
 
-/// Checks the platform of the image, and takes its command if requested.
+/// Checks that the image has the requested platform. With `keeps_cmd`, also copies its `Cmd` into
+/// the spec, for a request that only clears the entrypoint.
 async fn compare_with_image(
     api: &Parts,
     spec: &mut LocalSpec,
-    wanted: &str,
+    requested_platform: &str,
     keeps_cmd: bool,
 ) -> Result<(), Error> {
     let name = spec.task.container.image.to_string();
@@ -55,15 +56,15 @@ async fn compare_with_image(
     if keeps_cmd {
         Arc::make_mut(&mut spec.task).container.args = image.config.cmd;
     }
-    if wanted.split('/').count() > 3 {
-        let problem = format!("{wanted:?} must be OS/ARCHITECTURE[/VARIANT]");
+    if requested_platform.split('/').count() > 3 {
+        let problem = format!("{requested_platform:?} must be OS/ARCHITECTURE[/VARIANT]");
         return Err(Error::field("platform", problem));
     }
-    let mut parts = wanted.split('/');
-    let own = Platform::current().architecture;
+    let mut parts = requested_platform.split('/');
+    let own_architecture = Platform::current().architecture;
     let (os, architecture) = match (parts.next().unwrap_or_default(), parts.next()) {
         ("", _) => return Ok(()),
-        ("linux", None) => ("linux", own.as_str()),
+        ("linux", None) => ("linux", own_architecture.as_str()),
         (architecture, None) => ("linux", architecture),
         (os, Some(architecture)) => (os, architecture),
     };
@@ -76,7 +77,7 @@ async fn compare_with_image(
         // After this error, clients pull the image for the requested platform.
         Err(Error::not_found(format!(
             "image with reference {name} was found but its platform (linux/{}) does not match the specified \
-             platform ({wanted})",
+             platform ({requested_platform})",
             image.architecture
         )))
     }

@@ -21,7 +21,7 @@ use tonic::Status;
 use tonic::metadata::MetadataValue;
 use types::container_spec::Variable;
 
-use super::change::here;
+use super::change::containers_if_here;
 use super::lookup::Target;
 use super::session::{self, End, Session, Streams};
 use crate::Error;
@@ -39,10 +39,10 @@ const NOT_FOUND: i32 = 127;
 
 fn find(request: &Request) -> Result<Arc<Exec>, Error> {
     let found = request.api.containers.execs.get(request.key());
-    found.ok_or_else(|| unknown(request))
+    found.ok_or_else(|| no_such_exec(request))
 }
 
-fn unknown(request: &Request) -> Error {
+fn no_such_exec(request: &Request) -> Error {
     Error::not_found(format!("No such exec instance: {}", request.key()))
 }
 
@@ -60,8 +60,8 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     let described = target.describe().await?;
     described.check_running()?;
     described.check_awake()?;
-    // Other nodes only look for the user when the program starts.
-    if let Ok(containers) = here(&target).await {
+    // An unknown user is rejected now on this node. Other nodes only report it at the start.
+    if let Ok(containers) = containers_if_here(&target).await {
         containers.check_user(target.id.as_str(), &config.user).await?;
     }
     let id = request.api.containers.execs.add(Exec {
@@ -97,7 +97,7 @@ pub(crate) async fn start(mut request: Request) -> Answer {
     let slot = api.containers.reserve()?;
     let run = Run::begin(exec)?;
     if let Some(size) = session::console_size(start.console_size) {
-        run.0.size.send_replace(Some(size));
+        run.exec.size.send_replace(Some(size));
     }
     if start.detach {
         let session = run.open(&target, streams.stdin).await?;
@@ -111,26 +111,28 @@ pub(crate) async fn start(mut request: Request) -> Answer {
 }
 
 /// The run of a program, which has failed if it is dropped without a result.
-struct Run(Arc<Exec>);
+struct Run {
+    exec: Arc<Exec>,
+}
 
 impl Run {
     fn begin(exec: Arc<Exec>) -> Result<Self, Error> {
-        let is_first = exec.state.send_if_modified(|state| {
-            let is_first = *state == State::Created;
-            if is_first {
+        let was_created = exec.state.send_if_modified(|state| {
+            let was_created = *state == State::Created;
+            if was_created {
                 *state = State::Running;
             }
-            is_first
+            was_created
         });
-        if is_first {
-            Ok(Self(exec))
+        if was_created {
+            Ok(Self { exec })
         } else {
             Err(Error::conflict(format!("exec command {} has already run", exec.id)))
         }
     }
 
     async fn open(&self, target: &Target, has_input: bool) -> Result<Session, Status> {
-        let Exec { id, args, config, size, .. } = &*self.0;
+        let Exec { id, args, config, size, .. } = &*self.exec;
         let size = *size.borrow();
         let (requests, stream) = session::requests(Part::Start(StartExec {
             args: args.clone(),
@@ -146,13 +148,13 @@ impl Run {
         let started = target.client().with_metadata(EXEC_KEY, id).exec(stream).response().await?;
         let pid = started.metadata().get(PID_KEY);
         if let Some(pid) = pid.and_then(|pid| pid.to_str().ok()?.parse().ok()) {
-            self.0.pid.get_or_init(|| pid);
+            self.exec.pid.get_or_init(|| pid);
         }
         Ok(Session { requests, responses: started.into_inner() })
     }
 
     async fn serve(self, target: &Target, mut client: Connection, streams: &Streams) {
-        let size = self.0.size.subscribe();
+        let size = self.exec.size.subscribe();
         let ended = match self.open(target, streams.stdin).await {
             Ok(mut session) => match session.connect(&mut client, streams, size).await {
                 End::Exited(result) => Ok(result),
@@ -170,8 +172,8 @@ impl Run {
             Err(status) => status.message(),
         };
         if !problem.is_empty() {
-            // Clients recognize a missing program by these words.
-            let words = match &ended {
+            // Docker's clients recognize a missing program by this text.
+            let suffix = match &ended {
                 Ok(result) if result.exit_code == NOT_FOUND => {
                     ": executable file not found in $PATH"
                 }
@@ -182,24 +184,23 @@ impl Run {
                 stderr: streams.stderr && (ended.is_err() || !streams.stdout),
                 ..streams.clone()
             };
-            session::show(&mut client, &streams, &format!("exec failed: {problem}{words}")).await;
+            session::show(&mut client, &streams, &format!("exec failed: {problem}{suffix}")).await;
         }
-        // The exit code is stored before the output ends, because clients then request it only
-        // once.
+        // Clients request the exit code only once, when the output ends, so it is stored first.
         self.end(ended.ok());
         client.close().await;
     }
 
     fn end(self, result: Option<ExecResult>) {
         if let Some(result) = result {
-            self.0.state.send_replace(State::Exited(result.exit_code));
+            self.exec.state.send_replace(State::Exited(result.exit_code));
         }
     }
 }
 
 impl Drop for Run {
     fn drop(&mut self) {
-        self.0.state.send_modify(|state| {
+        self.exec.state.send_modify(|state| {
             if *state == State::Running {
                 *state = State::Exited(FAILED);
             }
@@ -221,7 +222,7 @@ pub(crate) async fn inspect(request: Request) -> Answer {
     let exec = find(&request)?;
     let container = Target::find(Arc::clone(&request.api), request.origin, exec.container.clone());
     if container.await.is_err_and(|error| error.status == http::StatusCode::NOT_FOUND) {
-        return Err(unknown(&request));
+        return Err(no_such_exec(&request));
     }
     let config = &exec.config;
     let state = *exec.state.borrow();

@@ -23,7 +23,7 @@ use tonic::Status;
 use types::Timestamp;
 use worker_api::containers::Commit;
 
-use super::change::here;
+use super::change::containers_if_here;
 use super::lookup::Target;
 use crate::request::Request;
 use crate::response::{self, Answer, empty, json as json_response, ok};
@@ -54,7 +54,8 @@ pub(crate) async fn describe(mut request: Request) -> Answer {
 
 async fn stat(target: &Target, path: String) -> Result<HeaderValue, Error> {
     let request = GetFileRequest { path };
-    let file = target.client().get_file(request).await.map_err(|status| renamed(target, status))?;
+    let file =
+        target.client().get_file(request).await.map_err(|status| error_with_key(target, status))?;
     let stat = json!({
         "name": file.name,
         "size": file.size,
@@ -65,23 +66,24 @@ async fn stat(target: &Target, path: String) -> Result<HeaderValue, Error> {
     Ok(HeaderValue::try_from(STANDARD.encode(stat.to_string())).expect("base64 is visible ASCII"))
 }
 
-/// An error of a node, with the name of the container that the client knows.
-fn renamed(target: &Target, status: Status) -> Error {
+/// Converts a node's error, and replaces the task ID in it with the key that the client used.
+fn error_with_key(target: &Target, status: Status) -> Error {
     let error = Error::from(status);
     Error::new(error.status, error.message.replace(target.id.as_str(), &target.key))
 }
 
-/// Converts `st_mode` to the bits of Go.
+/// Converts `st_mode` to Go's `fs.FileMode`.
 fn go_mode(mode: u32) -> u32 {
     let kind = match mode & 0o170_000 {
-        0o040_000 => 1 << 31,
-        0o120_000 => 1 << 27,
-        0o060_000 => 1 << 26,
-        0o020_000 => 1 << 26 | 1 << 21,
-        0o010_000 => 1 << 25,
-        0o140_000 => 1 << 24,
+        0o040_000 => 1 << 31,           // directory
+        0o120_000 => 1 << 27,           // symbolic link
+        0o060_000 => 1 << 26,           // block device
+        0o020_000 => 1 << 26 | 1 << 21, // character device
+        0o010_000 => 1 << 25,           // named pipe
+        0o140_000 => 1 << 24,           // socket
         _ => 0,
     };
+    // Set-user-ID, set-group-ID and the sticky bit, each as (Linux's bit, Go's bit).
     let special = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)]
         .into_iter()
         .filter(|(bit, _)| mode & bit != 0);
@@ -100,13 +102,14 @@ pub(crate) async fn read(mut request: Request) -> Answer {
         ..ReadFilesRequest::default()
     };
     let parts = target.client().read_files(request).await?;
-    let mut response = archive("application/x-tar", parts.map_ok(|part| part.data)).await?;
+    let mut response =
+        archive_response("application/x-tar", parts.map_ok(|part| part.data)).await?;
     response.headers_mut().insert(PATH_STAT, stat);
     Ok(response)
 }
 
-/// Waits for the first part, so that early errors have their status.
-async fn archive<E>(
+/// Streams an archive. Waits for its first part, so that an early error gets an HTTP status.
+async fn archive_response<E>(
     kind: &'static str,
     mut parts: impl Stream<Item = Result<Vec<u8>, E>> + Send + Unpin + 'static,
 ) -> Answer
@@ -122,7 +125,8 @@ where
 pub(crate) async fn write(mut request: Request) -> Answer {
     let path = path(&request)?;
     let target = Target::of(&mut request).await?;
-    // Contrary to its description, Docker keeps the owners by default, and this flag selects the container's user.
+    // Contrary to its documentation, Docker keeps the archive's owners by default, and `copyUIDGID`
+    // assigns the files to the container's user.
     let owner = if request.query.flag("copyUIDGID") {
         target.describe().await?.config.user
     } else {
@@ -135,8 +139,8 @@ pub(crate) async fn write(mut request: Request) -> Answer {
         owner,
     };
     let (parts, receiver) = mpsc::channel(1);
-    let all = stream::iter([Part::Options(options)]).chain(ReceiverStream::new(receiver));
-    let all = all.map(|part| WriteFilesRequest { part: Some(part) });
+    let messages = stream::iter([Part::Options(options)]).chain(ReceiverStream::new(receiver));
+    let messages = messages.map(|part| WriteFilesRequest { part: Some(part) });
     let mut body = request.body.into_data_stream();
     let received = async move {
         let mut is_empty = true;
@@ -152,13 +156,13 @@ pub(crate) async fn write(mut request: Request) -> Answer {
                 return Ok(());
             };
             is_empty &= data.is_empty();
-            // After an error, the client only reads the response when it has sent everything.
+            // The body is drained even after an error: clients only read the response afterwards.
             drop(parts.send(Part::Data(data.into())).await);
         }
     };
-    let written = async { Ok::<_, Error>(target.client().write_files(all).await) };
+    let written = async { Ok::<_, Error>(target.client().write_files(messages).await) };
     let ((), written) = tokio::try_join!(received, written)?;
-    written.map_err(|status| renamed(&target, status))?;
+    written.map_err(|status| error_with_key(&target, status))?;
     Ok(empty(StatusCode::OK))
 }
 
@@ -180,14 +184,14 @@ pub(crate) async fn changes(mut request: Request) -> Answer {
 
 pub(crate) async fn export(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
-    let Ok(containers) = here(&target).await else {
+    let Ok(containers) = containers_if_here(&target).await else {
         let request = ExportRequest { key: target.id.to_string() };
         let parts = target.files_client().export(request).await?;
-        return archive("application/octet-stream", parts.map_ok(|part| part.data)).await;
+        return archive_response("application/octet-stream", parts.map_ok(|part| part.data)).await;
     };
     let parts = containers.export(target.id.as_str()).await?;
     target.report("export", &[]).await;
-    archive("application/octet-stream", parts).await
+    archive_response("application/octet-stream", parts).await
 }
 
 pub(crate) async fn commit(mut request: Request) -> Answer {
@@ -211,7 +215,7 @@ pub(crate) async fn commit(mut request: Request) -> Answer {
         changes: config.into_instructions().into_iter().chain(lines).collect(),
         pause: query.get("pause").is_empty() || query.flag("pause"),
     };
-    let id = match here(&target).await {
+    let id = match containers_if_here(&target).await {
         Ok(containers) => containers.commit(target.id.as_str(), commit).await?.to_string(),
         Err(_) => commit_on_its_node(&target, commit).await?,
     };

@@ -19,6 +19,7 @@ pub(crate) async fn list(request: Request) -> Answer {
             .parse()
             .map_err(|_| Error::field("limit", format!("{text:?} is not a whole number")))?,
     };
+    // A limit of zero or less means no limit.
     let count_max = usize::try_from(limit).ok().filter(|limit| *limit > 0);
     let filters = query.filters()?;
     let selection = Selection::new(filters.as_slice(), query.flag("all"), count_max)?;

@@ -37,7 +37,7 @@ pub(super) struct Target {
     origin: Origin,
 }
 
-/// The part of a description on which other calls depend.
+/// The fields of the container's inspect document on which other calls depend.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Described {
@@ -118,18 +118,18 @@ impl Target {
     /// these objects.
     pub(super) async fn find(api: Arc<Parts>, origin: Origin, key: String) -> Result<Self, Error> {
         // As in the router, readers only reach the containers of tasks.
-        let is_local = matches!(origin.peer.caller(), Caller::Local | Caller::Operator);
-        let local = if is_local { api.machine.containers.find_local(&key)? } else { None };
+        let sees_local = matches!(origin.peer.caller(), Caller::Local | Caller::Operator);
+        let local = if sees_local { api.machine.containers.find_local(&key)? } else { None };
         let id = match &local {
             Some(found) => Some(found.id),
-            None => task(&api, key.trim_start_matches('/')).await?,
+            None => find_task(&api, key.trim_start_matches('/')).await?,
         };
         let id = id.ok_or_else(|| Error::not_found(format!("No such container: {key}")))?;
         Ok(Self { id, key, local, api, origin })
     }
 
     /// The key of a container without a service. Fails for a task, which only the managers change.
-    pub(super) fn own_key(&self) -> Result<&str, Error> {
+    pub(super) fn local_key(&self) -> Result<&str, Error> {
         match self.local {
             Some(_) => Ok(self.id.as_str()),
             None => Err(Error::conflict(format!(
@@ -189,14 +189,15 @@ impl Target {
     }
 }
 
-/// Finds a task by its name or its complete container ID, and on this machine by the start of this ID.
-async fn task(api: &Parts, key: &str) -> Result<Option<TaskId>, Error> {
+/// Finds a task by its name or full container ID, and on this machine also by an ID prefix.
+async fn find_task(api: &Parts, key: &str) -> Result<Option<TaskId>, Error> {
     let containers = &api.machine.containers;
     let cluster = api.daemon.cluster();
-    // The name of a task has dots. Clients also try names of images, which have further characters.
+    // Task names contain dots. `docker inspect` also tries image names, which can have `:/@`.
     if key.contains('.') && !key.contains([':', '/', '@']) {
-        // The managers know the latest task of a slot. Without a quorum, only this machine's are certain.
-        let confirmed = confirmed(cluster).await;
+        // The managers know the latest task of a slot, so they are consulted first. Without a
+        // quorum, a task on this machine is still found, and other names fail with that error.
+        let confirmed = confirm_state(cluster).await;
         let cluster = confirmed.as_ref().ok().and_then(Option::as_ref);
         match cluster.map(|cluster| cluster.find_container(key)) {
             Some(Ok(found)) => return Ok(found.task),
@@ -211,17 +212,18 @@ async fn task(api: &Parts, key: &str) -> Result<Option<TaskId>, Error> {
     if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Ok(None);
     }
-    let here = containers.find_task(key).await?;
-    if here.is_some() || key.len() != ID_DIGITS {
-        return Ok(here);
+    let task_here = containers.find_task(key).await?;
+    if task_here.is_some() || key.len() != ID_DIGITS {
+        return Ok(task_here);
     }
-    let confirmed = confirmed(cluster.clone()).await;
-    // Without a quorum, clients must still learn that a container of this machine was removed.
+    let confirmed = confirm_state(cluster.clone()).await;
+    // A missing quorum is only an error for an ID that the possibly stale state knows. Other IDs
+    // yield "not found", so clients still learn that a container of this machine was removed.
     let found = cluster.and_then(|cluster| cluster.find_task_id(|id| container_id(id) == key));
     found.map(|id| confirmed.map(|_| id)).transpose()
 }
 
-async fn confirmed(cluster: Option<ControlApi>) -> Result<Option<ControlApi>, Error> {
+async fn confirm_state(cluster: Option<ControlApi>) -> Result<Option<ControlApi>, Error> {
     if let Some(cluster) = &cluster {
         cluster.catch_up().await?;
     }

@@ -27,7 +27,7 @@ use crate::version::Version;
 use crate::wire::statistics::Statistics;
 use crate::{Error, frames};
 
-/// The first version in which the aliases of a container are only those of its user.
+/// From this API version on, network aliases no longer include the short ID and the hostname.
 const SEPARATE_ALIASES: Version = Version(45);
 const JSON: &str = "application/json";
 /// Time between two measurements, as in Docker.
@@ -36,7 +36,7 @@ const STATISTICS_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) async fn inspect(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     let mut document = target.document(request.query.flag("size")).await?;
-    // Only this front end knows the programs that its clients have described.
+    // Exec instances only exist in this front end, so the node's document lacks their IDs.
     let execs = &request.api.containers.execs;
     let ids = execs.of_container(&local::container_id(target.id));
     if !ids.is_empty()
@@ -58,12 +58,13 @@ pub(crate) async fn inspect(mut request: Request) -> Answer {
     Ok(response)
 }
 
-/// Adds the short ID and the hostname to the aliases on a network. They follow the name of the container.
+/// Adds the short ID and the hostname to the aliases on a network. They are taken from `DNSNames`,
+/// whose first entry is the container's name and is skipped.
 fn add_own_names(network: &mut Value) {
-    if let Some([_, others @ ..]) = network["DNSNames"].as_array().map(Vec::as_slice) {
+    if let Some([_, dns_names @ ..]) = network["DNSNames"].as_array().map(Vec::as_slice) {
         let mut aliases = network["Aliases"].as_array().cloned().unwrap_or_default();
         let missing: Vec<Value> =
-            others.iter().filter(|name| !aliases.contains(name)).cloned().collect();
+            dns_names.iter().filter(|name| !aliases.contains(name)).cloned().collect();
         aliases.extend(missing);
         network["Aliases"] = aliases.into();
     }
@@ -76,7 +77,7 @@ pub(crate) async fn logs(mut request: Request) -> Answer {
     }
     let options = logs::options(&request.query).map_err(|error| Error::invalid(error.message))?;
     let target = Target::of(&mut request).await?;
-    // A local container is not described, because that costs more than the last lines of its log.
+    // Inspecting costs more than reading a short log, so a local container's spec is used instead.
     let (driver, has_terminal) = match &target.local {
         Some(local) => (target.containers().log_driver(local)?, local.spec.task.container.tty),
         None => {
@@ -96,7 +97,7 @@ pub(crate) async fn logs(mut request: Request) -> Answer {
 
 /// Refuses a log driver that keeps no logs.
 fn check_readable(driver: &LogDriver) -> Result<(), Error> {
-    // The node of the container may know options that this one does not.
+    // A parse error is ignored: the container's node may know options that this node does not.
     let parsed = driver.parse();
     if driver.name == "none" || parsed.is_ok_and(|settings| settings.files.is_none()) {
         let problem = "configured logging driver does not support reading";
@@ -196,21 +197,20 @@ pub(crate) async fn statistics(mut request: Request) -> Answer {
     let measured = responses
         .map_ok(|mut response| response.containers.pop())
         .try_take_while(|container| ready(Ok(container.is_some())));
-    let all = measured.map_ok(move |measured| {
+    let samples = measured.map_ok(move |measured| {
         previous = previous.next(&measured.unwrap_or_default());
         previous.clone()
     });
     if is_followed {
-        return Ok(documents(all.map_err(io::Error::other)));
+        return Ok(documents(samples.map_err(io::Error::other)));
     }
-    // The use of the processors is the difference between two measurements.
-    let mut first: Vec<_> = all.take(if is_immediate { 1 } else { 2 }).try_collect().await?;
-    ok(&first.pop().unwrap_or(stopped))
+    // CPU usage is the difference between two samples, so only `one-shot` returns the first.
+    let mut taken: Vec<_> = samples.take(if is_immediate { 1 } else { 2 }).try_collect().await?;
+    ok(&taken.pop().unwrap_or(stopped))
 }
 
-/// `docker run` starts the container when the headers arrive, so the request must be in effect by then.
 pub(crate) async fn wait(mut request: Request) -> Answer {
-    let (own, remote) = match request.query.get("condition") {
+    let (local_condition, remote_condition) = match request.query.get("condition") {
         "" | "not-running" => (local::WaitCondition::NotRunning, WaitCondition::NotRunning),
         "next-exit" => (local::WaitCondition::NextExit, WaitCondition::NextExit),
         "removed" => (local::WaitCondition::Removed, WaitCondition::Removed),
@@ -223,13 +223,15 @@ pub(crate) async fn wait(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     let ended = async move {
         if target.local.is_some() {
-            let exit = target.containers().wait_local(target.id.as_str(), own).await?;
+            let exit = target.containers().wait_local(target.id.as_str(), local_condition).await?;
             return Ok::<_, Error>(exit.code);
         }
-        let request = WaitRequest { condition: remote.into() };
+        let request = WaitRequest { condition: remote_condition.into() };
         Ok(target.client().wait(request).await?.exit_code)
     };
     let mut ended = ended.boxed();
+    // `docker run` starts the container when the response headers arrive. Polling once begins the
+    // wait before that, so an early exit is not missed.
     if let Some(code) = (&mut ended).now_or_never() {
         return ok(&json!({"StatusCode": code?}));
     }

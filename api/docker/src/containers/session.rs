@@ -34,6 +34,7 @@ pub(super) struct Streams {
     pub(super) stdin: bool,
     pub(super) stdout: bool,
     pub(super) stderr: bool,
+    /// Whether the output is multiplexed, see [`frames`].
     pub(super) is_framed: bool,
     /// `None` without a terminal.
     pub(super) detach_keys: Option<DetachKeys>,
@@ -55,7 +56,7 @@ pub(super) struct Session {
     pub(super) responses: Streaming<ExecResponse>,
 }
 
-/// The requests of a session, with the first one.
+/// Creates the request channel of a session, with `first` already queued.
 pub(super) fn requests(first: Part) -> (mpsc::Sender<ExecRequest>, ReceiverStream<ExecRequest>) {
     let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
     sender.try_send(message(first)).expect("a new channel has room");
@@ -128,19 +129,19 @@ impl Session {
             std::future::pending().await
         };
         tokio::select! {
-            end = output(&mut self.responses, &mut client.output, streams) => end.unwrap_or(End::Disconnected),
+            end = forward_output(&mut self.responses, &mut client.output, streams) => end.unwrap_or(End::Disconnected),
             () = input => End::Detached,
             end = resized => end,
         }
     }
 
-    /// Leaves the program of a container on purpose, which its node reports.
+    /// Notifies the node that the client has detached on purpose, so that the node reports it.
     pub(super) async fn detach(self) {
         let detached = async move {
             drop(self.requests.send(message(Part::Detach(DetachExec {}))).await);
             self.finish().await
         };
-        // A program that does not read its input delays the request.
+        // The request queues behind unread input, so it may never arrive.
         drop(tokio::time::timeout(DETACH_MAX, detached).await);
     }
 
@@ -148,14 +149,14 @@ impl Session {
     pub(super) async fn finish(mut self) -> Result<ExecResult, Status> {
         drop(self.requests);
         loop {
-            if let Event::Result(result) = next(&mut self.responses).await? {
+            if let Event::Result(result) = next_event(&mut self.responses).await? {
                 return Ok(result);
             }
         }
     }
 }
 
-async fn next(responses: &mut Streaming<ExecResponse>) -> Result<Event, Status> {
+async fn next_event(responses: &mut Streaming<ExecResponse>) -> Result<Event, Status> {
     loop {
         let response = responses
             .message()
@@ -168,14 +169,14 @@ async fn next(responses: &mut Streaming<ExecResponse>) -> Result<Event, Status> 
     }
 }
 
-async fn output(
+async fn forward_output(
     responses: &mut Streaming<ExecResponse>,
     client: &mut (impl AsyncWrite + Unpin),
     streams: &Streams,
 ) -> io::Result<End> {
     loop {
-        let Ok(event) = tokio::time::timeout(PROBE_INTERVAL, next(responses)).await else {
-            // Reading cannot tell a closed connection from one whose input has ended, but writing can.
+        let Ok(event) = tokio::time::timeout(PROBE_INTERVAL, next_event(responses)).await else {
+            // An empty write detects a closed connection, which a read confuses with a half-close.
             client.write(&[]).await.map(drop)?;
             continue;
         };

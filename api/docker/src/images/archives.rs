@@ -24,9 +24,10 @@ const CHUNKS_MAX: usize = 4;
 /// `GET /images/get` and `GET /images/{name}/get`
 pub(crate) async fn save(request: Request) -> Answer {
     let images = &request.api.machine.images;
-    let given = request.params.iter().map(String::as_str);
+    let path_keys = request.params.iter().map(String::as_str);
     let mut keys = vec![];
-    for key in given.chain(request.query.all("names")) {
+    for key in path_keys.chain(request.query.all("names")) {
+        // A repository without a tag stands for all of its tags.
         let repository = key.parse().ok().filter(name::is_repository);
         let names = repository.map(|repository| images.names_in(&repository));
         match names.filter(|names| !names.is_empty()) {

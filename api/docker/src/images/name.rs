@@ -16,8 +16,8 @@ pub(crate) fn parse(name: &str, tag: &str) -> Result<Reference, Error> {
         tag => name.with_tag(tag),
     });
     parsed.map_err(|problem| {
-        let given = [name, tag].join(if tag.is_empty() { "" } else { ":" });
-        Error::invalid(format!("invalid reference format: {given:?}: {problem}"))
+        let full_name = [name, tag].join(if tag.is_empty() { "" } else { ":" });
+        Error::invalid(format!("invalid reference format: {full_name:?}: {problem}"))
     })
 }
 
@@ -26,7 +26,8 @@ pub(crate) fn is_repository(name: &Reference) -> bool {
     name.tag().is_none() && name.digest().is_none()
 }
 
-/// The platforms that a request selects: `os/architecture/variant` or its beginning, or a JSON object.
+/// Parses the `platform` parameters: `os/architecture[/variant]`, only `linux`, only an
+/// architecture, or a JSON object.
 fn platforms(query: &Query) -> Result<Vec<Platform>, Error> {
     let parse = |text: &str| {
         if text.starts_with('{') {
@@ -44,8 +45,8 @@ fn platforms(query: &Query) -> Result<Vec<Platform>, Error> {
             }
         })
     };
-    let given = query.all("platform").filter(|text| !text.is_empty());
-    given.map(parse).collect()
+    let texts = query.all("platform").filter(|text| !text.is_empty());
+    texts.map(parse).collect()
 }
 
 fn is_same(first: &Platform, second: &Platform) -> bool {

@@ -1,4 +1,4 @@
-//! The programs that clients have described for containers, and their results.
+//! Exec instances: the programs that clients create with `POST /containers/{id}/exec`.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -11,7 +11,7 @@ use types::id::{OsRandom, RandomSource as _};
 
 use crate::wire::exec::NewExec;
 
-/// Maximum number of known programs. The oldest ones that do not run are forgotten.
+/// Maximum number of exec instances. A further one evicts the oldest that is not running.
 const EXECS_MAX: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(crate) struct Exec {
     pub(crate) size: watch::Sender<Option<TerminalSize>>,
 }
 
-/// The programs by ID. They exist until the daemon stops.
+/// The exec instances by ID. They are kept in memory only.
 #[derive(Default)]
 pub(crate) struct Execs(Mutex<HashMap<String, Arc<Exec>>>);
 
@@ -48,8 +48,7 @@ impl Execs {
         let id = exec.id.clone();
         let mut all = self.0.lock();
         if all.len() >= EXECS_MAX {
-            // There is always one that does not run, because fewer sessions than `EXECS_MAX` can
-            // run.
+            // An idle instance always exists, because the limit for sessions is below `EXECS_MAX`.
             let idle = all.iter().filter(|(_, exec)| *exec.state.borrow() != State::Running);
             let oldest = idle.min_by_key(|(_, exec)| exec.created).map(|(id, _)| id.clone());
             all.remove(&oldest.unwrap_or_default());

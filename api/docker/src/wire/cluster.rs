@@ -18,8 +18,9 @@ pub(crate) fn swarm_with_tokens(cluster: &ClusterView) -> Swarm {
 /// The swarm without its join tokens.
 pub(crate) fn swarm(cluster: &ClusterView) -> Swarm {
     let network = &cluster.spec.network;
-    let next = cluster.root_rotation.as_ref().map(|rotation| &rotation.issuer);
-    let issuer = next.or(cluster.issuer.as_ref());
+    // During a root CA rotation, the new root is reported as the issuer.
+    let next_issuer = cluster.root_rotation.as_ref().map(|rotation| &rotation.issuer);
+    let issuer = next_issuer.or(cluster.issuer.as_ref());
     let mut pools: Vec<IpNet> = network.pools.iter().map(|pool| pool.base).collect();
     if pools.is_empty() {
         // Only the first default pool is shown. The others are used when it has no free subnet.
@@ -44,13 +45,14 @@ pub(crate) fn swarm(cluster: &ClusterView) -> Swarm {
 }
 
 pub(crate) fn node(view: &NodeView, cluster: &ClusterView) -> Node {
-    let next = cluster.root_rotation.iter().map(|next| (&next.trust_root_digest, &next.cert_pem));
-    let roots = next.chain([(&cluster.trust_root_digest, &cluster.root_cert_pem)]);
+    let next_root =
+        cluster.root_rotation.iter().map(|next| (&next.trust_root_digest, &next.cert_pem));
+    let roots = next_root.chain([(&cluster.trust_root_digest, &cluster.root_cert_pem)]);
     let tls = TlsInfo::of_node(&view.node, roots);
     Node::new(&view.node, view.leader, view.reachable, tls)
 }
 
-/// `with_status` adds the number of its tasks.
+/// Converts a service. `with_status` adds the numbers of running, desired and completed tasks.
 pub(crate) fn service(view: &ServiceView, with_status: bool) -> Service {
     let status = ServiceStatus {
         running_tasks: view.running_tasks,
@@ -90,7 +92,7 @@ pub(crate) fn with_details(
             endpoint_ip: address(task.addresses.first()),
             info: [("Host IP".to_owned(), task.node_name.clone())].into(),
         });
-        let service_on = network::Service {
+        let wire_service = network::Service {
             vip: address(service.virtual_ips.first()),
             ports: ports
                 .map(|port| {
@@ -100,7 +102,7 @@ pub(crate) fn with_details(
             local_lb_index: 0,
             tasks: tasks.collect(),
         };
-        network.services.insert(service.name.clone(), service_on);
+        network.services.insert(service.name.clone(), wire_service);
     }
     network
 }

@@ -107,7 +107,7 @@ impl ContainerSummary {
     }
 }
 
-/// A port on each of its addresses.
+/// One entry for each host address of a port. A port that is only exposed has no address.
 fn ports(port: &PublishedPort) -> impl Iterator<Item = Port> {
     let addresses = match (port.published_port, port.host_ip) {
         (0, _) => vec![String::new()],

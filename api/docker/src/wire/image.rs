@@ -1,4 +1,4 @@
-//! Images.
+//! Images in Docker's answers: lists, inspection, history and removal.
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -31,6 +31,7 @@ impl Summary {
         let image = listed.image;
         let mut repo_tags = texts(&image.names);
         let mut repo_digests = texts(&image.repo_digests);
+        // Before API 1.43, a dangling image has these placeholders instead of empty lists.
         if repo_tags.is_empty() && repo_digests.is_empty() && version < Version(43) {
             repo_tags.push("<none>:<none>".to_owned());
             repo_digests.push("<none>@<none>".to_owned());
@@ -58,15 +59,16 @@ pub(crate) fn details(details: &ImageDetails, comment: &str, origin: Origin) -> 
         "OnBuild": null, "Labels": null,
     });
     add_missing(&mut image["Config"], config);
+    // Docker omits the settings of a health check that are zero.
     if let Some(Value::Object(check)) = image["Config"].get_mut("Healthcheck") {
         check.retain(|_, value| *value != 0);
     }
-    let others = json!({
+    let top_level = json!({
         "Parent": parent(origin), "Comment": comment, "DockerVersion": "", "VirtualSize": details.size_bytes,
         "GraphDriver": {"Name": "overlayfs", "Data": null},
         "Metadata": {"LastTagTime": Time(origin.tagged_at)},
     });
-    add_missing(&mut image, others);
+    add_missing(&mut image, top_level);
     image
 }
 
@@ -99,7 +101,7 @@ pub(crate) struct HistoryItem {
     comment: String,
 }
 
-/// The steps of an image, starting with the newest. Only that one is an image.
+/// The steps of an image, newest first. Only the newest has an ID and tags.
 pub(crate) fn history(image: &ImageDetails, entries: Vec<HistoryEntry>) -> Vec<HistoryItem> {
     let mut items: Vec<_> = entries
         .into_iter()

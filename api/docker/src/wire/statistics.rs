@@ -9,6 +9,7 @@ use types::Timestamp;
 
 use super::{Empty, is_default, time};
 
+/// Nanoseconds in a second, and nano-CPUs in a CPU.
 const NANOS: u64 = 1_000_000_000;
 
 /// Start of this machine, in nanoseconds since 1970.
@@ -58,8 +59,8 @@ struct BlockIo {
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 struct Cpu {
     cpu_usage: CpuUsage,
-    /// Time that all processors of the container's node have offered since this machine has
-    /// started. Clients only use the difference between two values.
+    /// Nanoseconds since this machine's boot, times the number of CPUs of the container's node.
+    /// Clients only use the difference between two values.
     #[serde(skip_serializing_if = "is_default")]
     system_cpu_usage: u64,
     #[serde(skip_serializing_if = "is_default")]
@@ -104,9 +105,9 @@ impl Statistics {
         Self { name, id, ..Self::default() }
     }
 
-    /// The statistics that follow these.
+    /// The statistics for the measurement `new`, with `self` as the previous sample.
     pub(crate) fn next(&self, new: &ContainerStatistics) -> Self {
-        // Nodes of earlier versions only report the limit.
+        // Nodes of earlier versions omit `machine_cpus`, so the container's CPU limit replaces it.
         let online_cpus = new.machine_cpus.max(new.nano_cpus.div_ceil(NANOS));
         let offered = new.time.saturating_sub(*BOOTED).saturating_mul(online_cpus);
         Self {
@@ -184,6 +185,7 @@ mod tests {
             first.next(&measured(2, 4 * NANOS));
         let used = new.cpu_usage.total_usage - old.cpu_usage.total_usage;
         let offered = new.system_cpu_usage - old.system_cpu_usage;
+        // This is the formula of `docker stats`: 3 s of CPU time within 2 s are 150 %.
         assert_eq!(used * new.online_cpus * 100 / offered, 150);
     }
 }

@@ -6,10 +6,10 @@ use types::Timestamp;
 use types::volume::{DriverConfig, LOCAL_DRIVER};
 use worker_api::volumes::{NewVolume, VolumeSummary};
 
-pub(crate) fn described(summary: VolumeSummary) -> Volume {
+pub(crate) fn to_wire(summary: VolumeSummary) -> Volume {
     let volume = summary.volume;
     let mountpoint = summary.mountpoint.unwrap_or_default();
-    // The files of the local driver can be shared, but each node has its own volume.
+    // A volume of the local driver exists once per node, even if its files are on shared storage.
     let is_global = volume.is_shared && volume.driver != LOCAL_DRIVER;
     Volume {
         created_at: Timestamp(volume.created_at),
@@ -24,17 +24,18 @@ pub(crate) fn described(summary: VolumeSummary) -> Volume {
     }
 }
 
+/// A volume with its usage, for `docker system df`. An unknown size is -1, as in Docker.
 pub(crate) fn with_usage(summary: VolumeSummary, size_bytes: Option<u64>) -> Volume {
     Volume {
         usage_data: Some(Usage {
             ref_count: summary.tasks.len(),
             size: size_bytes.map_or(-1, u64::cast_signed),
         }),
-        ..described(summary)
+        ..to_wire(summary)
     }
 }
 
-pub(crate) fn requested(create: Create) -> NewVolume {
+pub(crate) fn from_wire(create: Create) -> NewVolume {
     NewVolume {
         name: create.name,
         driver: DriverConfig { name: create.driver, options: create.driver_opts },

@@ -13,7 +13,7 @@ use crate::verify_result::VerifyResult;
 
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, Error>>;
 
-/// Requests; see [`crate::NetworkHandle`].
+/// A call of a method of [`crate::NetworkHandle`], which documents the arguments and the reply.
 #[derive(Debug)]
 pub(crate) enum Command {
     Reserve { task: TaskId, request: NetworkRequest, reply: Reply<Sandbox> },

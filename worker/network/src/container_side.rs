@@ -22,7 +22,7 @@ use crate::state::LinkName;
 
 pub(crate) use compare::missing;
 
-/// Configures the namespace. Idempotent: existing objects stay.
+/// Configures the namespace. `mtus` has one entry for each interface of `sandbox`. Idempotent.
 pub(crate) fn set_up(
     namespace: &OwnedFd,
     sandbox: &Sandbox,
@@ -35,7 +35,7 @@ pub(crate) fn set_up(
         }
         let mut socket = Socket::open()?;
         let links = observe::links(&mut socket)?;
-        let mut steps = Vec::new();
+        let mut requests = Vec::new();
         let mut indices = Vec::new();
         // Kernels without IPv6 support reject its addresses.
         let has_ipv6 = std::fs::exists("/proc/sys/net/ipv6")?;
@@ -45,44 +45,44 @@ pub(crate) fn set_up(
             let missing = || io::Error::new(io::ErrorKind::NotFound, interface.name.clone());
             let index = index.ok_or_else(missing)?;
             indices.push(index);
-            let all = requests(interface, index, *mtu, replies);
-            steps.extend(all.into_iter().filter(|request| has_ipv6 || !request.is_ipv6()));
+            let added = requests_for(interface, index, *mtu, replies);
+            requests.extend(added.into_iter().filter(|request| has_ipv6 || !request.is_ipv6()));
         }
-        // The limits come before the steps that activate a new interface.
+        // The limits precede the requests that bring an interface up, so no packet evades them.
         let mtu = mtus.iter().copied().max().unwrap_or_default();
         bandwidth::limit(&mut socket, sandbox.bandwidth, &indices, mtu)?;
-        add(&mut socket, &steps)
+        add(&mut socket, &requests)
     })
 }
 
-/// Adds objects. Existing ones stay.
+/// Executes requests that add objects. An object that already exists is not an error.
 fn add(socket: &mut Socket, requests: &[Request]) -> io::Result<()> {
     let mut errors = socket.execute(requests)?.into_iter().map(|(_, errno)| errno);
     let error = errors.find(|errno| *errno != rustix::io::Errno::EXIST);
     error.map_or(Ok(()), |errno| Err(errno.into()))
 }
 
-/// Removes interfaces on devices of the node. Interfaces on bridges disappear with their host side.
+/// Removes macvlan and ipvlan interfaces. A veth interface disappears with its host side instead.
 pub(crate) fn remove(namespace: &OwnedFd, interfaces: &[&Interface]) -> io::Result<()> {
     let names = interfaces.iter().map(|interface| LinkName::existing(&interface.name));
     let requests: Vec<Request> = names.map(|name| message::delete_link(&name)).collect();
-    // A program of the container may have removed one.
+    // Rejections are ignored, because a program of the container may have removed an interface.
     namespace::inside(namespace, || Socket::open()?.execute(&requests).map(drop))
 }
 
-fn requests(interface: &Interface, index: u32, mtu: u32, replies: ReplyRoute) -> Vec<Request> {
-    let up = message::set_link(index, vec![LinkAttribute::Mtu(mtu)], Some(true));
-    let mut requests = vec![up];
+fn requests_for(interface: &Interface, index: u32, mtu: u32, replies: ReplyRoute) -> Vec<Request> {
+    let is_up = Some(true);
+    let mut requests = vec![message::set_link(index, vec![LinkAttribute::Mtu(mtu)], is_up)];
     let addresses = interface.all_addresses();
     requests.extend(addresses.map(|address| message::add_address(index, *address)));
     let on_link = interface.on_link.iter();
     requests.extend(on_link.map(|subnet| message::add_route(index, *subnet, None)));
     for gateway in &interface.gateways {
-        let everywhere = match gateway {
+        let default_route = match gateway {
             IpAddr::V4(_) => IpNet::V4(Ipv4Net::new(Ipv4Addr::UNSPECIFIED, 0).expect("0 fits")),
             IpAddr::V6(_) => IpNet::V6(Ipv6Net::new(Ipv6Addr::UNSPECIFIED, 0).expect("0 fits")),
         };
-        requests.push(message::add_route(index, everywhere, Some(*gateway)));
+        requests.push(message::add_route(index, default_route, Some(*gateway)));
     }
     for gateway in &interface.mesh_gateways {
         if interface.address(gateway.is_ipv4()).is_some() {
@@ -105,12 +105,12 @@ fn set_parameters(interface: &Interface) -> io::Result<()> {
     // No autoconfigured addresses, as in Docker.
     set(&format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), if has_ipv6 { "0" } else { "1" })?;
     if has_ipv6 {
-        // The allocator guarantees unique addresses, and no node would answer the probe.
+        // Duplicate address detection is useless: addresses are unique, and no node would answer.
         set(&format!("/proc/sys/net/ipv6/conf/{name}/accept_dad"), "0")?;
         set(&format!("/proc/sys/net/ipv6/conf/{name}/accept_ra"), "0")?;
     }
     if interface.is_ingress {
-        // Requests arrive here from any address, independent of the return route.
+        // Clients of published ports have any address, so the reverse path filter would drop them.
         set(&format!("/proc/sys/net/ipv4/conf/{name}/rp_filter"), "0")?;
         set("/proc/sys/net/ipv4/conf/all/rp_filter", "0")?;
     }

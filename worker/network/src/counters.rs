@@ -1,4 +1,4 @@
-//! Counters of passes and repairs.
+//! Counters of passes, which compare the kernel state with the desired state, and of repairs.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +19,7 @@ pub(crate) struct Counters {
 pub struct Counts {
     /// Comparisons of the kernel state with the desired state.
     pub passes: u64,
-    /// Duration of the last one.
+    /// Duration of the last pass.
     pub pass_last: Duration,
     /// Unexpected differences, by kind.
     pub repairs: BTreeMap<ChangeKind, u64>,
@@ -28,9 +28,9 @@ pub struct Counts {
 }
 
 impl Counters {
-    pub(crate) fn count_pass(&self, took: Duration) {
+    pub(crate) fn count_pass(&self, duration: Duration) {
         self.passes.fetch_add(1, Ordering::Relaxed);
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         self.pass_last_us.store(micros, Ordering::Relaxed);
     }
 

@@ -1,8 +1,8 @@
 //! Deletes links without waiting until the kernel has freed them.
 //!
-//! A link is gone within a millisecond. The request only returns about 30 ms later, after an RCU
-//! barrier, and no container could be attached meanwhile. Therefore other threads send the
-//! requests.
+//! A link is gone within a millisecond, but the request only returns about 30 ms later, after an
+//! RCU barrier. The networking thread could attach no container meanwhile, so other threads send
+//! the requests.
 
 use std::collections::VecDeque;
 use std::io;
@@ -23,12 +23,13 @@ const CHECK_INTERVAL: Duration = Duration::from_micros(200);
 pub(crate) struct Deletions(VecDeque<JoinHandle<()>>);
 
 impl Deletions {
-    /// Returns when the links no longer exist, or the kernel has refused to delete them.
+    /// Returns when the links are gone or the attempt has failed. The caller checks what remains.
     pub(crate) fn delete(&mut self, socket: &mut Socket, names: &[&LinkName]) -> io::Result<()> {
         // A late request must not delete a new link with the same name. So the links are marked
         // first, and the request deletes by that mark.
         let marks: Vec<_> = names.iter().map(|name| message::mark_link(name)).collect();
-        if socket.execute(&marks)?.len() == names.len() {
+        let rejections = socket.execute(&marks)?;
+        if rejections.len() == names.len() {
             return Ok(());
         }
         self.wait_until_at_most(THREADS_MAX - 1);
@@ -37,8 +38,8 @@ impl Deletions {
             // The caller finds the links that remain.
             drop(Socket::open().and_then(|mut socket| socket.execute(&request)));
         };
-        let named = thread::Builder::new().name("link-deletion".to_owned());
-        let Ok(thread) = named.spawn(delete) else {
+        let builder = thread::Builder::new().name("link-deletion".to_owned());
+        let Ok(thread) = builder.spawn(delete) else {
             return Ok(());
         };
         for name in names {

@@ -15,32 +15,31 @@ use crate::senders::port_policy;
 use crate::state::{BridgePort, KernelState, Link, LinkKind, LinkName};
 use crate::wireguard::Wireguard;
 
-/// Inputs of the desired kernel state.
 #[derive(Clone, Copy)]
 pub(crate) struct DesiredInputs<'a> {
     pub(crate) view: &'a NetworkInputs,
     pub(crate) sandboxes: &'a [&'a Sandbox],
     pub(crate) local: &'a LocalSubnets,
+    /// The physical network between the nodes, which limits the MTU.
     pub(crate) underlay: Underlay,
     pub(crate) encryption: &'a EncryptionState,
     /// VXLAN network identifiers for which the host firewall drops packets of unknown senders.
     pub(crate) guarded: &'a BTreeSet<u32>,
 }
 
-/// State of the encrypted networks.
 #[derive(Debug, Default)]
 pub(crate) struct EncryptionState {
     pub(crate) wireguard: Wireguard,
-    /// Network identifiers for which the packet filter blocks plaintext.
+    /// VXLAN network identifiers (VNIs) for which the packet filter blocks plaintext.
     pub(crate) vnis: BTreeSet<u32>,
-    /// Network identifiers with a device: TAP, or VXLAN above the kernel's WireGuard device.
+    /// VNIs with a device: TAP, or VXLAN above the kernel's WireGuard device.
     pub(crate) devices: BTreeSet<u32>,
     /// Whether the kernel's WireGuard device exists.
     pub(crate) has_wireguard_device: bool,
 }
 
 impl EncryptionState {
-    /// Whether a network can have a device that connects it to other nodes.
+    /// Whether a VNI may reach other nodes: its encryption works, and plaintext is blocked.
     fn is_ready(&self, vni: u32) -> bool {
         let is_encrypted = match self.wireguard {
             Wireguard::Kernel => self.has_wireguard_device,
@@ -71,7 +70,6 @@ impl<'a> DesiredInputs<'a> {
         self.view.endpoints.settings.as_ref().map_or(0, |settings| settings.index)
     }
 
-    /// Overlay networks of this node.
     pub(crate) fn overlays(&self) -> Vec<&'a Network> {
         self.view.overlays(self.sandboxes)
     }
@@ -95,26 +93,25 @@ pub(crate) fn bridge_of(network: &Network) -> LinkName {
     if network.spec.ingress { LinkName::ingress() } else { LinkName::overlay(network.id) }
 }
 
-/// Returns the desired kernel state.
 pub(crate) fn desired(inputs: DesiredInputs<'_>) -> KernelState {
     let mut state = KernelState::default();
     let mac = node_mac(inputs.index());
     for network in inputs.overlays() {
-        overlay(inputs, network, mac, &mut state);
+        add_overlay(inputs, network, mac, &mut state);
     }
     for sandbox in inputs.sandboxes {
-        ports(inputs, sandbox, mac, &mut state);
+        add_host_sides(inputs, sandbox, mac, &mut state);
     }
     state.policy = port_policy(&state);
     state
 }
 
-/// Returns what these containers add to `known`, which has all other containers of the node. `None`
-/// if they need more than new ports, such as a bridge or the address of another endpoint.
+/// Returns what the containers of `inputs` add to `known`, the state for all other containers.
+/// `None` if they need more than new ports, such as a bridge or the address of another endpoint.
 pub(crate) fn additions(inputs: DesiredInputs<'_>, known: &KernelState) -> Option<KernelState> {
     let mut added = KernelState::default();
     for sandbox in inputs.sandboxes {
-        ports(inputs, sandbox, node_mac(inputs.index()), &mut added);
+        add_host_sides(inputs, sandbox, node_mac(inputs.index()), &mut added);
     }
     added.policy = port_policy(&added);
     let is_known = |name: &LinkName, link: &Link| {
@@ -138,7 +135,7 @@ fn bridge(mac: Mac, mtu: u32) -> Link {
 }
 
 /// Adds the bridge of an overlay network, its tunnels and its remote endpoints.
-fn overlay(inputs: DesiredInputs<'_>, network: &Network, mac: Mac, state: &mut KernelState) {
+fn add_overlay(inputs: DesiredInputs<'_>, network: &Network, mac: Mac, state: &mut KernelState) {
     let name = bridge_of(network);
     let mtu = inputs.mtu(Some(network.id), requested_mtu(network));
     state.links.insert(name.clone(), bridge(mac, mtu));
@@ -158,17 +155,18 @@ fn overlay(inputs: DesiredInputs<'_>, network: &Network, mac: Mac, state: &mut K
     let has_tap = network.spec.encrypted && inputs.encryption.wireguard == Wireguard::UserSpace;
     if has_tap {
         // Such a network never has a VXLAN device, not even before its TAP device exists.
-        tap_devices(inputs, network, mtu, state);
+        add_taps(inputs, network, mtu, state);
     } else {
         let mut port = settings.data_path_port;
         if network.spec.encrypted {
+            // VXLAN runs inside of the WireGuard tunnel, between the addresses of that device.
             port = tunnel::VXLAN_PORT;
             for remote in &mut remotes {
                 remote.local = tunnel::tunnel_address(inputs.index()).into();
                 remote.node = tunnel::tunnel_address(remote.peer).into();
             }
         }
-        vxlan_devices(inputs, network, &remotes, port, mtu, state);
+        add_vxlan_devices(inputs, network, &remotes, port, mtu, state);
     }
     let tunnels = tunnels_of(network);
     for remote in remotes {
@@ -181,7 +179,7 @@ fn overlay(inputs: DesiredInputs<'_>, network: &Network, mac: Mac, state: &mut K
             continue;
         }
         // A MAC address has one location: the last entry wins, as for neighbor entries.
-        forget(&tunnels, remote.mac, state);
+        remove_remote_mac(&tunnels, remote.mac, state);
         state.port_macs.insert((tunnel.clone(), remote.mac));
         if !has_tap {
             state.tunnel_macs.insert((tunnel, remote.mac), remote.node);
@@ -192,9 +190,9 @@ fn overlay(inputs: DesiredInputs<'_>, network: &Network, mac: Mac, state: &mut K
     }
 }
 
-/// Adds VXLAN devices. Senders use the subnet of the destination, so each subnet needs its own
-/// device, but only after the packet filter checks packets for it.
-fn vxlan_devices(
+/// Adds a VXLAN device for each subnet and address family, because senders use the VNI of the
+/// destination. A subnet is omitted until the packet filter checks the packets of its VNI.
+fn add_vxlan_devices(
     inputs: DesiredInputs<'_>,
     network: &Network,
     remotes: &[RemoteEndpoint],
@@ -211,7 +209,7 @@ fn vxlan_devices(
             inputs.guarded.contains(&subnet.vni)
         }
     });
-    for (subnet, local) in guarded.flat_map(|subnet| locals.iter().map(move |at| (subnet, at))) {
+    for (subnet, local) in guarded.flat_map(|subnet| locals.iter().map(move |ip| (subnet, ip))) {
         let kind = LinkKind::Vxlan { vni: subnet.vni, port, local: *local };
         state.links.insert(
             LinkName::tunnel(subnet.vni, local.is_ipv6()),
@@ -221,7 +219,7 @@ fn vxlan_devices(
 }
 
 /// Adds the TAP devices that the datapath process has created.
-fn tap_devices(inputs: DesiredInputs<'_>, network: &Network, mtu: u32, state: &mut KernelState) {
+fn add_taps(inputs: DesiredInputs<'_>, network: &Network, mtu: u32, state: &mut KernelState) {
     for subnet in &network.subnets {
         if inputs.encryption.is_ready(subnet.vni) {
             state.links.insert(
@@ -239,24 +237,24 @@ fn tunnel(kind: LinkKind, mtu: u32, bridge: LinkName) -> Link {
 /// The names that tunnels of a network can have.
 fn tunnels_of(network: &Network) -> Vec<LinkName> {
     let vnis: BTreeSet<u32> = network.subnets.iter().map(|subnet| subnet.vni).collect();
-    let of = |vni| {
+    let names_of_vni = |vni| {
         let [ipv4, ipv6] = [false, true].map(|ipv6| LinkName::tunnel(vni, ipv6));
         [ipv4, ipv6, LinkName::encrypted(vni)]
     };
-    vnis.into_iter().flat_map(of).collect()
+    vnis.into_iter().flat_map(names_of_vni).collect()
 }
 
 /// Removes a MAC address from behind these tunnels.
-fn forget(tunnels: &[LinkName], mac: Mac, state: &mut KernelState) {
+fn remove_remote_mac(tunnels: &[LinkName], mac: Mac, state: &mut KernelState) {
     for tunnel in tunnels {
-        let at = (tunnel.clone(), mac);
-        state.port_macs.remove(&at);
-        state.tunnel_macs.remove(&at);
+        let key = (tunnel.clone(), mac);
+        state.port_macs.remove(&key);
+        state.tunnel_macs.remove(&key);
     }
 }
 
 /// Adds the host side of a container's interfaces.
-fn ports(inputs: DesiredInputs<'_>, sandbox: &Sandbox, mac: Mac, state: &mut KernelState) {
+fn add_host_sides(inputs: DesiredInputs<'_>, sandbox: &Sandbox, mac: Mac, state: &mut KernelState) {
     for interface in &sandbox.interfaces {
         let InterfaceKind::Bridge { bridge: name, port, is_isolated } = &interface.base else {
             continue;
@@ -289,10 +287,10 @@ fn ports(inputs: DesiredInputs<'_>, sandbox: &Sandbox, mac: Mac, state: &mut Ker
                 }),
             },
         );
-        // A local container takes precedence over remote entries.
+        // A container on this node takes precedence over a remote endpoint with its MAC address.
         let network = interface.network.and_then(|id| inputs.view.network(id));
         if let Some(network) = network {
-            forget(&tunnels_of(network), interface.mac, state);
+            remove_remote_mac(&tunnels_of(network), interface.mac, state);
         }
         state.port_macs.insert((port.clone(), interface.mac));
         for address in interface.all_addresses() {

@@ -27,7 +27,7 @@ pub(crate) fn named_bridge(spec: &NetworkSpec) -> Option<LinkName> {
     (!spec.config_only).then(|| LinkName::existing(name))
 }
 
-/// Whether packets of a network leave the node with its address.
+/// Whether packets of a network leave the node with the node's address as their source.
 pub(crate) fn masquerades(spec: &NetworkSpec) -> bool {
     let value = spec.options.get(MASQUERADE_OPTION);
     value.is_none_or(|value| value != "false")

@@ -17,8 +17,8 @@ use crate::sandbox::requested_mtu;
 use crate::state::LinkName;
 use crate::wireguard::{DEVICE, Wireguard};
 
-/// Network identifiers of all known encrypted networks. Their packets must never leave in
-/// plaintext, even if this node has no endpoint on them.
+/// VXLAN network identifiers (VNIs) of all known encrypted networks. Their packets must never leave
+/// in plaintext, even if this node has no endpoint on them.
 pub(crate) fn encrypted_vnis(view: &NetworkInputs) -> BTreeSet<u32> {
     let networks = view.endpoints.networks.values();
     networks
@@ -72,7 +72,7 @@ pub(crate) fn tunnel_desired(inputs: DesiredInputs<'_>) -> DesiredTunnels {
     }
 }
 
-/// Returns the addresses from which endpoints on other nodes may send, by network identifier.
+/// Returns the tunnel address and MAC address of each endpoint on another node, by VNI.
 pub(crate) fn tunnel_senders(inputs: DesiredInputs<'_>) -> BTreeMap<u32, BTreeSet<TunnelSender>> {
     let mut senders = BTreeMap::new();
     let overlays = inputs.overlays().into_iter();
@@ -87,8 +87,8 @@ pub(crate) fn tunnel_senders(inputs: DesiredInputs<'_>) -> BTreeMap<u32, BTreeSe
     senders
 }
 
-/// Returns each MAC address of a network once: the latest location, with local containers taking
-/// precedence.
+/// Returns one entry for each MAC address of a network. If several endpoints have the address, a
+/// container on this node wins, and otherwise the last of [`remote_endpoints`].
 fn neighbors(inputs: DesiredInputs<'_>, network: &Network) -> Vec<NeighborEntry> {
     let mut neighbors = BTreeMap::new();
     for remote in remote_endpoints(inputs, network) {

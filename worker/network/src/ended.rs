@@ -14,11 +14,11 @@ const REFUSED_MAX: usize = 256;
 /// An address of a task on a network.
 pub(crate) type Endpoint = (NetworkId, IpAddr);
 
-/// Tracks the existing endpoints.
+/// Finds ended endpoints by comparing successive inputs, and remembers the most recent ones.
 #[derive(Debug, Default)]
 pub(crate) struct EndedEndpoints {
     existing: BTreeMap<Endpoint, TaskId>,
-    /// Addresses not used by another task since, the latest last.
+    /// Ended endpoints whose address no other task has taken since, the most recent last.
     refused: VecDeque<Endpoint>,
 }
 
@@ -27,9 +27,9 @@ impl EndedEndpoints {
     /// managers remove it after its task has stopped, or when its node is marked as down. Draining
     /// tasks and tasks on unreachable nodes still exist. Another task may already have the address.
     pub(crate) fn update(&mut self, view: &NetworkInputs) -> BTreeSet<Endpoint> {
-        let existing: BTreeMap<Endpoint, TaskId> = existing(view).collect();
-        let before = std::mem::take(&mut self.existing).into_iter();
-        let ended: BTreeSet<Endpoint> = before
+        let existing: BTreeMap<Endpoint, TaskId> = existing_endpoints(view).collect();
+        let previous = std::mem::take(&mut self.existing).into_iter();
+        let ended: BTreeSet<Endpoint> = previous
             .filter(|(endpoint, task)| existing.get(endpoint) != Some(task))
             .map(|(endpoint, _)| endpoint)
             .collect();
@@ -41,7 +41,7 @@ impl EndedEndpoints {
         ended
     }
 
-    /// Endpoints that containers must reject.
+    /// Ended endpoints, to which the packet filter of each container rejects connections.
     pub(crate) fn refused(&self) -> impl Iterator<Item = &Endpoint> {
         self.refused.iter()
     }
@@ -57,14 +57,14 @@ impl EndedEndpoints {
     }
 }
 
-fn existing(view: &NetworkInputs) -> impl Iterator<Item = (Endpoint, TaskId)> {
+fn existing_endpoints(view: &NetworkInputs) -> impl Iterator<Item = (Endpoint, TaskId)> {
     let is_up = |node| view.endpoints.peers.get(node).is_none_or(|peer| peer.alive);
     let tasks = view.endpoints.tasks.values().filter(move |task| is_up(&task.node));
     let attachments =
         tasks.flat_map(|task| task.attachments.iter().map(|attachment| (task.task, attachment)));
-    attachments.flat_map(|(task, one)| {
-        let addresses = one.addresses.iter();
-        addresses.map(move |address| ((one.network, address.addr()), task))
+    attachments.flat_map(|(task, attachment)| {
+        let addresses = attachment.addresses.iter();
+        addresses.map(move |address| ((attachment.network, address.addr()), task))
     })
 }
 
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn connections_are_reset_after_final_exit() {
         let silent = Arc::new([NodeId::from_number(2)].into());
-        for (what, after, expected) in [
+        for (case, next_inputs, expected) in [
             ("unchanged", view(&[1, 2], State::Serving), &[][..]),
             ("draining", view(&[1, 2], State::Draining), &[]),
             ("silent node", view(&[1, 2], State::Serving).with_dead_nodes(silent), &[]),
@@ -144,10 +144,10 @@ mod tests {
             let mut tracked = EndedEndpoints::default();
             assert_eq!(tracked.update(&view(&[1, 2], State::Serving)), endpoints(&[]));
             let expected = endpoints(expected);
-            assert_eq!(tracked.update(&after), expected, "{what}");
+            assert_eq!(tracked.update(&next_inputs), expected, "{case}");
             let refused: BTreeSet<Endpoint> = tracked.refused().copied().collect();
-            assert_eq!(refused, expected, "{what}");
-            assert_eq!(tracked.update(&after), endpoints(&[]), "{what}: once");
+            assert_eq!(refused, expected, "{case}");
+            assert_eq!(tracked.update(&next_inputs), endpoints(&[]), "{case}: once");
         }
     }
 

@@ -108,10 +108,10 @@ pub enum Error {
     SubnetTaken {
         subnet: IpNet,
         other: IpNet,
-        /// `this machine`, or a network.
+        /// The owner of `other`: `this machine`, or a network.
         user: String,
     },
-    /// The number of networks is limited.
+    /// The node has the maximum number of networks.
     #[error("this node has {0} networks already, which is the maximum: remove unused ones")]
     TooManyNetworks(usize),
     /// Containers are attached to the network.

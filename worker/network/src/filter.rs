@@ -37,25 +37,28 @@ pub(crate) struct BalancerInputs {
     published: Services,
 }
 
-/// Tasks of a service on a network.
+/// The addresses and weights of tasks, by service and network.
 type Backends = BTreeMap<(ServiceId, NetworkId), Vec<Backend>>;
 
 impl BalancerInputs {
     pub(crate) fn of(view: &NetworkInputs) -> Self {
         let backends = backends(view);
-        let none = Vec::new();
-        let on = |service, network| backends.get(&(service, network)).unwrap_or(&none);
-        let mut balance = Self::default();
+        let no_backends = Vec::new();
+        let tasks_on = |service, network| backends.get(&(service, network)).unwrap_or(&no_backends);
+        let mut inputs = Self::default();
         for service in view.endpoints.services.values() {
             for address in &service.virtual_ips {
                 let frontend = Frontend::address(address.address.addr());
-                let to = Service {
-                    backends: of_family(on(service.service, address.network), frontend.address),
+                let target = Service {
+                    backends: of_family(
+                        tasks_on(service.service, address.network),
+                        frontend.address,
+                    ),
                     affinity: affinity(service.affinity),
                     ..Service::default()
                 };
-                let services = balance.by_network.entry(address.network).or_default();
-                services.insert(frontend, to);
+                let services = inputs.by_network.entry(address.network).or_default();
+                services.insert(frontend, target);
             }
             let Some(ingress) = view.ingress() else {
                 continue;
@@ -63,23 +66,24 @@ impl BalancerInputs {
             let is_ingress = |port: &&PublishedPort| port.mode == PublishMode::Ingress;
             for port in service.ports.iter().filter(is_ingress) {
                 for frontend in frontends(port) {
-                    let family = of_family(on(service.service, ingress.id), frontend.address);
+                    let family = of_family(tasks_on(service.service, ingress.id), frontend.address);
                     let to_port = |backend: Backend| backend.with_port(port.target_port);
-                    let to = Service {
+                    let target = Service {
                         backends: family.into_iter().map(to_port).collect(),
                         affinity: affinity(service.affinity),
-                        // The local tasks can be those of one side of a trial.
+                        // During a trial, all tasks on this node can be of one side, so preferring
+                        // them would distort the share of the candidates.
                         prefers_local: port.prefer_local && service.candidate_share == 0,
                         interfaces: interfaces(port),
                     };
-                    balance.published.insert(frontend, to);
+                    inputs.published.insert(frontend, target);
                 }
             }
         }
-        balance
+        inputs
     }
 
-    /// Rejects connections to ended tasks and resets existing ones.
+    /// Adds each ended address as a service without backends, which refuses connections.
     pub(crate) fn refuse<'a>(&mut self, ended: impl Iterator<Item = &'a Endpoint>) {
         for (network, address) in ended {
             let services = self.by_network.entry(*network).or_default();
@@ -93,13 +97,13 @@ impl BalancerInputs {
         let mut services: Services = networks
             .filter_map(|network| self.by_network.get(&network))
             .flatten()
-            .map(|(frontend, to)| (*frontend, to.clone()))
+            .map(|(frontend, target)| (*frontend, target.clone()))
             .collect();
         if sandbox.has_dns() {
-            let responses = Backend::new(NAMES_ADDRESS).with_port(NAMES_PORT);
+            let server = Backend::new(NAMES_ADDRESS).with_port(NAMES_PORT);
             for protocol in [nft::Protocol::Udp, nft::Protocol::Tcp] {
                 let requested = Frontend::port(NAMES_ADDRESS, protocol, 53);
-                services.insert(requested, Service::new([responses]));
+                services.insert(requested, Service::new([server]));
             }
         }
         services
@@ -118,12 +122,12 @@ impl BalancerInputs {
                         continue;
                     };
                     let backend = Backend::new(*address).with_port(port.target_port).local();
-                    let to = Service {
+                    let target = Service {
                         backends: vec![backend],
                         interfaces: interfaces(port),
                         ..Service::default()
                     };
-                    ports.insert(frontend, to);
+                    ports.insert(frontend, target);
                 }
             }
         }
@@ -131,15 +135,15 @@ impl BalancerInputs {
     }
 }
 
-/// Services on a network with at least one reachable task. If all nodes of a service are considered
-/// dead, this node is more likely partitioned, so no task is excluded.
+/// The pairs of service and network with a serving task on a live node. Only these exclude tasks on
+/// dead nodes: if all nodes of a service seem dead, this node is more likely partitioned.
 fn reachable(view: &NetworkInputs) -> BTreeSet<(ServiceId, NetworkId)> {
     let tasks = view.endpoints.tasks.values();
     tasks
         .filter(|task| may_serve(&view.endpoints, task) && !view.is_lost(task.node))
         .flat_map(|task| {
-            let attached = task.attachments.iter();
-            attached.map(|attached_to| (task.service, attached_to.network))
+            let attachments = task.attachments.iter();
+            attachments.map(|attachment| (task.service, attachment.network))
         })
         .collect()
 }
@@ -154,22 +158,22 @@ fn backends(view: &NetworkInputs) -> Backends {
     for task in view.endpoints.tasks.values() {
         for attachment in &task.attachments {
             let key = (task.service, attachment.network);
-            // Removed instead of weight 0: UDP flows have no other end and must move to another
-            // task.
+            // A task on a dead node is omitted instead of getting weight 0, because UDP flows never
+            // end by themselves and must move to another task.
             if is_lost(task, attachment.network) {
                 continue;
             }
             let all = backends.entry(key).or_default();
             for address in &attachment.addresses {
                 let mut backend = Backend::new(address.addr());
-                // No new connections, but existing ones continue.
+                // With weight 0, a task gets no new connections, but existing ones continue.
                 backend.weight = if may_serve(&view.endpoints, task) {
                     shares.weight(task, attachment.network)
                 } else {
                     0
                 };
                 backend.is_local = task.node == view.node;
-                // An address occurs once, with the serving task.
+                // If two tasks have the same address, only the one that serves is listed.
                 match all.iter_mut().find(|known| known.address == backend.address) {
                     Some(known) if known.weight == 0 => *known = backend,
                     Some(_) => {}
@@ -181,9 +185,9 @@ fn backends(view: &NetworkInputs) -> Backends {
     backends
 }
 
-fn of_family(backends: &[Backend], like: IpAddr) -> Vec<Backend> {
-    let is_like = |backend: &&Backend| backend.address.is_ipv4() == like.is_ipv4();
-    backends.iter().filter(is_like).copied().collect()
+fn of_family(backends: &[Backend], address: IpAddr) -> Vec<Backend> {
+    let has_family = |backend: &&Backend| backend.address.is_ipv4() == address.is_ipv4();
+    backends.iter().filter(has_family).copied().collect()
 }
 
 fn affinity(affinity: Affinity) -> nft::Affinity {

@@ -21,8 +21,8 @@ use types::host_check::{Finding, Firewall};
 
 use crate::state::PREFIX;
 
-/// A firewall is loaded in many steps, each of which the kernel reports. A check waits as long as
-/// the last one took, within these limits, so that it does not slow the loading down.
+/// Limits of the pause before a check. A firewall is loaded in many steps, each of which the kernel
+/// reports, so the pause is as long as the last check took, in order not to slow the loading down.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Delay of the first attempt after a failure. It doubles up to [`PERIOD`].
@@ -67,7 +67,7 @@ impl Admission {
         }
     }
 
-    /// Compares the firewall with what it must admit.
+    /// Wakes the thread, which adds the interfaces that the firewall lacks.
     pub(crate) fn check(&self) {
         // A full queue means that a check follows anyway.
         let _ = self.wake.try_send(());
@@ -92,6 +92,7 @@ fn keep_admitted(woken: &Receiver<()>, named_bridges: &watch::Receiver<BTreeSet<
         loop {
             match woken.recv_timeout(retry_delay.unwrap_or(PERIOD)) {
                 Err(RecvTimeoutError::Disconnected) => return,
+                // Only a failure or a legacy table needs a check without a notification.
                 Err(RecvTimeoutError::Timeout)
                     if retry_delay.is_none() && !iptables::has_legacy_table() => {}
                 Ok(()) | Err(RecvTimeoutError::Timeout) => break,
@@ -100,7 +101,7 @@ fn keep_admitted(woken: &Receiver<()>, named_bridges: &watch::Receiver<BTreeSet<
         std::thread::sleep(pause);
         // The next check covers the notifications of that pause.
         let _ = woken.try_recv();
-        // The handle can have ended in that pause.
+        // The `Admission` may have been dropped during that pause.
         if named_bridges.has_changed().is_err() {
             return;
         }
@@ -121,7 +122,8 @@ fn interfaces(named_bridges: &BTreeSet<String>) -> BTreeSet<String> {
 /// Adds the interfaces to all firewalls of the host. `trusted` has the interfaces that were added
 /// to firewalld before.
 fn admit(interfaces: &BTreeSet<String>, trusted: &mut BTreeSet<String>) -> io::Result<()> {
-    // Only firewalls with a table here count: that of another network namespace may answer too.
+    // Only firewalls with a table in this network namespace count, because `firewall-cmd` can also
+    // reach the firewalld of another namespace.
     let firewalls = nft::foreign::firewalls().map_err(io::Error::other)?;
     let programs = iptables::programs(firewalls).into_iter();
     let mut results: Vec<_> =
@@ -151,15 +153,15 @@ fn withdraw() {
 /// The machines for which a port must be open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Callers {
-    /// The other nodes. Their addresses are unknown, so each rule for some source or interface
-    /// counts.
+    /// The other nodes. Their addresses are unknown, so a rule that trusts any one source or
+    /// interface counts as opening the port.
     Nodes,
     /// Clients anywhere. A rule that trusts one source or interface, such as a VPN, does not count.
     Visitors,
 }
 
-/// The firewall that closes ports of this machine, and those of `ports`, such as `80/tcp`, that it
-/// does not open for the callers. Blocks.
+/// Returns the firewall of this machine, if it closes ports by default, and those of `ports`, such
+/// as `80/tcp`, that it does not open for the callers. Blocks.
 #[must_use]
 pub fn closed_ports(ports: &[String], callers: Callers) -> Option<(Firewall, Vec<String>)> {
     let firewalls = nft::foreign::firewalls().ok()?;
@@ -193,7 +195,7 @@ pub fn forwarding_findings() -> Vec<Finding> {
         let problem = format!("{subject} drops forwarded packets: containers have no network");
         Finding::warning("firewall", problem, remedy)
     };
-    let or_run = |command: String| {
+    let remedy_with = |command: String| {
         format!(
             "start swarmd without --no-firewall-integration and see its log, or run `{command}`"
         )
@@ -202,8 +204,8 @@ pub fn forwarding_findings() -> Vec<Finding> {
     for chain in nft::foreign::closed_forward_chains(PREFIX).unwrap_or_default() {
         let remedy = match chain.strip_suffix(" filter FORWARD") {
             Some(family @ ("ip" | "ip6")) => {
-                let rule = |way| format!("{family}tables -I FORWARD -{way} {PREFIX}+ -j ACCEPT");
-                or_run(['i', 'o'].map(rule).join(" && "))
+                let rule = |flag| format!("{family}tables -I FORWARD -{flag} {PREFIX}+ -j ACCEPT");
+                remedy_with(['i', 'o'].map(rule).join(" && "))
             }
             _ => format!(
                 "add `iifname \"{PREFIX}*\" accept` and `oifname \"{PREFIX}*\" accept` to it"
@@ -216,7 +218,7 @@ pub fn forwarding_findings() -> Vec<Finding> {
         let command = format!(
             "firewall-cmd --permanent --zone=trusted --add-interface={PREFIX}+ && firewall-cmd --reload"
         );
-        findings.push(finding("firewalld", or_run(command)));
+        findings.push(finding("firewalld", remedy_with(command)));
     }
     findings
 }

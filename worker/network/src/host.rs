@@ -19,48 +19,51 @@ const OFF: &str = "0";
 const BY_ADMINISTRATOR: &str = "1";
 const BY_DAEMON: &str = "2";
 
-/// IPv4 has one parameter for each interface and `all`, which sets them.
+/// Directories with a subdirectory for each interface, and `all`, whose `forwarding` sets them all.
 const IPV4: &str = "/proc/sys/net/ipv4/conf";
 const IPV6: &str = "/proc/sys/net/ipv6/conf";
 
 /// The settings in the network namespace of the calling thread.
 pub(crate) fn settings() -> KernelSettings {
-    let is_called = |name| is("/proc/sys/net", "bridge", name, "1");
+    let is_enabled = |name| has_value("/proc/sys/net", "bridge", name, "1");
     KernelSettings {
-        has_ipv6: is(IPV6, "all", "disable_ipv6", OFF),
-        filters_bridged: is_called("bridge-nf-call-iptables")
-            && is_called("bridge-nf-call-ip6tables"),
+        has_ipv6: has_value(IPV6, "all", "disable_ipv6", OFF),
+        filters_bridged: is_enabled("bridge-nf-call-iptables")
+            && is_enabled("bridge-nf-call-ip6tables"),
     }
 }
 
 /// Enables forwarding in the network namespace of the calling thread, if it is off. `allowed` is
-/// what the firewall permits over IPv4 and IPv6: if an administrator has just disabled forwarding,
-/// that is still everything, and the node would be an open router until the next pass.
+/// what the firewall permits over IPv4 and IPv6. A family for which it still permits everything,
+/// because an administrator has just disabled forwarding, stays off: the node would be an open
+/// router.
 pub(crate) fn enable_forwarding(has_ipv6: bool, allowed: [&Forwarding; 2]) -> io::Result<()> {
     let [guards_v4, guards_v6] = allowed.map(|forwarding| *forwarding != Forwarding::Everything);
     if guards_v4 && read(IPV4, "all", "forwarding")? == OFF {
         set_forwarding_v4(BY_DAEMON)?;
     }
-    if has_ipv6 && guards_v6 && is(IPV6, "all", "forwarding", OFF) {
+    if has_ipv6 && guards_v6 && has_value(IPV6, "all", "forwarding", OFF) {
         enable_forwarding_v6()?;
     }
     Ok(())
 }
 
-/// Linux forwards if the parameter of `all` is set. That of an interface says whether the node is a
-/// router there, which ignores the advertisements of others: it stays as it was.
+/// Enables IPv6 forwarding, which only the parameter of `all` controls. Writing it also marks each
+/// interface as a router, which ignores router advertisements, so the mark is removed again from
+/// the interfaces that accepted them.
 fn enable_forwarding_v6() -> io::Result<()> {
-    let mut hosts = interfaces(IPV6)?;
-    hosts.retain(|interface| {
-        is(IPV6, interface, "accept_ra", "1") && is(IPV6, interface, "forwarding", OFF)
+    let mut autoconfigured = interfaces(IPV6)?;
+    autoconfigured.retain(|interface| {
+        has_value(IPV6, interface, "accept_ra", "1")
+            && has_value(IPV6, interface, "forwarding", OFF)
     });
-    for interface in &hosts {
-        // Otherwise the kernel would delete the default routes that were learned there.
+    for interface in &autoconfigured {
+        // With 2, a router accepts advertisements too, so the learned default routes stay.
         write(IPV6, interface, "accept_ra", "2")?;
     }
     write(IPV6, "all", "forwarding", BY_DAEMON)?;
     write(IPV6, "default", "forwarding", OFF)?;
-    for interface in &hosts {
+    for interface in &autoconfigured {
         write(IPV6, interface, "forwarding", OFF)?;
         write(IPV6, interface, "accept_ra", "1")?;
     }
@@ -72,13 +75,13 @@ pub(crate) fn disable_forwarding() -> io::Result<()> {
     if read(IPV4, "all", "forwarding")? == BY_DAEMON {
         set_forwarding_v4(OFF)?;
     }
-    if is(IPV6, "all", "forwarding", BY_DAEMON) {
+    if has_value(IPV6, "all", "forwarding", BY_DAEMON) {
         write(IPV6, "all", "forwarding", OFF)?;
     }
     Ok(())
 }
 
-/// Sets the parameter of all interfaces except those that an administrator has set.
+/// Sets IPv4 forwarding of all interfaces except those for which an administrator enabled it.
 fn set_forwarding_v4(value: &str) -> io::Result<()> {
     let kept = routed_interfaces()?;
     write(IPV4, "all", "forwarding", value)?;
@@ -88,8 +91,8 @@ fn set_forwarding_v4(value: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// The interfaces for which an administrator enabled forwarding over IPv4 and IPv6. `bridges`
-/// belong to other programs.
+/// Returns the forwarding that an administrator enabled, for IPv4 and for IPv6. `bridges` are those
+/// of other programs.
 pub(crate) fn forwarding_of_others(
     bridges: &BTreeSet<String>,
 ) -> io::Result<(Forwarding, Forwarding)> {
@@ -99,7 +102,7 @@ pub(crate) fn forwarding_of_others(
     } else {
         only(routed_interfaces()?)
     };
-    let v6 = if is(IPV6, "all", "forwarding", BY_ADMINISTRATOR) {
+    let v6 = if has_value(IPV6, "all", "forwarding", BY_ADMINISTRATOR) {
         Forwarding::Everything
     } else {
         // The parameter of a single interface does not enable forwarding.
@@ -111,7 +114,7 @@ pub(crate) fn forwarding_of_others(
 /// Interfaces for which an administrator enabled forwarding.
 fn routed_interfaces() -> io::Result<BTreeSet<String>> {
     let mut routed = interfaces(IPV4)?;
-    routed.retain(|interface| is(IPV4, interface, "forwarding", BY_ADMINISTRATOR));
+    routed.retain(|interface| has_value(IPV4, interface, "forwarding", BY_ADMINISTRATOR));
     Ok(routed)
 }
 
@@ -127,13 +130,13 @@ fn interfaces(family: &str) -> io::Result<BTreeSet<String>> {
     Ok(interfaces)
 }
 
-/// The IPv6 parameters of the interfaces, if the kernel has them. They stay open, because the
-/// kernel searches their path among those of all containers.
+/// The directory [`IPV6`], if the kernel has it. It stays open, because the kernel resolves its
+/// path by searching the parameters of all containers, which is slow.
 #[derive(Debug)]
 pub(crate) struct Parameters(Option<File>);
 
 impl Parameters {
-    /// Opens those of the calling thread's namespace.
+    /// Opens the directory of the network namespace of the calling thread.
     pub(crate) fn open() -> Self {
         Self(File::open(IPV6).ok())
     }
@@ -143,7 +146,7 @@ impl Parameters {
     pub(crate) fn protect(&self, interface: &LinkName, is_bridge: bool) -> io::Result<()> {
         let name = interface.as_str();
         let flags = OFlags::WRONLY | OFlags::CLOEXEC;
-        let open = |all| openat(all, format!("{name}/accept_ra"), flags, Mode::empty()).ok();
+        let open = |dir| openat(dir, format!("{name}/accept_ra"), flags, Mode::empty()).ok();
         match self.0.as_ref().and_then(open) {
             Some(parameter) => File::from(parameter).write_all(OFF.as_bytes())?,
             None => write(IPV6, name, "accept_ra", OFF)?,
@@ -151,7 +154,7 @@ impl Parameters {
         if is_bridge {
             write(IPV6, name, "accept_redirects", "0")?;
             write(IPV4, name, "accept_redirects", "0")?;
-            // Answers for the addresses of this bridge only, not for all those of the node.
+            // The node answers ARP only for the addresses of this bridge, not for all of its own.
             write(IPV4, name, "arp_ignore", "1")?;
         }
         Ok(())
@@ -161,13 +164,13 @@ impl Parameters {
 /// Allows packets from 127.0.0.1 to a published port to leave through a bridge. The packet filter
 /// drops packets that arrive there for 127.0.0.0/8.
 pub(crate) fn admit_loopback(bridge: &str) -> io::Result<()> {
-    if is(IPV4, bridge, "route_localnet", OFF) {
+    if has_value(IPV4, bridge, "route_localnet", OFF) {
         write(IPV4, bridge, "route_localnet", "1")?;
     }
     Ok(())
 }
 
-fn is(family: &str, interface: &str, parameter: &str, value: &str) -> bool {
+fn has_value(family: &str, interface: &str, parameter: &str, value: &str) -> bool {
     read(family, interface, parameter).is_ok_and(|found| found == value)
 }
 
@@ -196,12 +199,13 @@ mod tests {
         if !has_namespaces() {
             return;
         }
+        let has_ipv6 = false;
         let checked = Namespace::new().unwrap().inside(|| {
             write(IPV4, "all", "forwarding", OFF)?;
-            enable_forwarding(false, [&Forwarding::Everything; 2])?;
+            enable_forwarding(has_ipv6, [&Forwarding::Everything; 2])?;
             assert_eq!(read(IPV4, "all", "forwarding")?, OFF);
             let (v4, v6) = forwarding_of_others(&[].into())?;
-            enable_forwarding(false, [&v4, &v6])?;
+            enable_forwarding(has_ipv6, [&v4, &v6])?;
             assert_eq!(read(IPV4, "all", "forwarding")?, BY_DAEMON);
             Ok(())
         });

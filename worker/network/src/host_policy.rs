@@ -27,7 +27,7 @@ pub(crate) struct MachineFacts {
 pub(crate) fn host_policy(inputs: DesiredInputs<'_>, facts: &MachineFacts) -> HostPolicy {
     let view = inputs.view;
     let peers = view.endpoints.peers.values();
-    let others = peers.filter(|peer| peer.node != view.node);
+    let other_nodes = peers.filter(|peer| peer.node != view.node);
     let mut policy = HostPolicy {
         container_prefix: PREFIX.to_owned(),
         vxlan_port: data_path_port(view),
@@ -37,7 +37,7 @@ pub(crate) fn host_policy(inputs: DesiredInputs<'_>, facts: &MachineFacts) -> Ho
             tcp: [view.manager_port, IMAGE_PORT].into(),
             udp: [GOSSIP_PORT, ENCRYPTED_PORT].into(),
         },
-        nodes: others.flat_map(|peer| &peer.data_path).copied().collect(),
+        nodes: other_nodes.flat_map(|peer| &peer.data_path).copied().collect(),
         forwarding_v4: facts.forwarding_v4.clone(),
         forwarding_v6: facts.forwarding_v6.clone(),
         ..HostPolicy::default()
@@ -53,6 +53,8 @@ pub(crate) fn host_policy(inputs: DesiredInputs<'_>, facts: &MachineFacts) -> Ho
             policy.named_bridges.insert(bridge.to_string());
         }
         let network = interface.network.and_then(|id| view.network(id));
+        // On a gateway bridge, containers may open connections to the node and through it. On an
+        // answering bridge, they may only answer connections of the node.
         let bridges = match (interface.network, network) {
             (None, _) => &mut policy.gateway_bridges,
             (Some(_), Some(network)) if network.spec.driver == NetworkDriver::Bridge => {
@@ -76,22 +78,22 @@ pub(crate) fn data_path_port(view: &NetworkInputs) -> u16 {
     settings.map_or(DATA_PATH_PORT_DEFAULT, |settings| settings.data_path_port)
 }
 
-/// The addresses of the other nodes on each network that the kernel carries.
+/// The addresses of the other nodes on each overlay network without encryption, by its VNIs.
 fn vxlan_peers(inputs: DesiredInputs<'_>) -> BTreeMap<u32, BTreeSet<IpAddr>> {
     let view = inputs.view;
-    let mut on_network: BTreeMap<_, BTreeSet<NodeId>> = BTreeMap::new();
+    let mut nodes_by_network: BTreeMap<_, BTreeSet<NodeId>> = BTreeMap::new();
     for task in view.endpoints.tasks.values() {
         for attachment in &task.attachments {
-            let nodes = on_network.entry(attachment.network).or_default();
+            let nodes = nodes_by_network.entry(attachment.network).or_default();
             nodes.insert(task.node);
         }
     }
     let addresses = |network: &Network| -> BTreeSet<IpAddr> {
-        let nodes = on_network.get(&network.id);
-        let is_on = |node: NodeId| nodes.is_some_and(|nodes| nodes.contains(&node));
+        let nodes = nodes_by_network.get(&network.id);
+        let has_task_on = |node: NodeId| nodes.is_some_and(|nodes| nodes.contains(&node));
         let peers = view.endpoints.peers.values().filter(|peer| {
             // Every node has an endpoint on the ingress network.
-            peer.node != view.node && (network.spec.ingress || is_on(peer.node))
+            peer.node != view.node && (network.spec.ingress || has_task_on(peer.node))
         });
         peers.flat_map(|peer| &peer.data_path).copied().collect()
     };
@@ -108,7 +110,8 @@ fn vxlan_peers(inputs: DesiredInputs<'_>) -> BTreeMap<u32, BTreeSet<IpAddr>> {
 
 /// The interfaces on which packets for these addresses arrive: those in the subnet of an address,
 /// since a machine with several interfaces in one subnet answers for its addresses on each. `None`
-/// while no interface has an address, empty if one belongs to no particular interface.
+/// if there is no such interface. Empty, which means all, for an address on a loopback or dummy
+/// device.
 pub(crate) fn interfaces_of(addresses: &[IpAddr], observed: &Observed) -> Option<BTreeSet<String>> {
     let mut interfaces = BTreeSet::new();
     for address in addresses {

@@ -30,13 +30,12 @@ pub struct NetworkInputs {
 }
 
 impl NetworkInputs {
-    /// Creates the inputs of a node.
     #[must_use]
     pub fn new(node: NodeId, data_path: Vec<IpAddr>, endpoints: Arc<EndpointTable>) -> Self {
         let bridge = default_bridge();
         let configured = endpoints.networks.values().filter_map(|network| {
             network.spec.config_from.as_ref()?;
-            Some((network.id, configured(network, endpoints.networks.values())))
+            Some((network.id, with_config(network, endpoints.networks.values())))
         });
         let mut derived: BTreeMap<_, _> = configured.collect();
         derived.insert(bridge.id, Some(Arc::new(bridge)));
@@ -72,16 +71,16 @@ impl NetworkInputs {
         // A network of the swarm can name a configuration that each node has for itself.
         for (id, derived) in inputs.derived.iter_mut().filter(|(_, derived)| derived.is_none()) {
             let network = self.endpoints.networks.get(id);
-            *derived = network.and_then(|network| configured(network, networks.values()));
+            *derived = network.and_then(|network| with_config(network, networks.values()));
         }
         let networks = networks.iter().map(|(id, network)| (*id, Some(Arc::clone(network))));
         inputs.derived.extend(networks);
         Arc::new(inputs)
     }
 
-    /// Removes subnets of the ingress network that contain one of these addresses, which the
-    /// machine needs: the node has an address in each of them, and would lose its connections. The
-    /// managers move the network.
+    /// Removes the subnets of the ingress network that contain an address of `machine`. The node
+    /// takes an address in each ingress subnet, which would cut it off from that address. The
+    /// subnets stay omitted until the managers move the network.
     #[must_use]
     pub(crate) fn without_conflict(self: &Arc<Self>, machine: &BTreeSet<IpAddr>) -> Arc<Self> {
         let Some(ingress) = self.ingress() else {
@@ -90,21 +89,22 @@ impl NetworkInputs {
         let is_used =
             |subnet: &&Subnet| machine.iter().any(|address| subnet.subnet.contains(address));
         let used = ingress.subnets.iter().filter(is_used);
-        // A task has an address in each subnet of its segment.
+        // An IPv4 and an IPv6 subnet with the same VNI go together, because a task has an address
+        // in both.
         let used: BTreeSet<u32> = used.map(|subnet| subnet.vni).collect();
         if used.is_empty() {
             return Arc::clone(self);
         }
         let mut network = Network::clone(ingress);
         network.subnets.retain(|subnet| !used.contains(&subnet.vni));
-        let has = |address: &IpNet| {
+        let is_kept = |address: &IpNet| {
             let mut subnets = network.subnets.iter();
             subnets.any(|subnet| subnet.subnet.contains(&address.addr()))
         };
         let mut endpoints = EndpointTable::clone(&self.endpoints);
         for task in endpoints.tasks.values_mut() {
             let is_gone = |attachment: &NetworkAttachment| {
-                attachment.network == network.id && !attachment.addresses.iter().any(has)
+                attachment.network == network.id && !attachment.addresses.iter().any(is_kept)
             };
             if task.attachments.iter().any(is_gone) {
                 Arc::make_mut(task).attachments.retain(|attachment| !is_gone(attachment));
@@ -142,7 +142,7 @@ impl NetworkInputs {
 
 /// Returns the network with the driver options and subnets of the network that its `config_from`
 /// names; `None` if that is not among `networks`.
-fn configured<'n>(
+fn with_config<'n>(
     network: &Network,
     mut networks: impl Iterator<Item = &'n Arc<Network>>,
 ) -> Option<Arc<Network>> {
@@ -211,12 +211,12 @@ mod tests {
             };
             NetworkInputs::new(NodeId::from_number(9), Vec::new(), Arc::new(endpoints))
         };
-        let alone = with_networks(vec![(id, Arc::clone(&lan))]);
-        assert_eq!(alone.network(id), None, "its options are not known yet");
-        let both = with_networks(vec![(id, lan), network(2, config.clone())]);
-        let found = both.network(id).unwrap();
+        let without_config = with_networks(vec![(id, Arc::clone(&lan))]);
+        assert_eq!(without_config.network(id), None, "its options are not known yet");
+        let complete = with_networks(vec![(id, lan), network(2, config.clone())]);
+        let found = complete.network(id).unwrap();
         assert_eq!(found.spec.options, config.options);
         assert!(found.spec.ipv6 && found.spec.internal);
-        assert!(both.network(DEFAULT_BRIDGE).is_some());
+        assert!(complete.network(DEFAULT_BRIDGE).is_some());
     }
 }

@@ -50,19 +50,19 @@ impl InterfaceOptions {
 /// Whether a new interface can have this name, which is also a directory of kernel parameters.
 #[must_use]
 pub fn is_interface_name(name: &str) -> bool {
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
     name.len() <= NAME_BYTES_MAX
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.bytes().all(fits)
+        && name.bytes().all(is_allowed)
         && !["lo", "all", "default"].contains(&name)
 }
 
-/// Parses `net.ipv4.conf.IFNAME.log_martians=1`. The path never leaves the parameters of the
-/// interface.
+/// Parses `net.ipv4.conf.IFNAME.log_martians=1` into a path below `/proc/sys/net` and a value. Only
+/// parameters of the interface itself are accepted.
 fn sysctl(text: &str) -> Result<(String, String), String> {
     let is_word = |word: &str| {
-        let fits = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-        !word.is_empty() && word.bytes().all(fits)
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+        !word.is_empty() && word.bytes().all(is_allowed)
     };
     let (name, value) = text.trim().split_once('=').unwrap_or_default();
     let parts: Vec<&str> = name.split('.').collect();

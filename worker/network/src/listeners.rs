@@ -11,6 +11,7 @@ use types::network::{GOSSIP_PORT, IMAGE_PORT, Protocol};
 /// Listening sockets of the node, as reported by the kernel.
 #[derive(Debug, Default)]
 pub(crate) struct Listeners {
+    /// The address and inode of each socket, by protocol and port.
     sockets: BTreeMap<(Protocol, u16), Vec<(IpAddr, u64)>>,
 }
 
@@ -39,12 +40,12 @@ impl Listeners {
         for line in text.lines().skip(1) {
             let words: Vec<&str> = line.split_ascii_whitespace().collect();
             // sl, local, remote, state, queues, timer, retransmits, uid, timeout, inode (proc(5)).
-            let [_, local, _, of, _, _, _, _, _, inode, ..] = words[..] else {
+            let [_, local, _, socket_state, _, _, _, _, _, inode, ..] = words[..] else {
                 continue;
             };
             let inode = inode.parse().ok();
             if let (Some((address, port)), Some(inode), true) =
-                (socket_address(local), inode, of == state)
+                (socket_address(local), inode, socket_state == state)
             {
                 let sockets = self.sockets.entry((protocol, port)).or_default();
                 sockets.push((address, inode));
@@ -56,8 +57,8 @@ impl Listeners {
     pub(crate) fn at(&self, protocol: Protocol, port: u16, address: Option<IpAddr>) -> Option<u64> {
         let sockets = self.sockets.get(&(protocol, port))?;
         // A socket on `::` can also receive IPv4, which the kernel's lists do not show.
-        let meets = |own: &IpAddr| *own == Ipv6Addr::UNSPECIFIED || overlap(Some(*own), address);
-        let found = sockets.iter().find(|(own, _)| meets(own));
+        let conflicts = |ip: &IpAddr| *ip == Ipv6Addr::UNSPECIFIED || overlap(Some(*ip), address);
+        let found = sockets.iter().find(|(ip, _)| conflicts(ip));
         found.map(|(_, inode)| *inode)
     }
 }
@@ -75,7 +76,7 @@ pub(crate) fn tcp_listeners_of(pid: u32) -> Vec<SocketAddr> {
     let mut sockets = Vec::new();
     for name in ["tcp", "tcp6"] {
         if let Ok(file) = File::open(format!("/proc/{pid}/net/{name}")) {
-            // The kernel lists them before the connections, of which there can be many.
+            // The kernel lists listeners first, so reading stops at the first of many connections.
             sockets.extend(BufReader::new(file).lines().skip(1).map_while(listener));
         }
     }
@@ -92,8 +93,8 @@ pub(crate) fn overlap(one: Option<IpAddr>, other: Option<IpAddr>) -> bool {
         && (one == other || one.is_unspecified() || other.is_unspecified())
 }
 
-/// Returns the programs that use ports of this node in a swarm instead of the daemon and its
-/// datapath process, with the port.
+/// Returns the port, such as `7946/udp`, and the program for each port between nodes that another
+/// program than the daemon or its datapath process occupies.
 #[must_use]
 pub fn programs_on_node_ports() -> Vec<(String, String)> {
     let listeners = Listeners::read();
@@ -114,12 +115,12 @@ pub fn program_on_tcp_port(port: u16) -> Option<String> {
     program_of(Listeners::read().at(Protocol::Tcp, port, None)?)
 }
 
-/// `0100007F:1F90`: the address in words of native byte order, and the port.
+/// Parses `0100007F:1F90`: the address in hexadecimal words of native byte order, and the port.
 fn socket_address(text: &str) -> Option<(IpAddr, u16)> {
     let (address, port) = text.split_once(':')?;
     let port = u16::from_str_radix(port, 16).ok()?;
-    let word = |at: usize| {
-        let word = u32::from_str_radix(address.get(at..at + 8)?, 16).ok()?;
+    let word = |offset: usize| {
+        let word = u32::from_str_radix(address.get(offset..offset + 8)?, 16).ok()?;
         Some(word.to_ne_bytes())
     };
     let address = if address.len() == 8 {
@@ -146,12 +147,13 @@ pub(crate) fn program_of(inode: u64) -> Option<String> {
     found.next()
 }
 
+/// Returns `Some` if a file descriptor of the process has the target `link`.
 fn holds(process: &Path, link: &str) -> Option<()> {
     let mut files = std::fs::read_dir(process.join("fd")).ok()?.flatten();
-    let is_it = |file: &std::fs::DirEntry| {
-        std::fs::read_link(file.path()).is_ok_and(|to| to.as_os_str() == link)
+    let is_socket = |file: &std::fs::DirEntry| {
+        std::fs::read_link(file.path()).is_ok_and(|target| target.as_os_str() == link)
     };
-    files.any(|file| is_it(&file)).then_some(())
+    files.any(|file| is_socket(&file)).then_some(())
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::request::ChosenAddresses;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LocalSubnet {
     pub(crate) subnet: IpNet,
-    /// Range for allocation.
+    /// The part of the subnet from which addresses are allocated (`--ip-range`).
     pub(crate) range: IpNet,
     pub(crate) gateway: IpAddr,
 }
@@ -28,13 +28,13 @@ pub(crate) struct LocalSubnet {
 pub(crate) struct LocalSubnets {
     outbound: Vec<LocalSubnet>,
     networks: BTreeMap<NetworkId, Vec<LocalSubnet>>,
-    /// The MAC address with which each address was last used. Other containers keep it in their
-    /// neighbor tables for up to a minute, and would not reach a successor with another one.
+    /// The MAC address with which each address was last used. Neighbor tables keep the pair for up
+    /// to a minute, so a new container with the address but another MAC address would be
+    /// unreachable.
     #[serde(skip)]
     macs: BTreeMap<IpAddr, Mac>,
 }
 
-/// Purpose of a subnet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SubnetPurpose<'a> {
     Outbound,
@@ -42,12 +42,10 @@ pub(crate) enum SubnetPurpose<'a> {
 }
 
 impl LocalSubnets {
-    /// Subnets of the outbound bridge.
     pub(crate) fn outbound(&self) -> &[LocalSubnet] {
         &self.outbound
     }
 
-    /// Subnets of a network.
     pub(crate) fn of(&self, network: NetworkId) -> &[LocalSubnet] {
         self.networks.get(&network).map_or(&[], Vec::as_slice)
     }
@@ -58,38 +56,39 @@ impl LocalSubnets {
         own.map(|subnet| subnet.subnet)
     }
 
-    /// Chooses missing subnets that do not overlap with `taken`. Returns whether there were any.
+    /// Chooses subnets for `purpose`: the requested ones, or free ones that do not overlap with
+    /// `taken`. Returns false, and changes nothing, if it already has subnets.
     pub(crate) fn choose(
         &mut self,
         purpose: SubnetPurpose<'_>,
         node: NodeId,
         taken: &[IpNet],
     ) -> Result<bool, Error> {
-        let (has, requested): (_, &[AddressPool]) = match purpose {
+        let (has_subnets, requested): (_, &[AddressPool]) = match purpose {
             SubnetPurpose::Outbound => (!self.outbound.is_empty(), &[]),
             SubnetPurpose::Network(network) => {
                 (self.networks.contains_key(&network.id), network.spec.pools.as_slice())
             }
         };
-        if has {
+        if has_subnets {
             return Ok(false);
         }
-        let mut all: Vec<IpNet> = taken.to_vec();
-        all.extend(self.all());
+        let mut unavailable: Vec<IpNet> = taken.to_vec();
+        unavailable.extend(self.all());
         let mut chosen: Vec<LocalSubnet> = requested.iter().map(requested_subnet).collect();
         if chosen.is_empty() {
-            chosen.push(subnet_of(free_ipv4(&all)?));
+            chosen.push(subnet_of(free_ipv4(&unavailable)?));
         }
         let needs_ipv6 = match purpose {
             SubnetPurpose::Outbound => true,
-            // Containers with published ports have IPv6 addresses on each bridge.
+            // Each bridge needs an IPv6 subnet, because containers with published ports get IPv6.
             SubnetPurpose::Network(network) => {
                 let has_bridge = network.spec.driver == NetworkDriver::Bridge;
                 has_bridge || (network.spec.ipv6 && requested.is_empty())
             }
         };
         if needs_ipv6 && !chosen.iter().any(|subnet| subnet.gateway.is_ipv6()) {
-            chosen.push(subnet_of(free_ipv6(node, &all)?));
+            chosen.push(subnet_of(free_ipv6(node, &unavailable)?));
         }
         match purpose {
             SubnetPurpose::Outbound => self.outbound = chosen,
@@ -100,7 +99,7 @@ impl LocalSubnets {
         Ok(true)
     }
 
-    /// Reverts a choice.
+    /// Removes the subnets that [`Self::choose`] has chosen for `purpose`.
     pub(crate) fn forget(&mut self, purpose: SubnetPurpose<'_>) {
         match purpose {
             SubnetPurpose::Outbound => self.outbound.clear(),
@@ -108,8 +107,8 @@ impl LocalSubnets {
         }
     }
 
-    /// Removes the subnets of unused networks, so that they can get others. `None` is the outbound
-    /// bridge. Returns whether there were any.
+    /// Releases the subnets of unused networks, which choose again at their next use. `is_used`
+    /// gets `None` for the outbound bridge. Returns whether a subnet was released.
     pub(crate) fn retain(&mut self, is_used: impl Fn(Option<NetworkId>) -> bool) -> bool {
         let count = |subnets: &Self| subnets.networks.len() + subnets.outbound.len();
         let before = count(self);
@@ -120,7 +119,8 @@ impl LocalSubnets {
         before != count(self)
     }
 
-    /// Allocates an address of each family: the chosen one, or the lowest that is not in `taken`.
+    /// Allocates an address of each family: the user's choice, or the lowest that is not in
+    /// `taken`. Without `with_ipv6`, an IPv6 address is only allocated if the user has chosen one.
     pub(crate) fn allocate(
         &mut self,
         subnets: &[LocalSubnet],
@@ -128,7 +128,7 @@ impl LocalSubnets {
         chosen: &ChosenAddresses,
         taken: &BTreeSet<IpAddr>,
     ) -> Result<Vec<(LocalSubnet, IpNet)>, Error> {
-        let mut given = Vec::new();
+        let mut allocated = Vec::new();
         let mut mac = chosen.mac;
         for is_ipv4 in [true, false] {
             let of_family: Vec<LocalSubnet> = subnets
@@ -148,13 +148,13 @@ impl LocalSubnets {
             self.macs.insert(address, *mac.get_or_insert(endpoint_mac(address)));
             let length = subnet.subnet.prefix_len();
             let address = IpNet::new(address, length).expect("the length is that of its subnet");
-            given.push((subnet, address));
+            allocated.push((subnet, address));
         }
-        Ok(given)
+        Ok(allocated)
     }
 
-    /// The lowest free address, if possible one that had no other MAC address before. Without
-    /// `mac`, that follows from the address.
+    /// The lowest free address, if possible one that had no other MAC address before. If `mac` is
+    /// `None`, the MAC address is derived from the IP address.
     fn lowest_free(
         &self,
         subnets: &[LocalSubnet],
@@ -229,9 +229,9 @@ fn ipv6_pools(node: NodeId) -> impl Iterator<Item = IpNet> {
     let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     });
-    let global = u128::from(hash & 0xff_ffff_ffff) << 80;
+    let global_id = u128::from(hash & 0xff_ffff_ffff) << 80;
     (0..=u16::MAX).map(move |subnet| {
-        let bits = (0xfd_u128 << 120) | global | (u128::from(subnet) << 64);
+        let bits = (0xfd_u128 << 120) | global_id | (u128::from(subnet) << 64);
         let net = Ipv6Net::new(Ipv6Addr::from_bits(bits), 64);
         IpNet::V6(net.expect("64 is a length"))
     })
@@ -272,7 +272,7 @@ fn is_host(subnet: &IpNet, address: &IpAddr) -> bool {
 
 /// The host addresses in the range of a subnet, the lowest first.
 fn hosts(subnet: &LocalSubnet) -> impl Iterator<Item = IpAddr> {
-    /// More than the number of containers on a node.
+    /// Ends the search in huge IPv6 ranges. It exceeds the number of containers on a node.
     const TRIES_MAX: usize = 1 << 17;
     let all: IpAddrRange = match subnet.range {
         IpNet::V4(range) => Ipv4AddrRange::new(range.network(), range.broadcast()).into(),

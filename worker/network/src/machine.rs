@@ -41,7 +41,7 @@ pub(crate) struct KernelNetwork {
     parameters: Parameters,
 }
 
-/// A request with its change, and the errors that do not count.
+/// A request, the change that it carries out, and the errors that do not count as a failure.
 struct Step<'a> {
     request: Request,
     change: &'a Change,
@@ -59,23 +59,23 @@ impl KernelNetwork {
         })
     }
 
-    /// Reads the complete state.
     pub(crate) fn observe(&mut self) -> io::Result<Observed> {
         let observed = observe::observe(&mut self.socket)?;
         self.indices.clone_from(&observed.indices);
         Ok(observed)
     }
 
-    /// Applies changes. Returns the rejected ones; all others are applied.
+    /// Applies changes, and returns the rejected ones. `container_end` returns the container side
+    /// for the host side of a new veth pair.
     pub(crate) fn apply<'a>(
         &mut self,
         changes: &[Change],
-        inside: &dyn Fn(&LinkName) -> Option<ContainerEnd<'a>>,
+        container_end: &dyn Fn(&LinkName) -> Option<ContainerEnd<'a>>,
     ) -> io::Result<Vec<FailedChange>> {
         let mut refusals = Vec::new();
         self.delete_links(changes, &mut refusals)?;
         self.add_links(changes, &mut refusals)?;
-        self.add_ports(changes, inside, &mut refusals)?;
+        self.add_ports(changes, container_end, &mut refusals)?;
         self.set_links(changes, &mut refusals)?;
         self.set_entries(changes, &mut refusals)?;
         Ok(refusals)
@@ -86,7 +86,6 @@ impl KernelNetwork {
         self.socket.execute_one(request)
     }
 
-    /// Returns the index of a link.
     pub(crate) fn index(&mut self, name: &LinkName) -> io::Result<u32> {
         if let Some(index) = self.indices.get(name) {
             return Ok(*index);
@@ -102,14 +101,16 @@ impl KernelNetwork {
         all.find_map(|(name, known)| (*known == index).then_some(name))
     }
 
-    /// Since Linux 6.8, a request for a link first completes a pending change of its carrier.
+    /// Makes the kernel complete a pending change of the carrier of a link. Since Linux 6.8, any
+    /// query of the link has that effect.
     pub(crate) fn await_carrier(&mut self, name: &LinkName) {
         // A missing link has no carrier to wait for.
         drop(observe::index_of(&mut self.socket, name));
     }
 
-    /// Returns the device through which packets to or from a tunnel address must leave. Without it,
-    /// they would follow the routes of the machine if the WireGuard device disappeared.
+    /// Returns the index of the WireGuard device if `address` belongs to its tunnel. VXLAN must be
+    /// bound to the device, or its packets would follow the routes of the machine if the device
+    /// disappeared.
     fn wireguard_device(&mut self, address: IpAddr) -> io::Result<Option<u32>> {
         if !tunnel::is_tunnel_address(address) {
             return Ok(None);
@@ -134,8 +135,8 @@ impl KernelNetwork {
 
     fn run(&mut self, steps: Vec<Step<'_>>, refusals: &mut Vec<FailedChange>) -> io::Result<()> {
         let requests: Vec<Request> = steps.iter().map(|step| step.request.clone()).collect();
-        for (at, errno) in self.socket.execute(&requests)? {
-            let step = &steps[at];
+        for (position, errno) in self.socket.execute(&requests)? {
+            let step = &steps[position];
             if !step.tolerated.contains(&errno) {
                 refusals.push(FailedChange { change: step.change.clone(), errno });
             }
@@ -155,7 +156,7 @@ impl KernelNetwork {
                 _ => None,
             })
             .collect();
-        // The requests below delete the remaining links, and report why that fails.
+        // This is the fast way. The requests below delete remaining links, and report errors.
         self.deletions.delete(&mut self.socket, &deleted)?;
         let mut steps = Vec::new();
         for change in changes {
@@ -199,7 +200,7 @@ impl KernelNetwork {
     fn add_ports<'a>(
         &mut self,
         changes: &[Change],
-        inside: &dyn Fn(&LinkName) -> Option<ContainerEnd<'a>>,
+        container_end: &dyn Fn(&LinkName) -> Option<ContainerEnd<'a>>,
         refusals: &mut Vec<FailedChange>,
     ) -> io::Result<()> {
         let mut steps = Vec::new();
@@ -208,13 +209,13 @@ impl KernelNetwork {
                 continue;
             };
             let bridge = port.as_ref().map(|port| self.index(&port.bridge));
-            match (inside(name), bridge) {
-                (Some(inside), Some(Ok(bridge))) => {
+            match (container_end(name), bridge) {
+                (Some(end), Some(Ok(bridge))) => {
                     let inner = ContainerInterface {
-                        name: inside.name,
-                        mac: inside.mac,
+                        name: end.name,
+                        mac: end.mac,
                         mtu: *mtu,
-                        namespace: inside.namespace.as_fd(),
+                        namespace: end.namespace.as_fd(),
                     };
                     let request = message::add_veth(name, bridge, &inner);
                     steps.push(Step { request, change, tolerated: &[Errno::EXIST] });
@@ -238,7 +239,7 @@ impl KernelNetwork {
         for change in changes {
             let (name, link, is_new) = match change {
                 Change::AddLink(name, link) => (name, link, true),
-                // Created by the datapath process with the kernel's defaults.
+                // A TAP device counts as new: the datapath process creates it with kernel defaults.
                 Change::SetLink(name, link) => (name, link, link.kind == LinkKind::Tap),
                 _ => continue,
             };
@@ -258,6 +259,7 @@ impl KernelNetwork {
             attributes.extend(link.mac.map(|mac| LinkAttribute::Address(mac.to_vec())));
             let controller = match &link.port {
                 Some(port) => self.index(&port.bridge).unwrap_or_default(),
+                // The index 0 detaches a link from its bridge.
                 None => 0,
             };
             attributes.push(LinkAttribute::Controller(controller));
@@ -276,7 +278,7 @@ impl KernelNetwork {
         changes: &[Change],
         refusals: &mut Vec<FailedChange>,
     ) -> io::Result<()> {
-        /// The object no longer exists.
+        /// Errors that mean that the entry to delete, or its link, no longer exists.
         const GONE: &[Errno] = &[Errno::NOENT, Errno::NODEV, Errno::ADDRNOTAVAIL, Errno::SRCH];
         let mut steps = Vec::new();
         for change in changes {
@@ -298,6 +300,7 @@ impl KernelNetwork {
                 _ => Ok(None),
             };
             let (Ok(index), Ok(device)) = (self.index(name), device) else {
+                // Only an addition fails without its link, because entries disappear with it.
                 if tolerated.is_empty() {
                     refusals.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
                 }

@@ -16,7 +16,7 @@ use crate::socket::Socket;
 /// Files with DNS servers. The second one contains those behind the stub resolver of systemd.
 const RESOLVERS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
-/// Subnets and interfaces that the machine uses apart from the networks of the cluster.
+/// Subnets and addresses that the machine uses apart from the networks of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MachineSubnets {
     /// Subnets of its addresses, routes and DNS servers.
@@ -27,8 +27,8 @@ pub(crate) struct MachineSubnets {
     pub(crate) public_addresses: BTreeSet<IpAddr>,
 }
 
-/// Reads what the machine uses. `addresses` are those on links of others, `ours` the indices of the
-/// cluster's links.
+/// Reads what the machine uses. `addresses` are those on links that the daemon has not created, and
+/// `ours` are the indices of the daemon's links, whose routes are ignored.
 pub(crate) fn read(
     socket: &mut Socket,
     addresses: impl Iterator<Item = IpNet>,
@@ -69,18 +69,18 @@ impl MachineSubnets {
 
     fn limit(&mut self) {
         self.subnets = IpNet::aggregate(&self.subnets);
-        // The largest subnets matter most.
+        // If there are too many, the largest subnets stay, because they conflict most likely.
         self.subnets.sort_by_key(|subnet| (subnet.prefix_len(), *subnet));
         self.subnets.truncate(MACHINE_SUBNETS_MAX);
     }
 }
 
 fn add_route(route: &RouteMessage, ours: &BTreeSet<u32>, machine: &mut MachineSubnets) {
-    let mut to = None;
+    let mut destination = None;
     let mut gateway = None;
     for attribute in &route.attributes {
         match attribute {
-            RouteAttribute::Destination(address) => to = ip(address),
+            RouteAttribute::Destination(address) => destination = ip(address),
             RouteAttribute::Gateway(address) => gateway = ip(address),
             RouteAttribute::Oif(index) if ours.contains(index) => return,
             _ => {}
@@ -91,17 +91,17 @@ fn add_route(route: &RouteMessage, ours: &BTreeSet<u32>, machine: &mut MachineSu
     }
     machine.addresses.extend(gateway);
     let prefix = route.header.destination_prefix_length;
-    let to = to.and_then(|to| IpNet::new(to, prefix).ok());
-    let to = to.filter(|to| !is_default(to) && !is_local(to));
-    machine.subnets.extend(to);
+    let destination = destination.and_then(|address| IpNet::new(address, prefix).ok());
+    machine.subnets.extend(destination.filter(|subnet| !is_default(subnet) && !is_local(subnet)));
 }
 
-/// Whether a route is the default route or a part of it, as VPN clients add them.
-fn is_default(to: &IpNet) -> bool {
-    to.prefix_len() < if to.addr().is_ipv4() { 8 } else { 16 }
+/// Whether a route is the default route, or one of the large parts, such as 0.0.0.0/1, with which
+/// VPN clients override it.
+fn is_default(destination: &IpNet) -> bool {
+    destination.prefix_len() < if destination.addr().is_ipv4() { 8 } else { 16 }
 }
 
-/// Whether an address has a meaning on one link only.
+/// Whether an address is loopback, multicast or link-local, so that no network conflicts with it.
 fn is_local(subnet: &IpNet) -> bool {
     let address = subnet.addr();
     address.is_loopback()

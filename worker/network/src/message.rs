@@ -31,11 +31,12 @@ mod reverse_path;
 pub(crate) use return_path::route_replies;
 pub(crate) use reverse_path::{add_reverse_path, add_reverse_path_rule, delete_reverse_path_rule};
 
+/// Flags of a request that fails if the object exists, and of one that replaces the object.
 const CREATE: u16 = NLM_F_CREATE | NLM_F_EXCL;
 const PUT: u16 = NLM_F_CREATE | NLM_F_REPLACE;
 
-/// Creates a link. `None` for kinds that are not created here. A VXLAN device sends only through
-/// `device`, if given.
+/// Creates a bridge or a VXLAN device; `None` for other kinds. A VXLAN device sends only through
+/// the link with the index `device`, if there is one.
 pub(crate) fn add_link(name: &LinkName, kind: &LinkKind, device: Option<u32>) -> Option<Request> {
     let (kind, data) = match kind {
         LinkKind::Bridge => (
@@ -48,7 +49,7 @@ pub(crate) fn add_link(name: &LinkName, kind: &LinkKind, device: Option<u32>) ->
                 InfoBridge::NfCallArpTables(false),
                 // Multicast snooping drops neighbor solicitations.
                 InfoBridge::MulticastSnooping(false),
-                // Even without STP, the end of the delay would look like a change of each new port.
+                // Even without STP, the end of the delay causes a notification for each new port.
                 InfoBridge::ForwardDelay(0),
             ]),
         ),
@@ -72,6 +73,7 @@ pub(crate) fn add_link(name: &LinkName, kind: &LinkKind, device: Option<u32>) ->
         LinkAttribute::IfName(name.as_str().to_owned()),
         LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind), LinkInfo::Data(data)]),
     ];
+    // A bridge that a user has named lacks our prefix, so its link group identifies it.
     message.attributes.extend((!name.is_ours()).then_some(NAMED));
     Some(Request { message: RouteNetlinkMessage::NewLink(message), flags: CREATE })
 }
@@ -98,8 +100,8 @@ impl ContainerInterface<'_> {
 /// Creates a veth pair. The container side must be activated from inside, because the kernel
 /// rejects a peer that is up.
 pub(crate) fn add_veth(outer: &LinkName, bridge: u32, inner: &ContainerInterface<'_>) -> Request {
-    // One queue is the default, but the kernel allocates one per processor unless it is specified,
-    // and waits for a grace period to disable the others.
+    // A veth device uses one queue. Unless that is specified, the kernel allocates one per
+    // processor, and waits for an RCU grace period to disable the others.
     let queues = [LinkAttribute::NumTxQueues(1), LinkAttribute::NumRxQueues(1)];
     let mut peer = LinkMessage::default();
     peer.attributes = inner.attributes();
@@ -118,7 +120,7 @@ pub(crate) fn add_veth(outer: &LinkName, bridge: u32, inner: &ContainerInterface
     Request { message: RouteNetlinkMessage::NewLink(message), flags: CREATE }
 }
 
-/// Creates an interface of a container on a device of the node.
+/// Creates a macvlan or ipvlan interface of a container on the link with the index `parent`.
 pub(crate) fn add_on_device(
     parent: u32,
     kind: InfoKind,
@@ -145,7 +147,7 @@ pub(crate) fn no_own_addresses(index: u32) -> Request {
     set_link(index, vec![spec], None)
 }
 
-/// Changes attributes of a link.
+/// Changes attributes of a link, and brings it up or down unless `is_up` is `None`.
 pub(crate) fn set_link(index: u32, attributes: Vec<LinkAttribute>, is_up: Option<bool>) -> Request {
     let mut message = LinkMessage::default();
     message.header.index = index;
@@ -177,11 +179,10 @@ pub(crate) fn set_port(index: u32, port: &BridgePort) -> Request {
     Request { message: RouteNetlinkMessage::NewLink(message), flags: 0 }
 }
 
-/// Group of the links to delete. Unused by others: the number consists of the letters "swrm".
+/// Link group of the links to delete. To avoid groups of others, the number is ASCII for "swrm".
 const MARKED: LinkAttribute = LinkAttribute::Group(0x7377_726d);
 
-/// Group of the bridges that users have named, which they have from their creation: the letters
-/// "swbr".
+/// Link group of the bridges that users have named, set at their creation: ASCII for "swbr".
 pub const NAMED_BRIDGE_GROUP: u32 = 0x7377_6272;
 const NAMED: LinkAttribute = LinkAttribute::Group(NAMED_BRIDGE_GROUP);
 
@@ -193,6 +194,7 @@ pub(crate) fn has_our_group(link: &LinkMessage) -> bool {
 /// Marks a link for [`delete_marked_links`].
 pub(crate) fn mark_link(name: &LinkName) -> Request {
     let name = LinkAttribute::IfName(name.as_str().to_owned());
+    // With the index 0, the kernel finds the link by its name.
     set_link(0, vec![name, MARKED], None)
 }
 
@@ -232,8 +234,9 @@ fn address_message(index: u32, address: IpNet) -> AddressMessage {
         IpNet::V4(address) if address.prefix_len() < 31 => {
             message.attributes.push(AddressAttribute::Broadcast(address.broadcast()));
         }
+        // Subnets of /31 and /32 have no broadcast address.
         IpNet::V4(_) => {}
-        // The allocator guarantees unique addresses.
+        // Addresses are unique, so duplicate address detection is skipped.
         IpNet::V6(_) => {
             message.header.flags = AddressHeaderFlags::Nodad;
             message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
@@ -293,7 +296,6 @@ fn fdb_entry(
     message
 }
 
-/// Adds a neighbor entry.
 pub(crate) fn add_neighbor(index: u32, address: IpAddr, mac: Mac) -> Request {
     let mut message = neighbor(index, address);
     message.header.state = NeighbourState::Permanent;

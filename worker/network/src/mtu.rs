@@ -39,38 +39,39 @@ impl Default for Underlay {
 }
 
 impl Underlay {
-    /// MTU of an overlay network, limited by its option `mtu`. An encrypted network sends VXLAN
-    /// packets over IPv4 through WireGuard.
+    /// MTU of an overlay network, limited by its option `mtu`. It is raised to the minimum of IPv6
+    /// if the path allows that, although full packets are then fragmented.
     pub(crate) fn overlay_mtu(self, is_encrypted: bool, requested: Option<u32>) -> u32 {
         let largest = self.payload(is_encrypted).max(MTU_MIN.min(self.mtu));
         requested.map_or(largest, |requested| requested.min(largest))
     }
 
-    /// Size of the largest packet of a container that reaches other nodes in one piece.
+    /// Size of the largest packet of a container that reaches other nodes in one piece. Inside of
+    /// WireGuard, VXLAN always uses IPv4.
     pub(crate) fn payload(self, is_encrypted: bool) -> u32 {
-        let added = match (is_encrypted, self.has_ipv6) {
+        let header_bytes = match (is_encrypted, self.has_ipv6) {
             (false, false) => VXLAN_IPV4_BYTES,
             (false, true) => VXLAN_IPV6_BYTES,
             (true, false) => WIREGUARD_IPV4_BYTES + VXLAN_IPV4_BYTES,
             (true, true) => WIREGUARD_IPV6_BYTES + VXLAN_IPV4_BYTES,
         };
-        self.mtu.saturating_sub(added)
+        self.mtu.saturating_sub(header_bytes)
     }
 }
 
-/// The MTU between nodes, from those of the node's own devices and of the routes to its peers.
-pub(crate) fn smallest_mtu(known: impl Iterator<Item = u32>) -> u32 {
-    known.min().map_or(MTU_DEFAULT, |mtu| mtu.min(MTU_MAX))
+/// The smallest of these MTUs of devices and routes, or the default if there are none.
+pub(crate) fn smallest_mtu(mtus: impl Iterator<Item = u32>) -> u32 {
+    mtus.min().map_or(MTU_DEFAULT, |mtu| mtu.min(MTU_MAX))
 }
 
 /// Returns the local and the remote address for packets to another node. Prefers IPv4, which has
 /// the smaller header.
 #[must_use]
-pub fn path(own: &[IpAddr], of_peer: &[IpAddr]) -> Option<(IpAddr, IpAddr)> {
+pub fn path(own: &[IpAddr], peer_addresses: &[IpAddr]) -> Option<(IpAddr, IpAddr)> {
     [true, false].into_iter().find_map(|is_ipv4| {
         let pick =
             |all: &[IpAddr]| all.iter().find(|address| address.is_ipv4() == is_ipv4).copied();
-        Some((pick(own)?, pick(of_peer)?))
+        Some((pick(own)?, pick(peer_addresses)?))
     })
 }
 

@@ -6,7 +6,6 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// The network namespace of a process.
 pub(crate) fn of_process(pid: u32) -> io::Result<OwnedFd> {
     File::open(format!("/proc/{pid}/ns/net")).map(OwnedFd::from)
 }

@@ -27,7 +27,7 @@ use crate::{Error, Options};
 /// Maximum number of queued requests.
 const COMMANDS_MAX: usize = 1024;
 
-/// How long a task waits for its networks, which arrive separately.
+/// How long a request waits for its networks, which the managers send separately from the task.
 const VIEW_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The networking of this node. Clones share all state; dropping the last one stops the thread.
@@ -40,6 +40,7 @@ pub struct NetworkHandle {
 struct Shared {
     commands: mpsc::Sender<Command>,
     view: watch::Sender<Option<Arc<NetworkInputs>>>,
+    /// An eventfd that interrupts the `poll` of the thread.
     wake: Arc<OwnedFd>,
     counters: Arc<Counters>,
     published: Receivers,
@@ -91,8 +92,8 @@ impl NetworkHandle {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Waits until the thread ends, which only happens after the last handle was dropped. The
-    /// result refers to no handle.
+    /// Waits until the thread ends, which normally happens after the last handle was dropped. The
+    /// future holds no handle, so it does not keep the thread running.
     ///
     /// # Errors
     /// If the thread panicked. All requests fail then.
@@ -146,13 +147,13 @@ impl NetworkHandle {
     /// Waits until all of these networks are known. After the timeout the request itself reports
     /// the missing one.
     async fn wait_for_networks(&self, attachments: &[NetworkAttachment]) {
-        let own = self.networks();
+        let node_networks = self.networks();
         let mut views = self.shared.view.subscribe();
         let is_complete = |view: &Option<Arc<NetworkInputs>>| {
             let view = view.as_ref();
             view.is_some_and(|view| {
                 attachments.iter().all(|attachment| {
-                    own.contains_key(&attachment.network)
+                    node_networks.contains_key(&attachment.network)
                         || view.network(attachment.network).is_some()
                 })
             })
@@ -193,12 +194,12 @@ impl NetworkHandle {
         Arc::clone(&self.shared.published.networks.borrow())
     }
 
-    /// [`Self::networks`] with their changes.
+    /// Watches [`Self::networks`].
     pub fn watch_networks(&self) -> watch::Receiver<Arc<NodeOnlyNetworks>> {
         self.shared.published.networks.clone()
     }
 
-    /// Running containers with their changes; none before the first inputs.
+    /// Watches the running containers. There are none before the first inputs.
     pub fn watch_sandboxes(&self) -> watch::Receiver<Arc<RunningSandboxes>> {
         self.shared.published.sandboxes.clone()
     }
@@ -235,14 +236,14 @@ impl NetworkHandle {
     pub async fn machine_subnets_changed(&self, known: &[IpNet]) {
         let mut machine = self.shared.published.machine.clone();
         let is_new = |machine: &MachineSubnets| machine.subnets != known;
-        let is_over = machine.wait_for(is_new).await.is_err();
-        if is_over {
+        let has_thread_ended = machine.wait_for(is_new).await.is_err();
+        if has_thread_ended {
             // The thread has ended, which its owner notices.
             std::future::pending::<()>().await;
         }
     }
 
-    /// Starts a pass immediately, for example because a device was created.
+    /// Schedules an immediate comparison and repair, for example because a device was created.
     pub async fn reconcile_now(&self) -> Result<(), Error> {
         self.request(|reply| Command::ReconcileNow { reply }).await
     }

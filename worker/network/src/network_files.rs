@@ -21,8 +21,7 @@ pub(crate) struct NetworkFiles {
 }
 
 impl NetworkFiles {
-    /// Reads the networks in `dir`, which is created if missing. Invalid files are ignored, and
-    /// stay.
+    /// Reads the networks in `dir`, which is created if missing. Invalid files are only skipped.
     pub(crate) fn open(dir: &Path) -> Result<Self, Error> {
         files::create_private_dir(dir).map_err(failed_to("create", dir))?;
         let mut all = BTreeMap::new();

@@ -30,11 +30,11 @@ pub(crate) struct Observed {
     pub(crate) indices: BTreeMap<LinkName, u32>,
     /// All addresses of the machine, with their link and its MTU.
     pub(crate) addresses: Vec<(IpNet, LinkName, u32)>,
-    /// Links that only hold addresses: packets for these arrive on other links.
+    /// Loopback and dummy devices. Packets for their addresses arrive on other links.
     pub(crate) loopbacks: BTreeSet<LinkName>,
     /// Bridges of other programs.
     pub(crate) other_bridges: BTreeSet<LinkName>,
-    /// Subnets and interfaces that the machine uses apart from our objects.
+    /// Subnets and addresses that the machine uses apart from our objects.
     pub(crate) machine: MachineSubnets,
 }
 
@@ -58,13 +58,13 @@ pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
     for (index, name, message) in &links {
         let link = link(message, &names);
         mtus.insert(*index, link.mtu);
-        let is_a = |kind: &str| matches!(&link.kind, LinkKind::Other(found) if found == kind);
+        let is_kind = |kind: &str| matches!(&link.kind, LinkKind::Other(found) if found == kind);
         if name.is_ours() || has_our_group(message) {
             own.insert(*index, name.clone());
             observed.state.links.insert(name.clone(), link);
-        } else if link.kind == LinkKind::Bridge || is_a("Bridge") {
+        } else if link.kind == LinkKind::Bridge || is_kind("Bridge") {
             observed.other_bridges.insert(name.clone());
-        } else if message.header.flags.contains(LinkFlags::Loopback) || is_a("Dummy") {
+        } else if message.header.flags.contains(LinkFlags::Loopback) || is_kind("Dummy") {
             observed.loopbacks.insert(name.clone());
         }
     }
@@ -79,13 +79,13 @@ pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
         }
     }
     let own_links = &observed.state.links;
-    let is_other =
+    let is_foreign =
         |name: &LinkName| !own_links.contains_key(name) && name.as_str() != wireguard::DEVICE;
     let ours: BTreeSet<u32> =
-        names.iter().filter(|(_, name)| !is_other(name)).map(|(index, _)| *index).collect();
-    let others = observed.addresses.iter().filter(|(_, link, _)| is_other(link));
-    observed.machine = machine_subnets::read(socket, others.map(|(address, ..)| *address), &ours)?;
-    observe_forwarding(socket, &own, &mut observed.state)?;
+        names.iter().filter(|(_, name)| !is_foreign(name)).map(|(index, _)| *index).collect();
+    let foreign = observed.addresses.iter().filter(|(_, link, _)| is_foreign(link));
+    observed.machine = machine_subnets::read(socket, foreign.map(|(address, ..)| *address), &ours)?;
+    observe_fdb(socket, &own, &mut observed.state)?;
     observe_neighbors(socket, &own, &mut observed.state)?;
     Ok(observed)
 }
@@ -110,7 +110,6 @@ pub(crate) fn links(socket: &mut Socket) -> io::Result<Vec<(u32, LinkName, LinkM
     Ok(links)
 }
 
-/// Returns the index of a link.
 pub(crate) fn index_of(socket: &mut Socket, name: &LinkName) -> io::Result<u32> {
     let mut request = LinkMessage::default();
     request.attributes.push(LinkAttribute::IfName(name.as_str().to_owned()));
@@ -121,6 +120,7 @@ pub(crate) fn index_of(socket: &mut Socket, name: &LinkName) -> io::Result<u32> 
     }
 }
 
+/// Converts the message about a link. `names` are the links by index, to name its bridge.
 pub(crate) fn link(message: &LinkMessage, names: &BTreeMap<u32, LinkName>) -> Link {
     let mut link = Link {
         kind: LinkKind::Other(String::new()),
@@ -156,6 +156,7 @@ pub(crate) fn link(message: &LinkMessage, names: &BTreeMap<u32, LinkName>) -> Li
     link
 }
 
+/// A bridge or VXLAN device with settings that we never use is `Other`, so that a plan replaces it.
 fn link_kind(kind: Option<&InfoKind>, data: Option<&InfoData>) -> LinkKind {
     let other = || LinkKind::Other(kind.map_or_else(String::new, |kind| format!("{kind:?}")));
     match (kind, data) {
@@ -215,7 +216,8 @@ fn port(bridge: &LinkName, flags: &[InfoBridgePort]) -> BridgePort {
             _ => {}
         }
     }
-    // Our ports flood everything or nothing. Anything in between is a difference.
+    // Tunnel ports (`is_answered_for`) flood nothing, and container ports everything. A mixture is
+    // reported as the opposite of the desired value, so that it is repaired.
     port.floods = if port.is_answered_for {
         unicast || multicast || broadcast
     } else {
@@ -248,7 +250,7 @@ pub(crate) fn addresses(socket: &mut Socket) -> io::Result<Vec<(u32, IpNet)>> {
     Ok(addresses)
 }
 
-fn observe_forwarding(
+fn observe_fdb(
     socket: &mut Socket,
     own: &BTreeMap<u32, LinkName>,
     state: &mut KernelState,
@@ -266,7 +268,7 @@ fn observe_forwarding(
             continue;
         };
         if has_bridge {
-            // Permanent FDB entries are the ports' own addresses; others were learned.
+            // We add static (`Noarp`) entries. The others are addresses of ports, or were learned.
             if message.header.state == NeighbourState::Noarp {
                 state.port_macs.insert((name.clone(), mac));
             }
@@ -305,6 +307,7 @@ fn observe_neighbors(
 struct Entry {
     mac: Option<Mac>,
     destination: Option<IpAddr>,
+    /// Whether the entry is in the FDB of a bridge, and not in that of a VXLAN device.
     has_bridge: bool,
 }
 

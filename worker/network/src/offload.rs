@@ -7,7 +7,7 @@ use types::host_check::Finding;
 
 use crate::program::run;
 
-/// The driver of VMware's devices. Plain UDP works with it, so probes do not show the problem.
+/// The driver of VMware's devices. Plain UDP works with it, so UDP probes do not show the problem.
 const DRIVER: &str = "vmxnet3";
 const FEATURE: &str = "tx-checksum-ip-generic";
 
@@ -18,7 +18,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(2);
 pub fn offload_findings() -> Vec<Finding> {
     findings(Path::new("/sys/class/net"), |device| {
         let listed = run("ethtool", &["-k", device], "", TIME_LIMIT);
-        // Without the program, the feature is probably still on.
+        // Without `ethtool`, the feature counts as on, which is its default.
         listed.and_then(|command| command.output()).unwrap_or_default()
     })
 }

@@ -16,9 +16,9 @@ pub struct Options {
     pub firewall: FirewallIntegration,
     /// Whether replies of published ports use the netfilter egress hook if the kernel has it.
     pub uses_egress_hook: bool,
-    /// Interval of full passes.
+    /// Interval of passes, which compare the kernel state with the desired state and repair it.
     pub pass_period: Duration,
-    /// Delay of a pass after a change.
+    /// Delay of a pass after a sign that the kernel state has changed, such as a notification.
     pub pass_delay: Duration,
 }
 

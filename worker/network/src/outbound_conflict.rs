@@ -17,8 +17,8 @@ pub fn outbound_conflict() -> io::Result<Option<(IpNet, IpNet)>> {
 
 fn find(observed: &Observed) -> Option<(IpNet, IpNet)> {
     let addresses = observed.state.addresses.iter();
-    let mut own = addresses.filter(|(link, _)| *link == LinkName::outbound());
-    own.find_map(|(_, address)| {
+    let mut outbound = addresses.filter(|(link, _)| *link == LinkName::outbound());
+    outbound.find_map(|(_, address)| {
         let mut subnets = observed.machine.subnets.iter();
         let used = subnets.find(|used| overlap(address, used))?;
         Some((address.trunc(), *used))
@@ -44,7 +44,7 @@ mod tests {
             ("172.16.0.0/12", Some("172.18.0.0/16")),
         ] {
             observed.machine.subnets = vec![net(used)];
-            let expected = expected.map(|own| (net(own), net(used)));
+            let expected = expected.map(|outbound| (net(outbound), net(used)));
             assert_eq!(find(&observed), expected);
         }
     }

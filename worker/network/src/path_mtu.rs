@@ -15,8 +15,8 @@ use rustix::net::{RecvFlags, recv};
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 use types::network::GOSSIP_PORT;
 
-/// Number of other nodes that are probed. In a larger swarm, the others only teach their MTU when a
-/// packet is too large.
+/// Number of other nodes that are probed. The kernel learns the MTU of the paths to further nodes
+/// only when a router rejects a regular packet.
 const PEERS_MAX: usize = 100;
 
 /// Instructions of classic BPF.
@@ -34,13 +34,14 @@ const TOO_BIG_V6: u32 = 0x0200;
 pub(crate) struct PathMtu {
     /// Receive the answers of routers. Poll them for reading.
     pub(crate) answers: Vec<OwnedFd>,
-    /// The senders of the last probes. The kernel ignores answers for a closed socket.
+    /// The probe socket of each local address. It stays open, because the kernel ignores ICMP
+    /// answers for a closed socket.
     senders: Vec<(IpAddr, UdpSocket)>,
 }
 
 impl PathMtu {
-    /// Without a family or without `CAP_NET_RAW`, a change is only noticed in the next periodic
-    /// pass.
+    /// Opens the ICMP sockets. If that fails for an address family, as without `CAP_NET_RAW`, a
+    /// change of the MTU is only noticed in the next periodic pass.
     pub(crate) fn open() -> Self {
         // A raw socket sees the IP header only for IPv4.
         let skip_header = SockFilter::new(LOAD_IPV4_HEADER_LENGTH, 0, 0, 0);
@@ -51,13 +52,13 @@ impl PathMtu {
 
     /// Discards the answers. Returns whether there were any.
     pub(crate) fn drain(&self) -> bool {
-        let mut any = false;
+        let mut has_answers = false;
         for socket in &self.answers {
             while recv(socket, &mut [0; 1], RecvFlags::DONTWAIT).is_ok() {
-                any = true;
+                has_answers = true;
             }
         }
-        any
+        has_answers
     }
 
     /// Sends a packet of `mtu` bytes on each path, which is a local and a remote address. The port
@@ -74,34 +75,36 @@ impl PathMtu {
             let headers = if own.is_ipv4() { 28 } else { 48 };
             let payload = zeros.get(headers..).unwrap_or_default();
             for (_, socket) in self.senders.iter().filter(|(address, _)| *address == own) {
-                // A path that does not work has no MTU.
+                // An error is ignored: a path that does not work has no MTU to learn.
                 let _ = socket.send_to(payload, SocketAddr::new(remote, GOSSIP_PORT));
             }
         }
     }
 }
 
-/// A socket that receives the ICMP messages with this type and code.
+/// A socket that receives the ICMP messages with the type and code `kind`. `skip_header` is the BPF
+/// instruction that finds the end of the IP header, if the socket sees that.
 fn watch(
     domain: Domain,
     icmp: Protocol,
-    start: Option<SockFilter>,
+    skip_header: Option<SockFilter>,
     kind: u32,
 ) -> io::Result<OwnedFd> {
     let socket = Socket::new(domain, Type::RAW, Some(icmp))?;
+    // Loads type and code. If they match, keeps the whole packet, and otherwise 0 bytes of it.
     let select = [
         SockFilter::new(LOAD_SHORT_AFTER_HEADER, 0, 0, 0),
         SockFilter::new(JUMP_IF_EQUAL, 0, 1, kind),
         SockFilter::new(RETURN, 0, 0, u32::MAX),
         SockFilter::new(RETURN, 0, 0, 0),
     ];
-    let program: Vec<SockFilter> = start.into_iter().chain(select).collect();
+    let program: Vec<SockFilter> = skip_header.into_iter().chain(select).collect();
     socket.attach_filter(&program)?;
     Ok(socket.into())
 }
 
-/// A socket whose packets are never fragmented, and ignore what the kernel has learned. So the
-/// answers repeat, and the kernel does not forget them.
+/// A socket whose packets are never fragmented, and ignore the path MTU that the kernel has
+/// learned. So routers answer each probe, and the learned MTU does not expire.
 fn sender(own: IpAddr) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind((own, 0))?;
     socket.set_nonblocking(true)?;

@@ -9,6 +9,8 @@ use types::network::Mac;
 
 use crate::state::{KernelState, Link, LinkKind, LinkName};
 
+/// A change of the kernel state. `PortMac` is an FDB entry of a bridge port, and `TunnelMac` one of
+/// a VXLAN device, with the address of the remote node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     DeleteLink(LinkName),
@@ -30,8 +32,9 @@ pub(crate) enum Change {
 pub enum ChangeKind {
     /// Links and their attributes.
     Link,
-    /// Addresses of the machine.
+    /// Addresses of the node's bridges.
     Address,
+    /// Entries of a forwarding database (FDB).
     Forwarding,
     Neighbor,
     /// Rules of the packet filter.
@@ -103,26 +106,26 @@ impl fmt::Display for Change {
             Self::DeleteAddress(link, address) => write!(f, "remove address {address} dev {link}"),
             Self::AddAddress(link, address) => write!(f, "add address {address} dev {link}"),
             Self::DeletePortMac(link, mac) => {
-                write!(f, "remove FDB entry {} dev {link}", show(mac))
+                write!(f, "remove FDB entry {} dev {link}", mac_text(mac))
             }
-            Self::AddPortMac(link, mac) => write!(f, "add FDB entry {} dev {link}", show(mac)),
+            Self::AddPortMac(link, mac) => write!(f, "add FDB entry {} dev {link}", mac_text(mac)),
             Self::DeleteTunnelMac(link, mac, node) => {
-                write!(f, "remove FDB entry {} dst {node} dev {link}", show(mac))
+                write!(f, "remove FDB entry {} dst {node} dev {link}", mac_text(mac))
             }
             Self::AddTunnelMac(link, mac, node) => {
-                write!(f, "add FDB entry {} dst {node} dev {link}", show(mac))
+                write!(f, "add FDB entry {} dst {node} dev {link}", mac_text(mac))
             }
             Self::DeleteNeighbor(link, address) => {
                 write!(f, "remove neighbor {address} dev {link}")
             }
             Self::AddNeighbor(link, address, mac) => {
-                write!(f, "add neighbor {address} lladdr {} dev {link}", show(mac))
+                write!(f, "add neighbor {address} lladdr {} dev {link}", mac_text(mac))
             }
         }
     }
 }
 
-fn show(mac: &Mac) -> String {
+fn mac_text(mac: &Mac) -> String {
     let [a, b, c, d, e, f] = mac;
     format!("{a:02x}:{b:02x}:{c:02x}:{d:02x}:{e:02x}:{f:02x}")
 }
@@ -130,26 +133,26 @@ fn show(mac: &Mac) -> String {
 /// Returns the changes that turn `observed` into `desired`, in a valid order.
 pub(crate) fn plan(desired: &KernelState, observed: &KernelState) -> Vec<Change> {
     let mut changes = Vec::new();
-    // Links that are created, removed or moved to another bridge, which loses their entries.
-    let mut fresh: BTreeSet<&LinkName> = BTreeSet::new();
+    // Links that lose bridge FDB entries and neighbor entries: created, removed, moved or down.
+    let mut flushed: BTreeSet<&LinkName> = BTreeSet::new();
     // Links that are removed or created, so that nothing observed on them remains.
-    let mut gone: BTreeSet<&LinkName> = BTreeSet::new();
+    let mut replaced: BTreeSet<&LinkName> = BTreeSet::new();
     for (name, link) in &observed.links {
-        let fits = desired.links.get(name).is_some_and(|wanted| wanted.kind == link.kind);
-        if !fits && link.kind == LinkKind::Tap {
-            // Its creator removes the device; without its bridge it is isolated.
-            gone.insert(name);
-        } else if !fits {
+        let kind_fits = desired.links.get(name).is_some_and(|wanted| wanted.kind == link.kind);
+        if !kind_fits && link.kind == LinkKind::Tap {
+            // The datapath process removes its TAP devices. Without its bridge, one is isolated.
+            replaced.insert(name);
+        } else if !kind_fits {
             changes.push(Change::DeleteLink(name.clone()));
-            gone.insert(name);
-            fresh.insert(name);
+            replaced.insert(name);
+            flushed.insert(name);
         }
     }
     // Bridges first, then their ports.
     for has_port in [false, true] {
         let wanted = desired.links.iter().filter(|(_, link)| link.port.is_some() == has_port);
         for (name, link) in wanted {
-            match observed.links.get(name).filter(|_| !gone.contains(name)) {
+            match observed.links.get(name).filter(|_| !replaced.contains(name)) {
                 None => {
                     changes.push(match link.kind {
                         LinkKind::Tap => Change::SetLink(name.clone(), link.clone()),
@@ -158,28 +161,28 @@ pub(crate) fn plan(desired: &KernelState, observed: &KernelState) -> Vec<Change>
                         | LinkKind::Veth
                         | LinkKind::Other(_) => Change::AddLink(name.clone(), link.clone()),
                     });
-                    fresh.insert(name);
-                    gone.insert(name);
+                    flushed.insert(name);
+                    replaced.insert(name);
                 }
                 Some(found) => {
                     let bridge = |link: &Link| link.port.as_ref().map(|port| port.bridge.clone());
                     let moves = bridge(found) != bridge(link)
-                        || bridge(link).is_some_and(|bridge| gone.contains(&bridge));
+                        || bridge(link).is_some_and(|bridge| replaced.contains(&bridge));
                     if moves {
-                        fresh.insert(name);
+                        flushed.insert(name);
                     }
                     if moves || !is_set_up(found, link) {
                         changes.push(Change::SetLink(name.clone(), link.clone()));
                     }
                     if !found.is_up && link.is_up {
                         // A link that was down has lost its neighbor entries.
-                        fresh.insert(name);
+                        flushed.insert(name);
                     }
                 }
             }
         }
     }
-    plan_entries(desired, observed, &gone, &fresh, &mut changes);
+    plan_entries(desired, observed, &replaced, &flushed, &mut changes);
     changes
 }
 
@@ -195,48 +198,48 @@ fn is_set_up(found: &Link, wanted: &Link) -> bool {
 fn plan_entries(
     desired: &KernelState,
     observed: &KernelState,
-    gone: &BTreeSet<&LinkName>,
-    fresh: &BTreeSet<&LinkName>,
+    replaced: &BTreeSet<&LinkName>,
+    flushed: &BTreeSet<&LinkName>,
     changes: &mut Vec<Change>,
 ) {
     for (link, address) in observed.addresses.difference(&desired.addresses) {
-        if !gone.contains(link) {
+        if !replaced.contains(link) {
             changes.push(Change::DeleteAddress(link.clone(), *address));
         }
     }
     for (link, mac) in observed.port_macs.difference(&desired.port_macs) {
-        if !gone.contains(link) {
+        if !replaced.contains(link) {
             changes.push(Change::DeletePortMac(link.clone(), *mac));
         }
     }
     for (key @ (link, mac), node) in &observed.tunnel_macs {
-        if !gone.contains(link) && !desired.tunnel_macs.contains_key(key) {
+        if !replaced.contains(link) && !desired.tunnel_macs.contains_key(key) {
             changes.push(Change::DeleteTunnelMac(link.clone(), *mac, *node));
         }
     }
     for key @ (link, address) in observed.neighbors.keys() {
-        if !gone.contains(link) && !desired.neighbors.contains_key(key) {
+        if !replaced.contains(link) && !desired.neighbors.contains_key(key) {
             changes.push(Change::DeleteNeighbor(link.clone(), *address));
         }
     }
 
     for key @ (link, address) in &desired.addresses {
-        if gone.contains(link) || !observed.addresses.contains(key) {
+        if replaced.contains(link) || !observed.addresses.contains(key) {
             changes.push(Change::AddAddress(link.clone(), *address));
         }
     }
     for key @ (link, mac) in &desired.port_macs {
-        if fresh.contains(link) || !observed.port_macs.contains(key) {
+        if flushed.contains(link) || !observed.port_macs.contains(key) {
             changes.push(Change::AddPortMac(link.clone(), *mac));
         }
     }
     for (key @ (link, mac), node) in &desired.tunnel_macs {
-        if gone.contains(link) || observed.tunnel_macs.get(key) != Some(node) {
+        if replaced.contains(link) || observed.tunnel_macs.get(key) != Some(node) {
             changes.push(Change::AddTunnelMac(link.clone(), *mac, *node));
         }
     }
     for (key @ (link, address), mac) in &desired.neighbors {
-        if fresh.contains(link) || observed.neighbors.get(key) != Some(mac) {
+        if flushed.contains(link) || observed.neighbors.get(key) != Some(mac) {
             changes.push(Change::AddNeighbor(link.clone(), *address, *mac));
         }
     }

@@ -7,19 +7,18 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
-/// The daemon's own path may lack the programs of administrators.
+/// Appended to the daemon's `PATH`, which may lack the programs for administrators.
 const ADMINISTRATOR_PATH: &str = "/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// A program that has ended.
 pub(crate) struct Ended {
     name: String,
     pub(crate) status: ExitStatus,
-    /// Both its output and its messages.
+    /// Its standard output and standard error, interleaved.
     output: String,
 }
 
 impl Ended {
-    /// The output of a program that has succeeded.
+    /// Returns the output, or an error with its first line if the program has failed.
     pub(crate) fn output(self) -> io::Result<String> {
         if self.status.success() {
             return Ok(self.output);
@@ -41,25 +40,26 @@ pub(crate) fn is_installed(name: &str) -> bool {
     std::env::split_paths(&path()).any(|directory| directory.join(name).exists())
 }
 
-/// Runs a program with a short `input`, and kills it after `limit`.
+/// Runs a program, and kills it after `limit`. `input` must fit into the buffer of a pipe.
 pub(crate) fn run(
     name: &str,
     arguments: &[impl AsRef<std::ffi::OsStr>],
     input: &str,
     limit: Duration,
 ) -> io::Result<Ended> {
-    let named = |error: io::Error| io::Error::new(error.kind(), format!("{name}: {error}"));
+    let add_name = |error: io::Error| io::Error::new(error.kind(), format!("{name}: {error}"));
     let (reader, writer) = io::pipe()?;
     let mut child = Command::new(name)
         .args(arguments)
         .env("PATH", path())
         .env("LC_ALL", "C")
+        // Otherwise the program could notify systemd in the name of the daemon.
         .env_remove("NOTIFY_SOCKET")
         .stdin(Stdio::piped())
         .stdout(writer.try_clone()?)
         .stderr(writer)
         .spawn()
-        .map_err(named)?;
+        .map_err(add_name)?;
     if let Some(mut stdin) = child.stdin.take() {
         // If the program has ended already, its status tells why.
         let _ = stdin.write_all(input.as_bytes());
@@ -71,7 +71,7 @@ pub(crate) fn run(
     Ok(Ended {
         name: name.to_owned(),
         status: child.wait()?,
-        output: String::from_utf8_lossy(&output.map_err(named)?).into_owned(),
+        output: String::from_utf8_lossy(&output.map_err(add_name)?).into_owned(),
     })
 }
 

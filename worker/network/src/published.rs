@@ -17,7 +17,7 @@ pub type RunningSandboxes = BTreeMap<TaskId, Sandbox>;
 pub(crate) struct Published {
     /// Desired tunnels; `None` before the first inputs.
     pub(crate) tunnels: watch::Sender<Option<Arc<tunnel::DesiredTunnels>>>,
-    /// Subnets and addresses that the machine uses, and those of its own networks.
+    /// Subnets and addresses that the machine uses, including those of this node's local networks.
     pub(crate) machine: watch::Sender<MachineSubnets>,
     pub(crate) networks: watch::Sender<Arc<NodeOnlyNetworks>>,
     pub(crate) sandboxes: watch::Sender<Arc<RunningSandboxes>>,
@@ -60,11 +60,11 @@ impl Published {
             let is_same = known.len() == running.len()
                 && running.iter().all(|sandbox| known.get(&sandbox.task) == Some(*sandbox));
             if !is_same {
-                let mut before = std::mem::take(Arc::make_mut(known));
+                let mut previous = std::mem::take(Arc::make_mut(known));
                 let entry = |sandbox: &&Sandbox| {
                     (
                         sandbox.task,
-                        before
+                        previous
                             .remove(&sandbox.task)
                             .filter(|known| known == *sandbox)
                             .unwrap_or_else(|| (*sandbox).clone()),

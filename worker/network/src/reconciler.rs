@@ -75,8 +75,11 @@ use schedule::Schedule;
 pub(crate) struct Reconciler {
     commands: mpsc::Receiver<Command>,
     views: watch::Receiver<Option<Arc<NetworkInputs>>>,
+    /// An eventfd, to which the handle writes after each request and input.
     wake: Arc<OwnedFd>,
+    /// Notifications about removed nftables tables of ours, and about changes of the host firewall.
     removals: nft::Removals,
+    /// Adds our interfaces to the firewall of the host, such as ufw.
     admission: Admission,
     /// The latest inputs as the daemon has sent them.
     received: Option<Arc<NetworkInputs>>,
@@ -177,6 +180,7 @@ impl Reconciler {
             }
             self.take_view();
             self.attach(attached);
+            // After a release, the shortcut can remove the interfaces instead of `advance`.
             if !retaining.is_empty() || (!released.is_empty() && !self.keep_default_bridge()) {
                 self.advance();
             }
@@ -222,8 +226,8 @@ impl Reconciler {
             PollFd::new(&self.links.notifications, PollFlags::IN),
             PollFd::new(&self.removals, PollFlags::IN),
         ];
-        let answers = self.links.path_mtu.answers.iter();
-        ready.extend(answers.map(|socket| PollFd::new(socket, PollFlags::IN)));
+        let icmp_sockets = self.links.path_mtu.answers.iter();
+        ready.extend(icmp_sockets.map(|socket| PollFd::new(socket, PollFlags::IN)));
         // An interrupted wait counts as an event.
         let _ = poll(&mut ready, timeout.as_ref());
         // The sockets for ICMP answers follow the first three descriptors.
@@ -231,6 +235,7 @@ impl Reconciler {
         if has_answers && self.links.path_mtu.drain() {
             self.schedule.pass_soon();
         }
+        // Resets the eventfd.
         let mut count = [0; 8];
         let _ = rustix::io::read(&self.wake, &mut count);
         if self.links.drain_notifications(self.assumed.as_ref()) {
@@ -300,7 +305,6 @@ impl Reconciler {
         }
     }
 
-    /// Blocks plaintext of encrypted networks.
     fn block_plaintext(&mut self, view: &NetworkInputs, running: &[Arc<Record>]) {
         let sandboxes: Vec<&Sandbox> = running.iter().map(|record| &record.sandbox).collect();
         let networks = encrypted_networks(self.inputs(view, &sandboxes));
@@ -308,8 +312,8 @@ impl Reconciler {
         encryption.block_plaintext(networks, &mut self.journal);
     }
 
-    /// Updates the host firewall and the source guard for the desired kernel state, which must be
-    /// applied afterwards. `links` are those that may exist.
+    /// Derives and returns the desired kernel state, and updates the host firewall and the source
+    /// guard for it. The caller applies it afterwards. `links` has the links that may still exist.
     fn protect(
         &mut self,
         view: &NetworkInputs,
@@ -357,7 +361,7 @@ impl Reconciler {
         balancing.update_node(view, running, subnets, &self.filter.host.facts, journal);
     }
 
-    /// Finishes the last update of the node's published ports.
+    /// Repeats the last update of the node's published ports, if it is unfinished.
     fn repeat_publishing(&mut self) {
         if let Some(view) = self.view.clone()
             && self.filter.balancing.is_node_unfinished()
@@ -373,8 +377,8 @@ impl Reconciler {
         balancing.update_containers(records, &mut self.journal);
     }
 
-    /// Updates the rules in containers without waiting for the end of their pause, because the stop
-    /// of a task waits for these replies.
+    /// Updates the rules in containers at once, although updates usually pause between each other,
+    /// because the stop of a task waits for these replies.
     fn flush(&mut self, replies: Vec<Reply<()>>) {
         if !replies.is_empty() {
             self.update_containers();
@@ -384,8 +388,8 @@ impl Reconciler {
         }
     }
 
-    /// Applies the changes since the last time without reading the kernel state. Returns rejected
-    /// changes.
+    /// Applies the difference between the desired and the assumed state, without reading the kernel
+    /// state. Returns rejected changes.
     fn advance(&mut self) -> Vec<FailedChange> {
         let Some(view) = self.view.clone() else {
             return Vec::new();
@@ -434,7 +438,8 @@ impl Reconciler {
         Ok(refusals)
     }
 
-    /// Discards the notifications about our own changes.
+    /// Discards the notifications about our own changes. Changes of other programs can be among
+    /// them, so a pass is scheduled.
     fn ignore_notifications(&mut self) {
         if self.links.drain_notifications(None) {
             if self.filter.encryption.missing_devices().is_empty() {

@@ -55,21 +55,21 @@ impl Process {
         Self::of(self.pid) == Some(self)
     }
 
-    /// Opens a descriptor that becomes readable when the process ends; `None` if it has ended.
+    /// Opens a pidfd, which becomes readable when the process ends; `None` if it has ended.
     fn open(self) -> Option<OwnedFd> {
         let pid = Pid::from_raw(i32::try_from(self.pid).ok()?)?;
         let descriptor = pidfd_open(pid, PidfdFlags::empty()).ok()?;
-        // Checked afterwards: another process may have received the PID before.
+        // The start time is checked after the opening, because the PID may have been reused.
         self.is_alive().then_some(descriptor)
     }
 }
 
-/// The records, one file each. Incomplete files are ignored.
+/// The records, one file each. Invalid files are deleted when the directory is opened.
 #[derive(Debug)]
 pub(crate) struct Records {
     dir: PathBuf,
     all: BTreeMap<TaskId, Arc<Record>>,
-    /// Descriptors of the containers' init processes, unless they had ended before.
+    /// A pidfd for the init process of each container, unless it had already ended.
     processes: BTreeMap<TaskId, OwnedFd>,
     pub(crate) subnets: LocalSubnets,
 }
@@ -105,8 +105,8 @@ impl Records {
     pub(crate) fn put(&mut self, record: Record) -> Result<(), Error> {
         let task = record.sandbox.task;
         write(&self.path(task), &record)?;
-        let before = self.all.get(&task).and_then(|before| before.process);
-        if record.process != before {
+        let previous = self.all.get(&task).and_then(|previous| previous.process);
+        if record.process != previous {
             self.processes.remove(&task);
             self.processes.extend(open_process(&record));
         }

@@ -15,7 +15,7 @@ use tokio::task::{JoinHandle, JoinSet};
 /// Maximum number of connections of all relays from other machines, so that clients cannot use up
 /// the daemon's descriptors. The same number is reserved for those from this machine.
 const CONNECTIONS_MAX: usize = 1024;
-/// The part of these that one relay can have, so that a busy port does not close the others.
+/// The part of these connections that one relay may use, so that a busy port cannot take all.
 const RELAY_CONNECTIONS_MAX: usize = 512;
 const BACKLOG: i32 = 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,7 +29,7 @@ pub(crate) struct RelayThread {
     permits: Permits,
 }
 
-/// The free connections.
+/// Permits for further connections, separately for clients on this machine and on others.
 #[derive(Clone, Debug)]
 struct Permits {
     local: Arc<Semaphore>,
@@ -87,8 +87,8 @@ impl RelayThread {
 impl Drop for Relay {
     fn drop(&mut self) {
         self.task.abort();
-        // Stops listening at once, although other descriptors keep the socket bound. It only fails
-        // if the socket does not listen.
+        // Stops listening at once, although the reservation of the port keeps the socket bound. The
+        // call only fails if the socket does not listen.
         let _ = rustix::net::shutdown(&self.socket, Shutdown::Both);
     }
 }
@@ -102,6 +102,7 @@ async fn accept(listener: TcpListener, server: SocketAddr, shared: Permits) {
             continue;
         };
         while connections.try_join_next().is_some() {}
+        // At the limit of this relay or of all relays, the connection is closed at once.
         let Some(permits) = own.take(peer.ip()).zip(shared.take(peer.ip())) else {
             continue;
         };

@@ -20,14 +20,13 @@ use crate::records::Record;
 use crate::relay::{Relay, RelayThread};
 use crate::reserved_ports::ReservedPorts;
 
-/// The pause between two polls is the age of the container divided by this, within the limits.
+/// The pause between two polls is the container's age divided by this, within the following limits.
 const PAUSE_DIVISOR: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// Age of a container after which only other updates poll it, such as periodic passes.
+/// Age after which a container has no timer of its own, and is only polled by other updates.
 const START_MAX: Duration = Duration::from_mins(2);
 
-/// The relays of a node.
 #[derive(Debug, Default)]
 pub(crate) struct RelayedPorts {
     containers: BTreeMap<TaskId, Servers>,
@@ -63,8 +62,8 @@ impl RelayedPorts {
         reserved: &ReservedPorts,
         mut report: impl FnMut(String),
     ) -> BTreeSet<Frontend> {
-        let runs = |task: &TaskId| running.iter().any(|record| record.sandbox.task == *task);
-        self.containers.retain(|task, _| runs(task));
+        let is_running = |task: &TaskId| running.iter().any(|record| record.sandbox.task == *task);
+        self.containers.retain(|task, _| is_running(task));
         let mut wanted: BTreeMap<Frontend, Target> = BTreeMap::new();
         for record in running {
             wanted.extend(self.targets(record, Instant::now()));
@@ -109,7 +108,8 @@ impl RelayedPorts {
             is_incomplete: true,
         });
         if servers.poll_at <= now {
-            // The connections of a server that stops listening must be able to finish.
+            // A socket stays known until another one listens on its port, so that the connections
+            // of a server that stops listening can finish.
             let found = tcp_listeners_of(process.pid);
             let is_replaced = |old: &SocketAddr| found.iter().any(|new| new.port() == old.port());
             servers.sockets.retain(|old| !is_replaced(old));
@@ -165,8 +165,8 @@ fn frontend(port: &PublishedPort) -> Option<Frontend> {
 /// preferably IPv4.
 fn target(sockets: &[SocketAddr], addresses: &[IpAddr], port: u16) -> Option<Target> {
     let listens = |address: &IpAddr| {
-        let all = types::network::unspecified(*address);
-        [*address, all].into_iter().any(|ip| sockets.contains(&SocketAddr::new(ip, port)))
+        let wildcard = types::network::unspecified(*address);
+        [*address, wildcard].into_iter().any(|ip| sockets.contains(&SocketAddr::new(ip, port)))
     };
     let served: Vec<IpAddr> = addresses.iter().copied().filter(listens).collect();
     let address = served.iter().copied().min_by_key(IpAddr::is_ipv6)?;
@@ -202,16 +202,17 @@ mod tests {
 
     #[test]
     fn closed_paths_have_no_relay() {
-        let on = |address: &str, interface: &str| {
+        // An empty address or interface stands for all of them.
+        let frontend_on = |address: &str, interface: &str| {
             frontend(&PublishedPort {
                 host_ip: address.parse().ok(),
                 interface: interface.to_owned(),
                 ..PublishedPort::default()
             })
         };
-        assert!(on("", "").is_some() && on("::1", "").is_some());
+        assert!(frontend_on("", "").is_some() && frontend_on("::1", "").is_some());
         for (address, interface) in [("0.0.0.0", ""), ("127.0.0.1", ""), ("", "eth0")] {
-            assert_eq!(on(address, interface), None, "{address} {interface}");
+            assert_eq!(frontend_on(address, interface), None, "{address} {interface}");
         }
     }
 }

@@ -23,8 +23,8 @@ pub(crate) struct RemoteEndpoint {
     pub(crate) peer: u32,
 }
 
-/// Returns the remote endpoints. Serving tasks come last, so that they take precedence over ending
-/// ones.
+/// Returns the endpoints of a network on other nodes. Serving tasks come last, because callers let
+/// the last entry win if an ending task has the same address.
 pub(crate) fn remote_endpoints(
     inputs: DesiredInputs<'_>,
     network: &Network,
@@ -44,7 +44,7 @@ pub(crate) fn remote_endpoints(
     if network.spec.ingress
         && let Some(subnet) = network.subnets.first()
     {
-        // Replies to a node that forwarded a request for a published port.
+        // Each node is an endpoint too, for the replies to requests that it has forwarded.
         endpoints.extend(paths.values().map(|(local, remote, index)| RemoteEndpoint {
             vni: subnet.vni,
             mac: node_mac(*index),
@@ -62,17 +62,17 @@ pub(crate) fn remote_endpoints(
             };
             let attachments = task.attachments.iter();
             for attachment in attachments.filter(|attachment| attachment.network == network.id) {
-                let Some(first) = attachment.addresses.first() else {
+                let Some(first_ip) = attachment.addresses.first() else {
                     continue;
                 };
                 let mut subnets = network.subnets.iter();
-                let Some(subnet) = subnets.find(|subnet| subnet.subnet.contains(&first.addr()))
+                let Some(subnet) = subnets.find(|subnet| subnet.subnet.contains(&first_ip.addr()))
                 else {
                     continue;
                 };
                 endpoints.push(RemoteEndpoint {
                     vni: subnet.vni,
-                    mac: endpoint_mac(first.addr()),
+                    mac: endpoint_mac(first_ip.addr()),
                     addresses: attachment.addresses.iter().map(|address| address.addr()).collect(),
                     local: *local,
                     node: *remote,

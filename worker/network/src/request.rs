@@ -24,9 +24,9 @@ pub struct NetworkRequest {
     pub host_ports: Vec<PublishedPort>,
     /// Further published ports, each with the first free number of its range.
     pub port_ranges: Vec<PortRange>,
-    /// Whether it resolves names that no other container knows, such as links.
+    /// Whether the container resolves names that no other one knows, such as `--link` aliases.
     pub has_own_names: bool,
-    /// Whether it stays on the default bridge without an attachment to it.
+    /// Whether a change of its networks keeps the default bridge, although `attachments` lacks it.
     pub keeps_default_bridge: bool,
     pub bandwidth: Bandwidth,
 }
@@ -42,8 +42,8 @@ impl NetworkRequest {
         Self { name, attachments, host_ports, keeps_default_bridge: true, ..Self::default() }
     }
 
-    /// Adds the limits in the labels of a container. Invalid values have no effect: they were
-    /// stored before these labels had a meaning.
+    /// Adds the bandwidth limits from the labels of a container. Invalid values are ignored,
+    /// because they can only have been stored by a version in which these labels had no meaning.
     #[must_use]
     pub fn limited(mut self, labels: &types::Labels) -> Self {
         self.bandwidth = Bandwidth::of(labels).unwrap_or_default();
@@ -51,7 +51,7 @@ impl NetworkRequest {
     }
 }
 
-/// Addresses of a container on a network that the user has chosen instead of the node.
+/// The addresses and settings that the user has chosen for a container's interface on one network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChosenAddresses {
     /// At most one per address family.

@@ -20,13 +20,13 @@ const BUFFER_BYTES: usize = 1;
 #[derive(Debug, Default)]
 pub(crate) struct ReservedPorts {
     sockets: BTreeMap<Frontend, OwnedFd>,
-    /// Ports in use by a program, which were logged.
+    /// Ports in use by another program, whose conflict has already been reported.
     taken: BTreeSet<Frontend>,
 }
 
 impl ReservedPorts {
-    /// Reserves exactly these ports in the calling thread's namespace. Returns newly detected
-    /// conflicts.
+    /// Reserves exactly these ports in the calling thread's namespace. Returns each newly detected
+    /// conflict as the port and the program that uses it.
     pub(crate) fn hold<'a>(
         &mut self,
         ports: impl Iterator<Item = &'a Frontend>,
@@ -61,23 +61,22 @@ impl ReservedPorts {
         self.sockets.get(port).map(AsFd::as_fd)
     }
 
-    /// Whether a port is reserved on any address, which excludes a new conflict.
+    /// Whether the daemon has bound a port with this number, on any address.
     pub(crate) fn has(&self, protocol: types::network::Protocol, number: u16) -> bool {
         let mut held = self.sockets.keys().filter_map(|port| port.port);
         held.any(|port| port.number == number && domain_protocol(port.protocol) == protocol)
     }
 }
 
-/// Another program uses the port.
 struct PortInUse;
 
 /// Binds a port; `None` if the address or protocol does not exist.
 fn bind(port: &Frontend) -> Result<Option<OwnedFd>, PortInUse> {
-    let Some(number) = port.port else {
+    let Some(transport) = port.port else {
         return Ok(None);
     };
     let family = if port.address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let (kind, protocol) = match number.protocol {
+    let (kind, protocol) = match transport.protocol {
         Protocol::Tcp => (SocketType::STREAM, ipproto::TCP),
         Protocol::Udp => (SocketType::DGRAM, ipproto::UDP),
         Protocol::Sctp => (SocketType::STREAM, ipproto::SCTP),
@@ -91,11 +90,11 @@ fn bind(port: &Frontend) -> Result<Option<OwnedFd>, PortInUse> {
         if kind == SocketType::DGRAM {
             sockopt::set_socket_recv_buffer_size(&socket, BUFFER_BYTES)?;
         }
-        let address = SocketAddr::new(port.address, number.number);
+        let address = SocketAddr::new(port.address, transport.number);
         match rustix::net::bind(&socket, &address) {
-            // Closed connections of a relay still have the port. A listening program remains a
-            // conflict.
-            Err(Errno::ADDRINUSE) if address.is_ipv6() && number.protocol == Protocol::Tcp => {
+            // Closed connections of a relay block the port in TIME_WAIT. `SO_REUSEADDR` ignores
+            // them, but a listening program remains a conflict.
+            Err(Errno::ADDRINUSE) if address.is_ipv6() && transport.protocol == Protocol::Tcp => {
                 sockopt::set_socket_reuseaddr(&socket, true)?;
                 rustix::net::bind(&socket, &address)?;
             }
@@ -136,23 +135,24 @@ mod tests {
 
     #[test]
     fn port_conflict_names_program_and_free_port_is_reserved() {
-        // Other tests could take the free port of the usual address.
+        // On 127.0.0.1, other tests could take the port once it is free.
         let listener = std::net::TcpListener::bind("127.0.7.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let port = Frontend::port(address.ip(), Protocol::Tcp, address.port());
-        let has = |held: &ReservedPorts| held.has(types::network::Protocol::Tcp, address.port());
+        let is_reserved =
+            |held: &ReservedPorts| held.has(types::network::Protocol::Tcp, address.port());
         let mut held = ReservedPorts::default();
         let conflicts = held.hold([port].iter());
         let own = format!("(pid {})", std::process::id());
         assert!(conflicts.len() == 1 && conflicts[0].1.ends_with(&own), "{conflicts:?}");
         assert!(held.hold([port].iter()).is_empty(), "it conflicts once");
-        assert!(!has(&held));
+        assert!(!is_reserved(&held));
         drop(listener);
         // A process that another test starts has copies of all sockets until it executes its
         // program.
         eventually("the reservation", || {
             assert!(held.hold([port].iter()).is_empty());
-            Ok(has(&held))
+            Ok(is_reserved(&held))
         })
         .unwrap();
         std::net::TcpListener::bind(address).expect_err("it is held");

@@ -28,8 +28,8 @@ pub(crate) enum ReplyRoute {
     ThroughNeighbors,
 }
 
-/// Installs the rules of a container on the ingress network, with the egress hook if the kernel has
-/// it.
+/// Installs the rules for replies in a container on the ingress network, with the egress hook if
+/// the kernel has it. Returns the rules and the route that they need.
 pub(crate) fn install(
     namespace: &OwnedFd,
     sandbox: &Sandbox,
@@ -50,7 +50,8 @@ pub(crate) fn install(
     if uses_egress_hook {
         match install(ReplyHook::Egress) {
             Ok(rules) => return Ok((Some(rules), ReplyRoute::Direct)),
-            // The second attempt reports problems that have another cause.
+            // The kernel probably lacks the hook. If the cause is another one, the attempt below
+            // fails too and reports it.
             Err(error) => tracing::debug!(
                 error = failure::chain(&error),
                 "failed to use the netfilter egress hook"
@@ -63,6 +64,7 @@ pub(crate) fn install(
     .map_err(Error::kernel("find a container's ingress interface"))?;
     let mac = ingress.mac;
     let rules = match install(ReplyHook::Loopback { index, mac }) {
+        // In a user namespace, the kernel forbids changing the MAC address.
         Err(nft::Error::Rejected { source, .. })
             if source.kind() == ErrorKind::PermissionDenied =>
         {

@@ -89,7 +89,7 @@ pub enum InterfaceKind {
         /// Whether containers on the bridge are isolated from each other.
         is_isolated: bool,
     },
-    /// On a device of the node.
+    /// A macvlan or ipvlan interface on a device of the node.
     Device {
         parent: LinkName,
         kind: DeviceKind,
@@ -122,9 +122,8 @@ impl Interface {
         self.addresses.iter().chain(&self.link_local)
     }
 
-    /// The addresses to which names lead. Unless users have enabled IPv6 on its network, an IPv6
-    /// address only serves clients of published ports: programs prefer it, but many servers only
-    /// listen on IPv4.
+    /// The addresses for DNS and `/etc/hosts`. IPv6 addresses are omitted unless users have enabled
+    /// IPv6 on the network, because programs prefer them, but many servers only listen on IPv4.
     pub fn named_addresses(&self, network_has_ipv6: bool) -> Vec<IpAddr> {
         let has_ipv6 = network_has_ipv6 && !self.is_ingress;
         let addresses = self.addresses.iter().map(IpNet::addr);
@@ -169,7 +168,7 @@ impl Sandbox {
         }
     }
 
-    /// The interface that represents the container for its own programs: that of its first network.
+    /// The main interface: the first on a network other than ingress, or else the first of all.
     pub fn own_interface(&self) -> Option<&Interface> {
         let mut interfaces = self.interfaces.iter();
         let first =
@@ -185,8 +184,8 @@ impl Sandbox {
 
     /// Addresses on the interface with the default route.
     pub fn outer_addresses(&self) -> Vec<IpAddr> {
-        let has_way_out = |interface: &&Interface| !interface.gateways.is_empty();
-        let outer = self.interfaces.iter().find(has_way_out);
+        let has_gateway = |interface: &&Interface| !interface.gateways.is_empty();
+        let outer = self.interfaces.iter().find(has_gateway);
         outer.map_or_else(Vec::new, |interface| {
             interface.addresses.iter().map(IpNet::addr).collect()
         })
@@ -252,7 +251,7 @@ pub(crate) fn plan(
         attachments.iter().filter(move |planned| planned.network.spec.ingress == is_ingress)
     });
     for planned in in_order {
-        interfaces.push(interface(task, &interfaces, planned)?);
+        interfaces.push(plan_interface(task, &interfaces, planned)?);
     }
     interfaces.extend(outbound_interface(task, &interfaces, outbound));
     keep_first_gateways(&mut interfaces);
@@ -265,7 +264,7 @@ pub(crate) fn extend(
     planned: &PlannedAttachment<'_>,
     outbound: Outbound<'_>,
 ) -> Result<(), Error> {
-    let added = interface(sandbox.task, &sandbox.interfaces, planned)?;
+    let added = plan_interface(sandbox.task, &sandbox.interfaces, planned)?;
     sandbox.interfaces.push(added);
     let outbound_interface = outbound_interface(sandbox.task, &sandbox.interfaces, outbound);
     sandbox.interfaces.extend(outbound_interface);
@@ -273,14 +272,14 @@ pub(crate) fn extend(
     Ok(())
 }
 
-/// The first free name in the container.
+/// The first interface name with this prefix that `others` do not use.
 fn free_name(prefix: &str, others: &[Interface]) -> String {
     let mut names = (0..=others.len()).map(|number| format!("{prefix}{number}"));
     let is_free = |name: &String| others.iter().all(|other| other.name != *name);
     names.find(is_free).expect("there are more names than interfaces")
 }
 
-/// The first free name on the node.
+/// The first name for the host side of an interface that `others` do not use.
 fn free_port(task: TaskId, others: &[Interface]) -> LinkName {
     let mut ports = (0..=others.len()).map(|number| LinkName::port(task, number));
     let is_free = |port: &LinkName| others.iter().all(|other| other.port() != Some(port));
@@ -316,20 +315,19 @@ fn outbound_interface(
     })
 }
 
-/// A container has one default gateway per address family. User-defined networks with external
-/// access precede the outbound bridge.
+/// Keeps only the first default gateway of each address family, in the order of `interfaces`.
 pub(crate) fn keep_first_gateways<'a>(interfaces: impl IntoIterator<Item = &'a mut Interface>) {
     let mut has_ipv4 = false;
     let mut has_ipv6 = false;
     for interface in interfaces {
         interface.gateways.retain(|gateway| {
-            let has = if gateway.is_ipv4() { &mut has_ipv4 } else { &mut has_ipv6 };
-            !std::mem::replace(has, true)
+            let is_taken = if gateway.is_ipv4() { &mut has_ipv4 } else { &mut has_ipv6 };
+            !std::mem::replace(is_taken, true)
         });
     }
 }
 
-fn interface(
+fn plan_interface(
     task: TaskId,
     others: &[Interface],
     planned: &PlannedAttachment<'_>,
@@ -342,7 +340,7 @@ fn interface(
     if others.iter().any(|other| other.name == name) {
         return Err(Error::InterfaceTaken(name));
     }
-    let base = base(network, free_port(task, others))?;
+    let base = interface_kind(network, free_port(task, others))?;
     let is_global = spec.driver.is_global();
     let addresses: Vec<IpNet> = if is_global {
         attachment.addresses.clone()
@@ -360,7 +358,7 @@ fn interface(
         base,
         mac: chosen.and_then(|chosen| chosen.mac).unwrap_or_else(|| endpoint_mac(first.addr())),
         link_local: chosen.map_or_else(Vec::new, |chosen| chosen.link_local.clone()),
-        // Nodes forward requests of the ingress network, and receive all replies.
+        // Tasks on the ingress network only talk to nodes, so they need no routes to other subnets.
         on_link: if spec.ingress { Vec::new() } else { other_subnets(network, &addresses) },
         mesh_gateways: mesh_gateways(network, &addresses),
         proxy_address: spec.proxy_address(),
@@ -382,7 +380,7 @@ fn mesh_gateways(network: &Network, addresses: &[IpNet]) -> Vec<IpAddr> {
 }
 
 /// Kind of an interface on a network; `port` is the name of its host side.
-fn base(network: &Network, port: LinkName) -> Result<InterfaceKind, Error> {
+fn interface_kind(network: &Network, port: LinkName) -> Result<InterfaceKind, Error> {
     let spec = &network.spec;
     let isolates = |(key, value): (&String, &String)| key == ISOLATION_OPTION && value == "false";
     let bridge = |bridge| InterfaceKind::Bridge {
@@ -415,17 +413,16 @@ fn base(network: &Network, port: LinkName) -> Result<InterfaceKind, Error> {
 
 /// Further subnets of an overlay network on the same bridge, for the interface's address families.
 fn other_subnets(network: &Network, addresses: &[IpNet]) -> Vec<IpNet> {
-    let is_of = |subnet: &IpNet, one: &IpNet| {
-        matches!((subnet, one), (IpNet::V4(_), IpNet::V4(_)) | (IpNet::V6(_), IpNet::V6(_)))
+    let is_same_family = |subnet: &IpNet, address: &IpNet| {
+        matches!((subnet, address), (IpNet::V4(_), IpNet::V4(_)) | (IpNet::V6(_), IpNet::V6(_)))
     };
     let subnets = network.subnets.iter().map(|subnet| subnet.subnet.trunc());
     subnets
-        .filter(|subnet| addresses.iter().any(|address| is_of(subnet, address)))
+        .filter(|subnet| addresses.iter().any(|address| is_same_family(subnet, address)))
         .filter(|subnet| addresses.iter().all(|address| address.trunc() != *subnet))
         .collect()
 }
 
-/// The MTU option of a network.
 pub(crate) fn requested_mtu(network: &Network) -> Option<u32> {
     let options = &network.spec.options;
     let requested = options.get(MTU_OPTION).or_else(|| options.get("mtu"));

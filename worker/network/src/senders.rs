@@ -37,7 +37,7 @@ fn senders(state: &KernelState) -> BTreeSet<Sender> {
         };
         let mut sources: Vec<Option<IpAddr>> = Vec::new();
         if mac.starts_with(&NODE_MAC_PREFIX) {
-            // Other nodes forward the packets of clients of published ports.
+            // `None` permits any address: nodes forward packets of clients of published ports.
             sources.push(None);
         }
         let known = addresses.get(&(&port.bridge, *mac));
@@ -45,7 +45,8 @@ fn senders(state: &KernelState) -> BTreeSet<Sender> {
         if sources.iter().flatten().any(IpAddr::is_ipv6) {
             sources.push(Some(link_local(*mac).into()));
         }
-        // Nodes send through the tunnel of the destination's subnet, not of their own.
+        // Nodes send through the tunnel of the destination's subnet, so an endpoint behind one
+        // tunnel port (`is_answered_for`) may send through all tunnels of the bridge.
         let own = [name];
         let ports = tunnels.get(&port.bridge).filter(|_| port.is_answered_for);
         for port in ports.map_or(&own[..], Vec::as_slice) {
@@ -70,7 +71,7 @@ fn tunnels(state: &KernelState) -> BTreeMap<&LinkName, Vec<&LinkName>> {
     tunnels
 }
 
-/// The address that Linux gives an interface with this MAC address (RFC 4291, appendix A).
+/// The link-local address that Linux derives from a MAC address (modified EUI-64, RFC 4291).
 fn link_local([a, b, c, d, e, f]: Mac) -> Ipv6Addr {
     let interface = u64::from_be_bytes([a ^ 2, b, c, 0xff, 0xfe, d, e, f]);
     Ipv6Addr::from_bits((0xfe80 << 112) | u128::from(interface))
@@ -90,9 +91,10 @@ mod tests {
         let bridge = LinkName::existing("sw-o1");
         let container = LinkName::existing("sw-0a");
         // One tunnel per subnet.
-        let tunnels = [1, 2].map(|vni| LinkName::tunnel(vni, false));
-        let near = [2, 0x42, 10, 0, 0, 5];
-        let far = [2, 0x42, 10, 0, 0, 6];
+        let is_ipv6 = false;
+        let tunnels = [1, 2].map(|vni| LinkName::tunnel(vni, is_ipv6));
+        let local = [2, 0x42, 10, 0, 0, 5];
+        let remote = [2, 0x42, 10, 0, 0, 6];
         let node = [2, 0x4e, 0, 0, 0, 2];
         let mut state = KernelState::default();
         let port = BridgePort::container(bridge.clone());
@@ -104,13 +106,13 @@ mod tests {
             state.links.insert(name.clone(), link);
         }
         state.port_macs =
-            [(container.clone(), near), (first.clone(), far), (second.clone(), node)].into();
+            [(container.clone(), local), (first.clone(), remote), (second.clone(), node)].into();
         state.neighbors = [
-            ((bridge.clone(), ip("10.0.0.5")), near),
-            ((bridge.clone(), ip("fd00::5")), near),
-            ((bridge.clone(), ip("10.0.0.6")), far),
-            // The same address on another network.
-            ((LinkName::existing("sw-o2"), ip("10.0.9.9")), near),
+            ((bridge.clone(), ip("10.0.0.5")), local),
+            ((bridge.clone(), ip("fd00::5")), local),
+            ((bridge.clone(), ip("10.0.0.6")), remote),
+            // The same MAC address on another network, whose IP address is not permitted here.
+            ((LinkName::existing("sw-o2"), ip("10.0.9.9")), local),
         ]
         .into();
         let sender = |port: &LinkName, mac, address: Option<&str>| Sender {
@@ -119,11 +121,11 @@ mod tests {
             address: address.map(ip),
         };
         let expected = [
-            sender(&container, near, Some("10.0.0.5")),
-            sender(&container, near, Some("fd00::5")),
-            sender(&container, near, Some("fe80::42:aff:fe00:5")),
-            sender(first, far, Some("10.0.0.6")),
-            sender(second, far, Some("10.0.0.6")),
+            sender(&container, local, Some("10.0.0.5")),
+            sender(&container, local, Some("fd00::5")),
+            sender(&container, local, Some("fe80::42:aff:fe00:5")),
+            sender(first, remote, Some("10.0.0.6")),
+            sender(second, remote, Some("10.0.0.6")),
             sender(first, node, None),
             sender(second, node, None),
         ];

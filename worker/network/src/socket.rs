@@ -39,7 +39,7 @@ pub(crate) struct Request<M = RouteNetlinkMessage> {
 }
 
 impl Request {
-    /// Whether it concerns IPv6 addresses.
+    /// Whether the request adds an IPv6 address, route, rule or neighbor entry.
     pub(crate) fn is_ipv6(&self) -> bool {
         let family = match &self.message {
             RouteNetlinkMessage::NewAddress(message) => message.header.family,
@@ -61,7 +61,6 @@ pub(crate) struct Socket<M = RouteNetlinkMessage> {
     messages: PhantomData<M>,
 }
 
-/// Response to a request.
 struct Response<M> {
     sequence: u32,
     kind: ResponseKind<M>,
@@ -100,29 +99,32 @@ impl<M> Socket<M> {
 }
 
 impl<M: NetlinkSerializable + NetlinkDeserializable + Clone> Socket<M> {
-    /// Applies the changes in order and continues after errors. Returns the failed ones.
+    /// Applies the changes in order and continues after errors. Returns the index in `requests` and
+    /// the error of each failed one.
     pub(crate) fn execute(&mut self, requests: &[Request<M>]) -> io::Result<Vec<(usize, Errno)>> {
         let mut failed = Vec::new();
-        for (number, batch) in requests.chunks(BATCH_MAX).enumerate() {
+        for (batch_number, batch) in requests.chunks(BATCH_MAX).enumerate() {
             let first = self.sequence.wrapping_add(1);
-            let mut bytes = Vec::with_capacity(batch.len() * 160);
-            for (at, request) in batch.iter().enumerate() {
+            let typical_size = 160;
+            let mut bytes = Vec::with_capacity(batch.len() * typical_size);
+            for (position, request) in batch.iter().enumerate() {
                 // Errors are always reported; the last request's acknowledgment confirms the
                 // others.
-                let ack = if at + 1 == batch.len() { NLM_F_ACK } else { 0 };
+                let ack = if position + 1 == batch.len() { NLM_F_ACK } else { 0 };
                 self.write(&mut bytes, request, ack);
             }
             let last = self.sequence;
             self.send(&bytes)?;
             let mut is_done = false;
             while !is_done {
-                for response in self.receive()?.0 {
-                    let at = response.sequence.wrapping_sub(first) as usize;
-                    if at >= batch.len() {
+                let (responses, _) = self.receive()?;
+                for response in responses {
+                    let position = response.sequence.wrapping_sub(first) as usize;
+                    if position >= batch.len() {
                         continue;
                     }
                     if let ResponseKind::Failed(errno) = response.kind {
-                        failed.push((number * BATCH_MAX + at, errno));
+                        failed.push((batch_number * BATCH_MAX + position, errno));
                     }
                     is_done |= response.sequence == last;
                 }
@@ -156,6 +158,7 @@ impl<M: NetlinkSerializable + NetlinkDeserializable + Clone> Socket<M> {
         messages.pop().ok_or_else(|| Errno::NODATA.into())
     }
 
+    /// Returns the responses to one request, and whether a change interrupted the dump.
     fn request(&mut self, request: &Request<M>) -> io::Result<(Vec<M>, bool)> {
         let mut bytes = Vec::new();
         self.write(&mut bytes, request, 0);
@@ -215,8 +218,8 @@ impl<M: NetlinkSerializable + NetlinkDeserializable + Clone> Socket<M> {
         while rest.len() >= size_of::<u32>() {
             let length = u32::from_ne_bytes([rest[0], rest[1], rest[2], rest[3]]) as usize;
             let broken = || io::Error::new(io::ErrorKind::InvalidData, "a broken netlink message");
-            let one = rest.get(..length).filter(|bytes| !bytes.is_empty()).ok_or_else(broken)?;
-            let message = NetlinkMessage::<M>::deserialize(one)
+            let bytes = rest.get(..length).filter(|bytes| !bytes.is_empty()).ok_or_else(broken)?;
+            let message = NetlinkMessage::<M>::deserialize(bytes)
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
             was_interrupted |= message.header.flags & NLM_F_DUMP_INTR != 0;
             responses.extend(Response::of(message));
@@ -254,7 +257,7 @@ impl Notifications {
         // RTMGRP_LINK, _NEIGH, _IPV4_IFADDR, _IPV4_ROUTE, _IPV6_IFADDR and _IPV6_ROUTE
         // (linux/rtnetlink.h).
         const STATE: u32 = 0x1 | 0x4 | 0x10 | 0x40 | 0x100 | 0x400;
-        // RTNLGRP_IPV4_NETCONF and RTNLGRP_IPV6_NETCONF: 24 and 25.
+        // RTNLGRP_IPV4_NETCONF and RTNLGRP_IPV6_NETCONF are 24 and 25; group N has bit N - 1.
         const PARAMETERS: u32 = 1 << 23 | 1 << 24;
         const GROUPS: u32 = STATE | PARAMETERS;
         let fd = open(None, GROUPS, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK)?;
@@ -265,16 +268,16 @@ impl Notifications {
     /// on the links whose index is `ignored`.
     pub(crate) fn drain(&self, ignored: impl Fn(u32) -> bool) -> bool {
         let mut bytes = [0; 16 << 10];
-        let mut any = false;
+        let mut found = false;
         loop {
             match rustix::net::recv(&self.fd, &mut bytes[..], RecvFlags::empty()) {
                 Ok((length, _)) => {
-                    any = any || !neighbor_link(&bytes[..length]).is_some_and(&ignored);
+                    found = found || !neighbor_link(&bytes[..length]).is_some_and(&ignored);
                 }
-                // Lost notifications also require a pass.
-                Err(Errno::NOBUFS) => any = true,
+                // The kernel has dropped notifications, which may have been relevant.
+                Err(Errno::NOBUFS) => found = true,
                 Err(Errno::INTR) => {}
-                Err(_) => return any,
+                Err(_) => return found,
             }
         }
     }
@@ -288,7 +291,7 @@ impl AsFd for Notifications {
 
 /// The index of the link, if a notification is about a neighbor.
 fn neighbor_link(bytes: &[u8]) -> Option<u32> {
-    // RTM_NEWNEIGH, RTM_DELNEIGH and RTM_GETNEIGH.
+    // The message types 28 to 30 are RTM_NEWNEIGH, RTM_DELNEIGH and RTM_GETNEIGH.
     let kind = u16::from_ne_bytes(*bytes.get(4..)?.first_chunk()?);
     // The header has 16 bytes, and the index is the second word of `struct ndmsg`.
     let index = u32::from_ne_bytes(*bytes.get(20..)?.first_chunk()?);

@@ -25,8 +25,8 @@ pub(crate) const OVERLAY_PREFIX: &str = "sw-o";
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct LinkName {
-    /// The first 16 bytes of the text as a number, which is fast to compare. Each start of a
-    /// container copies and compares the names of all other links.
+    /// The first 16 bytes of the text as a number, which is fast to compare. That matters because
+    /// each start of a container copies and compares the names of all other links.
     order: u128,
     text: Arc<str>,
 }
@@ -84,7 +84,7 @@ impl LinkName {
     /// Host side of a task's interface with this number.
     #[must_use]
     pub fn port(task: TaskId, number: usize) -> Self {
-        // One character: a task with more than 36 networks would share names.
+        // The name has room for one base-36 digit, so names repeat after 36 interfaces.
         let digit = char::from_digit(number as u32 % 36, 36).unwrap_or('z');
         Self::from(format!("{PREFIX}{digit}{}", tail(task.as_str())))
     }
@@ -116,7 +116,7 @@ impl LinkName {
     }
 }
 
-/// The last characters of an ID, which vary more than the first.
+/// The end of an ID, which varies more than its start. With 10 characters, names fit into 15 bytes.
 fn tail(id: &str) -> &str {
     &id[id.len() - 10..]
 }
@@ -141,12 +141,12 @@ pub(crate) struct KernelState {
     pub(crate) addresses: BTreeSet<(LinkName, IpNet)>,
     /// FDB entries: MAC addresses on bridge ports.
     pub(crate) port_macs: BTreeSet<(LinkName, Mac)>,
-    /// FDB entries: nodes of MAC addresses.
+    /// FDB entries of VXLAN devices: the address of the node that has each MAC address.
     pub(crate) tunnel_macs: BTreeMap<(LinkName, Mac), IpAddr>,
     /// Neighbor entries, with which bridges answer ARP and ND requests.
     pub(crate) neighbors: BTreeMap<(LinkName, IpAddr), Mac>,
-    /// The frames that bridge ports may send. Only part of the desired state: the packet filter
-    /// compares it.
+    /// The frames that bridge ports may send. Empty in an observed state, because the source guard
+    /// compares its rules by itself.
     pub(crate) policy: PortPolicy,
 }
 
@@ -157,14 +157,14 @@ impl KernelState {
         named.map(ToString::to_string)
     }
 
-    /// Removes what does not fit this kernel.
+    /// Removes IPv6 if the kernel lacks it, and port isolation if it filters bridged packets.
     pub(crate) fn adapt(&mut self, kernel: KernelSettings) {
         if !kernel.has_ipv6 {
             self.addresses.retain(|(_, address)| address.addr().is_ipv4());
             self.neighbors.retain(|(_, address), _| address.is_ipv4());
         }
-        // The packet filter isolates containers then, because published ports must still be
-        // reachable.
+        // With `br_netfilter`, the packet filter isolates containers instead, because isolated
+        // ports would also block connections to published ports.
         if kernel.filters_bridged {
             for port in self.links.values_mut().filter_map(|link| link.port.as_mut()) {
                 port.is_isolated = false;
@@ -179,12 +179,13 @@ impl KernelState {
         self.neighbors.extend(added.neighbors);
     }
 
-    /// Keeps the MAC addresses of existing bridges on which containers know the node's address. The
-    /// others depend on the node's index, which changes when it joins or leaves a cluster.
+    /// Keeps the MAC addresses of existing local bridges, which containers have cached for their
+    /// gateway. The desired ones depend on the node's index, which changes when it joins or leaves
+    /// a cluster.
     pub(crate) fn keep_bridge_macs(&mut self, existing: &Self) {
         for (name, link) in &mut self.links {
             let existing = existing.links.get(name).and_then(|link| link.mac);
-            if let (true, Some(mac)) = (name.is_local_bridge(), existing) {
+            if let Some(mac) = existing.filter(|_| name.is_local_bridge()) {
                 link.mac = Some(mac);
             }
         }
@@ -226,23 +227,23 @@ pub(crate) enum LinkKind {
     Other(String),
 }
 
-/// A link as bridge port. Learning is always disabled.
+/// The settings of a link as a port of a bridge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BridgePort {
     pub(crate) bridge: LinkName,
     /// Whether frames with broadcast and unknown destinations are flooded to it.
     pub(crate) floods: bool,
-    /// Whether the bridge answers ARP and ND requests for endpoints behind it.
+    /// Whether the bridge answers ARP and ND requests for endpoints behind it (`neigh_suppress`).
     pub(crate) is_answered_for: bool,
     /// Whether it only reaches ports that are not isolated, which is the machine itself.
     pub(crate) is_isolated: bool,
     /// Hairpin mode: a container can reach its own published port if `br_netfilter` is active.
     pub(crate) reflects: bool,
+    /// Whether the bridge learns MAC addresses on it. Never desired, but it can be observed.
     pub(crate) learns: bool,
 }
 
 impl BridgePort {
-    /// A port for a container.
     pub(crate) fn container(bridge: LinkName) -> Self {
         Self {
             bridge,
@@ -254,7 +255,6 @@ impl BridgePort {
         }
     }
 
-    /// A port for a tunnel.
     pub(crate) fn tunnel(bridge: LinkName) -> Self {
         Self {
             bridge,

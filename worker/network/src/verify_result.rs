@@ -18,7 +18,7 @@ pub struct Difference {
     pub kind: ChangeKind,
     /// Its network, if it belongs to a single one.
     pub network: Option<NetworkId>,
-    /// The change that repairs it.
+    /// The change that repairs it, such as `add link sw-in`.
     pub description: String,
 }
 

@@ -4,8 +4,8 @@
 //! ([`tunnel`]), so nodes of both kinds reach each other. The kernel accepts a packet only from the
 //! node to which its source address belongs.
 //!
-//! The device has a single private key: the preferred one. The other nodes use it as soon as they
-//! have received the new order of this node's keys.
+//! A node can have several keys, the preferred one first. The device only holds that one, and the
+//! other nodes use it as soon as they have received the new order of the keys.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,7 +33,7 @@ use crate::state::LinkName;
 pub(crate) use crate::state::WIREGUARD_DEVICE as DEVICE;
 use crate::{Error, message, observe};
 
-/// The subnet of all tunnel addresses.
+/// The subnet of all tunnel addresses, as its first address and prefix length.
 const TUNNEL_ADDRESSES: (Ipv4Addr, u8) = (Ipv4Addr::new(240, 0, 0, 0), 4);
 
 /// Maximum number of peers in a message. A list of peers is limited to 64 KiB.
@@ -56,7 +56,7 @@ impl Wireguard {
     /// necessary.
     #[must_use]
     pub fn detect() -> Self {
-        match family() {
+        match family_id() {
             Ok(_) => Self::Kernel,
             Err(error) => {
                 tracing::info!(%error, "the kernel has no WireGuard");
@@ -87,16 +87,17 @@ pub fn apply(desired: &DesiredTunnels) -> Result<bool, Error> {
 fn remove() -> io::Result<()> {
     let request = message::delete_link(&LinkName::existing(DEVICE));
     match Socket::open()?.execute_one(request) {
-        Err(error) if is(&error, Errno::NODEV) => Ok(()),
+        Err(error) if has_errno(&error, Errno::NODEV) => Ok(()),
         result => result,
     }
 }
 
+/// Returns whether the device was created.
 fn configure(desired: &DesiredTunnels) -> io::Result<bool> {
     let mut links = Socket::open()?;
     let name = LinkName::existing(DEVICE);
     let (index, is_new) = match observe::index_of(&mut links, &name) {
-        Err(error) if is(&error, Errno::NODEV) => {
+        Err(error) if has_errno(&error, Errno::NODEV) => {
             links.execute_one(add_device(&name))?;
             (observe::index_of(&mut links, &name)?, true)
         }
@@ -106,23 +107,24 @@ fn configure(desired: &DesiredTunnels) -> io::Result<bool> {
     for change in plan(desired, &device.read()?) {
         device.write(change)?;
     }
-    let largest = desired.networks.iter().map(|network| network.mtu).max();
-    let mtu = LinkAttribute::Mtu(largest.unwrap_or_default() + VXLAN_IPV4_BYTES);
+    let largest_mtu = desired.networks.iter().map(|network| network.mtu).max();
+    let mtu = LinkAttribute::Mtu(largest_mtu.unwrap_or_default() + VXLAN_IPV4_BYTES);
     links.execute_one(message::set_link(index, vec![mtu], None))?;
     // Activated last, when the device has its key.
-    let activate = message::set_link(index, Vec::new(), Some(true));
+    let is_up = Some(true);
+    let activate = message::set_link(index, Vec::new(), is_up);
     links.execute_one(activate).map_err(|error| {
-        if is(&error, Errno::ADDRINUSE) {
+        if has_errno(&error, Errno::ADDRINUSE) {
             let port = tunnel::PORT;
             return io::Error::other(format!("UDP port {port} is in use by another program"));
         }
         error
     })?;
-    let own = IpNet::from(IpAddr::from(tunnel_address(desired.index)));
-    links.execute_one(message::add_address(index, own))?;
+    let own_address = IpNet::from(IpAddr::from(tunnel_address(desired.index)));
+    links.execute_one(message::add_address(index, own_address))?;
     let (first, length) = TUNNEL_ADDRESSES;
-    let all = Ipv4Net::new(first, length).expect("the length is below 32");
-    links.execute_one(message::add_route(index, all.into(), None))?;
+    let subnet = Ipv4Net::new(first, length).expect("the length is below 32");
+    links.execute_one(message::add_route(index, subnet.into(), None))?;
     Ok(is_new)
 }
 
@@ -135,12 +137,12 @@ fn add_device(name: &LinkName) -> Request {
     Request { message: RouteNetlinkMessage::NewLink(message), flags: NLM_F_CREATE | NLM_F_EXCL }
 }
 
-fn is(error: &io::Error, errno: Errno) -> bool {
+fn has_errno(error: &io::Error, errno: Errno) -> bool {
     error.raw_os_error() == Some(errno.raw_os_error())
 }
 
 /// The number of the netlink family, which the kernel assigns when it loads the module.
-fn family() -> io::Result<u16> {
+fn family_id() -> io::Result<u16> {
     let request = GenlMessage::from_payload(GenlCtrl {
         cmd: GenlCtrlCmd::GetFamily,
         nlas: vec![GenlCtrlAttrs::FamilyName("wireguard".to_owned())],
@@ -163,7 +165,7 @@ struct DeviceSocket {
 
 impl DeviceSocket {
     fn open(index: u32) -> io::Result<Self> {
-        Ok(Self { socket: Socket::open_generic()?, family: family()?, index })
+        Ok(Self { socket: Socket::open_generic()?, family: family_id()?, index })
     }
 
     fn message(
@@ -189,7 +191,6 @@ impl DeviceSocket {
     }
 }
 
-/// Settings of a device.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Device {
     key: Option<PublicKey>,
@@ -207,7 +208,7 @@ struct Peer {
 }
 
 impl Device {
-    /// Reads the attributes of the kernel's response, whose parts can continue the last peer.
+    /// Reads the attributes of the kernel's response. A peer can be split across its messages.
     fn of(attributes: impl Iterator<Item = WireguardAttribute>) -> Self {
         let mut device = Self::default();
         for attribute in attributes {
@@ -268,15 +269,15 @@ fn plan(desired: &DesiredTunnels, found: &Device) -> Vec<Vec<WireguardAttribute>
         device.push(WireguardAttribute::ListenPort(tunnel::PORT));
     }
     let mut known = &found.peers;
-    let none = BTreeMap::new();
+    let no_peers = BTreeMap::new();
     if let Some(key) = desired.keys.first()
         && found.key != Some(key.public())
     {
         device.push(WireguardAttribute::PrivateKey(*key.to_bytes()));
-        // Sessions end with the key. New peers start handshakes immediately.
+        // A new key ends all sessions. Peers that are added again start their handshakes at once.
         let flags = WireguardDeviceFlags::ReplacePeers;
         device.push(WireguardAttribute::Flags(flags));
-        known = &none;
+        known = &no_peers;
     }
     let wanted = desired_peers(desired);
     let removed = known.keys().filter(|key| !wanted.contains_key(key));

@@ -26,6 +26,8 @@ const BURSTS_PER_SECOND: u64 = 50;
 const QUEUES_PER_SECOND: u64 = 20;
 /// The bucket must hold the largest packet, and TCP needs room for some more.
 const BURST_PACKETS_MIN: u64 = 8;
+/// The rate of a direction without a limit.
+const UNLIMITED: u64 = 0;
 /// Limits the memory of a queue.
 const BYTES_MAX: u64 = 16 << 20;
 
@@ -36,9 +38,9 @@ const TCA_TBF_BURST: u16 = 6;
 const TC_LINKLAYER_ETHERNET: u8 = 1;
 
 /// Priority 1 for all protocols (`ETH_P_ALL`, in network byte order).
-const FILTER: u32 = 1 << 16 | 3_u16.to_be() as u32;
+const FILTER_INFO: u32 = 1 << 16 | 3_u16.to_be() as u32;
 
-/// Limits these interfaces in the namespace of the socket. Idempotent.
+/// Limits the interfaces with these indices, in the namespace of the socket. Idempotent.
 pub(super) fn limit(
     socket: &mut Socket,
     bandwidth: Bandwidth,
@@ -49,7 +51,7 @@ pub(super) fn limit(
         (RECEIVE_QUEUE, bandwidth.receive, TcHandle::MIN_INGRESS),
         (SEND_QUEUE, bandwidth.send, TcHandle::MIN_EGRESS),
     ] {
-        if rate == 0 {
+        if rate == UNLIMITED {
             continue;
         }
         let limited = add_queue(socket, name, rate, mtu).and_then(|queue| {
@@ -65,22 +67,23 @@ pub(super) fn limit(
     Ok(())
 }
 
-/// Returns the index of the device.
+/// Adds an `ifb` device that passes `rate` bytes per second, and returns its index.
 fn add_queue(socket: &mut Socket, name: &str, rate: u64, mtu: u32) -> io::Result<u32> {
     let mut link = LinkMessage::default();
     link.attributes = vec![
         LinkAttribute::IfName(name.to_owned()),
         LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Ifb)]),
     ];
-    add(socket, &[create(RouteNetlinkMessage::NewLink(link))])?;
+    add(socket, &[create_request(RouteNetlinkMessage::NewLink(link))])?;
     let index = observe::index_of(socket, &LinkName::existing(name))?;
-    // Programs would find its link-local address. Kernels without IPv6 lack the file.
+    // With IPv6, programs would see a link-local address on it. Kernels without IPv6 lack the file.
     let _ = std::fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "1");
-    let mut bucket = on(index, TcHandle::ROOT, "tbf");
+    let mut bucket = tc_message(index, TcHandle::ROOT, "tbf");
     let options = token_bucket(rate, mtu);
     bucket.attributes.push(TcAttribute::Options(options));
-    let bucket = create(RouteNetlinkMessage::NewQueueDiscipline(bucket));
-    add(socket, &[bucket, message::set_link(index, vec![], Some(true))])?;
+    let bucket = create_request(RouteNetlinkMessage::NewQueueDiscipline(bucket));
+    let is_up = Some(true);
+    add(socket, &[bucket, message::set_link(index, vec![], is_up)])?;
     Ok(index)
 }
 
@@ -88,8 +91,8 @@ fn token_bucket(rate: u64, mtu: u32) -> Vec<TcOption> {
     let word = |number: u64| u32::try_from(number).unwrap_or(u32::MAX).to_ne_bytes();
     let burst = (rate / BURSTS_PER_SECOND).max(BURST_PACKETS_MIN * u64::from(mtu)).min(BYTES_MAX);
     let limit = (burst + rate / QUEUES_PER_SECOND).min(BYTES_MAX);
-    // `struct tc_tbf_qopt`: the rate, no peak rate, the limit, and two sizes that the burst
-    // replaces.
+    // `struct tc_tbf_qopt`: the rate (bytes 0..12), no peak rate (12..24), the limit (24..28), and
+    // two sizes that `TCA_TBF_BURST` replaces.
     let mut parameters = vec![0; 36];
     parameters[1] = TC_LINKLAYER_ETHERNET;
     parameters[8..12].copy_from_slice(&word(rate));
@@ -105,21 +108,21 @@ fn token_bucket(rate: u64, mtu: u32) -> Vec<TcOption> {
 
 /// Sends all packets that pass a hook of an interface through a queue.
 fn redirect(socket: &mut Socket, interface: u32, hook: u16, queue: u32) -> io::Result<()> {
-    let mut hooks = on(interface, TcHandle::CLSACT, "clsact");
+    let mut hooks = tc_message(interface, TcHandle::CLSACT, "clsact");
     hooks.header.handle.major = TcHandle::CLSACT.major;
-    add(socket, &[create(RouteNetlinkMessage::NewQueueDiscipline(hooks))])?;
+    add(socket, &[create_request(RouteNetlinkMessage::NewQueueDiscipline(hooks))])?;
 
     let parent = TcHandle { minor: hook, ..TcHandle::CLSACT };
-    let mut filter = on(interface, parent, TcFilterU32::KIND);
-    filter.header.info = FILTER;
-    // The kernel numbers filters itself, so it would add a second one.
+    let mut filter = tc_message(interface, parent, TcFilterU32::KIND);
+    filter.header.info = FILTER_INFO;
+    // The kernel numbers filters itself and would add a duplicate, so an earlier one is deleted.
     let message = RouteNetlinkMessage::DelTrafficFilter(filter.clone());
     socket.execute(&[Request { message, flags: 0 }])?;
 
-    let mut all = TcU32Selector::default();
-    all.flags = TcU32SelectorFlags::Terminal;
-    all.nkeys = 1;
-    all.keys = vec![TcU32Key::default()];
+    let mut match_all = TcU32Selector::default();
+    match_all.flags = TcU32SelectorFlags::Terminal;
+    match_all.nkeys = 1;
+    match_all.keys = vec![TcU32Key::default()];
     let mut mirror = TcMirror::default();
     mirror.generic.action = TcActionType::Stolen;
     mirror.eaction = TcMirrorActionType::EgressRedir;
@@ -132,20 +135,20 @@ fn redirect(socket: &mut Socket, interface: u32, hook: u16, queue: u32) -> io::R
         ))]),
     ];
     filter.attributes.push(TcAttribute::Options(vec![
-        TcOption::U32(TcFilterU32Option::Selector(all)),
+        TcOption::U32(TcFilterU32Option::Selector(match_all)),
         TcOption::U32(TcFilterU32Option::Action(vec![action])),
     ]));
-    add(socket, &[create(RouteNetlinkMessage::NewTrafficFilter(filter))])
+    add(socket, &[create_request(RouteNetlinkMessage::NewTrafficFilter(filter))])
 }
 
-fn on(link: u32, parent: TcHandle, kind: &str) -> TcMessage {
+fn tc_message(link: u32, parent: TcHandle, kind: &str) -> TcMessage {
     let mut message = TcMessage::with_index(link.cast_signed());
     message.header.parent = parent;
     message.attributes.push(TcAttribute::Kind(kind.to_owned()));
     message
 }
 
-fn create(message: RouteNetlinkMessage) -> Request {
+fn create_request(message: RouteNetlinkMessage) -> Request {
     let flags = NLM_F_CREATE | NLM_F_EXCL;
     Request { message, flags }
 }

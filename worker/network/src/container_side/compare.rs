@@ -16,11 +16,11 @@ use crate::sandbox::{Interface, Sandbox};
 use crate::socket::Socket;
 use crate::state::LinkName;
 
-/// A route of the main table: destination, gateway and interface index.
+/// Destination (`None` for a default route), gateway and interface index in the main table.
 type Route = (Option<IpNet>, Option<IpAddr>, u32);
 
-/// Returns what is missing of the configuration by [`super::set_up`]. Additions by programs are
-/// ignored.
+/// Describes each part of the configuration by [`super::set_up`] that the namespace lacks. Objects
+/// that programs of the container have added are ignored.
 pub(crate) fn missing(
     namespace: &OwnedFd,
     sandbox: &Sandbox,
@@ -43,15 +43,16 @@ pub(crate) fn missing(
                 missing.push(format!("set up interface {name}"));
             }
             let is_missing = |address: &&IpNet| !addresses.contains(&(*index, **address));
-            let gone = interface.all_addresses().filter(is_missing);
-            missing.extend(gone.map(|address| format!("add {address} to {name}")));
+            let absent = interface.all_addresses().filter(is_missing);
+            missing.extend(absent.map(|address| format!("add {address} to {name}")));
             let wanted = wanted_routes(interface, *index);
-            let gone = wanted.into_iter().filter(|route| !routes.contains(route));
-            missing.extend(gone.map(|(to, gateway, _)| {
-                let to = to.map_or_else(|| "everywhere".to_owned(), |to| to.to_string());
+            let absent = wanted.into_iter().filter(|route| !routes.contains(route));
+            missing.extend(absent.map(|(destination, gateway, _)| {
+                let destination =
+                    destination.map_or_else(|| "everywhere".to_owned(), |net| net.to_string());
                 match gateway {
-                    Some(gateway) => format!("route {to} by {gateway} through {name}"),
-                    None => format!("route {to} through {name}"),
+                    Some(gateway) => format!("route {destination} by {gateway} through {name}"),
+                    None => format!("route {destination} through {name}"),
                 }
             }));
         }
@@ -62,8 +63,8 @@ pub(crate) fn missing(
 fn wanted_routes(interface: &Interface, index: u32) -> Vec<Route> {
     let on_link = interface.on_link.iter().map(|subnet| (Some(subnet.trunc()), None, index));
     let gateways = interface.gateways.iter();
-    let out = gateways.map(|gateway| (None, Some(*gateway), index));
-    on_link.chain(out).collect()
+    let default_routes = gateways.map(|gateway| (None, Some(*gateway), index));
+    on_link.chain(default_routes).collect()
 }
 
 fn routes(socket: &mut Socket) -> io::Result<BTreeSet<Route>> {
@@ -75,20 +76,20 @@ fn routes(socket: &mut Socket) -> io::Result<BTreeSet<Route>> {
         if route.header.table != RouteHeader::RT_TABLE_MAIN {
             continue;
         }
-        let mut to = None;
+        let mut destination = None;
         let mut gateway = None;
         let mut index = 0;
         for attribute in &route.attributes {
             match attribute {
-                RouteAttribute::Destination(address) => to = ip(address),
+                RouteAttribute::Destination(address) => destination = ip(address),
                 RouteAttribute::Gateway(address) => gateway = ip(address),
                 RouteAttribute::Oif(oif) => index = *oif,
                 _ => {}
             }
         }
         let prefix = route.header.destination_prefix_length;
-        let to = to.and_then(|to| IpNet::new(to, prefix).ok());
-        routes.insert((to, gateway, index));
+        let destination = destination.and_then(|address| IpNet::new(address, prefix).ok());
+        routes.insert((destination, gateway, index));
     }
     Ok(routes)
 }

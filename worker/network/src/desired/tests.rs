@@ -10,6 +10,7 @@ use types::{Meta, NodeId, ServiceId, TaskId};
 
 use super::*;
 
+/// The inputs of node 1, with a network of two subnets. Node 2 has IPv4 and IPv6, node 3 only IPv6.
 fn view(spec: NetworkSpec) -> NetworkInputs {
     let id = NetworkId::from_number(1);
     let subnet = |range: &str, vni| {
@@ -98,21 +99,23 @@ fn ingress() -> NetworkSpec {
 #[test]
 fn network_without_local_containers_has_no_links() {
     let mut view = view(NetworkSpec::default());
-    let far = task(1, 2, "10.0.1.5/24");
-    Arc::make_mut(&mut view.endpoints).tasks.insert(far.task, Arc::new(far));
+    let remote = task(1, 2, "10.0.1.5/24");
+    Arc::make_mut(&mut view.endpoints).tasks.insert(remote.task, Arc::new(remote));
     assert_eq!(state(&view), KernelState::default());
 }
 
 #[test]
 fn each_subnet_and_address_family_has_a_tunnel() {
     let mut view = view(ingress());
-    for one in [task(1, 2, "10.0.1.5/24"), task(2, 3, "10.0.2.6/24")] {
-        Arc::make_mut(&mut view.endpoints).tasks.insert(one.task, Arc::new(one));
+    for remote in [task(1, 2, "10.0.1.5/24"), task(2, 3, "10.0.2.6/24")] {
+        Arc::make_mut(&mut view.endpoints).tasks.insert(remote.task, Arc::new(remote));
     }
     let state = state(&view);
     let names: Vec<_> = state.links.keys().map(ToString::to_string).collect();
     assert_eq!(names, ["sw-in", "sw-x4096", "sw-x4097", "sw-y4096", "sw-y4097"]);
     assert_eq!(state.links[&LinkName::ingress()].mac, Some(node_mac(1)));
+    // Each entry has the tunnel, two bytes of a MAC address, and the node. The bytes are 42 and the
+    // end of the IP address for a task, or 4e and the index for a node.
     let tunnels: Vec<_> = state
         .tunnel_macs
         .iter()
@@ -135,20 +138,20 @@ fn each_subnet_and_address_family_has_a_tunnel() {
 fn shared_address_belongs_to_the_serving_task() {
     let mut view = view(ingress());
     let draining = TaskEndpoint { serving: false, ..task(2, 3, "10.0.1.5/24") };
-    for one in [task(1, 2, "10.0.1.5/24"), draining] {
-        Arc::make_mut(&mut view.endpoints).tasks.insert(one.task, Arc::new(one));
+    for remote in [task(1, 2, "10.0.1.5/24"), draining] {
+        Arc::make_mut(&mut view.endpoints).tasks.insert(remote.task, Arc::new(remote));
     }
     let state = state(&view);
     let mac = endpoint_mac("10.0.1.5".parse().unwrap());
-    let ports: Vec<_> = state.port_macs.iter().filter(|at| at.1 == mac).collect();
+    let ports: Vec<_> = state.port_macs.iter().filter(|(_, found)| *found == mac).collect();
     assert_eq!(ports, [&(LinkName::tunnel(4096, false), mac)]);
 }
 
 #[test]
 fn encrypted_network_has_no_plaintext_tunnel() {
     let mut view = view(NetworkSpec { encrypted: true, ..ingress() });
-    let far = task(1, 2, "10.0.1.5/24");
-    Arc::make_mut(&mut view.endpoints).tasks.insert(far.task, Arc::new(far));
+    let remote = task(1, 2, "10.0.1.5/24");
+    Arc::make_mut(&mut view.endpoints).tasks.insert(remote.task, Arc::new(remote));
     let state = state(&view);
     assert_eq!(state.links.keys().collect::<Vec<_>>(), [&LinkName::ingress()]);
     assert_eq!(state.links[&LinkName::ingress()].mtu, 1390);
@@ -158,14 +161,14 @@ fn encrypted_network_has_no_plaintext_tunnel() {
 /// An encrypted network with endpoints on two other nodes.
 fn encrypted_view() -> NetworkInputs {
     let mut view = view(NetworkSpec { encrypted: true, ..ingress() });
-    for one in [task(1, 2, "10.0.1.5/24"), task(2, 3, "10.0.2.6/24")] {
-        Arc::make_mut(&mut view.endpoints).tasks.insert(one.task, Arc::new(one));
+    for remote in [task(1, 2, "10.0.1.5/24"), task(2, 3, "10.0.2.6/24")] {
+        Arc::make_mut(&mut view.endpoints).tasks.insert(remote.task, Arc::new(remote));
     }
     view
 }
 
-/// The order is plaintext guard, device, port; the neighbor entries are sent to the datapath
-/// process.
+/// First the packet filter blocks plaintext, then the datapath process gets the neighbor entries
+/// and creates the device, and then the device becomes a port of the bridge.
 #[test]
 fn encrypted_network_is_connected_after_guard_and_tunnel_exist() {
     let view = encrypted_view();
@@ -179,13 +182,13 @@ fn encrypted_network_is_connected_after_guard_and_tunnel_exist() {
     let devices: Vec<_> = desired.networks.iter().map(|network| network.device.as_str()).collect();
     assert_eq!(devices, ["sw-t4096", "sw-t4097"]);
     for network in &desired.networks {
-        let holders: Vec<_> = network
+        let neighbors: Vec<_> = network
             .neighbors
             .iter()
-            .map(|station| (station.mac[1], station.mac[5], station.peer))
+            .map(|neighbor| (neighbor.mac[1], neighbor.mac[5], neighbor.peer))
             .collect();
-        // Every segment contains all endpoints, because containers on one subnet send to the
-        // others.
+        // Each VNI has all endpoints, because containers send to the other subnets too. An entry
+        // has the second and the last byte of a MAC address, and the index of the remote node.
         let task = 0x42;
         let node = 0x4e;
         let expected = [
@@ -195,17 +198,17 @@ fn encrypted_network_is_connected_after_guard_and_tunnel_exist() {
             (node, 2, Some(2)),
             (node, 3, Some(3)),
         ];
-        assert_eq!(holders, expected);
+        assert_eq!(neighbors, expected);
         assert_eq!(network.mtu, 1390);
     }
     let peers: Vec<_> =
         desired.peers.iter().map(|peer| (peer.index, peer.address.to_string())).collect();
-    let expected = [(2, "192.0.2.2"), (3, "2001:db8::3")].map(|(at, to)| (at, to.to_owned()));
+    let expected = [(2, "192.0.2.2"), (3, "2001:db8::3")].map(|(index, ip)| (index, ip.to_owned()));
     assert_eq!(peers, expected);
-    // Blocked, but without a device there is no port and no neighbor entry.
-    let none = state_with(&view, &encryption);
-    assert_eq!(none.links.len(), 1);
-    assert!(none.port_macs.is_empty());
+    // Plaintext is blocked, but without a device the bridge has no port and no FDB entry.
+    let without_device = state_with(&view, &encryption);
+    assert_eq!(without_device.links.len(), 1);
+    assert!(without_device.port_macs.is_empty());
     encryption.devices.insert(4097);
     let state = state_with(&view, &encryption);
     let names: Vec<_> = state.links.keys().map(ToString::to_string).collect();
@@ -250,8 +253,8 @@ fn wireguard_of_the_kernel_carries_vxlan_between_tunnel_addresses() {
 
 /// A container on the network of [`view`].
 fn container(number: u128, address: &str) -> Sandbox {
-    let (task, address): (_, ipnet::IpNet) =
-        (TaskId::from_number(number), address.parse().unwrap());
+    let task = TaskId::from_number(number);
+    let address: ipnet::IpNet = address.parse().unwrap();
     let interface = crate::sandbox::Interface {
         name: "eth0".to_owned(),
         network: Some(NetworkId::from_number(1)),
@@ -285,8 +288,8 @@ fn container(number: u128, address: &str) -> Sandbox {
 fn additions_complete_the_state_or_are_refused() {
     let mut view = view(ingress());
     let encryption = EncryptionState::default();
-    let far = task(9, 2, "10.0.1.9/24");
-    Arc::make_mut(&mut view.endpoints).tasks.insert(far.task, Arc::new(far));
+    let remote = task(9, 2, "10.0.1.9/24");
+    Arc::make_mut(&mut view.endpoints).tasks.insert(remote.task, Arc::new(remote));
     let first = container(1, "10.0.1.5/24");
     let base = inputs(&view, &encryption);
     for (name, new, only_adds) in [
@@ -296,16 +299,16 @@ fn additions_complete_the_state_or_are_refused() {
         ("attached again", container(1, "10.0.2.6/24"), false),
     ] {
         let all = [&first, &new];
-        let with = |sandboxes| DesiredInputs { sandboxes, ..base };
-        assert_eq!(additions(with(&all[1..]), &KernelState::default()), None, "no bridge");
-        let mut known = desired(with(&all[..1]));
-        let added = additions(with(&all[1..]), &known);
+        let inputs_with = |sandboxes| DesiredInputs { sandboxes, ..base };
+        assert_eq!(additions(inputs_with(&all[1..]), &KernelState::default()), None, "no bridge");
+        let mut known = desired(inputs_with(&all[..1]));
+        let added = additions(inputs_with(&all[1..]), &known);
         assert_eq!(added.is_some(), only_adds, "{name}");
         if let Some(added) = added {
             known.policy.senders.extend(added.policy.senders.clone());
             known.policy.ingress_ports.extend(added.policy.ingress_ports.clone());
             known.add_ports(added);
-            assert_eq!(known, desired(with(&all)));
+            assert_eq!(known, desired(inputs_with(&all)));
         }
     }
 }

@@ -6,7 +6,8 @@ use nft::SLOTS_MAX;
 use types::endpoint_table::{EndpointTable, TaskEndpoint};
 use types::{NetworkId, ServiceId};
 
-/// A deviation from the share, in millionths, that is not worth a larger table in every container.
+/// The largest deviation from the share, in millionths, that is accepted to keep weights small.
+/// Larger weights need more slots in the load balancer table of every container.
 const ERROR_TOLERATED: u64 = 500;
 
 /// The weights of a stable task and of a candidate, for services whose candidates have a share.
@@ -39,17 +40,18 @@ impl Shares {
     }
 }
 
-/// Candidates without a share receive nothing, even if no other task is left.
+/// Whether a task gets new connections. A candidate with share 0 does not, even as the last task.
 pub(super) fn may_serve(endpoints: &EndpointTable, task: &TaskEndpoint) -> bool {
     task.serving && (!task.is_candidate || share(endpoints, task.service) > 0)
 }
 
+/// The percentage of new connections that the candidates of a service receive.
 fn share(endpoints: &EndpointTable, service: ServiceId) -> u64 {
     endpoints.services.get(&service).map_or(0, |service| service.candidate_share.into())
 }
 
-/// The smallest weights that give the share, or else the closest ones that fit into the table of a
-/// service.
+/// Returns the weights of a stable task and of a candidate, given the numbers of both: the smallest
+/// ones that give `share` percent, or else the closest ones that fit into [`SLOTS_MAX`] slots.
 fn weights([stable, candidates]: [u64; 2], share: u64) -> [u32; 2] {
     if stable == 0 || candidates == 0 {
         return [1, 1];
@@ -75,6 +77,7 @@ mod tests {
 
     #[test]
     fn side_without_tasks_leaves_everything_to_the_other() {
+        // Both pairs are `[stable, candidate]`: first the numbers of tasks, then their weights.
         assert_eq!(weights([3, 1], 5), [19, 3]);
         assert_eq!(weights([3, 3], 100), [0, 1]);
         assert_eq!(weights([3, 0], 100), [1, 1]);

@@ -11,8 +11,8 @@ use super::*;
 
 const VIP: &str = "10.0.1.2/24";
 
-/// A service with a task on each of these nodes, as seen by node 1. Tasks have the number of their
-/// node.
+/// A service as seen by node 1. Each pair is the number of a node and whether its task serves. The
+/// task of node N has the address 10.0.1.(10 + N).
 fn view(nodes: &[(u128, bool)]) -> NetworkInputs {
     let network = NetworkId::from_number(1);
     let service = ServiceId::from_number(1);
@@ -55,12 +55,12 @@ fn view(nodes: &[(u128, bool)]) -> NetworkInputs {
     NetworkInputs::new(NodeId::from_number(1), vec![], Arc::new(endpoints))
 }
 
-/// Nodes that receive new connections.
+/// The numbers of the nodes that receive new connections while the `lost` nodes are dead.
 fn backends_of(view: NetworkInputs, lost: &[u128]) -> Vec<u8> {
     let lost = lost.iter().map(|number| NodeId::from_number(*number));
     let view = view.with_dead_nodes(Arc::new(lost.collect()));
-    let balance = BalancerInputs::of(&view);
-    let services = &balance.by_network[&NetworkId::from_number(1)];
+    let inputs = BalancerInputs::of(&view);
+    let services = &inputs.by_network[&NetworkId::from_number(1)];
     let frontend = Frontend::address("10.0.1.2".parse().unwrap());
     let serving = services[&frontend].backends.iter().filter(|backend| backend.weight > 0);
     let mut nodes: Vec<u8> = serving
@@ -92,14 +92,14 @@ fn dead_nodes_are_skipped_if_others_exist() {
 #[test]
 fn draining_tasks_keep_flows_and_dead_nodes_lose_them() {
     let view = view(&[(1, true), (2, false), (3, true)]);
-    let known = |view: &NetworkInputs| {
-        let balance = BalancerInputs::of(view);
-        let services = &balance.by_network[&NetworkId::from_number(1)];
-        services.values().map(|to| to.backends.len()).sum::<usize>()
+    let backend_count = |view: &NetworkInputs| {
+        let inputs = BalancerInputs::of(view);
+        let services = &inputs.by_network[&NetworkId::from_number(1)];
+        services.values().map(|target| target.backends.len()).sum::<usize>()
     };
-    assert_eq!(known(&view), 3);
+    assert_eq!(backend_count(&view), 3);
     let lost = Arc::new([NodeId::from_number(3)].into());
-    assert_eq!(known(&view.with_dead_nodes(lost)), 2);
+    assert_eq!(backend_count(&view.with_dead_nodes(lost)), 2);
 }
 
 #[test]
@@ -140,22 +140,24 @@ fn dns_queries_are_redirected_to_the_server_port() {
         };
         Sandbox::new(TaskId::from_number(1), vec![interface])
     };
-    let balance = BalancerInputs::default();
-    let user = Some(NetworkId::from_number(1));
-    for network in [user, None, Some(crate::DEFAULT_BRIDGE)] {
-        let services = balance.inside(&sandbox(network, false));
+    let inputs = BalancerInputs::default();
+    let user_network = Some(NetworkId::from_number(1));
+    for network in [user_network, None, Some(crate::DEFAULT_BRIDGE)] {
+        let services = inputs.inside(&sandbox(network, false));
         assert_eq!(services.len(), 2, "by UDP and TCP");
-        for (requested, to) in services {
+        for (requested, target) in services {
             assert_eq!(requested.address, NAMES_ADDRESS);
             assert_eq!(requested.port.unwrap().number, 53);
-            assert_eq!(to.backends[0].port, Some(NAMES_PORT));
+            assert_eq!(target.backends[0].port, Some(NAMES_PORT));
         }
     }
-    assert_eq!(balance.inside(&sandbox(user, true)).len(), 0);
+    // A container whose only interface is on the ingress network has no DNS server.
+    assert_eq!(inputs.inside(&sandbox(user_network, true)).len(), 0);
 }
 
 #[test]
 fn other_side_of_a_trial_takes_over_unless_it_has_no_share() {
+    // The stable task is on node 2, and the candidate on node 3.
     for (share, stable_serves, lost, expected) in [
         (0, true, &[][..], &[2][..]),
         (0, true, &[2], &[2]),

@@ -1,5 +1,6 @@
-//! firewalld. The interfaces of containers are in its zone `trusted`, but not permanently, so no
-//! file changes. It accepts connections to published ports by itself, because they are translated.
+//! Support for firewalld. The interfaces of containers are in its zone `trusted`, at runtime only,
+//! so no file changes. firewalld accepts connections to published ports anyway, because they use
+//! DNAT.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,9 +11,9 @@ use crate::program::run;
 
 const PROGRAM: &str = "firewall-cmd";
 
-/// The program waits while firewalld starts or reloads.
+/// Time limit of a change. It is long, because the program waits while firewalld starts or reloads.
 const CHANGE_LIMIT: Duration = Duration::from_secs(120);
-/// A user waits for the answer.
+/// Time limit of a query, for whose answer a user waits.
 const QUERY_LIMIT: Duration = Duration::from_secs(5);
 
 /// The exit status if an administrator has put the interface into another zone.
@@ -26,7 +27,7 @@ const SERVICES: [(&str, &str); 4] = [
     ("wireguard", "51820/udp"),
 ];
 
-/// Adds `interfaces` to the zone, and removes the others of `trusted`, which were added before.
+/// Makes the zone contain `interfaces` instead of `trusted`, the interfaces that were added before.
 pub(super) fn admit(
     interfaces: &BTreeSet<String>,
     trusted: &mut BTreeSet<String>,
@@ -39,9 +40,9 @@ pub(super) fn admit(
             continue;
         }
         let arguments = [vec!["--zone=trusted".to_owned()], changes].concat();
-        let ended = run(PROGRAM, &arguments, "", CHANGE_LIMIT)?;
-        if ended.status.code() != Some(ZONE_CONFLICT) {
-            ended.output()?;
+        let finished = run(PROGRAM, &arguments, "", CHANGE_LIMIT)?;
+        if finished.status.code() != Some(ZONE_CONFLICT) {
+            finished.output()?;
         }
     }
     trusted.clone_from(interfaces);
@@ -66,8 +67,8 @@ pub(super) fn zones_in_use(callers: Callers) -> io::Result<Vec<String>> {
 /// Whether one of the zones opens a port for other machines.
 pub(super) fn is_open(zones: &[String], protocol: &str, port: u16) -> bool {
     let has_port = |word: &str| {
-        let (range, of) = word.split_once('/').unwrap_or_default();
-        of == protocol && contains_port(range, port)
+        let (range, port_protocol) = word.split_once('/').unwrap_or_default();
+        port_protocol == protocol && contains_port(range, port)
     };
     let has_service = |word: &str| {
         let service = SERVICES.iter().find(|(name, _)| *name == word);
@@ -81,8 +82,8 @@ pub(super) fn is_open(zones: &[String], protocol: &str, port: u16) -> bool {
         };
         // The zone of the containers accepts everything, but not from other machines.
         let mut members = values("interfaces:").chain(values("sources:"));
-        let is_ours = members.next() == Some("sw-+") && members.next().is_none();
-        values("target:").any(|target| target == "ACCEPT" && !is_ours)
+        let has_only_containers = members.next() == Some("sw-+") && members.next().is_none();
+        values("target:").any(|target| target == "ACCEPT" && !has_only_containers)
             || values("ports:").any(has_port)
             || values("services:").any(has_service)
             || zone.contains(&rich_rule)

@@ -72,27 +72,27 @@ pub(super) fn admit(program: &str, interfaces: &BTreeSet<String>) -> io::Result<
 /// The commands that put our rules in their place.
 fn plan(rules: &str, interfaces: &BTreeSet<String>) -> Vec<String> {
     let forward: Vec<&str> = rules_of(rules, "FORWARD").collect();
-    let (ours, mut desired): (Vec<&str>, Vec<&str>) =
+    let (existing, mut desired): (Vec<&str>, Vec<&str>) =
         forward.iter().partition(|rule| rule.ends_with(OURS));
-    // Existing rules stay while a firewall is open, as it is in the middle of a reload.
-    if ours.is_empty() && !is_closed(rules, "FORWARD") {
+    // An open firewall needs no rules of ours. Existing ones stay, as it may only be reloading.
+    if existing.is_empty() && !is_closed(rules, "FORWARD") {
         return vec![];
     }
-    let end = desired.iter().position(|rule| {
+    let first_drop = desired.iter().position(|rule| {
         // ufw logs all packets that get this far as blocked.
         drops_all(rules, rule, DEPTH_MAX) || rule.ends_with("-after-logging-forward")
     });
-    let position = end.unwrap_or(desired.len());
-    let wanted: Vec<String> = interfaces
+    let position = first_drop.unwrap_or(desired.len());
+    let our_rules: Vec<String> = interfaces
         .iter()
         .flat_map(|name| ["-i", "-o"].map(|direction| format!("{direction} {name} {OURS}")))
         .collect();
-    desired.splice(position..position, wanted.iter().map(String::as_str));
+    desired.splice(position..position, our_rules.iter().map(String::as_str));
     if desired == forward {
         return vec![];
     }
-    let deletions = ours.iter().map(|rule| format!("-D FORWARD {rule}"));
-    let numbered = wanted.iter().zip(position + 1..);
+    let deletions = existing.iter().map(|rule| format!("-D FORWARD {rule}"));
+    let numbered = our_rules.iter().zip(position + 1..);
     let insertions = numbered.map(|(rule, number)| format!("-I FORWARD {number} {rule}"));
     deletions.chain(insertions).collect()
 }
@@ -141,7 +141,7 @@ pub(super) fn is_open(rules: &str, protocol: &str, port: u16, callers: Callers) 
             None if callers == Callers::Visitors => false,
             None => value("-s").is_some() || value("-i").is_some_and(|name| name != "lo"),
         };
-        is_input && accepts && matches && value("-p").is_none_or(|given| given == protocol)
+        is_input && accepts && matches && value("-p").is_none_or(|name| name == protocol)
     })
 }
 
@@ -157,6 +157,7 @@ mod tests {
     fn rules_replace_only_the_default_of_the_firewall() {
         let ours = format!("-A FORWARD -i sw-+ {OURS}\n-A FORWARD -o sw-+ {OURS}\n");
         let stale = format!("{DOCKER}{ours}-A FORWARD -i br0 {OURS}\n");
+        // `-I N` inserts at position N; `-D -i` and `-D -o` delete our rule of that direction.
         for (rules, expected) in [
             ("-P FORWARD ACCEPT\n", ""),
             ("-A FORWARD -s 10.0.0.0/8 -j DROP\n", ""),

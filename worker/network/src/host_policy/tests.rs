@@ -5,10 +5,12 @@ use ipnet::IpNet;
 use super::*;
 use crate::state::LinkName;
 
+/// The VXLAN interfaces of a fixed machine for these data path addresses, separated by spaces.
 fn interfaces(data_path: &str) -> Option<Vec<String>> {
     let address = |(address, link): (&str, &str)| {
         let address: IpNet = address.parse().unwrap();
-        (address, LinkName::existing(link), 1500)
+        let mtu = 1500;
+        (address, LinkName::existing(link), mtu)
     };
     let observed = Observed {
         addresses: [

@@ -2,10 +2,15 @@
 
 use super::*;
 
+/// Values for the parameter `with_ipv6` of `allocate`.
+const WITH_IPV6: bool = true;
+const NO_IPV6: bool = false;
+
 fn net(text: &str) -> IpNet {
     text.parse().unwrap()
 }
 
+/// A subnet that allocates addresses from `range`.
 fn subnet(text: &str, range: &str) -> LocalSubnet {
     let subnet = net(text);
     LocalSubnet { subnet, range: net(range), gateway: first_host(subnet) }
@@ -32,22 +37,22 @@ fn addresses_are_allocated_in_order() {
     let mut subnets = LocalSubnets::default();
     let pool = [subnet("10.5.0.0/29", "10.5.0.0/29")];
     let mut taken = BTreeSet::from(["10.5.0.3".parse().unwrap()]);
-    let mut give = |taken: &BTreeSet<IpAddr>| {
+    let mut allocate = |taken: &BTreeSet<IpAddr>| {
         subnets
-            .allocate(&pool, false, &ChosenAddresses::default(), taken)
-            .map(|given| given[0].1.to_string())
+            .allocate(&pool, NO_IPV6, &ChosenAddresses::default(), taken)
+            .map(|allocated| allocated[0].1.to_string())
     };
     for expected in ["10.5.0.2/29", "10.5.0.4/29", "10.5.0.5/29"] {
-        let given = give(&taken).unwrap();
-        assert_eq!(given, expected);
-        taken.insert(given.parse::<IpNet>().unwrap().addr());
+        let allocated = allocate(&taken).unwrap();
+        assert_eq!(allocated, expected);
+        taken.insert(allocated.parse::<IpNet>().unwrap().addr());
     }
     taken.remove(&"10.5.0.2".parse().unwrap());
-    assert_eq!(give(&taken).unwrap(), "10.5.0.2/29");
+    assert_eq!(allocate(&taken).unwrap(), "10.5.0.2/29");
     taken.insert("10.5.0.2".parse().unwrap());
-    assert_eq!(give(&taken).unwrap(), "10.5.0.6/29");
+    assert_eq!(allocate(&taken).unwrap(), "10.5.0.6/29");
     taken.insert("10.5.0.6".parse().unwrap());
-    assert!(matches!(give(&taken), Err(Error::Exhausted(_))));
+    assert!(matches!(allocate(&taken), Err(Error::Exhausted(_))));
 }
 
 #[test]
@@ -59,11 +64,12 @@ fn address_keeps_its_mac_address_while_others_are_free() {
         (Some([2; 6]), "10.5.0.3/24"),
         (Some([2; 6]), "10.5.0.3/24"),
         (None, "10.5.0.2/24"),
+        // Both addresses of the range had another MAC address, so the lowest is used.
         (Some([4; 6]), "10.5.0.2/24"),
     ] {
         let chosen = ChosenAddresses { mac, ..ChosenAddresses::default() };
-        let given = subnets.allocate(&pool, false, &chosen, &BTreeSet::new());
-        assert_eq!(given.unwrap()[0].1, net(expected), "{mac:?}");
+        let allocated = subnets.allocate(&pool, NO_IPV6, &chosen, &BTreeSet::new());
+        assert_eq!(allocated.unwrap()[0].1, net(expected), "{mac:?}");
     }
 }
 
@@ -78,14 +84,15 @@ fn ranges_and_families() {
     let mut taken = BTreeSet::new();
     let mut all = Vec::new();
     for _ in 0..5 {
-        let given = subnets.allocate(&pool, true, &ChosenAddresses::default(), &taken).unwrap();
-        taken.extend(given.iter().map(|(_, address)| address.addr()));
-        all.extend(given.iter().map(|(_, address)| address.to_string()));
+        let allocated =
+            subnets.allocate(&pool, WITH_IPV6, &ChosenAddresses::default(), &taken).unwrap();
+        taken.extend(allocated.iter().map(|(_, address)| address.addr()));
+        all.extend(allocated.iter().map(|(_, address)| address.to_string()));
     }
     // When a subnet is exhausted, the next one of its family is used.
     assert_eq!(all[..2], ["10.5.0.16/24", "fd05::2/64"]);
     assert_eq!(all[8..], ["10.6.0.2/24", "fd05::6/64"]);
-    let only_ipv4 = subnets.allocate(&pool, false, &ChosenAddresses::default(), &taken).unwrap();
+    let only_ipv4 = subnets.allocate(&pool, NO_IPV6, &ChosenAddresses::default(), &taken).unwrap();
     assert_eq!(only_ipv4.len(), 1);
 }
 
@@ -101,8 +108,8 @@ fn unused_outbound_bridge_gets_another_subnet() {
     let first = net("172.17.0.0/16");
     let second = net("172.18.0.0/16");
     assert_eq!(choose(true, &[]), first);
-    assert_eq!(choose(true, &[first]), first);
-    assert_eq!(choose(false, &[first]), second);
+    assert_eq!(choose(true, &[first]), first, "a bridge in use keeps its subnet");
+    assert_eq!(choose(false, &[first]), second, "an unused one avoids the conflict");
 }
 
 #[test]
@@ -123,11 +130,11 @@ fn chosen_addresses_must_be_free() {
             ips: chosen.split(' ').map(|text| text.parse().unwrap()).collect(),
             ..ChosenAddresses::default()
         };
-        let given = subnets.allocate(&pool, false, &chosen, &taken);
-        let shown = given.map_or_else(
+        let allocated = subnets.allocate(&pool, NO_IPV6, &chosen, &taken);
+        let shown = allocated.map_or_else(
             |error| error.to_string(),
-            |given| {
-                let addresses = given.iter().map(|(_, address)| address.to_string());
+            |allocated| {
+                let addresses = allocated.iter().map(|(_, address)| address.to_string());
                 addresses.collect::<Vec<_>>().join(" ")
             },
         );

@@ -18,11 +18,12 @@ const MESH_TABLE: u8 = 100;
 /// Index of `lo` in every namespace.
 const LOOPBACK_INDEX: u32 = 1;
 
-/// `RT_TABLE_LOCAL`
+/// The kernel's routing table of local addresses, `RT_TABLE_LOCAL`.
 const LOCAL_TABLE: u8 = 255;
 
-/// Routes packets with the mesh mark to their own gateway, and accepts connections to the addresses
-/// that represent nodes. The rule of the first request may already exist.
+/// Routes replies to clients of the routing mesh, which have [`nft::mesh::MARK`], to `gateway` or
+/// through `lo`, and makes the addresses that represent nodes local. The first request adds a
+/// routing rule, and fails if that exists.
 pub(crate) fn route_replies(
     index: u32,
     gateway: IpAddr,
@@ -46,7 +47,7 @@ pub(crate) fn route_replies(
             route.attributes =
                 vec![RouteAttribute::Oif(index), RouteAttribute::Gateway(gateway.into())];
         }
-        // IPv6 rejects packets on all other routes through the loopback interface.
+        // The route must be local, because IPv6 rejects packets on other routes through `lo`.
         ReplyRoute::ThroughLoopback | ReplyRoute::ThroughNeighbors => {
             route.header.kind = RouteType::Local;
             route.header.scope = RouteScope::Host;
@@ -60,10 +61,10 @@ pub(crate) fn route_replies(
     // A placeholder: the packet filter replaces it with the MAC address of the node.
     let placeholder = types::network::node_mac(0);
     let mut requests = vec![rule, route, add_neighbor(index, gateway, placeholder)];
-    let of_nodes = nft::mesh::NODE_ADDRESSES
+    let node_subnets = nft::mesh::NODE_ADDRESSES
         .into_iter()
         .filter(|subnet| subnet.address.is_ipv4() == gateway.is_ipv4());
-    requests.extend(of_nodes.map(|subnet| add_local_route(index, subnet)));
+    requests.extend(node_subnets.map(|subnet| add_local_route(index, subnet)));
     if replies == ReplyRoute::ThroughNeighbors {
         for (address, node) in nft::mesh::ReplyHook::neighbors(gateway) {
             requests.push(add_neighbor(index, address, types::network::node_mac(node)));

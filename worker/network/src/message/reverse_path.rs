@@ -1,4 +1,5 @@
-//! Netlink messages for the routes of packets with [`MARK`].
+//! Netlink messages for the routes with which packets that have [`MARK`] pass the IPv6 reverse path
+//! check of firewalld.
 
 use ipnet::IpNet;
 use netlink_packet_route::route::{RouteAttribute, RouteHeader};
@@ -12,12 +13,13 @@ use crate::socket::Request;
 /// The routing table has the number of the mark.
 const TABLE: u32 = MARK;
 
-/// Before the rules of VPNs, which can have a default route.
+/// Priority of the routing rule. It precedes the rules of VPNs, whose default route would win.
 const PRIORITY: u32 = 100;
 
 pub(crate) fn add_reverse_path(index: u32, destination: IpNet) -> Request {
     let mut request = add_route(index, destination, None);
     if let RouteNetlinkMessage::NewRoute(route) = &mut request.message {
+        // The header only has room for table numbers up to 255.
         route.header.table = RouteHeader::RT_TABLE_UNSPEC;
         route.attributes.push(RouteAttribute::Table(TABLE));
     }

@@ -11,32 +11,32 @@ fn bridge(mtu: u32) -> Link {
     Link { kind: LinkKind::Bridge, mac: Some([2, 0x4e, 0, 0, 0, 1]), mtu, is_up: true, port: None }
 }
 
-fn veth(of: &str) -> Link {
-    let port = Some(BridgePort::container(name(of)));
+fn veth(master: &str) -> Link {
+    let port = Some(BridgePort::container(name(master)));
     Link { kind: LinkKind::Veth, mac: None, mtu: 1450, is_up: true, port }
 }
 
-fn tunnel(vni: u32, of: &str) -> Link {
+fn tunnel(vni: u32, master: &str) -> Link {
     let local = "10.0.0.1".parse().unwrap();
     let kind = LinkKind::Vxlan { vni, port: 4789, local };
-    Link { kind, mac: None, mtu: 1450, is_up: true, port: Some(BridgePort::tunnel(name(of))) }
+    Link { kind, mac: None, mtu: 1450, is_up: true, port: Some(BridgePort::tunnel(name(master))) }
 }
 
-const NEAR: Mac = [2, 0x42, 10, 0, 1, 5];
-const FAR: Mac = [2, 0x42, 10, 0, 1, 6];
+const LOCAL_MAC: Mac = [2, 0x42, 10, 0, 1, 5];
+const REMOTE_MAC: Mac = [2, 0x42, 10, 0, 1, 6];
 
 /// A network with a local and a remote container.
-fn whole() -> KernelState {
+fn full_state() -> KernelState {
     let mut state = KernelState::default();
     state.links.insert(name("sw-o1"), bridge(1450));
     state.links.insert(name("sw-x1"), tunnel(4096, "sw-o1"));
     state.links.insert(name("sw-01"), veth("sw-o1"));
     state.addresses.insert((name("sw-o1"), "10.0.1.1/24".parse().unwrap()));
-    state.port_macs.insert((name("sw-01"), NEAR));
-    state.port_macs.insert((name("sw-x1"), FAR));
-    state.tunnel_macs.insert((name("sw-x1"), FAR), "10.0.0.2".parse().unwrap());
-    state.neighbors.insert((name("sw-o1"), "10.0.1.5".parse().unwrap()), NEAR);
-    state.neighbors.insert((name("sw-o1"), "10.0.1.6".parse().unwrap()), FAR);
+    state.port_macs.insert((name("sw-01"), LOCAL_MAC));
+    state.port_macs.insert((name("sw-x1"), REMOTE_MAC));
+    state.tunnel_macs.insert((name("sw-x1"), REMOTE_MAC), "10.0.0.2".parse().unwrap());
+    state.neighbors.insert((name("sw-o1"), "10.0.1.5".parse().unwrap()), LOCAL_MAC);
+    state.neighbors.insert((name("sw-o1"), "10.0.1.6".parse().unwrap()), REMOTE_MAC);
     state
 }
 
@@ -46,12 +46,12 @@ fn texts(desired: &KernelState, observed: &KernelState) -> Vec<String> {
 
 #[test]
 fn equal_states_need_no_changes() {
-    assert_eq!(texts(&whole(), &whole()), Vec::<String>::new());
+    assert_eq!(texts(&full_state(), &full_state()), Vec::<String>::new());
 }
 
 #[test]
 fn changes_are_ordered_by_dependency() {
-    let changes = texts(&whole(), &KernelState::default());
+    let changes = texts(&full_state(), &KernelState::default());
     assert_eq!(
         changes,
         [
@@ -71,7 +71,7 @@ fn changes_are_ordered_by_dependency() {
 #[test]
 fn removed_links_remove_their_entries() {
     let expected = ["remove link sw-01", "remove link sw-o1", "remove link sw-x1"];
-    assert_eq!(texts(&KernelState::default(), &whole()), expected);
+    assert_eq!(texts(&KernelState::default(), &full_state()), expected);
 }
 
 #[test]
@@ -80,25 +80,25 @@ fn each_difference_is_one_change() {
     let cases: [(Damage, &[&str]); 9] = [
         (
             |state| {
-                state.tunnel_macs.insert((name("sw-x1"), FAR), "10.0.0.3".parse().unwrap());
+                state.tunnel_macs.insert((name("sw-x1"), REMOTE_MAC), "10.0.0.3".parse().unwrap());
             },
             &["add FDB entry 02:42:0a:00:01:06 dst 10.0.0.2 dev sw-x1"],
         ),
         (
             |state| {
-                state.port_macs.remove(&(name("sw-01"), NEAR));
+                state.port_macs.remove(&(name("sw-01"), LOCAL_MAC));
             },
             &["add FDB entry 02:42:0a:00:01:05 dev sw-01"],
         ),
         (
             |state| {
-                state.port_macs.insert((name("sw-01"), FAR));
+                state.port_macs.insert((name("sw-01"), REMOTE_MAC));
             },
             &["remove FDB entry 02:42:0a:00:01:06 dev sw-01"],
         ),
         (
             |state| {
-                state.neighbors.insert((name("sw-o1"), "10.0.1.9".parse().unwrap()), NEAR);
+                state.neighbors.insert((name("sw-o1"), "10.0.1.9".parse().unwrap()), LOCAL_MAC);
             },
             &["remove neighbor 10.0.1.9 dev sw-o1"],
         ),
@@ -124,27 +124,27 @@ fn each_difference_is_one_change() {
         ),
     ];
     for (damage, expected) in cases {
-        let mut observed = whole();
+        let mut observed = full_state();
         damage(&mut observed);
-        assert_eq!(texts(&whole(), &observed), expected);
+        assert_eq!(texts(&full_state(), &observed), expected);
     }
 }
 
 #[test]
 fn neighbor_entries_are_added_again_after_link_was_down() {
-    let mut observed = whole();
+    let mut observed = full_state();
     observed.links.get_mut(&name("sw-o1")).unwrap().is_up = false;
-    let changes = texts(&whole(), &observed);
+    let changes = texts(&full_state(), &observed);
     assert_eq!(changes[0], "set up link sw-o1");
     assert_eq!(changes.iter().filter(|change| change.starts_with("add neighbor")).count(), 2);
 }
 
 #[test]
 fn tunnel_with_other_settings_is_replaced() {
-    let mut observed = whole();
+    let mut observed = full_state();
     observed.links.insert(name("sw-x1"), tunnel(4097, "sw-o1"));
     assert_eq!(
-        texts(&whole(), &observed),
+        texts(&full_state(), &observed),
         [
             "remove link sw-x1",
             "add link sw-x1",
@@ -153,28 +153,29 @@ fn tunnel_with_other_settings_is_replaced() {
         ]
     );
     // Without its bridge every port must be added to the new one.
-    let mut observed = whole();
+    let mut observed = full_state();
     observed.links.remove(&name("sw-o1"));
     for port in ["sw-x1", "sw-01"] {
         observed.links.get_mut(&name(port)).unwrap().port = None;
     }
-    let changes = texts(&whole(), &observed);
+    let changes = texts(&full_state(), &observed);
     assert_eq!(changes[..3], ["add link sw-o1", "set up link sw-01", "set up link sw-x1"]);
+    // Three links, an address, two FDB entries and two neighbor entries.
     assert_eq!(changes.len(), 3 + 1 + 2 + 2, "{changes:?}");
 }
 
-/// The datapath process creates and removes it, also again under the same name.
+/// The datapath process creates and removes the TAP device, and can recreate it under its name.
 #[test]
 fn device_of_encrypted_network_is_not_created() {
-    let mut with = whole();
+    let mut with_tap = full_state();
     let device = name("sw-t1");
     let link = Link { kind: LinkKind::Tap, ..tunnel(4096, "sw-o1") };
-    with.links.insert(device.clone(), link);
-    with.port_macs.insert((device.clone(), FAR));
-    let taken_up = ["set up link sw-t1", "add FDB entry 02:42:0a:00:01:06 dev sw-t1"];
-    assert_eq!(texts(&with, &whole()), taken_up);
-    let mut fresh = with.clone();
-    fresh.links.get_mut(&device).unwrap().port = None;
-    assert_eq!(texts(&with, &fresh), taken_up);
-    assert_eq!(texts(&whole(), &with), [""; 0]);
+    with_tap.links.insert(device.clone(), link);
+    with_tap.port_macs.insert((device.clone(), REMOTE_MAC));
+    let attachment = ["set up link sw-t1", "add FDB entry 02:42:0a:00:01:06 dev sw-t1"];
+    assert_eq!(texts(&with_tap, &full_state()), attachment);
+    let mut recreated = with_tap.clone();
+    recreated.links.get_mut(&device).unwrap().port = None;
+    assert_eq!(texts(&with_tap, &recreated), attachment);
+    assert_eq!(texts(&full_state(), &with_tap), [""; 0]);
 }

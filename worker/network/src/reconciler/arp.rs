@@ -20,7 +20,7 @@ pub(super) struct Arp {
 }
 
 impl Arp {
-    /// Answers requests for the addresses of bridges only on these bridges.
+    /// Makes the node answer ARP requests for the addresses of its bridges only on these bridges.
     pub(super) fn hide(&mut self, desired: &KernelState) {
         let addresses: BTreeSet<Ipv4Addr> = desired
             .addresses
@@ -33,10 +33,10 @@ impl Arp {
             })
             .collect();
         let named_bridges: BTreeSet<String> = desired.named_bridges().collect();
-        let is_known = self.guard.is_some()
+        let is_up_to_date = self.guard.is_some()
             && self.addresses == addresses
             && self.named_bridges == named_bridges;
-        if self.is_unsupported || is_known {
+        if self.is_unsupported || is_up_to_date {
             return;
         }
         self.addresses = addresses;

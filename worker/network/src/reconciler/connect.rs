@@ -17,7 +17,7 @@ use crate::state::LinkName;
 use crate::{Error, container_side, namespace};
 
 impl Reconciler {
-    /// Attaches all containers that were requested at the same time.
+    /// Attaches a batch of containers. Each has its task, the PID of its init process and a reply.
     pub(super) fn attach(&mut self, attached: Vec<(TaskId, u32, Reply<()>)>) {
         if attached.is_empty() {
             return;
@@ -42,35 +42,35 @@ impl Reconciler {
         }
     }
 
-    /// Changes the networks of a task, atomically.
+    /// Changes the networks of a task. After a failure, the previous networks are restored.
     pub(super) fn adjust(
         &mut self,
         task: TaskId,
         request: &NetworkRequest,
     ) -> Result<AttachmentChange, Error> {
         self.take_view();
-        let Some(before) =
+        let Some(previous) =
             self.reservations.records.all().get(&task).map(|record| Record::clone(record))
         else {
             return Ok(AttachmentChange::Unknown);
         };
         self.check_bridge_names(request)?;
         let view = self.view.as_deref();
-        let sandbox = self.reservations.adjusted(&before.sandbox, request, view)?;
-        if sandbox == before.sandbox {
+        let sandbox = self.reservations.adjusted(&previous.sandbox, request, view)?;
+        if sandbox == previous.sandbox {
             return Ok(AttachmentChange::Same);
         }
-        let record = Record { sandbox, ..before.clone() };
+        let record = Record { sandbox, ..previous.clone() };
         self.reservations.records.put(record.clone())?;
         let refusals = self.advance();
         let connected = match refused_port(&record.sandbox, &refusals) {
             Some(error) => Err(error),
             None => self.connect(&record),
         };
-        match connected.and_then(|()| remove_devices(&before, &record)) {
+        match connected.and_then(|()| remove_devices(&previous, &record)) {
             Ok(()) => Ok(AttachmentChange::Changed(record.sandbox)),
             Err(error) => {
-                self.reservations.records.put(before)?;
+                self.reservations.records.put(previous)?;
                 self.advance();
                 Err(error)
             }
@@ -126,18 +126,18 @@ impl Reconciler {
     }
 }
 
-/// Removes the interfaces on devices of the node that a container no longer has.
-fn remove_devices(before: &Record, now: &Record) -> Result<(), Error> {
+/// Removes the macvlan and ipvlan interfaces that a container no longer has.
+fn remove_devices(previous: &Record, current: &Record) -> Result<(), Error> {
     let remains =
-        |old: &Interface| now.sandbox.interfaces.iter().any(|interface| interface.name == old.name);
-    let before = before.sandbox.interfaces.iter();
+        |old: &Interface| current.sandbox.interfaces.iter().any(|new| new.name == old.name);
+    let interfaces = previous.sandbox.interfaces.iter();
     let removed: Vec<&Interface> =
-        before.filter(|interface| interface.port().is_none() && !remains(interface)).collect();
-    let (false, Some(process)) = (removed.is_empty(), now.process) else {
+        interfaces.filter(|interface| interface.port().is_none() && !remains(interface)).collect();
+    let Some(process) = current.process.filter(|_| !removed.is_empty()) else {
         return Ok(());
     };
     let namespace =
-        namespace::of_process(process.pid).map_err(|_| Error::Gone(now.sandbox.task))?;
+        namespace::of_process(process.pid).map_err(|_| Error::Gone(current.sandbox.task))?;
     let removed = container_side::remove(&namespace, &removed);
     removed.map_err(Error::kernel("remove a container's interfaces"))
 }

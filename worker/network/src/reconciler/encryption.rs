@@ -39,8 +39,8 @@ impl Encryption {
     /// Blocks plaintext of encrypted networks before any object is created for them. A network
     /// whose rules failed is not used.
     pub(super) fn block_plaintext(&mut self, wanted: EncryptedNetworks, journal: &mut Journal) {
-        let is_known = self.rules == wanted && self.state.vnis == wanted.networks;
-        if self.guard.is_some() && is_known {
+        let is_up_to_date = self.rules == wanted && self.state.vnis == wanted.networks;
+        if self.guard.is_some() && is_up_to_date {
             return;
         }
         match self.replace_rules(&wanted) {
@@ -90,7 +90,7 @@ impl Encryption {
         self.state.has_wireguard_device = observed.indices.contains_key(&device);
     }
 
-    /// Missing devices as differences: without a device a network has no connection.
+    /// Describes each missing tunnel device, without which its network does not reach other nodes.
     pub(super) fn missing_devices(&self) -> Vec<String> {
         let tunnels = self.tunnels.borrow();
         let networks = tunnels.iter().flat_map(|tunnels| &tunnels.networks);

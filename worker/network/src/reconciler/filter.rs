@@ -32,16 +32,16 @@ use crate::return_path::{self, ReplyRoute};
 use crate::sandbox::{Interface, InterfaceKind, Sandbox};
 use crate::{Error, host};
 
-/// Pause after updating the rules of all containers, as a multiple of the time that it took. While
-/// many containers start, each of them changes the rules of all others, and new containers must not
-/// wait for that.
-const PAUSE_SHARE: u32 = 3;
+/// Pause after updating the rules of all containers, as a multiple of the time that the update
+/// took. Each container that starts changes the rules of all others, so without a pause, new
+/// containers would wait for constant updates.
+const PAUSE_FACTOR: u32 = 3;
 
 /// Maximum of this pause: no container may use a stopping task for long.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Delay before a failed update is repeated, and before connections to ended tasks are searched
-/// again: a packet of the task that was still on its way can continue a deleted one.
+/// Delay before a failed update is repeated, and before the connections to ended tasks are searched
+/// again, because a packet that was still on its way can recreate a deleted conntrack entry.
 const REPEAT_DELAY: Duration = Duration::from_secs(1);
 
 /// Load balancing rules of this node and its containers.
@@ -97,7 +97,7 @@ impl Filters {
     /// Returns the load balancing inputs for `view`. New inputs also reveal the ended tasks.
     fn balance(&mut self, view: &Arc<NetworkInputs>) -> Arc<BalancerInputs> {
         match &self.balance {
-            Some((of, balance)) if Arc::ptr_eq(of, view) => Arc::clone(balance),
+            Some((source_view, balance)) if Arc::ptr_eq(source_view, view) => Arc::clone(balance),
             Some(_) | None => {
                 let ended = self.endpoints.update(view);
                 self.note_ended(&ended);
@@ -114,10 +114,10 @@ impl Filters {
     /// these addresses since keeps its connections.
     fn note_ended(&mut self, ended: &BTreeSet<Endpoint>) {
         let endpoints = &self.endpoints;
-        for inside in self.sandboxes.values_mut() {
-            let of_container = |(network, _): &&Endpoint| inside.networks.contains(network);
-            inside.unreset.retain(|endpoint| !endpoints.exists(endpoint));
-            inside.unreset.extend(ended.iter().filter(of_container));
+        for container in self.sandboxes.values_mut() {
+            let is_on_own_network = |(network, _): &&Endpoint| container.networks.contains(network);
+            container.unreset.retain(|endpoint| !endpoints.exists(endpoint));
+            container.unreset.extend(ended.iter().filter(is_on_own_network));
         }
         self.unreset.retain(|address| !endpoints.has_address(*address));
         self.unreset.extend(ended.iter().map(|(_, address)| *address));
@@ -127,7 +127,7 @@ impl Filters {
     pub(super) fn update_at(&self) -> Option<Instant> {
         let (_, balance) = self.balance.as_ref()?;
         let mut sandboxes = self.sandboxes.values();
-        let is_outdated = sandboxes.any(|inside| !Arc::ptr_eq(&inside.applied, balance));
+        let is_outdated = sandboxes.any(|container| !Arc::ptr_eq(&container.applied, balance));
         let next = is_outdated.then(|| self.paused_until.unwrap_or_else(Instant::now));
         let times =
             [next, self.repeat_containers_at, self.repeat_node_at, self.relayed.update_at()];
@@ -149,11 +149,11 @@ impl Filters {
         journal: &mut Journal,
     ) {
         let sandboxes: Vec<&Sandbox> = running.iter().map(|record| &record.sandbox).collect();
-        let living: BTreeSet<_> = sandboxes.iter().map(|sandbox| sandbox.task).collect();
-        let lives = |task: &TaskId| living.contains(task);
-        self.sandboxes.retain(|task, _| lives(task));
+        let running_tasks: BTreeSet<_> = sandboxes.iter().map(|sandbox| sandbox.task).collect();
+        let is_running = |task: &TaskId| running_tasks.contains(task);
+        self.sandboxes.retain(|task, _| is_running(task));
         let balance = self.balance(view);
-        let ended = self.publishers.extract_if(.., |task, _| !lives(task));
+        let ended = self.publishers.extract_if(.., |task, _| !is_running(task));
         self.unreset.extend(ended.flat_map(|(_, addresses)| addresses));
         let publishing = publishers(sandboxes.iter().copied());
         self.publishers.extend(publishing);
@@ -191,24 +191,25 @@ impl Filters {
         };
         let start = Instant::now();
         let endpoints = &self.endpoints;
-        for (task, inside) in &mut self.sandboxes {
-            if Arc::ptr_eq(&inside.applied, &balance) && inside.is_finished {
+        for (task, container) in &mut self.sandboxes {
+            if Arc::ptr_eq(&container.applied, &balance) && container.is_finished {
                 continue;
             }
-            inside.applied = Arc::clone(&balance);
+            container.applied = Arc::clone(&balance);
             let Some(record) = records.all().get(task) else {
                 continue;
             };
-            let ended = inside.unreset.iter().map(|(_, address)| *address);
+            let ended = container.unreset.iter().map(|(_, address)| *address);
             let services = balance.inside(&record.sandbox);
-            let replaced = inside.balancer.replace_and_reset(services, ended.collect());
-            inside.is_finished = match replaced {
+            let replaced = container.balancer.replace_and_reset(services, ended.collect());
+            container.is_finished = match replaced {
                 Ok(applied) => {
                     let has_found = applied.flows_forgotten > 0;
-                    // The next task at such an address has connections of its own.
+                    // After a hit, the search repeats, unless a new task has the address: its
+                    // connections must stay.
                     let may_remain = |endpoint: &Endpoint| has_found && !endpoints.exists(endpoint);
-                    inside.unreset.retain(may_remain);
-                    inside.unreset.is_empty()
+                    container.unreset.retain(may_remain);
+                    container.unreset.is_empty()
                 }
                 Err(error) => {
                     let error = failure::chain(&error);
@@ -218,9 +219,9 @@ impl Filters {
             };
         }
         let end = Instant::now();
-        let pause = (end - start).saturating_mul(PAUSE_SHARE).min(PAUSE_MAX);
+        let pause = (end - start).saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX);
         self.paused_until = Some(end + pause);
-        let is_finished = self.sandboxes.values().all(|inside| inside.is_finished);
+        let is_finished = self.sandboxes.values().all(|container| container.is_finished);
         self.repeat_containers_at = (!is_finished).then(|| end + REPEAT_DELAY);
     }
 
@@ -243,12 +244,13 @@ impl Filters {
         let publishers = &self.publishers;
         let is_used = |address: &IpAddr| {
             let mut publishers = publishers.values();
-            endpoints.has_address(*address) || publishers.any(|of| of.contains(address))
+            endpoints.has_address(*address) || publishers.any(|ips| ips.contains(address))
         };
         self.unreset.retain(|address| has_found && !is_used(address));
         self.unreset.is_empty()
     }
 
+    /// Reserves the ports, starts their relays, and writes the node's NAT rules for the rest.
     fn publish_ports(
         &mut self,
         view: &NetworkInputs,
@@ -260,8 +262,8 @@ impl Filters {
         // Repeated in each update, because a recreated bridge has lost `route_localnet`.
         for bridge in bridges.translated_bridges() {
             if let Err(error) = host::admit_loopback(bridge) {
-                let what = format!("published ports at 127.0.0.1: {bridge}: {error}");
-                journal.filter_failed(what);
+                let problem = format!("published ports at 127.0.0.1: {bridge}: {error}");
+                journal.filter_failed(problem);
             }
         }
         for (port, program) in self.held.hold(ports.keys()) {
@@ -276,7 +278,7 @@ impl Filters {
         }
         let seed = seed(view.node.as_str());
         if bridges == NodeBridges::default() && ports.is_empty() {
-            return self.bare_node(seed);
+            return self.clear_node(seed);
         }
         self.is_bare = false;
         let node = match &mut self.node {
@@ -294,7 +296,7 @@ impl Filters {
     }
 
     /// Removes all rules of the node, including those of an earlier daemon.
-    fn bare_node(&mut self, seed: u64) -> Result<(), nft::Error> {
+    fn clear_node(&mut self, seed: u64) -> Result<(), nft::Error> {
         if self.is_bare {
             return Ok(());
         }
@@ -307,8 +309,8 @@ impl Filters {
         Ok(())
     }
 
-    /// Creates the rules of a container that is being attached. Returns the route that they
-    /// require.
+    /// Creates the rules of a container that is being attached. Returns the route that its replies
+    /// to clients of the routing mesh must take.
     pub(super) fn attach(
         &mut self,
         view: &Arc<NetworkInputs>,
@@ -322,8 +324,8 @@ impl Filters {
         let replaced = balancer.replace(balance.inside(sandbox));
         replaced.map_err(Error::filter)?;
         let (return_path, route) = return_path::install(namespace, sandbox, self.uses_egress_hook)?;
-        let known = self.sandboxes.remove(&sandbox.task);
-        let unreset = known.map_or_else(BTreeSet::new, |known| known.unreset);
+        let previous = self.sandboxes.remove(&sandbox.task);
+        let unreset = previous.map_or_else(BTreeSet::new, |previous| previous.unreset);
         let is_finished = unreset.is_empty();
         if !is_finished {
             self.repeat_containers_at.get_or_insert_with(Instant::now);
@@ -346,10 +348,10 @@ impl Filters {
         if let Some(node) = self.node.as_mut().filter(|_| !self.is_bare) {
             note("packet filter of the node".to_owned(), node.repair());
         }
-        for (task, inside) in &mut self.sandboxes {
+        for (task, container) in &mut self.sandboxes {
             let subject = format!("packet filter of task {task}");
-            note(subject.clone(), inside.balancer.repair());
-            if let Some(return_path) = &mut inside.return_path {
+            note(subject.clone(), container.balancer.repair());
+            if let Some(return_path) = &mut container.return_path {
                 note(subject, return_path.repair());
             }
         }
@@ -384,7 +386,7 @@ fn forward(
     host::enable_forwarding(has_ipv6, [&facts.forwarding_v4, &facts.forwarding_v6])
 }
 
-/// Start of the round-robin sequence, different in each namespace.
+/// Start of the round-robin sequence, different in each namespace: a hash of the base-36 ID.
 fn seed(id: &str) -> u64 {
     id.bytes().fold(0, |seed: u64, digit| seed.wrapping_mul(36).wrapping_add(digit.into()))
 }

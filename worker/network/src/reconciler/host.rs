@@ -1,4 +1,4 @@
-//! The host firewall: up to date before any link is made that it protects.
+//! The host firewall, which is updated before any link that it protects is created.
 
 use std::collections::BTreeSet;
 
@@ -22,19 +22,19 @@ pub(super) struct Host {
     is_bare: bool,
     /// Facts about the machine that the policy depends on.
     pub(super) facts: MachineFacts,
-    /// See [`crate::desired::DesiredInputs::guarded`].
+    /// VXLAN network identifiers for which the firewall drops packets of unknown senders.
     pub(super) guarded: BTreeSet<u32>,
 }
 
 impl Host {
-    /// Notes the facts about the machine.
     pub(super) fn update_facts(
         &mut self,
         view: &NetworkInputs,
         observed: &Observed,
         journal: &mut Journal,
     ) {
-        // While no interface has the address, the last ones stay: the loss is usually short.
+        // While no interface has a data path address, the previous interfaces stay, because such a
+        // loss is usually short.
         if let Some(interfaces) = interfaces_of(&view.data_path, observed) {
             self.facts.vxlan_interfaces = interfaces;
         }
@@ -48,8 +48,9 @@ impl Host {
         }
     }
 
-    /// Replaces the policy. `links` are those that may exist; their VXLAN packets are dropped until
-    /// they are removed.
+    /// Replaces the policy. `links` has the links that may still exist. A VXLAN device among them
+    /// that the policy lacks gets no permitted senders, so its packets are dropped until it is
+    /// removed.
     pub(super) fn protect(
         &mut self,
         mut policy: HostPolicy,

@@ -35,8 +35,9 @@ impl HeldPort {
     }
 }
 
-/// Assigns numbers to dynamic ports and to those with a range, and rejects ports in use by another
-/// container or program. `reserved` are the ports that the daemon itself has bound.
+/// Assigns numbers to dynamic ports (number 0) and to those with a range, and rejects ports in use
+/// by another container or program. `name` is that of the container, `others` are the node's other
+/// containers, and `reserved` are the ports that the daemon itself has bound.
 pub(super) fn assign<'a>(
     requested: Vec<PublishedPort>,
     ranges: Vec<PortRange>,
@@ -54,8 +55,8 @@ pub(super) fn assign<'a>(
         })
         .collect();
     let listeners = Listeners::read();
-    let mut chosen = BTreeMap::new();
-    // The cluster-wide allocator uses the range below.
+    let mut assigned = BTreeMap::new();
+    // Starts above `PORTS_DYNAMIC`, from which the managers allocate ports in ingress mode.
     let dynamic = PORTS_DYNAMIC.end().saturating_add(1)..=HOST_PORT_MAX;
     let requested = requested.into_iter().map(|port| {
         let numbers = (port.published_port == 0).then(|| dynamic.clone());
@@ -98,9 +99,9 @@ pub(super) fn assign<'a>(
             });
         }
         held.push(HeldPort::new(&port, name.to_owned()));
-        chosen.insert(position, port);
+        assigned.insert(position, port);
     }
-    Ok(chosen.into_values().collect())
+    Ok(assigned.into_values().collect())
 }
 
 #[cfg(test)]
@@ -111,6 +112,7 @@ mod tests {
 
     use super::*;
 
+    /// A TCP port on `address`, or on all addresses if that is empty. The number 0 is dynamic.
     fn port(address: &str, number: u16) -> PublishedPort {
         PublishedPort {
             host_ip: address.parse().ok(),
@@ -122,7 +124,7 @@ mod tests {
 
     #[test]
     fn conflicts_name_the_container_or_program() {
-        // Only the first one is published on a single address.
+        // The expected text is a part of the error, such as our PID, or else the assigned number.
         let mut web = Sandbox::new(TaskId::from_number(1), vec![]);
         web.name = "web".to_owned();
         web.host_ports = vec![port("127.0.0.1", 81), port("", 82)];
@@ -157,25 +159,25 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let used = listener.local_addr().unwrap().port();
         let requested = vec![port("0.0.0.0", 81), port("::", 81), port("::", used)];
-        let none = ReservedPorts::default();
-        let assigned = assign(requested.clone(), vec![], "new", [].into_iter(), &none);
+        let no_reserved = ReservedPorts::default();
+        let assigned = assign(requested.clone(), vec![], "new", [].into_iter(), &no_reserved);
         assert_eq!(assigned.unwrap(), requested);
     }
 
     #[test]
     fn dynamic_ports_are_distinct() {
         let requested = vec![port("", 0), port("", 0)];
-        let none = ReservedPorts::default();
-        let ports = assign(requested, vec![], "new", [].into_iter(), &none).unwrap();
+        let no_reserved = ReservedPorts::default();
+        let ports = assign(requested, vec![], "new", [].into_iter(), &no_reserved).unwrap();
         assert!(ports[0].published_port > *PORTS_DYNAMIC.end());
         assert!(ports[1].published_port > ports[0].published_port);
     }
 
     #[test]
     fn dynamic_port_avoids_a_later_fixed_one() {
-        let none = ReservedPorts::default();
+        let no_reserved = ReservedPorts::default();
         let number_of = |requested| {
-            let ports = assign(requested, vec![], "new", [].into_iter(), &none).unwrap();
+            let ports = assign(requested, vec![], "new", [].into_iter(), &no_reserved).unwrap();
             ports[0].published_port
         };
         let first_free = number_of(vec![port("127.0.0.9", 0)]);
@@ -186,16 +188,16 @@ mod tests {
     #[test]
     fn ranges_avoid_used_ports() {
         let range = || PortRange { port: port("127.0.0.9", 81), last: 82 };
-        let none = ReservedPorts::default();
+        let no_reserved = ReservedPorts::default();
         let numbers = |requested, ranges| -> Result<Vec<u16>, String> {
-            let ports = assign(requested, ranges, "new", [].into_iter(), &none)
+            let ports = assign(requested, ranges, "new", [].into_iter(), &no_reserved)
                 .map_err(|error| error.to_string())?;
             Ok(ports.iter().map(|port| port.published_port).collect())
         };
-        let one = vec![port("127.0.0.9", 81)];
+        let fixed = vec![port("127.0.0.9", 81)];
         assert_eq!(numbers(vec![], vec![range(), range()]), Ok(vec![81, 82]));
-        assert_eq!(numbers(one.clone(), vec![range()]), Ok(vec![81, 82]));
-        let problem = numbers(one, vec![range(), range()]).unwrap_err();
+        assert_eq!(numbers(fixed.clone(), vec![range()]), Ok(vec![81, 82]));
+        let problem = numbers(fixed, vec![range(), range()]).unwrap_err();
         assert!(problem.starts_with("the ports 81 to 82"), "{problem}");
     }
 }

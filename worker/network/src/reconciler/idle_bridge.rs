@@ -1,8 +1,8 @@
 //! Keeps the default bridge and its rules from the end of the node's last container until the next
 //! pass.
 //!
-//! Scripts run one container after the other. Each would wait for the creation and the removal of
-//! the rules.
+//! Scripts often run one container after the other. Without this, each of them would wait for the
+//! creation and the removal of the rules.
 
 use super::Reconciler;
 use super::journal::log_error;

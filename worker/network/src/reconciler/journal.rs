@@ -14,7 +14,7 @@ const LOGGED_MAX: usize = 1000;
 /// Repairs and rejected changes.
 pub(super) struct Journal {
     counters: Arc<Counters>,
-    /// Logged differences that still exist.
+    /// The details of the logged warnings. Cleared by a pass that finds no difference.
     logged: BTreeSet<String>,
 }
 
@@ -31,24 +31,24 @@ impl Journal {
         }
     }
 
-    /// The kernel rejected a change of a link.
+    /// Records that the kernel has rejected a change of a link.
     pub(super) fn change_failed(&mut self, FailedChange { change, errno }: &FailedChange) {
         self.counters.count_refusal();
         self.log_once(format!("{change}: {errno}"), "kernel rejected a change");
     }
 
-    /// The packet filter could not be changed; a pass repairs it.
-    pub(super) fn filter_failed(&mut self, what: String) {
+    /// Records that the packet filter could not be changed. A later pass repairs it.
+    pub(super) fn filter_failed(&mut self, details: String) {
         self.counters.count_refusal();
-        self.log_once(what, "repairing packet filter");
+        self.log_once(details, "repairing packet filter");
     }
 
-    /// A pass has found and repaired these differences. One cause, such as `nft flush ruleset`,
+    /// Records the differences that a pass has repaired. One cause, such as `nft flush ruleset`,
     /// leads to hundreds of them, so they share one warning.
-    pub(super) fn passed(&mut self, found: &[Difference], took: Duration) {
-        for one in found {
-            self.counters.count_repair(one.kind);
-            tracing::debug!(details = one.description, "repaired a difference");
+    pub(super) fn passed(&mut self, found: &[Difference], duration: Duration) {
+        for difference in found {
+            self.counters.count_repair(difference.kind);
+            tracing::debug!(details = difference.description, "repaired a difference");
         }
         if let Some((first, others)) = found.split_first() {
             let details = match others.len() {
@@ -60,7 +60,7 @@ impl Journal {
         if found.is_empty() {
             self.logged.clear();
         }
-        self.counters.count_pass(took);
+        self.counters.count_pass(duration);
     }
 }
 

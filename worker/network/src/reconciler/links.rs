@@ -53,8 +53,9 @@ impl Links {
         })
     }
 
-    /// Discards pending notifications. Returns whether one of them can be relevant: those about the
-    /// neighbors of the machine's own interfaces are not, and on a busy machine they never stop.
+    /// Discards pending notifications, and returns whether one of them can be relevant. Those about
+    /// the neighbors of the machine's own interfaces, which never stop on a busy machine, are not.
+    /// Without `ours`, the state of our links, every notification counts.
     pub(super) fn drain_notifications(&self, ours: Option<&KernelState>) -> bool {
         let is_of_machine = |index| {
             let name = self.kernel.name(index).zip(ours);
@@ -71,7 +72,6 @@ impl Links {
         }
     }
 
-    /// Reads the complete state.
     pub(super) fn observe(&mut self) -> Result<Observed, Error> {
         let observed = self.kernel.observe();
         observed.map_err(Error::kernel("read the node's links"))
@@ -84,7 +84,7 @@ impl Links {
         changes: &[Change],
         running: &[Arc<Record>],
     ) -> Result<Vec<FailedChange>, Error> {
-        let made: BTreeSet<&LinkName> = changes
+        let new_ports: BTreeSet<&LinkName> = changes
             .iter()
             .filter_map(|change| match change {
                 Change::AddLink(name, link) if link.kind == LinkKind::Veth => Some(name),
@@ -94,7 +94,7 @@ impl Links {
         let mut containers: BTreeMap<&LinkName, (OwnedFd, &Interface)> = BTreeMap::new();
         for record in running {
             for interface in &record.sandbox.interfaces {
-                let Some(port) = interface.port().filter(|port| made.contains(port)) else {
+                let Some(port) = interface.port().filter(|port| new_ports.contains(port)) else {
                     continue;
                 };
                 // A container that has ended is reported when it is connected.
@@ -105,11 +105,11 @@ impl Links {
                 }
             }
         }
-        let inside = |port: &LinkName| {
+        let container_end = |port: &LinkName| {
             let (namespace, interface) = containers.get(port)?;
             Some(ContainerEnd { namespace, name: &interface.name, mac: interface.mac })
         };
-        let refusals = self.kernel.apply(changes, &inside);
+        let refusals = self.kernel.apply(changes, &container_end);
         refusals.map_err(Error::kernel("change the node's links"))
     }
 
@@ -140,10 +140,10 @@ impl Links {
         underlay != std::mem::replace(&mut self.underlay, underlay)
     }
 
-    /// On a path with a small MTU, the ingress bridge accepts larger packets than VXLAN can carry.
-    /// The VXLAN device then asks the sender for smaller IPv4 packets, but that message does not
-    /// get through the translation of a published port. With the real limit in its route, the node
-    /// asks by itself.
+    /// Limits the MTU of the routes to the ingress network. On a path with a small MTU, the ingress
+    /// bridge accepts larger packets than VXLAN can carry. The VXLAN device then sends ICMP
+    /// "fragmentation needed", but that does not get through the NAT of a published port. With the
+    /// real limit in its route, the node sends the ICMP message by itself.
     pub(super) fn limit_ingress_route(&mut self, view: &NetworkInputs) -> io::Result<()> {
         let Some(ingress) = view.ingress() else {
             return Ok(());
@@ -166,8 +166,7 @@ impl Links {
         self.path_mtu.probe(&self.paths, self.device_mtu);
     }
 
-    /// Creates an interface of a container on a device of the node. `network` is the name of its
-    /// network.
+    /// Creates a macvlan or ipvlan interface of a container. `network` is the name of its network.
     pub(super) fn add_on_device(
         &mut self,
         interface: &Interface,

@@ -14,7 +14,7 @@ use crate::local::{first_host, free_ipv4, free_ipv6};
 use crate::request::NetworkRequest;
 use crate::sandbox::Sandbox;
 
-/// Maximum number of networks. There are 31 default subnets.
+/// Maximum number of networks. Beyond the 31 default subnets, each needs a requested subnet.
 const NETWORKS_MAX: usize = 1000;
 
 impl Reconciler {
@@ -27,8 +27,8 @@ impl Reconciler {
         Ok(())
     }
 
-    /// Rejects networks whose bridge would replace a link of the machine, which can appear at any
-    /// time.
+    /// Rejects a request with a named bridge whose name is taken. The check of the creation is
+    /// repeated, because the machine can get a link with that name at any time.
     pub(super) fn check_bridge_names(&mut self, request: &NetworkRequest) -> Result<(), Error> {
         let Some(view) = self.view.clone() else {
             return Ok(());
@@ -46,13 +46,13 @@ impl Reconciler {
             return Ok(());
         };
         let mut others = self.reservations.networks.all().values();
-        let is_of_network = others.any(|other| {
+        let is_taken_by_network = others.any(|other| {
             other.id != network.id && named_bridge(&other.spec).as_ref() == Some(&name)
         });
         let observed = self.links.observe()?;
-        let is_of_machine =
+        let is_taken_by_machine =
             observed.indices.contains_key(&name) && !observed.state.links.contains_key(&name);
-        if is_of_network || is_of_machine {
+        if is_taken_by_network || is_taken_by_machine {
             return Err(Error::BridgeTaken(name));
         }
         Ok(())
@@ -74,7 +74,7 @@ impl Reconciler {
 }
 
 impl Reservations {
-    /// Saves a network with its subnets, which it keeps.
+    /// Chooses the missing subnets and gateways of a network, and saves it with them.
     fn create_network(&mut self, mut network: Network, view: &NetworkInputs) -> Result<(), Error> {
         let all = self.networks.all();
         let name = &network.spec.name;
@@ -123,7 +123,7 @@ impl Reservations {
 
     /// Subnets that a new network cannot have, and their users.
     fn taken_subnets(&self, view: &NetworkInputs) -> Vec<(IpNet, String)> {
-        let of_machine =
+        let machine_subnets =
             self.machine_subnets.iter().map(|subnet| (*subnet, "this machine".to_owned()));
         let overlays = view.endpoints.networks.values().flat_map(|network| {
             let user = format!("network {} of the swarm", network.spec.name);
@@ -148,7 +148,7 @@ impl Reservations {
             .subnets
             .all()
             .map(|subnet| (subnet, "another network of this node".to_owned()));
-        let known = of_machine.chain(overlays).chain(own).chain(bridge);
+        let known = machine_subnets.chain(overlays).chain(own).chain(bridge);
         known.chain(others).collect()
     }
 }
@@ -171,15 +171,13 @@ fn complete_pools(
     let mut taken: Vec<IpNet> = taken.iter().map(|(subnet, _)| *subnet).collect();
     let pools = &mut network.spec.pools;
     taken.extend(pools.iter().map(|pool| pool.subnet));
-    let has = |pools: &[AddressPool], is_ipv4| {
-        let mut families = pools.iter().map(|pool| pool.subnet.addr().is_ipv4());
-        families.any(|family| family == is_ipv4)
-    };
+    let has_ipv4 = pools.iter().any(|pool| pool.subnet.addr().is_ipv4());
+    let has_ipv6 = pools.iter().any(|pool| pool.subnet.addr().is_ipv6());
     let pool = |subnet| AddressPool { subnet, range: None, gateway: None, aux: [].into() };
-    if network.spec.ipv4 && !has(pools, true) {
+    if network.spec.ipv4 && !has_ipv4 {
         pools.insert(0, pool(free_ipv4(&taken)?));
     }
-    if network.spec.ipv6 && !has(pools, false) {
+    if network.spec.ipv6 && !has_ipv6 {
         pools.push(pool(free_ipv6(node, &taken)?));
     }
     for pool in pools {
@@ -253,7 +251,7 @@ mod tests {
         let reopened = Reservations::open(dir.path()).unwrap();
         assert_eq!(reopened.networks.all(), reservations.networks.all());
         reservations.remove_network(NetworkId::from_number(2)).unwrap();
-        let again = reservations.create_network(network(4, "10.1.0.0/24", false), &view);
-        again.unwrap();
+        // The subnet of the removed network is free again.
+        reservations.create_network(network(4, "10.1.0.0/24", false), &view).unwrap();
     }
 }

@@ -38,16 +38,16 @@ impl PacketFilter {
         }
     }
 
-    /// Compares and repairs all rules. Returns repaired differences and errors.
+    /// Compares and repairs all rules. Returns the texts of the repairs, and those of the errors.
     pub(super) fn repair(&mut self, journal: &mut Journal) -> (Vec<String>, Vec<String>) {
-        let mut found = Vec::new();
-        let mut refused = Vec::new();
+        let mut repairs = Vec::new();
+        let mut errors = Vec::new();
         let mut note = |subject: String, result: Result<Difference, nft::Error>| match result {
             Ok(Difference(differences)) => {
                 let differences = differences.into_iter();
-                found.extend(differences.map(|what| format!("{subject}: {what}")));
+                repairs.extend(differences.map(|text| format!("{subject}: {text}")));
             }
-            Err(error) => refused.push(format!("{subject}: {}", failure::chain(&error))),
+            Err(error) => errors.push(format!("{subject}: {}", failure::chain(&error))),
         };
         if let Some(repaired) = self.encryption.repair() {
             note("packet filter of encrypted networks".to_owned(), repaired);
@@ -64,9 +64,9 @@ impl PacketFilter {
             note("IPv6 beside firewalld".to_owned(), repaired);
         }
         self.balancing.repair(&mut note);
-        for what in &refused {
-            journal.filter_failed(what.clone());
+        for text in &errors {
+            journal.filter_failed(text.clone());
         }
-        (found, refused)
+        (repairs, errors)
     }
 }

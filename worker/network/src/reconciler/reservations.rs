@@ -88,11 +88,11 @@ impl Reservations {
                     .ok_or(Error::UnknownNetwork(attachment.network))
             })
             .collect::<Result<Vec<_>, _>>()?;
-        let publishes = !(request.host_ports.is_empty() && request.port_ranges.is_empty());
-        let mut given = Vec::new();
+        let publishes_ports = !(request.host_ports.is_empty() && request.port_ranges.is_empty());
+        let mut local_addresses = Vec::new();
         for (network, _) in &networks {
             let chosen = request.chosen.get(&network.id);
-            given.push(self.allocate_on(network, view, chosen, publishes)?);
+            local_addresses.push(self.allocate_on(network, view, chosen, publishes_ports)?);
         }
         let others = self.records.all().values().map(|record| &record.sandbox);
         let host_ports = host_ports::assign(
@@ -102,17 +102,17 @@ impl Reservations {
             others,
             held,
         )?;
-        let needs_way_out = networks.iter().any(|(network, _)| has_external_access(network));
-        let outbound = if needs_way_out || (networks.is_empty() && publishes) {
-            // Clients of a published port use either address family.
-            let has_ipv6 = publishes || networks.iter().any(|(network, _)| network.spec.ipv6);
-            self.give_outbound(has_ipv6, view)?
+        let needs_outbound = networks.iter().any(|(network, _)| has_external_access(network));
+        let outbound = if needs_outbound || (networks.is_empty() && publishes_ports) {
+            // Published ports need an IPv6 address too, because their clients use either family.
+            let has_ipv6 = publishes_ports || networks.iter().any(|(network, _)| network.spec.ipv6);
+            self.allocate_outbound(has_ipv6, view)?
         } else {
             Vec::new()
         };
         let planned: Vec<PlannedAttachment<'_>> = networks
             .iter()
-            .zip(&given)
+            .zip(&local_addresses)
             .map(|((network, attachment), local)| PlannedAttachment {
                 network,
                 attachment,
@@ -136,7 +136,7 @@ impl Reservations {
     /// unless the managers have changed their addresses.
     pub(super) fn adjusted(
         &mut self,
-        before: &Sandbox,
+        previous: &Sandbox,
         request: &NetworkRequest,
         view: Option<&NetworkInputs>,
     ) -> Result<Sandbox, Error> {
@@ -147,7 +147,7 @@ impl Reservations {
                     || requested.any(|planned| planned.network == network)
             })
         };
-        let mut sandbox = before.clone();
+        let mut sandbox = previous.clone();
         sandbox.interfaces.retain(is_requested);
         if request.has_own_names {
             sandbox.own_names = Sandbox::zone_of(sandbox.task);
@@ -175,14 +175,14 @@ impl Reservations {
                 .network(attachment.network)
                 .ok_or(Error::UnknownNetwork(attachment.network))?;
             let chosen = chosen.as_ref();
-            let publishes = !sandbox.host_ports.is_empty();
-            let local = self.allocate_on(network, view, chosen, publishes)?;
-            let has_way_out = sandbox
+            let publishes_ports = !sandbox.host_ports.is_empty();
+            let local = self.allocate_on(network, view, chosen, publishes_ports)?;
+            let has_outbound = sandbox
                 .interfaces
                 .iter()
                 .any(|interface| interface.network.is_none() || !interface.gateways.is_empty());
-            let outbound = if has_external_access(network) && !has_way_out {
-                self.give_outbound(network.spec.ipv6, view)?
+            let outbound = if has_external_access(network) && !has_outbound {
+                self.allocate_outbound(network.spec.ipv6, view)?
             } else {
                 Vec::new()
             };
@@ -196,7 +196,8 @@ impl Reservations {
         Ok(sandbox)
     }
 
-    /// Gives the default gateways to the interfaces with the highest priority that have a way out.
+    /// Gives the default gateway of each family to the interface with the highest priority among
+    /// those with external access.
     fn assign_gateways(
         &self,
         sandbox: &mut Sandbox,
@@ -215,11 +216,11 @@ impl Reservations {
                 }
             };
             let addresses = &interface.addresses;
-            let is_own = |subnet: &&LocalSubnet| {
+            let has_address_in = |subnet: &&LocalSubnet| {
                 let mut addresses = addresses.iter();
                 addresses.any(|address| subnet.subnet.contains(&address.addr()))
             };
-            let gateways = subnets.iter().filter(is_own).map(|subnet| subnet.gateway);
+            let gateways = subnets.iter().filter(has_address_in).map(|subnet| subnet.gateway);
             interface.gateways = gateways.collect();
         }
         let mut interfaces: Vec<&mut Interface> = sandbox.interfaces.iter_mut().collect();
@@ -230,14 +231,14 @@ impl Reservations {
         sandbox::keep_first_gateways(interfaces);
     }
 
-    /// Allocates addresses on a node-local network; none on others. Clients of a published port use
-    /// either address family.
+    /// Allocates addresses on a node-local network; none on others. With `publishes_ports`, an
+    /// external bridge also gives an IPv6 address, because clients use either address family.
     fn allocate_on(
         &mut self,
         network: &Network,
         view: &NetworkInputs,
         chosen: Option<&ChosenAddresses>,
-        publishes: bool,
+        publishes_ports: bool,
     ) -> Result<Vec<(LocalSubnet, IpNet)>, Error> {
         match network.spec.driver {
             NetworkDriver::Overlay | NetworkDriver::Host | NetworkDriver::None => {
@@ -252,13 +253,12 @@ impl Reservations {
         let mut taken = self.used_addresses(Some(network.id));
         taken.extend(aux);
         let has_bridge = network.spec.driver == NetworkDriver::Bridge && !network.spec.internal;
-        let with_ipv6 = network.spec.ipv6 || (publishes && has_bridge);
+        let with_ipv6 = network.spec.ipv6 || (publishes_ports && has_bridge);
         let chosen = chosen.cloned().unwrap_or_default();
         self.records.subnets.allocate(&subnets, with_ipv6, &chosen, &taken)
     }
 
-    /// Allocates addresses on the outbound bridge.
-    fn give_outbound(
+    fn allocate_outbound(
         &mut self,
         has_ipv6: bool,
         view: &NetworkInputs,
@@ -290,8 +290,8 @@ impl Reservations {
     fn used_addresses(&self, network: Option<NetworkId>) -> BTreeSet<IpAddr> {
         let records = self.records.all().values();
         let interfaces = records.flat_map(|record| &record.sandbox.interfaces);
-        let on_it = interfaces.filter(|interface| interface.network == network);
-        on_it.flat_map(|interface| interface.addresses.iter().map(IpNet::addr)).collect()
+        let attached = interfaces.filter(|interface| interface.network == network);
+        attached.flat_map(|interface| interface.addresses.iter().map(IpNet::addr)).collect()
     }
 
     /// Releases all tasks except `known`, and the subnets of unused networks.

@@ -1,5 +1,5 @@
-//! Routes with which the IPv6 packets of overlay networks pass firewalld: see
-//! [`nft::reverse_path`].
+//! Routes with which the IPv6 packets of overlay networks pass the reverse path check of firewalld.
+//! See [`nft::reverse_path`].
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::state::{LinkName, OVERLAY_PREFIX};
 
 type Routes = BTreeSet<(LinkName, IpNet)>;
 
-/// The rules and routes. A node only has them beside both firewalld and `br_netfilter`.
+/// The rules and routes, which are only needed while firewalld and `br_netfilter` are active.
 #[derive(Debug, Default)]
 pub(super) struct Firewalld {
     is_running: bool,
@@ -26,8 +26,8 @@ pub(super) struct Firewalld {
 }
 
 impl Firewalld {
-    /// Looks whether firewalld runs, and writes all routes again at the next update. Returns
-    /// whether it has started or stopped.
+    /// Checks whether firewalld runs, and if so, makes the next update write all routes again.
+    /// Returns whether it has started or stopped.
     pub(super) fn refresh(&mut self) -> bool {
         let is_running = nft::foreign::firewalls().is_ok_and(|found| found.has_firewalld);
         if is_running {
@@ -49,7 +49,8 @@ impl Firewalld {
         } else {
             Routes::new()
         };
-        if self.routes.as_ref() == Some(&wanted) || wanted.is_empty() && self.rules.is_none() {
+        let was_never_needed = wanted.is_empty() && self.rules.is_none();
+        if self.routes.as_ref() == Some(&wanted) || was_never_needed {
             return;
         }
         match self.apply(&wanted, links) {
@@ -65,7 +66,7 @@ impl Firewalld {
         };
         if wanted.is_empty() {
             rules.clear().map_err(std::io::Error::other)?;
-            // An earlier attempt may have removed it.
+            // An error is ignored, because an earlier attempt may have removed the routing rule.
             drop(links.kernel.execute_one(message::delete_reverse_path_rule()));
             return Ok(());
         }

@@ -1,11 +1,11 @@
-//! Times of the next passes.
+//! Schedules the passes, which compare the kernel state with the desired state and repair it.
 
 use std::time::{Duration, Instant};
 
 use crate::Options;
 
-/// Delay of the pass after our own changes, whose kernel notifications are ignored together with
-/// simultaneous changes by others.
+/// Delay of the pass after our own changes. Their kernel notifications are discarded, which also
+/// hides simultaneous changes by other programs.
 const CONFIRM_DELAY: Duration = Duration::from_secs(5);
 /// Delay of the pass after one that could not read the kernel state.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -15,6 +15,7 @@ pub(super) struct Schedule {
     pass_period: Duration,
     pass_delay: Duration,
     pass_at: Instant,
+    /// From this time on, a pass also compares the packet filter and the containers.
     filters_at: Instant,
 }
 
@@ -41,7 +42,6 @@ impl Schedule {
         Instant::now() >= self.filters_at
     }
 
-    /// Starts a pass immediately.
     pub(super) fn pass_now(&mut self) {
         self.pass_at = Instant::now();
     }
@@ -56,7 +56,7 @@ impl Schedule {
         self.pass_at = self.pass_at.min(Instant::now() + self.pass_delay);
     }
 
-    /// Starts a pass later, because notifications of our own changes may have hidden others.
+    /// Schedules a pass after [`CONFIRM_DELAY`] at the latest, to confirm our own changes.
     pub(super) fn confirm(&mut self) {
         self.pass_at = self.pass_at.min(Instant::now() + CONFIRM_DELAY);
     }

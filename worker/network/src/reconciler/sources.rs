@@ -1,4 +1,5 @@
-//! Source guard: the packet filter learns the addresses of a port before the port exists.
+//! Source guard: the rules that drop frames with forged source addresses. They learn the addresses
+//! of a bridge port before the port exists.
 
 use nft::Difference;
 use nft::source_guard::{PortPolicy, SourceGuard};
@@ -23,14 +24,15 @@ impl Sources {
         self.install()
     }
 
-    /// Adds the senders of new ports. Returns false if only [`Self::limit`] can do that.
-    pub(super) fn add(&mut self, more: PortPolicy) -> bool {
+    /// Adds the senders of new ports. Returns false if no rules are installed or the addition has
+    /// failed; the caller must then use [`Self::limit`].
+    pub(super) fn add(&mut self, additions: PortPolicy) -> bool {
         if self.policy.senders.is_empty() {
             return false;
         }
-        self.guard.take_if(|guard| guard.add(&more).is_err());
-        self.policy.senders.extend(more.senders);
-        self.policy.ingress_ports.extend(more.ingress_ports);
+        self.guard.take_if(|guard| guard.add(&additions).is_err());
+        self.policy.senders.extend(additions.senders);
+        self.policy.ingress_ports.extend(additions.ingress_ports);
         self.guard.is_some()
     }
 

@@ -59,10 +59,10 @@ impl Reconciler {
         if self.schedule.is_comparison_due() {
             self.update_containers();
             let (found, refused) = self.filter.repair(&mut self.journal);
-            let found = found.into_iter().map(|what| Difference {
+            let found = found.into_iter().map(|text| Difference {
                 kind: ChangeKind::Filter,
                 network: None,
-                description: what,
+                description: text,
             });
             passed.differences.extend(found);
             passed.unrepaired.extend(refused);
@@ -114,7 +114,7 @@ impl Reconciler {
             let desired = self.protect(view, running, &observed.state);
             let changes = plan(&desired, &observed.state);
             if round == 0 {
-                // Recently requested changes are not unexpected.
+                // Changes that the assumed state also needs are due to new inputs, not repairs.
                 let planned = expected.as_ref().map(|expected| plan(&desired, expected));
                 let networks = networks_of_links(view, running);
                 let found = planned.map_or_else(Vec::new, |planned| {
@@ -128,7 +128,7 @@ impl Reconciler {
             }
             let is_done = changes.is_empty();
             if is_done || round == ROUNDS_MAX {
-                // Remaining differences are checked again soon.
+                // Remaining differences stay in the assumed state, so the next plan retries them.
                 passed.unrepaired = changes.iter().map(ToString::to_string).collect();
                 self.assumed = Some(if is_done { desired } else { observed.state });
                 break;
@@ -155,10 +155,10 @@ impl Reconciler {
             match self.missing_objects(record) {
                 Ok(missing) if missing.is_empty() => {}
                 Ok(missing) => {
-                    passed.differences.extend(missing.into_iter().map(|what| Difference {
+                    passed.differences.extend(missing.into_iter().map(|text| Difference {
                         kind: ChangeKind::Container,
                         network: None,
-                        description: format!("in task {task}: {what}"),
+                        description: format!("in task {task}: {text}"),
                     }));
                     if let Err(error) = self.connect(record) {
                         let error = failure::chain(&error);
@@ -185,8 +185,8 @@ impl Reconciler {
         if process.is_alive() { Ok(missing) } else { Err(Error::Gone(task)) }
     }
 
-    /// Runs a pass, and sends its result to the callers. With callers, it includes the packet
-    /// filter.
+    /// Runs a pass, and sends its result to `replies`. If there are any, the pass also compares the
+    /// packet filter and the containers.
     pub(super) fn verify(&mut self, replies: Vec<Reply<VerifyResult>>) {
         if !replies.is_empty() {
             self.schedule.compare_filters();
@@ -234,7 +234,6 @@ fn difference(change: &Change, networks: &BTreeMap<LinkName, NetworkId>) -> Diff
     }
 }
 
-/// Network of each link.
 fn networks_of_links(
     view: &NetworkInputs,
     running: &[Arc<Record>],
@@ -261,12 +260,12 @@ fn networks_of_links(
 
 /// Tasks whose interfaces are recreated by these changes.
 fn recreated(changes: &[Change], running: &[Arc<Record>]) -> Vec<TaskId> {
-    let is_made = |port: &LinkName| {
+    let is_created = |port: &LinkName| {
         changes.iter().any(|change| matches!(change, Change::AddLink(name, _) if name == port))
     };
     let interfaces = running.iter().flat_map(|record| {
         record.sandbox.interfaces.iter().map(|interface| (record.sandbox.task, interface))
     });
-    let made = interfaces.filter(|(_, interface)| interface.port().is_some_and(is_made));
-    made.map(|(task, _)| task).collect()
+    let created = interfaces.filter(|(_, interface)| interface.port().is_some_and(is_created));
+    created.map(|(task, _)| task).collect()
 }

@@ -32,6 +32,7 @@ fn local(subnet: &str, gateway: &str, address: &str) -> (LocalSubnet, IpNet) {
     (subnet, address.parse().unwrap())
 }
 
+/// The name and addresses, the further on-link subnets (`links`), and the default gateways (`via`).
 fn show(interface: &Interface) -> String {
     fn join<T: ToString>(all: &[T]) -> String {
         let texts: Vec<String> = all.iter().map(ToString::to_string).collect();
@@ -53,7 +54,7 @@ fn interfaces_are_ordered_by_network_type() {
     let subnets = ["10.0.1.0/24", "10.0.2.0/24", "fd00:1::/64"];
     let web = network(2, NetworkDriver::Overlay, &subnets);
     let lan = network(3, NetworkDriver::Bridge, &[]);
-    let given = [local("10.5.0.0/24", "10.5.0.1", "10.5.0.9/24")];
+    let lan_addresses = [local("10.5.0.0/24", "10.5.0.1", "10.5.0.9/24")];
     let attachments = [
         PlannedAttachment {
             network: &ingress,
@@ -70,7 +71,7 @@ fn interfaces_are_ordered_by_network_type() {
         PlannedAttachment {
             network: &lan,
             attachment: &attachment(&lan, &[]),
-            local: &given,
+            local: &lan_addresses,
             chosen: None,
         },
     ];

@@ -9,6 +9,7 @@ fn keys(count: usize) -> Vec<PrivateKey> {
     (0..count).map(|_| PrivateKey::generate()).collect()
 }
 
+/// The node at 192.0.2.0 plus its index.
 fn node(index: u32, keys: &[PrivateKey]) -> PeerNode {
     PeerNode {
         index,
@@ -18,10 +19,10 @@ fn node(index: u32, keys: &[PrivateKey]) -> PeerNode {
     }
 }
 
-fn desired(own: &[PrivateKey], peers: Vec<PeerNode>) -> DesiredTunnels {
+fn desired(own_keys: &[PrivateKey], peers: Vec<PeerNode>) -> DesiredTunnels {
     DesiredTunnels {
         index: 1,
-        keys: own.to_vec(),
+        keys: own_keys.to_vec(),
         peers,
         networks: vec![EncryptedNetwork {
             vni: 4097,
@@ -33,12 +34,13 @@ fn desired(own: &[PrivateKey], peers: Vec<PeerNode>) -> DesiredTunnels {
 }
 
 /// Encodes a message and decodes it again. Fails if a length does not fit into an attribute.
-fn sent(attributes: &[WireguardAttribute]) -> Vec<WireguardAttribute> {
+fn round_trip(attributes: &[WireguardAttribute]) -> Vec<WireguardAttribute> {
     let mut message = GenlMessage::from_payload(WireguardMessage {
         cmd: WireguardCmd::SetDevice,
         attributes: attributes.to_vec(),
     });
-    message.set_resolved_family_id(0x20);
+    let any_family_id = 0x20;
+    message.set_resolved_family_id(any_family_id);
     let payload = NetlinkPayload::InnerMessage(message);
     let mut message = NetlinkMessage::new(NetlinkHeader::default(), payload);
     message.finalize();
@@ -53,20 +55,20 @@ fn sent(attributes: &[WireguardAttribute]) -> Vec<WireguardAttribute> {
 
 /// The settings of an empty device after these changes.
 fn applied(changes: &[Vec<WireguardAttribute>]) -> Device {
-    Device::of(changes.iter().flat_map(|change| sent(change)))
+    Device::of(changes.iter().flat_map(|change| round_trip(change)))
 }
 
 #[test]
 fn only_the_preferred_key_of_a_node_has_its_address() {
-    let own = keys(2);
-    let theirs = keys(2);
-    let desired = desired(&own, vec![node(2, &theirs)]);
+    let own_keys = keys(2);
+    let peer_keys = keys(2);
+    let desired = desired(&own_keys, vec![node(2, &peer_keys)]);
     let device = applied(&plan(&desired, &Device::default()));
-    assert_eq!((device.key, device.port), (Some(own[0].public()), 51820));
+    assert_eq!((device.key, device.port), (Some(own_keys[0].public()), 51820));
     let endpoint = Some("192.0.2.2:51820".parse().unwrap());
     for (key, address) in [(0, Some("240.0.0.2")), (1, None)] {
         let address = address.map(|address| address.parse().unwrap());
-        let peer = &device.peers[&theirs[key].public()];
+        let peer = &device.peers[&peer_keys[key].public()];
         assert_eq!(*peer, Peer { endpoint, address });
     }
     assert_eq!(plan(&desired, &device), [[]; 0], "there is nothing left to do");
@@ -74,15 +76,15 @@ fn only_the_preferred_key_of_a_node_has_its_address() {
 
 #[test]
 fn changes_keep_the_sessions_of_other_peers() {
-    let own = keys(1);
-    let two = keys(2);
-    let three = keys(1);
-    let four = keys(1);
-    let before = desired(&own, vec![node(2, &two), node(3, &three)]);
+    let own_keys = keys(1);
+    let keys_of_2 = keys(2);
+    let keys_of_3 = keys(1);
+    let keys_of_4 = keys(1);
+    let before = desired(&own_keys, vec![node(2, &keys_of_2), node(3, &keys_of_3)]);
     let device = applied(&plan(&before, &Device::default()));
     // Node 2 prefers its other key, node 3 is removed, node 4 is new.
-    let swapped = [two[1].clone(), two[0].clone()];
-    let after = desired(&own, vec![node(2, &swapped), node(4, &four)]);
+    let swapped = [keys_of_2[1].clone(), keys_of_2[0].clone()];
+    let after = desired(&own_keys, vec![node(2, &swapped), node(4, &keys_of_4)]);
     let changes = plan(&after, &device);
     let [change] = &changes[..] else {
         panic!("{} messages", changes.len());
@@ -94,16 +96,16 @@ fn changes_keep_the_sessions_of_other_peers() {
         peer.contains(&WireguardPeerAttribute::Flags(WireguardPeerFlags::RemoveMe))
     };
     let removed: Vec<_> = peers.iter().filter(is_removed).collect();
-    assert_eq!(removed, [&remove_peer(&three[0].public())]);
-    assert_eq!(peers.len(), 4);
+    assert_eq!(removed, [&remove_peer(&keys_of_3[0].public())]);
+    assert_eq!(peers.len(), 4, "both keys of node 2, and those of nodes 3 and 4");
 }
 
 #[test]
 fn new_private_key_replaces_all_peers() {
-    let theirs = keys(1);
-    let before = desired(&keys(1), vec![node(2, &theirs)]);
+    let peer_keys = keys(1);
+    let before = desired(&keys(1), vec![node(2, &peer_keys)]);
     let device = applied(&plan(&before, &Device::default()));
-    let after = desired(&keys(1), vec![node(2, &theirs)]);
+    let after = desired(&keys(1), vec![node(2, &peer_keys)]);
     let changes = plan(&after, &device);
     let replace = WireguardAttribute::Flags(WireguardDeviceFlags::ReplacePeers);
     assert!(changes[0].contains(&replace));
@@ -112,7 +114,7 @@ fn new_private_key_replaces_all_peers() {
 
 #[test]
 fn large_clusters_need_several_messages() {
-    let own = keys(1);
+    let own_keys = keys(1);
     let key = |index: u32, number: u32| {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&(u64::from(index) << 32 | u64::from(number)).to_be_bytes());
@@ -120,7 +122,7 @@ fn large_clusters_need_several_messages() {
     };
     let nodes = (2..1002)
         .map(|index| PeerNode { keys: vec![key(index, 1), key(index, 2)], ..node(index, &[]) });
-    let desired = desired(&own, nodes.collect());
+    let desired = desired(&own_keys, nodes.collect());
     let changes = plan(&desired, &Device::default());
     assert!(changes.len() > 1);
     let device = applied(&changes);

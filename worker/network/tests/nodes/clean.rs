@@ -3,9 +3,9 @@
 use swarm_network::NetworkRequest;
 use test_machine::has_namespaces;
 
-use crate::lab::{Lab, Namespace, eventually, request};
+use crate::lab::{Lab, Namespace, Underlay, eventually, request};
 
-fn ours(node: &Namespace) -> Vec<String> {
+fn our_links(node: &Namespace) -> Vec<String> {
     let links = node.ip("-o link show");
     let names = links.lines().filter_map(|line| line.split(": ").nth(1));
     names.filter(|name| name.starts_with("sw-")).map(str::to_owned).collect()
@@ -16,19 +16,21 @@ async fn released_tasks_leave_no_resources() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
-    let (one, sandbox) = lab.run(0, &[(web, "10.0.1.5/24")]).await;
-    let (two, _) = lab.run(0, &[(web, "10.0.1.6/24")]).await;
+    let (one, sandbox) = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
+    let (two, _) = lab.run_task(0, &[(web, "10.0.1.6/24")]).await;
     assert_eq!(sandbox.interfaces.len(), 2);
-    let task = lab.containers[one].0;
+    let (task, _) = lab.containers[one];
     lab.network(0).release(task).await.unwrap();
     let inside = lab.container(one).ip("-o link show");
     assert!(!inside.contains("eth0") && !inside.contains("eth1"), "{inside}");
-    assert_eq!(ours(&lab.nodes[0].namespace).len(), 4, "two bridges and two ports");
+    assert_eq!(our_links(&lab.nodes[0].namespace).len(), 4, "two bridges and two ports");
     // The other container ends.
     lab.containers.remove(two);
-    eventually("removal of all links", || ours(&lab.nodes[0].namespace).is_empty().then_some(()));
+    eventually("removal of all links", || {
+        our_links(&lab.nodes[0].namespace).is_empty().then_some(())
+    });
     assert!(lab.network(0).counts().repairs.values().all(|count| *count == 0));
 }
 
@@ -37,7 +39,7 @@ async fn default_bridge_waits_for_the_next_container() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     lab.update_nodes();
     let network = lab.network(0);
     let node = &lab.nodes[0].namespace;
@@ -56,10 +58,10 @@ async fn default_bridge_waits_for_the_next_container() {
         node.reaches(&container, address).unwrap();
         network.release(task).await.unwrap();
         assert!(network.watch_sandboxes().borrow().is_empty());
-        ours(node)
+        our_links(node)
     };
     let mut kept = 0;
-    // A pass can follow at any time.
+    // A periodic pass can remove the idle bridge at any time, so it only has to stay once.
     for _ in 0..10 {
         let links = run_and_release().await;
         assert!(links.iter().all(|link| link.starts_with("sw-b")), "{links:?}");
@@ -67,11 +69,11 @@ async fn default_bridge_waits_for_the_next_container() {
     }
     assert!(kept > 0);
     assert!(network.verify().await.unwrap().is_empty());
-    assert_eq!(ours(node), Vec::<String>::new(), "after a pass");
+    assert_eq!(our_links(node), Vec::<String>::new(), "after a pass");
     run_and_release().await;
     assert!(network.counts().repairs.values().all(|count| *count == 0));
     lab.stop(0);
-    assert_eq!(ours(&lab.nodes[0].namespace), Vec::<String>::new());
+    assert_eq!(our_links(&lab.nodes[0].namespace), Vec::<String>::new());
 }
 
 #[tokio::test]
@@ -79,34 +81,34 @@ async fn containers_keep_their_network_without_daemon() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, "4");
+    let mut lab = Lab::new(2, Underlay::Ipv4);
     let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
-    let (one, mut before) = lab.run(0, &[(web, "10.0.1.5/24")]).await;
-    let (two, _) = lab.run(1, &[(web, "10.0.1.6/24")]).await;
-    let (gone, _) = lab.run(0, &[(web, "10.0.1.7/24")]).await;
+    let (one, mut before) = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
+    let (two, _) = lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
+    let (exited, _) = lab.run_task(0, &[(web, "10.0.1.7/24")]).await;
     for node in 0..2 {
         lab.settle(node).await;
     }
     lab.stop(0);
-    let endpoints = |lab: &Lab| {
+    let assert_connected = |lab: &Lab| {
         lab.container(one).reaches(lab.container(two), "10.0.1.6".parse().unwrap()).unwrap();
         lab.container(two).reaches(lab.container(one), "10.0.1.5".parse().unwrap()).unwrap();
     };
-    endpoints(&lab);
+    assert_connected(&lab);
     // Meanwhile a container exits, and another program creates an unknown link.
     let node = &lab.nodes[0].namespace;
     node.ip("link add sw-o0000000000 type bridge");
-    lab.containers.remove(gone);
+    lab.containers.remove(exited);
     lab.tasks.remove(2);
     lab.start(0);
     lab.update_nodes();
     lab.settle(0).await;
-    endpoints(&lab);
+    assert_connected(&lab);
     let node = &lab.nodes[0].namespace;
-    assert!(!ours(node).iter().any(|name| name == "sw-o0000000000"));
+    assert!(!our_links(node).iter().any(|name| name == "sw-o0000000000"));
     assert!(!node.ip("neighbour show nud permanent").contains("10.0.1.7"));
     // Repeating the request returns the same result.
-    let task = lab.containers[one].0;
+    let (task, _) = lab.containers[one];
     let again = lab.network(0).reserve(task, NetworkRequest::default()).await.unwrap();
     // Names are not stored.
     before.name.clear();
@@ -114,13 +116,14 @@ async fn containers_keep_their_network_without_daemon() {
     lab.network(0).attach(task, lab.container(one).pid()).await.unwrap();
 }
 
-/// Stops the daemon after each step of a container's start.
+/// Stops the daemon during a container's start: after the reservation (step 0), in the middle of
+/// the attachment (1), and after the reservation of a container that then ends (2).
 #[tokio::test]
 async fn crashed_daemon_leaves_no_resources() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
     lab.update_nodes();
     let attachment = types::network::NetworkAttachment {
@@ -134,7 +137,7 @@ async fn crashed_daemon_leaves_no_resources() {
         let mut reserved =
             lab.network(0).reserve(task, request(vec![attachment.clone()], vec![])).await.unwrap();
         if step == 1 {
-            // The links exist, but the daemon ended before it received the result.
+            // The links exist, but the daemon ended before it configured the container side.
             lab.network(0).attach(task, container.pid()).await.unwrap();
             container.ip("link set eth0 down");
             container.ip("address flush dev eth0");
@@ -161,7 +164,7 @@ async fn crashed_daemon_leaves_no_resources() {
             assert!(container.ip("route").contains("default via"), "step {step}");
         }
         lab.network(0).retain(std::collections::BTreeSet::new()).await.unwrap();
-        assert_eq!(ours(&lab.nodes[0].namespace), Vec::<String>::new(), "step {step}");
+        assert_eq!(our_links(&lab.nodes[0].namespace), Vec::<String>::new(), "step {step}");
     }
 }
 
@@ -172,7 +175,7 @@ async fn subnets_that_cannot_be_saved_are_released_but_not_used() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
     lab.update_nodes();
     let reserve = async || {
@@ -187,6 +190,7 @@ async fn subnets_that_cannot_be_saved_are_released_but_not_used() {
     };
     reserve().await.unwrap();
     let file = lab.nodes[0].dir.join("subnets.json");
+    // A directory in its place makes each write fail, as a full disk does.
     std::fs::remove_file(&file).unwrap();
     std::fs::create_dir(&file).unwrap();
     let known = std::collections::BTreeSet::new();
@@ -205,7 +209,7 @@ fn node_without_inputs_is_idle() {
     if !has_namespaces() {
         return;
     }
-    let lab = Lab::new(1, "4");
+    let lab = Lab::new(1, Underlay::Ipv4);
     let namespace = |path: String| std::fs::read_link(path).ok();
     let node = namespace(format!("/proc/{}/ns/net", lab.nodes[0].namespace.pid()));
     eventually("sleeping thread", || {
@@ -214,6 +218,7 @@ fn node_without_inputs_is_idle() {
             let path = thread.unwrap().path().display().to_string();
             let is_node = namespace(format!("{path}/ns/net")) == node;
             let state = std::fs::read_to_string(format!("{path}/stat")).unwrap_or_default();
+            // The thread "network" has the state S (sleeping), so it is not in a busy loop.
             (is_node && state.contains("(network) S ")).then_some(())
         })
     });

@@ -6,22 +6,19 @@ use std::sync::Arc;
 use test_machine::has_namespaces;
 use types::network::{NetworkDriver, Subnet};
 
-use crate::documented::can_list;
-use crate::lab::{Lab, Namespace, eventually, request};
+use crate::documented::has_nft;
+use crate::lab::{Lab, Namespace, Underlay, eventually, request};
 
 /// Whether a machine learns the MAC address of `address` from its network.
-fn learns(machine: &Namespace, address: IpAddr) -> bool {
+fn resolves_by_arp(machine: &Namespace, address: IpAddr) -> bool {
     machine.ip("neighbor flush dev eth0");
-    // Only once, because each packet starts another attempt.
+    // Any packet starts ARP. Only one is sent, because each further one restarts the resolution.
     let send = move || UdpSocket::bind("0.0.0.0:0")?.send_to(b"?", (address, 9));
     machine.inside(send).unwrap();
     eventually("an answer or its absence", || {
         let entry = machine.ip(&format!("neighbor show {address}"));
-        match (entry.contains("lladdr"), entry.contains("FAILED")) {
-            (true, _) => Some(true),
-            (false, true) => Some(false),
-            (false, false) => None,
-        }
+        let is_resolved = entry.contains("lladdr");
+        (is_resolved || entry.contains("FAILED")).then_some(is_resolved)
     })
 }
 
@@ -30,25 +27,26 @@ async fn machine_answers_arp_only_for_its_own_addresses() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     let ingress = lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
     let local = lab.add_network(NetworkDriver::Bridge, vec![], |_| {});
-    lab.run(0, &[(ingress, "10.0.9.5/24"), (local, "")]).await;
+    lab.run_task(0, &[(ingress, "10.0.9.5/24"), (local, "")]).await;
     lab.settle(0).await;
     let node = &lab.nodes[0];
     let other = Namespace::new();
-    lab.connect(&other, 77);
-    assert!(learns(&other, node.data_path[0]));
+    lab.connect_host(&other, 77);
+    assert!(resolves_by_arp(&other, node.data_path[0]));
+    // The addresses of the node on the ingress bridge and on the local one.
     for address in ["10.0.9.1", "172.18.0.1"] {
         assert!(node.namespace.ip("address").contains(address), "{address}");
         other.ip(&format!("route add {address} dev eth0"));
-        assert!(!learns(&other, address.parse().unwrap()), "{address}");
+        assert!(!resolves_by_arp(&other, address.parse().unwrap()), "{address}");
     }
-    if can_list() {
+    if has_nft() {
         lab.stop(0);
         // Without the daemon's rule, the machine answers.
         lab.nodes[0].namespace.run("nft", "delete table arp swarm-arp");
-        assert!(learns(&other, "10.0.9.1".parse().unwrap()));
+        assert!(resolves_by_arp(&other, "10.0.9.1".parse().unwrap()));
     }
 }
 
@@ -57,12 +55,12 @@ async fn own_networks_avoid_routes_of_the_machine() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     let node = &lab.nodes[0].namespace;
-    // Another route leads to 172.17.0.0/16.
+    // The lab already has a route to 172.17.0.0/16, so 172.19.0.0/16 is the first free subnet.
     node.ip("route add 172.18.5.0/24 dev eth0 table 77");
     let local = lab.add_network(NetworkDriver::Bridge, vec![], |_| {});
-    let (_, sandbox) = lab.run(0, &[(local, "")]).await;
+    let (_, sandbox) = lab.run_task(0, &[(local, "")]).await;
     let address = sandbox.own_addresses()[0].to_string();
     assert!(address.starts_with("172.19."), "{address}");
 }
@@ -72,7 +70,7 @@ async fn node_stays_connected_if_ingress_network_has_its_addresses() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, "4");
+    let mut lab = Lab::new(2, Underlay::Ipv4);
     let other = lab.nodes[1].data_path[0];
     let wire = ipnet::IpNet::new(other, 24).unwrap().trunc().to_string();
     lab.add_overlay(&[&wire], |spec| spec.ingress = true);
@@ -90,24 +88,25 @@ async fn running_container_gets_new_ingress_address() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, "4");
+    let mut lab = Lab::new(2, Underlay::Ipv4);
     let ingress = lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
-    let (container, _) = lab.run(0, &[(ingress, "10.0.9.5/24")]).await;
+    let (container, _) = lab.run_task(0, &[(ingress, "10.0.9.5/24")]).await;
     lab.publish(&[(ingress, "10.0.9.2/24")], 8080, 80);
     lab.update_nodes();
     let client = Namespace::new();
-    let own = lab.connect(&client, 77);
-    let served = |lab: &Lab| {
+    let client_address = lab.connect_host(&client, 77);
+    let assert_served = |lab: &Lab| {
         for node in &lab.nodes {
             let address = node.data_path[0];
             let seen = eventually("a response", || {
                 client.calls(lab.container(container), 80, address, 8080).ok()
             });
-            assert_eq!(seen, own);
+            assert_eq!(seen, client_address);
         }
     };
-    served(&lab);
+    assert_served(&lab);
 
+    // The network gets a second subnet, and the task an address in it.
     let moved = Subnet {
         subnet: "10.1.0.0/24".parse().unwrap(),
         gateway: "10.1.0.1".parse().unwrap(),
@@ -121,13 +120,13 @@ async fn running_container_gets_new_ingress_address() {
     lab.update_nodes();
     let adjusted = lab.network(0).adjust(id, request(attachments, vec![]));
     adjusted.await.unwrap();
-    served(&lab);
+    assert_served(&lab);
     let addresses = lab.container(container).ip("address");
     assert!(addresses.contains("10.1.0.5/24") && !addresses.contains("10.0.9.5"));
 
     // Finally, the old subnet is removed.
     Arc::make_mut(&mut lab.networks[0]).subnets.truncate(1);
     lab.update_nodes();
-    served(&lab);
+    assert_served(&lab);
     lab.settle(0).await;
 }

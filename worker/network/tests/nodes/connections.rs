@@ -8,7 +8,7 @@ use test_machine::{TIMEOUT, has_namespaces, uninterrupted};
 use types::TaskId;
 use types::network::{PublishMode, PublishedPort};
 
-use crate::lab::{Lab, Namespace, request};
+use crate::lab::{Lab, Namespace, Underlay, request};
 
 /// Echoes received data until the test ends.
 fn echo(server: &Namespace, port: u16) {
@@ -49,12 +49,12 @@ async fn connections_are_reset_after_task_exit() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, "4");
+    let mut lab = Lab::new(2, Underlay::Ipv4);
     let ingress = lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
     let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
     let attachments = [(ingress, "10.0.9.5/24"), (web, "10.0.1.5/24")];
-    let (server, _) = lab.run(1, &attachments).await;
-    let (client, _) = lab.run(0, &[(web, "10.0.1.6/24")]).await;
+    let (server, _) = lab.run_task(1, &attachments).await;
+    let (client, _) = lab.run_task(0, &[(web, "10.0.1.6/24")]).await;
     lab.tasks[1].service = types::ServiceId::from_number(2);
     lab.publish(&[(ingress, "10.0.9.2/24"), (web, "10.0.1.2/24")], 8080, 80);
     lab.update_nodes();
@@ -64,11 +64,11 @@ async fn connections_are_reset_after_task_exit() {
     echo(lab.container(server), 80);
     let client = lab.container(client);
     let listener = client.inside(|| TcpListener::bind(("0.0.0.0", 80)).unwrap());
-    let mut called_back = connect(lab.container(server), [10, 0, 1, 6].into(), 80);
+    let mut from_server = connect(lab.container(server), [10, 0, 1, 6].into(), 80);
     let (incoming, _) = listener.accept().unwrap();
     incoming.set_read_timeout(Some(TIMEOUT)).unwrap();
     let outside = Namespace::new();
-    lab.connect(&outside, 100);
+    lab.connect_host(&outside, 100);
     let node = lab.nodes[0].data_path[0];
     let mut connections = [
         ("virtual IP", connect(client, [10, 0, 1, 2].into(), 80)),
@@ -82,7 +82,8 @@ async fn connections_are_reset_after_task_exit() {
         ("published port", connect(&outside, node, 8080)),
     ]
     .map(|(to, stream)| (to, std::thread::spawn(|| write_until_reset(stream))));
-    called_back.write_all(b"draining").unwrap();
+    // While the task drains, all connections continue.
+    from_server.write_all(b"draining").unwrap();
     lab.tasks[0].serving = false;
     lab.update_nodes();
     lab.settle(0).await;
@@ -109,7 +110,7 @@ async fn connections_are_reset_after_task_exit() {
 /// writes.
 fn call_from_outside(lab: &Lab, port: u16) -> (TcpStream, std::thread::JoinHandle<ErrorKind>) {
     let outside = Namespace::new();
-    lab.connect(&outside, 100);
+    lab.connect_host(&outside, 100);
     let node = lab.nodes[0].data_path[0];
     let mut waiting = connect(&outside, node, port);
     waiting.write_all(b"hello").unwrap();
@@ -129,8 +130,8 @@ fn assert_reset((mut waiting, writer): (TcpStream, std::thread::JoinHandle<Error
     assert_eq!(writer.join().unwrap(), ErrorKind::ConnectionReset);
 }
 
-/// The node removes its last rule together with the task. Established connections are translated as
-/// long as another program uses NAT.
+/// Adds a NAT chain of another program. The node removes its last rule together with the task, but
+/// the kernel keeps translating established connections while such a chain exists.
 fn keep_nat(lab: &Lab) {
     let node = &lab.nodes[0].namespace;
     node.run("nft", "add table ip other");
@@ -143,10 +144,10 @@ async fn connections_are_reset_after_service_removal() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, "4");
+    let mut lab = Lab::new(2, Underlay::Ipv4);
     keep_nat(&lab);
     let ingress = lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
-    let (server, _) = lab.run(1, &[(ingress, "10.0.9.5/24")]).await;
+    let (server, _) = lab.run_task(1, &[(ingress, "10.0.9.5/24")]).await;
     lab.publish(&[(ingress, "10.0.9.2/24")], 8080, 80);
     lab.update_nodes();
     for node in 0..2 {
@@ -167,7 +168,7 @@ async fn connections_to_host_mode_ports_are_reset_after_task_exit() {
     if !has_namespaces() {
         return;
     }
-    let lab = Lab::new(1, "4");
+    let lab = Lab::new(1, Underlay::Ipv4);
     keep_nat(&lab);
     lab.update_nodes();
     let network = lab.network(0);

@@ -7,7 +7,7 @@ use test_machine::{TIMEOUT, has_namespaces, has_program, missing};
 use types::network::NetworkDriver;
 
 use crate::firewall::delivers;
-use crate::lab::{Lab, eventually};
+use crate::lab::{Lab, Underlay, eventually};
 
 /// Heading of the section that lists the rules.
 const SECTION: &str = "\n## Firewall\n";
@@ -18,15 +18,17 @@ const TESTS: [&str; 2] = ["tests/nodes", "nft/tests/kernel"];
 /// A table and one of its chains.
 type Chain = (String, String);
 
-fn read_dir(path: &Path) -> Vec<String> {
+/// The contents of all files below a directory.
+fn read_files(path: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(path).unwrap();
     let read = |path: std::path::PathBuf| {
-        if path.is_dir() { read_dir(&path) } else { vec![std::fs::read_to_string(path).unwrap()] }
+        if path.is_dir() { read_files(&path) } else { vec![std::fs::read_to_string(path).unwrap()] }
     };
     entries.flat_map(|entry| read(entry.unwrap().path())).collect()
 }
 
-fn code(text: &str) -> Vec<String> {
+/// The texts between backticks in Markdown.
+fn code_spans(text: &str) -> Vec<String> {
     text.split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
@@ -50,12 +52,12 @@ fn chains(ruleset: &str) -> BTreeSet<Chain> {
 }
 
 /// Whether `nft` is installed. If not, prints why the test is skipped.
-pub(crate) fn can_list() -> bool {
-    let can = has_program("nft");
-    if !can {
+pub(crate) fn has_nft() -> bool {
+    let is_installed = has_program("nft");
+    if !is_installed {
         missing("needs the nft program (package nftables)");
     }
-    can
+    is_installed
 }
 
 /// Every rule in the documentation exists and has a test, every chain that can drop packets is
@@ -65,13 +67,13 @@ async fn documented_firewall_rules_exist() {
     if !has_namespaces() {
         return;
     }
-    if !can_list() {
+    if !has_nft() {
         return;
     }
-    let mut lab = Lab::new(1, "46");
+    let mut lab = Lab::new(1, Underlay::DualStack);
     let ingress = lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
     lab.add_overlay(&["10.0.1.0/24"], |spec| spec.encrypted = true);
-    lab.run(0, &[(ingress, "10.0.9.5/24")]).await;
+    lab.run_task(0, &[(ingress, "10.0.9.5/24")]).await;
     lab.publish(&[(ingress, "10.0.9.2/24")], 8080, 80);
     lab.update_nodes();
     lab.settle(0).await;
@@ -83,26 +85,28 @@ async fn documented_firewall_rules_exist() {
     let networks = std::fs::read_to_string(docs.join("design/networks.md")).unwrap();
     let (_, section) = networks.split_once(SECTION).unwrap();
     let section = section.split("\n## ").next().unwrap();
-    let tests = TESTS.map(|dir| read_dir(&root.join(dir)).concat()).concat();
+    let tests = TESTS.map(|dir| read_files(&root.join(dir)).concat()).concat();
     let mut documented = BTreeSet::new();
     for row in section.lines().filter(|line| line.starts_with("| ")).skip(1) {
         let cells: Vec<&str> = row.split('|').collect();
-        let [_, _, chains, named, _] = cells[..] else { panic!("a row with other columns: {row}") };
-        let [table, chains @ ..] = &code(chains)[..] else {
+        let [_, _, chains, test_cell, _] = cells[..] else {
+            panic!("a row with other columns: {row}")
+        };
+        let [table, chains @ ..] = &code_spans(chains)[..] else {
             panic!("a rule without a table: {row}")
         };
         documented.extend(chains.iter().map(|chain| (table.clone(), chain.clone())));
-        for test in code(named) {
+        for test in code_spans(test_cell) {
             assert!(tests.contains(&format!("fn {test}(")), "no test {test}");
         }
-        assert!(!code(named).is_empty(), "a rule without a test: {row}");
+        assert!(!code_spans(test_cell).is_empty(), "a rule without a test: {row}");
     }
     assert_eq!(documented, actual, "documented and actual chains");
 
-    for text in read_dir(&docs.join("design")) {
+    for text in read_files(&docs.join("design")) {
         for paragraph in text.split("\n\n") {
             let promises = paragraph.contains("rule") && paragraph.contains("drops");
-            let names = code(paragraph);
+            let names = code_spans(paragraph);
             let names_chain =
                 actual.iter().any(|(table, chain)| names.contains(table) && names.contains(chain));
             assert!(!promises || names_chain, "names no chain: {paragraph}");
@@ -113,12 +117,13 @@ async fn documented_firewall_rules_exist() {
 /// Reloading a firewall often starts with `flush ruleset`.
 #[tokio::test]
 async fn removed_rules_are_restored_immediately() {
-    if !has_namespaces() || !can_list() {
+    if !has_namespaces() || !has_nft() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     lab.stop(0);
-    lab.start_with(0, TIMEOUT * 10);
+    // No periodic pass follows, so only the notification of the kernel can cause the repair.
+    lab.start_with_pass_period(0, TIMEOUT * 10);
     lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
     lab.add_overlay(&["10.0.1.0/24"], |spec| spec.encrypted = true);
     lab.update_nodes();
@@ -135,17 +140,18 @@ async fn removed_rules_are_restored_immediately() {
 /// `route_localnet` would let containers reach programs that listen at 127.0.0.1 only.
 #[tokio::test]
 async fn containers_do_not_reach_loopback_addresses_of_the_node() {
-    if !has_namespaces() || !can_list() {
+    if !has_namespaces() || !has_nft() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     let local = lab.add_network(NetworkDriver::Bridge, vec![], |_| {});
-    let (one, _) = lab.run(0, &[(local, "")]).await;
+    let (one, _) = lab.run_task(0, &[(local, "")]).await;
     lab.settle(0).await;
     let node = &lab.nodes[0].namespace;
     let container = lab.container(one);
     let gateway = container.ip("route show default");
     let gateway = gateway.split_ascii_whitespace().nth(2).unwrap();
+    // The container sends packets for 127.0.0.1 to its gateway instead of to itself.
     for route in ["local 127.0.0.0/8", "local 127.0.0.1"] {
         container.ip(&format!("route del {route} dev lo table local"));
     }

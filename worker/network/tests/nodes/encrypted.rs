@@ -6,13 +6,16 @@ use test_machine::{TIMEOUT, has_namespaces};
 use tunnel::{DesiredTunnels, Tunnel};
 use types::NetworkId;
 
-use crate::lab::{Lab, eventually, shows};
+use crate::lab::{Lab, Underlay, eventually, ip_shows};
 
 fn ip(text: &str) -> std::net::IpAddr {
     text.parse().unwrap()
 }
 
-/// The tunnel process of each node.
+/// The VXLAN network identifier that the lab gives to the first subnet of its first network.
+const VNI: u32 = 4106;
+
+/// The tunnel process of each node; `None` while it is stopped.
 pub(crate) struct TunnelProcesses(Vec<Option<Tunnel>>);
 
 impl TunnelProcesses {
@@ -52,9 +55,9 @@ impl TunnelProcesses {
     }
 }
 
-/// Checks connections in both directions.
+/// Checks connections in both directions between two containers with these addresses.
 #[track_caller]
-fn endpoints(lab: &Lab, one: usize, two: usize, addresses: [&str; 2]) {
+fn assert_connected(lab: &Lab, one: usize, two: usize, addresses: [&str; 2]) {
     for (from, to, address) in [(one, two, addresses[1]), (two, one, addresses[0])] {
         let seen = lab.container(from).reaches(lab.container(to), ip(address));
         seen.unwrap_or_else(|error| panic!("{from} to {to} at {address}: {error}"));
@@ -72,18 +75,19 @@ fn reach_again(lab: &Lab, one: usize, two: usize, addresses: [&str; 2]) {
 }
 
 /// Whether plaintext packets of the network are dropped.
-fn is_sealed(lab: &Lab, vni: u32) -> bool {
+fn blocks_plaintext(lab: &Lab, vni: u32) -> bool {
     let to = std::net::SocketAddr::new(lab.nodes[1].data_path[0], 4789);
     let send = move || {
         let socket = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
         let [_, a, b, c] = vni.to_be_bytes();
+        // A VXLAN header: the flag for a valid VNI, and the VNI.
         socket.send_to(&[8, 0, 0, 0, a, b, c, 0], to)
     };
     let sent = lab.nodes[0].namespace.inside(send);
     sent.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
 }
 
-fn add(lab: &mut Lab, subnets: &[&str]) -> NetworkId {
+fn add_encrypted(lab: &mut Lab, subnets: &[&str]) -> NetworkId {
     lab.add_overlay(subnets, |spec| spec.encrypted = true)
 }
 
@@ -92,19 +96,19 @@ async fn encrypted_networks_use_both_address_families() {
     if !has_namespaces() {
         return;
     }
-    for (underlay, mtu) in [("4", "mtu 1390"), ("6", "mtu 1370")] {
+    for (underlay, mtu) in [(Underlay::Ipv4, "mtu 1390"), (Underlay::Ipv6, "mtu 1370")] {
         let mut lab = Lab::new(2, underlay);
-        let web = add(&mut lab, &["10.0.1.0/24 fd00:1::/64", "10.0.2.0/24"]);
-        let (one, _) = lab.run(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
-        let (two, _) = lab.run(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
-        let (three, _) = lab.run(1, &[(web, "10.0.2.7/24")]).await;
+        let web = add_encrypted(&mut lab, &["10.0.1.0/24 fd00:1::/64", "10.0.2.0/24"]);
+        let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
+        let (two, _) = lab.run_task(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
+        let (three, _) = lab.run_task(1, &[(web, "10.0.2.7/24")]).await;
         let processes = TunnelProcesses::start(&lab);
         processes.connect_tunnels(&lab).await;
-        endpoints(&lab, one, two, ["10.0.1.5", "10.0.1.6"]);
-        endpoints(&lab, one, two, ["fd00:1::5", "fd00:1::6"]);
-        endpoints(&lab, one, three, ["10.0.1.5", "10.0.2.7"]);
+        assert_connected(&lab, one, two, ["10.0.1.5", "10.0.1.6"]);
+        assert_connected(&lab, one, two, ["fd00:1::5", "fd00:1::6"]);
+        assert_connected(&lab, one, three, ["10.0.1.5", "10.0.2.7"]);
         let inside = lab.container(one);
-        assert!(shows(inside, "-o link show eth0", mtu), "{}", inside.ip("link"));
+        assert!(ip_shows(inside, "-o link show eth0", mtu), "{}", inside.ip("link"));
         let links = lab.nodes[0].namespace.ip("-o link show type vxlan");
         assert_eq!(links, "", "no plaintext tunnel");
     }
@@ -115,17 +119,17 @@ async fn encrypted_network_is_blocked_without_tunnel() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, "4");
-    let web = add(&mut lab, &["10.0.1.0/24"]);
-    let (one, _) = lab.run(0, &[(web, "10.0.1.5/24")]).await;
-    let (two, _) = lab.run(1, &[(web, "10.0.1.6/24")]).await;
-    let (near, _) = lab.run(0, &[(web, "10.0.1.7/24")]).await;
+    let mut lab = Lab::new(2, Underlay::Ipv4);
+    let web = add_encrypted(&mut lab, &["10.0.1.0/24"]);
+    let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
+    let (two, _) = lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
+    let (near, _) = lab.run_task(0, &[(web, "10.0.1.7/24")]).await;
     let addresses = ["10.0.1.5", "10.0.1.6"];
     let mut processes = TunnelProcesses(vec![None, None]);
-    let closed =
+    let is_cut_off =
         |lab: &Lab| lab.container(one).reaches(lab.container(two), ip("10.0.1.6")).is_err();
-    assert!(closed(&lab), "no tunnel process is running");
-    endpoints(&lab, one, near, ["10.0.1.5", "10.0.1.7"]);
+    assert!(is_cut_off(&lab), "no tunnel process is running");
+    assert_connected(&lab, one, near, ["10.0.1.5", "10.0.1.7"]);
     for node in 0..2 {
         processes.replace(&lab, node);
     }
@@ -134,23 +138,23 @@ async fn encrypted_network_is_blocked_without_tunnel() {
 
     // Traffic continues while the daemon is replaced.
     lab.stop(0);
-    endpoints(&lab, one, two, addresses);
+    assert_connected(&lab, one, two, addresses);
     lab.start(0);
     lab.update_nodes();
     lab.settle(0).await;
-    endpoints(&lab, one, two, addresses);
+    assert_connected(&lab, one, two, addresses);
     let device = "sw-t4106";
     let node = &lab.nodes[0].namespace;
-    assert!(shows(node, &format!("-o link show {device}"), "master sw-o"));
+    assert!(ip_shows(node, &format!("-o link show {device}"), "master sw-o"));
 
     // The tunnel process is replaced: its device is created again and attached to the bridge.
     processes.0[0] = None;
     let mut differences = Vec::new();
-    while differences.is_empty() || differences.iter().any(|what: &String| !what.contains(device)) {
+    while differences.is_empty() || differences.iter().any(|text: &String| !text.contains(device)) {
         differences = lab.network(0).verify().await.unwrap().unrepaired;
     }
     assert_eq!(differences, [format!("encrypted network has no tunnel device: {device}")]);
-    assert!(closed(&lab));
+    assert!(is_cut_off(&lab));
     processes.replace(&lab, 0);
     processes.connect_tunnels(&lab).await;
     reach_again(&lab, one, two, addresses);
@@ -158,10 +162,10 @@ async fn encrypted_network_is_blocked_without_tunnel() {
     // Another program removes the device from its bridge, and the rule that blocks plaintext.
     let node = &lab.nodes[0].namespace;
     node.ip(&format!("link set {device} nomaster"));
-    let unseal = || nft::plaintext_guard::PlaintextGuard::open_here().unwrap().clear().unwrap();
-    assert!(node.inside(unseal).changes > 0);
+    let clear = || nft::plaintext_guard::PlaintextGuard::open_here().unwrap().clear().unwrap();
+    assert!(node.inside(clear).changes > 0);
     lab.settle(0).await;
-    assert!(is_sealed(&lab, 4106) && !is_sealed(&lab, 4107));
+    assert!(blocks_plaintext(&lab, VNI) && !blocks_plaintext(&lab, VNI + 1));
     reach_again(&lab, one, two, addresses);
     let counts = lab.network(0).counts();
     assert!(
@@ -178,22 +182,23 @@ async fn node_without_containers_has_no_encrypted_network() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, "4");
-    let web = add(&mut lab, &["10.0.1.0/24"]);
-    let (one, _) = lab.run(0, &[(web, "10.0.1.5/24")]).await;
-    lab.run(1, &[(web, "10.0.1.6/24")]).await;
+    let mut lab = Lab::new(2, Underlay::Ipv4);
+    let web = add_encrypted(&mut lab, &["10.0.1.0/24"]);
+    let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
+    lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
     let processes = TunnelProcesses::start(&lab);
     processes.connect_tunnels(&lab).await;
     let node = &lab.nodes[0].namespace;
-    assert!(node.ip("-o link").contains("sw-t") && is_sealed(&lab, 4106));
-    lab.network(0).release(lab.containers[one].0).await.unwrap();
+    assert!(node.ip("-o link").contains("sw-t") && blocks_plaintext(&lab, VNI));
+    let (task, _) = lab.containers[one];
+    lab.network(0).release(task).await.unwrap();
     processes.connect_tunnels(&lab).await;
     assert!(!node.ip("-o link").contains("sw-"), "{}", node.ip("-o link"));
-    assert!(is_sealed(&lab, 4106));
+    assert!(blocks_plaintext(&lab, VNI));
     lab.networks.clear();
     lab.update_nodes();
     let start = std::time::Instant::now();
-    while is_sealed(&lab, 4106) {
+    while blocks_plaintext(&lab, VNI) {
         lab.settle(0).await;
         assert!(start.elapsed() < TIMEOUT, "it is still blocked");
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use test_machine::{TIMEOUT, has_namespaces, uninterrupted};
 use types::network::{Mac, NetworkDriver, endpoint_mac, node_mac};
 
-use crate::lab::{Lab, Namespace, eventually};
+use crate::lab::{Lab, Namespace, Underlay, eventually};
 
 const VXLAN_PORT: u16 = 4789;
 
@@ -26,12 +26,12 @@ fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
 }
 
-fn at(text: &str, port: u16) -> SocketAddr {
+fn socket_address(text: &str, port: u16) -> SocketAddr {
     SocketAddr::new(ip(text), port)
 }
 
-fn any(like: SocketAddr) -> SocketAddr {
-    SocketAddr::new(types::network::unspecified(like.ip()), 0)
+fn wildcard(same_family: SocketAddr) -> SocketAddr {
+    SocketAddr::new(types::network::unspecified(same_family.ip()), 0)
 }
 
 /// Listens for datagrams in a namespace.
@@ -70,12 +70,12 @@ fn send(from: &Namespace, source: SocketAddr, to: SocketAddr, bytes: Vec<u8>) {
 pub(crate) fn delivers(from: &Namespace, server: &Namespace, to: SocketAddr) -> bool {
     let socket = listen(server, to.port());
     let payload = payload();
-    send(from, any(to), to, payload.to_be_bytes().to_vec());
+    send(from, wildcard(to), to, payload.to_be_bytes().to_vec());
     received(&socket, payload)
 }
 
 /// A VXLAN packet that carries a datagram to port [`PORT`] of a container.
-fn vxlan(vni: u32, container: &str, payload: u16) -> Vec<u8> {
+fn vxlan_packet(vni: u32, container: &str, payload: u16) -> Vec<u8> {
     let IpAddr::V4(to) = ip(container) else { panic!("{container} is not an IPv4 address") };
     // Long enough to be sent as fragments.
     let payload = payload.to_be_bytes().repeat(650);
@@ -83,6 +83,7 @@ fn vxlan(vni: u32, container: &str, payload: u16) -> Vec<u8> {
     // The source guard only lets members of the network send.
     let from: Ipv4Addr = MEMBER.parse().unwrap();
     let mut header = [0; 20];
+    // IPv4 with a header of five words, TTL 64, protocol UDP. The length includes 28 header bytes.
     header[0] = 0x45;
     header[8] = 64;
     header[9] = 17;
@@ -93,6 +94,7 @@ fn vxlan(vni: u32, container: &str, payload: u16) -> Vec<u8> {
     let sum: u32 = words.sum();
     let sum = !u16::try_from((sum & 0xffff) + (sum >> 16)).unwrap();
     header[10..12].copy_from_slice(&sum.to_be_bytes());
+    // The headers of VXLAN, Ethernet (type 0x0800), IP and UDP, and the payload.
     let mut bytes = vec![8, 0, 0, 0];
     bytes.extend_from_slice(&(vni << 8).to_be_bytes());
     bytes.extend_from_slice(&endpoint_mac(to.into()));
@@ -123,7 +125,7 @@ pub(crate) fn second_wire(node: &Namespace, number: u8) -> Namespace {
     machine
 }
 
-fn get(namespace: &Namespace, path: &str) -> String {
+fn read_sysctl(namespace: &Namespace, path: &str) -> String {
     let path = format!("/proc/sys/{path}");
     let value = namespace.inside(move || std::fs::read_to_string(&path).unwrap());
     value.trim().to_owned()
@@ -144,17 +146,17 @@ async fn vxlan_packets_are_accepted_from_nodes_on_the_network_only() {
     if !has_namespaces() {
         return;
     }
-    for underlay in ["4", "6"] {
+    for underlay in [Underlay::Ipv4, Underlay::Ipv6] {
         let mut lab = Lab::new(3, underlay);
         let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
         let other = lab.add_overlay(&["10.0.2.0/24 fd00:2::/64"], |_| {});
-        let apart = lab.add_overlay(&["10.0.3.0/24 fd00:3::/64"], |spec| spec.internal = true);
-        let (target, _) = lab.run(0, &[(web, "10.0.1.5/24")]).await;
-        let (near, _) = lab.run(0, &[(other, "10.0.2.5/24 fd00:2::5/64")]).await;
-        let (inner, _) = lab.run(0, &[(apart, "10.0.3.5/24 fd00:3::5/64")]).await;
-        let (member, _) = lab.run(1, &[(web, &format!("{MEMBER}/24"))]).await;
-        let (far, _) = lab.run(1, &[(other, "10.0.2.6/24 fd00:2::6/64")]).await;
-        lab.run(2, &[(other, "10.0.2.7/24 fd00:2::7/64")]).await;
+        let internal = lab.add_overlay(&["10.0.3.0/24 fd00:3::/64"], |spec| spec.internal = true);
+        let (target, _) = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
+        let (near, _) = lab.run_task(0, &[(other, "10.0.2.5/24 fd00:2::5/64")]).await;
+        let (inner, _) = lab.run_task(0, &[(internal, "10.0.3.5/24 fd00:3::5/64")]).await;
+        let (member, _) = lab.run_task(1, &[(web, &format!("{MEMBER}/24"))]).await;
+        let (far, _) = lab.run_task(1, &[(other, "10.0.2.6/24 fd00:2::6/64")]).await;
+        lab.run_task(2, &[(other, "10.0.2.7/24 fd00:2::7/64")]).await;
         for node in 0..3 {
             lab.settle(node).await;
         }
@@ -165,37 +167,37 @@ async fn vxlan_packets_are_accepted_from_nodes_on_the_network_only() {
         let socket = listen(lab.container(target), PORT);
         let injects = |from: &Namespace, source: SocketAddr, to: SocketAddr| {
             let payload = payload();
-            send(from, source, to, vxlan(vni, "10.0.1.5", payload));
+            send(from, source, to, vxlan_packet(vni, "10.0.1.5", payload));
             received(&socket, payload)
         };
-        let member_injects = || injects(&lab.nodes[1].namespace, any(to), to).then_some(());
+        let member_injects = || injects(&lab.nodes[1].namespace, wildcard(to), to).then_some(());
         eventually("packet from a member", member_injects);
-        assert!(!injects(&lab.nodes[2].namespace, any(to), to), "no member");
+        assert!(!injects(&lab.nodes[2].namespace, wildcard(to), to), "no member");
 
         let stranger = second_wire(node, 1);
-        assert!(!injects(&stranger, any(to), to), "a stranger");
+        assert!(!injects(&stranger, wildcard(to), to), "a stranger");
         // With a member's address, through an interface outside the data path.
         let length = if to.is_ipv4() { 32 } else { 128 };
         stranger.ip(&format!("address add {}/{length} dev lo nodad", peer.ip()));
         assert!(!injects(&stranger, peer, to), "a forged member");
         // The kernel reassembles fragments after some of its hooks.
         stranger.ip("link set eth0 mtu 1280");
-        assert!(!injects(&stranger, any(to), to), "fragments");
+        assert!(!injects(&stranger, wildcard(to), to), "fragments");
 
-        let here = lab.container(near);
-        assert!(!injects(here, any(to), to), "a container of the node");
-        let gateway = here.ip("route show default");
+        let local_container = lab.container(near);
+        assert!(!injects(local_container, wildcard(to), to), "a container of the node");
+        let gateway = local_container.ip("route show default");
         let gateway = gateway.split_ascii_whitespace().nth(2).unwrap();
-        let gateway = at(gateway, VXLAN_PORT);
-        assert!(!injects(here, any(gateway), gateway), "at its gateway");
+        let gateway = socket_address(gateway, VXLAN_PORT);
+        assert!(!injects(local_container, wildcard(gateway), gateway), "at its gateway");
         // These packets have the address of their node, which is a member.
         for container in [member, far] {
-            let there = lab.container(container);
-            assert!(!injects(there, any(to), to), "a container of a member");
+            let remote_container = lab.container(container);
+            assert!(!injects(remote_container, wildcard(to), to), "a container of a member");
         }
-        let raw = lab.container(inner);
-        send_to_bridge(raw, to.ip(), node_mac(1));
-        assert!(!injects(raw, any(to), to), "a container without gateway");
+        let without_gateway = lab.container(inner);
+        send_to_bridge(without_gateway, to.ip(), node_mac(1));
+        assert!(!injects(without_gateway, wildcard(to), to), "a container without gateway");
         eventually("packet from a member", member_injects);
         lab.container(member).reaches(lab.container(target), ip("10.0.1.5")).unwrap();
     }
@@ -207,17 +209,17 @@ async fn containers_do_not_reach_the_node_through_overlays() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, "46");
+    let mut lab = Lab::new(2, Underlay::DualStack);
     lab.add_overlay(&["10.0.9.0/24 fd00:9::/64"], |spec| spec.ingress = true);
     let ingress = lab.networks[0].id;
     let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |_| {});
-    let apart = lab.add_overlay(&["10.0.2.0/24 fd00:2::/64"], |spec| spec.internal = true);
+    let internal = lab.add_overlay(&["10.0.2.0/24 fd00:2::/64"], |spec| spec.internal = true);
     let local = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.internal = true);
     let addresses = "10.0.9.5/24 fd00:9::5/64";
-    let (published, _) = lab.run(0, &[(ingress, addresses)]).await;
-    let (plain, _) = lab.run(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
-    let (inner, _) = lab.run(0, &[(apart, "10.0.2.5/24 fd00:2::5/64")]).await;
-    let (bridged, sandbox) = lab.run(0, &[(local, "")]).await;
+    let (published, _) = lab.run_task(0, &[(ingress, addresses)]).await;
+    let (plain, _) = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
+    let (inner, _) = lab.run_task(0, &[(internal, "10.0.2.5/24 fd00:2::5/64")]).await;
+    let (bridged, sandbox) = lab.run_task(0, &[(local, "")]).await;
     lab.settle(0).await;
     let node = &lab.nodes[0].namespace;
     let behind = second_wire(node, 1);
@@ -225,12 +227,13 @@ async fn containers_do_not_reach_the_node_through_overlays() {
     for address in &lab.nodes[0].data_path {
         let to = |port| SocketAddr::new(*address, port);
         eventually("packet to the gateway", || delivers(container, node, to(PORT)).then_some(()));
+        // The ports of gossip, WireGuard, mDNS and LLMNR.
         for port in [7946, 51820, 5353, 5355] {
             assert!(!delivers(container, node, to(port)), "{}", to(port));
         }
         let other = lab.nodes[1].data_path[0];
         for address in [*address, other] {
-            // Nothing listens there: what is not dropped is refused.
+            // Nothing listens, so port 2376 refuses. Packets to the manager port 2377 are dropped.
             for (port, limit, result) in [
                 (2376, TIMEOUT, ErrorKind::ConnectionRefused),
                 (2377, SILENCE, ErrorKind::TimedOut),
@@ -243,6 +246,7 @@ async fn containers_do_not_reach_the_node_through_overlays() {
         let far = SocketAddr::new(other, 7946);
         assert!(!delivers(container, &lab.nodes[1].namespace, far));
     }
+    // Frames that are addressed directly to the first bridge reach neither the node nor beyond it.
     for one in [published, plain, inner, bridged] {
         let container = lab.container(one);
         let bridge = container.ip("-o link show eth0");
@@ -282,6 +286,7 @@ fn advertise_router(container: &Namespace, interface: &str) {
             rustix::net::socket_with(family, SocketType::RAW, flags, Some(ipproto::ICMPV6))
                 .unwrap();
         sockopt::set_ipv6_multicast_hops(&socket, 255).unwrap();
+        // ICMPv6 type 134 with a hop limit of 64 and a router lifetime of 0x0708 (1800) seconds.
         let advertisement = [134, 0, 0, 0, 64, 0, 7, 8, 0, 0, 0, 0, 0, 0, 0, 0];
         let all = std::net::SocketAddrV6::new("ff02::1".parse().unwrap(), 0, 0, index);
         let sent =
@@ -296,18 +301,18 @@ async fn nodes_ignore_router_advertisements_of_containers() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "46");
+    let mut lab = Lab::new(1, Underlay::DualStack);
     let host = &lab.nodes[0].namespace;
     // A host with autoconfiguration still accepts its router after forwarding was enabled.
     let router = second_wire(host, 1);
     host.set("net/ipv6/conf/wire1/accept_ra", "1").unwrap();
     let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |_| {});
     let local = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.ipv6 = true);
-    let (one, _) = lab.run(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
-    let (two, _) = lab.run(0, &[(local, "")]).await;
+    let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
+    let (two, _) = lab.run_task(0, &[(local, "")]).await;
     lab.settle(0).await;
     let host = &lab.nodes[0].namespace;
-    // The rule also works if another program changed the parameter.
+    // `accept_ra` of the bridges is first our 0, then 2, as if another program had set it.
     for value in ["0", "2"] {
         for (container, interface) in [(one, "eth0"), (one, "eth1"), (two, "eth0")] {
             advertise_router(lab.container(container), interface);
@@ -322,12 +327,12 @@ async fn nodes_ignore_router_advertisements_of_containers() {
             let name = link.split(": ").nth(1).unwrap();
             let path = format!("net/ipv6/conf/{name}/accept_ra");
             if value == "0" {
-                assert_eq!(get(host, &path), "0", "{name}");
+                assert_eq!(read_sysctl(host, &path), "0", "{name}");
             }
             host.set(&path, "2").unwrap();
         }
     }
-    assert_eq!(get(host, "net/ipv6/conf/default/accept_ra"), "1");
+    assert_eq!(read_sysctl(host, "net/ipv6/conf/default/accept_ra"), "1");
 }
 
 /// A container could answer name queries of the node.
@@ -336,9 +341,9 @@ async fn nodes_send_no_multicast_queries_to_containers() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "46");
+    let mut lab = Lab::new(1, Underlay::DualStack);
     let local = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.ipv6 = true);
-    let (one, sandbox) = lab.run(0, &[(local, "")]).await;
+    let (one, sandbox) = lab.run_task(0, &[(local, "")]).await;
     lab.settle(0).await;
     let node = &lab.nodes[0].namespace;
     let container = lab.container(one);
@@ -348,6 +353,7 @@ async fn nodes_send_no_multicast_queries_to_containers() {
     let IpAddr::V4(own) = sandbox.own_addresses()[0] else { panic!("IPv4 comes first") };
     let inner = index_of(container, "eth0");
     let outer = index_of(node, bridge);
+    // For each family: an unrelated group, then those of mDNS and LLMNR.
     for (group, is_queried) in [
         ("224.0.0.250", true),
         ("224.0.0.251", false),
@@ -369,7 +375,7 @@ async fn nodes_send_no_multicast_queries_to_containers() {
         };
         let is_received = || {
             let payload = payload();
-            send(node, any(to), to, payload.to_be_bytes().to_vec());
+            send(node, wildcard(to), to, payload.to_be_bytes().to_vec());
             received(&socket, payload)
         };
         if is_queried {
@@ -386,12 +392,12 @@ async fn nodes_do_not_route_for_others() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "46");
+    let mut lab = Lab::new(1, Underlay::DualStack);
     let node = &lab.nodes[0].namespace;
     let outside = second_wire(node, 1);
     let behind = second_wire(node, 2);
     let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |_| {});
-    let (container, _) = lab.run(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
+    let (container, _) = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
     lab.settle(0).await;
     let node = &lab.nodes[0].namespace;
     let addresses = ["10.98.2.2", "fd98:2::2"].map(ip);

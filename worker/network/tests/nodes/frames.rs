@@ -20,9 +20,9 @@ pub(crate) const ICMPV6: u8 = 58;
 
 /// `struct sockaddr_ll` for any protocol on this interface.
 #[repr(C, align(4))]
-struct Link([u8; 20]);
+struct PacketAddress([u8; 20]);
 
-impl Link {
+impl PacketAddress {
     fn new(interface: u32) -> Self {
         let mut bytes = [0; 20];
         bytes[..2].copy_from_slice(&AddressFamily::PACKET.as_raw().to_ne_bytes());
@@ -32,7 +32,7 @@ impl Link {
 }
 
 // SAFETY: the pointer refers to a complete and aligned `sockaddr_ll` that outlives the call.
-unsafe impl SocketAddrArg for Link {
+unsafe impl SocketAddrArg for PacketAddress {
     unsafe fn with_sockaddr<R>(
         &self,
         f: impl FnOnce(*const SocketAddrOpaque, SocketAddrLen) -> R,
@@ -71,7 +71,7 @@ pub(crate) fn send(container: &Namespace, interface: &'static str, frames: Vec<V
         let socket = open();
         let interface = rustix::net::netdevice::name_to_index(&socket, interface).unwrap();
         for frame in frames {
-            let to = Link::new(interface);
+            let to = PacketAddress::new(interface);
             rustix::net::sendto(&socket, &frame, SendFlags::empty(), &to).unwrap();
         }
     });
@@ -82,9 +82,10 @@ pub(crate) fn ethernet(to: Mac, from: Mac, ether_type: [u8; 2], content: &[u8]) 
 }
 
 /// An ARP reply (RFC 826).
-pub(crate) fn arp_reply(mac: Mac, address: Ipv4Addr, to: (Mac, Ipv4Addr)) -> Vec<u8> {
+pub(crate) fn arp_reply(mac: Mac, address: Ipv4Addr, (to_mac, to_ip): (Mac, Ipv4Addr)) -> Vec<u8> {
+    // Ethernet, IPv4, the lengths of their addresses, and the operation "reply".
     let head = [0, 1, 8, 0, 6, 4, 0, 2];
-    [&head[..], &mac, &address.octets(), &to.0, &to.1.octets()].concat()
+    [&head[..], &mac, &address.octets(), &to_mac, &to_ip.octets()].concat()
 }
 
 /// An IP packet. Routers reject it over IPv4, because the checksum is missing.
@@ -93,11 +94,13 @@ pub(crate) fn packet(from: IpAddr, to: IpAddr, protocol: u8, content: &[u8]) -> 
     match (from, to) {
         (IpAddr::V4(from), IpAddr::V4(to)) => {
             let [high, low] = (length + 20).to_be_bytes();
+            // Version, length, identification 7, no fragmentation, TTL 64, protocol, checksum.
             let head = [0x45, 0, high, low, 0, 7, 0, 0, 64, protocol, 0, 0];
             [&head[..], &from.octets(), &to.octets(), content].concat()
         }
         (IpAddr::V6(from), IpAddr::V6(to)) => {
             let [high, low] = length.to_be_bytes();
+            // Version, length, next header, and the hop limit that neighbor discovery requires.
             let head = [0x60, 0, 0, 0, high, low, protocol, 255];
             [&head[..], &from.octets(), &to.octets(), content].concat()
         }
@@ -113,11 +116,12 @@ pub(crate) fn fragment(from: Ipv4Addr, to: Ipv4Addr, offset: u8, content: &[u8])
     packet
 }
 
+/// A UDP datagram of 16 bytes between these ports, without a checksum.
 pub(crate) fn udp(from: u16, to: u16) -> Vec<u8> {
     [from, to, 16, 0, 0, 0, 0, 0].into_iter().flat_map(u16::to_be_bytes).collect()
 }
 
-/// A neighbor discovery message (RFC 4861) about an address, with these options.
+/// A neighbor discovery message (RFC 4861) about an address, flagged "solicited" and "override".
 pub(crate) fn neighbor(kind: u8, about: Ipv6Addr, options: &[&[u8]]) -> Vec<u8> {
     let head = [kind, 0, 0, 0, 0x60, 0, 0, 0];
     [&head[..], &about.octets(), &options.concat()].concat()

@@ -5,10 +5,10 @@ use test_machine::network::Subnet as Addresses;
 use test_machine::{TIMEOUT, has_namespaces, has_package};
 use types::network::NetworkDriver;
 
-use crate::documented::can_list;
+use crate::documented::has_nft;
 use crate::firewall::delivers;
 use crate::ingress::{call_nodes, filter_bridged, settle, swarm};
-use crate::lab::{Lab, Namespace, eventually};
+use crate::lab::{Lab, Namespace, Underlay, eventually};
 
 /// Replaces the rules for forwarded packets with ones like Docker's.
 fn load_firewall(node: &Namespace) {
@@ -37,19 +37,21 @@ async fn containers_work_beside_a_firewall_and_after_its_reload() {
     }
     let (mut lab, _) = swarm().await;
     let outside = Namespace::new();
-    let address = lab.connect(&outside, 100);
+    let address = lab.connect_host(&outside, 100);
     filter_bridged(&lab, "1");
     let named = lab.add_network(NetworkDriver::Bridge, vec![], |spec| {
         spec.options = [(BRIDGE_NAME_OPTION.to_owned(), "br-own".to_owned())].into();
     });
-    let (local, _) = lab.run(0, &[(named, "")]).await;
+    let (local, _) = lab.run_task(0, &[(named, "")]).await;
     settle(&lab).await;
+    // The second round is a reload, which removes our rules.
     for _ in 0..2 {
         for node in &lab.nodes {
             load_firewall(&node.namespace);
             await_admission(&node.namespace, "sw-+");
         }
         await_admission(&lab.nodes[0].namespace, "br-own");
+        // `swarm` has started container 0, the server, and container 2 on the other node.
         call_nodes(&lab, &outside);
         call_nodes(&lab, lab.container(2));
         for container in [0, local] {
@@ -58,7 +60,7 @@ async fn containers_work_beside_a_firewall_and_after_its_reload() {
     }
     let node = &lab.nodes[0].namespace;
     assert_eq!(node.inside(forwarding_findings), []);
-    assert_eq!(node.run("iptables", "-w -S INPUT").lines().count(), 1);
+    assert_eq!(node.run("iptables", "-w -S INPUT").lines().count(), 1, "only the policy");
     // A rule of the administrator still applies.
     node.run("iptables", "-w -A USER -p udp --dport 9000 -j DROP");
     assert!(!delivers(lab.container(0), &outside, (address, 9000).into()));
@@ -66,10 +68,10 @@ async fn containers_work_beside_a_firewall_and_after_its_reload() {
 
 #[tokio::test]
 async fn firewall_is_left_alone_without_integration() {
-    if !has_namespaces() || !has_package("iptables", "iptables") || !can_list() {
+    if !has_namespaces() || !has_package("iptables", "iptables") || !has_nft() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     lab.stop(0);
     load_firewall(&lab.nodes[0].namespace);
     lab.start(0);
@@ -81,9 +83,9 @@ async fn firewall_is_left_alone_without_integration() {
     eventually("the removal of our rules", || {
         (!node.run("iptables", "-w -S").contains("sw-+")).then_some(())
     });
-    let own = "add table inet own ; \
+    let closed_chain = "add table inet own ; \
                add chain inet own out { type filter hook forward priority 0 ; policy drop ; }";
-    node.run("nft", own);
+    node.run("nft", closed_chain);
     let is_reported = || {
         let findings = node.inside(forwarding_findings);
         findings.iter().any(|finding| finding.problem.contains("inet own out"))
@@ -95,16 +97,17 @@ async fn firewall_is_left_alone_without_integration() {
 
 #[tokio::test]
 async fn ipv6_passes_the_reverse_path_filter_of_firewalld() {
-    if !has_namespaces() || !can_list() {
+    if !has_namespaces() || !has_nft() {
         return;
     }
     let (mut lab, _) = swarm().await;
     let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |_| {});
-    let (one, _) = lab.run(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
-    let (two, _) = lab.run(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
+    let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
+    let (two, _) = lab.run_task(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
     let outside = Namespace::new();
-    lab.connect(&outside, 100);
+    lab.connect_host(&outside, 100);
     filter_bridged(&lab, "1");
+    // The table of firewalld, reduced to its reverse path filter.
     let rules = "add table inet firewalld ; \
                  add chain inet firewalld in { type filter hook prerouting priority 10 ; } ; \
                  add rule inet firewalld in icmpv6 type nd-neighbor-solicit accept ; \
@@ -113,7 +116,7 @@ async fn ipv6_passes_the_reverse_path_filter_of_firewalld() {
         lab.stop(node);
         // Otherwise the node would call the firewalld of the machine that runs this test.
         lab.nodes[node].firewall = FirewallIntegration::Off;
-        lab.start_with(node, TIMEOUT * 10);
+        lab.start_with_pass_period(node, TIMEOUT * 10);
         lab.nodes[node].namespace.run("nft", rules);
     }
     settle(&lab).await;

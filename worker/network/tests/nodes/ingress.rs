@@ -10,8 +10,8 @@ use test_machine::{TIMEOUT, has_namespaces, uninterrupted};
 use types::ServiceId;
 use types::network::{Mac, NetworkDriver, Protocol, PublishedPort, Subnet, node_mac};
 
-use crate::documented::can_list;
-use crate::lab::{Lab, Namespace, eventually};
+use crate::documented::has_nft;
+use crate::lab::{Lab, Namespace, Underlay, eventually};
 
 /// Addresses of the task whose port 80 is published at 8080.
 const SERVER: [&str; 2] = ["10.0.9.5", "fd09::5"];
@@ -22,9 +22,10 @@ const PRIVATE_PORT: u16 = 9000;
 /// Time after which a packet counts as dropped.
 const SILENCE: Duration = Duration::from_millis(300);
 
-/// Two nodes with the server on the first one, and a task of another service on each.
+/// Two nodes. Container 0 is the server on the first one. Containers 1 and 2 are tasks of another
+/// service, on the first and on the second node.
 pub(crate) async fn swarm() -> (Lab, Vec<Sandbox>) {
-    let mut lab = Lab::new(2, "46");
+    let mut lab = Lab::new(2, Underlay::DualStack);
     let subnets =
         [("10.0.9.0/24", "10.0.9.1"), ("fd09::/64", "fd09::1")].map(|(subnet, gateway)| Subnet {
             subnet: subnet.parse().unwrap(),
@@ -37,7 +38,8 @@ pub(crate) async fn swarm() -> (Lab, Vec<Sandbox>) {
     let mut sandboxes = Vec::new();
     for (node, host) in [(0, 5), (0, 6), (1, 7)] {
         let addresses = format!("10.0.9.{host}/24 fd09::{host}/64");
-        sandboxes.push(lab.run(node, &[(ingress, &addresses)]).await.1);
+        let (_, sandbox) = lab.run_task(node, &[(ingress, &addresses)]).await;
+        sandboxes.push(sandbox);
     }
     for task in &mut lab.tasks[1..] {
         task.service = ServiceId::from_number(2);
@@ -56,18 +58,18 @@ pub(crate) async fn settle(lab: &Lab) {
     }
 }
 
-/// Sets whether the packet filter of the nodes sees bridged packets, as it does beside Docker.
+/// Sets whether the packet filter of the nodes sees bridged packets ("1"), as beside Docker.
 pub(crate) fn filter_bridged(lab: &Lab, value: &str) {
     for node in &lab.nodes {
         for family in ["iptables", "ip6tables"] {
-            // Without the module `br_netfilter`, it never does.
+            // Without the module `br_netfilter`, the parameter is missing, and nothing is filtered.
             let path = format!("net/bridge/bridge-nf-call-{family}");
             drop(node.namespace.set(&path, value));
         }
     }
 }
 
-fn text(mac: Mac) -> String {
+fn mac_text(mac: Mac) -> String {
     mac.map(|byte| format!("{byte:02x}")).join(":")
 }
 
@@ -82,9 +84,9 @@ fn try_paths(lab: &Lab, sandboxes: &[Sandbox]) -> (BTreeSet<String>, BTreeSet<St
         let link = lab.nodes[node].namespace.ip(&format!("-br link show {port}"));
         let port_mac = link.split_ascii_whitespace().nth(2).unwrap().to_owned();
         let hops = [
-            ("the task", text(sandboxes[0].interfaces[0].mac)),
-            ("the first node", text(node_mac(1))),
-            ("the second node", text(node_mac(2))),
+            ("the task", mac_text(sandboxes[0].interfaces[0].mac)),
+            ("the first node", mac_text(node_mac(1))),
+            ("the second node", mac_text(node_mac(2))),
             ("its bridge port", port_mac),
         ];
         let client = lab.container(client);
@@ -112,8 +114,8 @@ fn listen(namespace: &Namespace, port: u16) -> UdpSocket {
     eventually("free port", bind)
 }
 
-fn any_port(like: SocketAddr) -> UdpSocket {
-    UdpSocket::bind((types::network::unspecified(like.ip()), 0)).unwrap()
+fn any_port(same_family: SocketAddr) -> UdpSocket {
+    UdpSocket::bind((types::network::unspecified(same_family.ip()), 0)).unwrap()
 }
 
 /// Calls the published port at each address of each node. Returns the client addresses that the
@@ -129,7 +131,7 @@ pub(crate) fn call_nodes(lab: &Lab, client: &Namespace) -> BTreeSet<IpAddr> {
 
 #[tokio::test]
 async fn tasks_do_not_reach_each_other_through_the_ingress_network() {
-    if !has_namespaces() || !can_list() {
+    if !has_namespaces() || !has_nft() {
         return;
     }
     let (mut lab, sandboxes) = swarm().await;
@@ -144,7 +146,8 @@ async fn tasks_do_not_reach_each_other_through_the_ingress_network() {
                           flush chain ip swarm-mesh forward ; flush chain ip6 swarm-mesh forward";
             node.namespace.run("nft", chains);
         }
-        try_paths(&lab, &sandboxes).1.is_empty().then_some(())
+        let (_, closed) = try_paths(&lab, &sandboxes);
+        closed.is_empty().then_some(())
     });
     for node in 0..2 {
         lab.start(node);
@@ -176,7 +179,7 @@ fn receives_large_datagram(lab: &Lab, client: &Namespace, at: SocketAddr) {
     assert_eq!(length.ok(), Some(bytes.len()), "at {at}");
 }
 
-/// Kernels before 5.16 have no such hook.
+/// Kernels before 5.16 have no netfilter egress hook, so replies take another path there.
 #[tokio::test]
 async fn published_ports_work_with_and_without_egress_hook() {
     if !has_namespaces() {
@@ -184,13 +187,14 @@ async fn published_ports_work_with_and_without_egress_hook() {
     }
     let (mut lab, _) = swarm().await;
     let outside = Namespace::new();
-    let own = [lab.connect(&outside, 100), Addresses::NODES.address_v6(100).into()];
+    let client_addresses =
+        [lab.connect_host(&outside, 100), Addresses::NODES.address_v6(100).into()];
     for uses_egress_hook in [true, false] {
         lab.stop(0);
         lab.nodes[0].uses_egress_hook = uses_egress_hook;
         lab.start(0);
         settle(&lab).await;
-        assert_eq!(call_nodes(&lab, &outside), own.into());
+        assert_eq!(call_nodes(&lab, &outside), client_addresses.into());
         call_nodes(&lab, lab.container(2));
         for node in &lab.nodes {
             let loopback = [127, 0, 0, 1].into();

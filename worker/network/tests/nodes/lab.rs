@@ -51,42 +51,43 @@ impl Namespace {
         self.run("ip", words)
     }
 
-    /// Sends data to an echo server in `server` over TCP, and checks the response.
+    /// Sends data over TCP to an echo server at `address` in `server`, and checks the response.
+    /// Returns the client address that the server sees.
     pub(crate) fn reaches(&self, server: &Namespace, address: IpAddr) -> Result<IpAddr> {
         self.exchange(server, SocketAddr::new(address, 0), None)
     }
 
-    /// Like [`Self::reaches`], with a server on all addresses that is called at a different address
-    /// and port.
+    /// Like [`Self::reaches`], but the server listens on `server_port` of all its addresses, and
+    /// the client connects to `address` and `called_port`, which NAT must translate.
     pub(crate) fn calls(
         &self,
         server: &Namespace,
-        port: u16,
+        server_port: u16,
         address: IpAddr,
-        at: u16,
+        called_port: u16,
     ) -> Result<IpAddr> {
         let all = types::network::unspecified(address);
-        let to = Some(SocketAddr::new(address, at));
-        self.exchange(server, SocketAddr::new(all, port), to)
+        let to = Some(SocketAddr::new(address, called_port));
+        self.exchange(server, SocketAddr::new(all, server_port), to)
     }
 
     /// Returns the client address that the server sees.
     fn exchange(
         &self,
         server: &Namespace,
-        listens: SocketAddr,
-        calls: Option<SocketAddr>,
+        listen_at: SocketAddr,
+        connect_to: Option<SocketAddr>,
     ) -> Result<IpAddr> {
         /// Does not fit into a single packet.
         const BYTES: usize = 100_000;
         // A program that another test is starting may hold the previous listener until exec.
-        let bind = move || match TcpListener::bind(listens) {
+        let bind = move || match TcpListener::bind(listen_at) {
             Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => None,
             result => Some(result),
         };
         let listener = server.inside(move || eventually("free port", bind))?;
         let own = listener.local_addr()?;
-        let to = calls.unwrap_or(own);
+        let to = connect_to.unwrap_or(own);
         let serving = server.spawn(move || {
             let (mut stream, from) = listener.accept()?;
             let mut bytes = vec![0; BYTES];
@@ -105,7 +106,7 @@ impl Namespace {
             Ok(())
         });
         if let Err(error) = called {
-            // Also ends the listener.
+            // A connection of its own ends the thread that waits in `accept`.
             let _ = server.inside(move || TcpStream::connect_timeout(&own, Duration::from_secs(1)));
             return Err(error.into());
         }
@@ -126,13 +127,21 @@ pub(crate) struct Node {
     pub(crate) data_path: Vec<IpAddr>,
     pub(crate) network: Option<NetworkHandle>,
     pub(crate) key: PrivateKey,
-    /// Applies from its next start.
+    /// This option and `firewall` apply from the next start of the node.
     pub(crate) uses_egress_hook: bool,
     pub(crate) firewall: FirewallIntegration,
     pub(crate) dir: PathBuf,
 }
 
-/// Nodes on one physical network.
+/// The address families of the data path between the nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Underlay {
+    Ipv4,
+    Ipv6,
+    DualStack,
+}
+
+/// Nodes on one physical network. Methods take the position of a node or container, from 0.
 pub(crate) struct Lab {
     pub(crate) nodes: Vec<Node>,
     pub(crate) networks: Vec<Arc<NetworkObject>>,
@@ -144,8 +153,8 @@ pub(crate) struct Lab {
 }
 
 impl Lab {
-    /// `underlay` selects the address families of the data path: `4`, `6` or `46`.
-    pub(crate) fn new(nodes: u32, underlay: &str) -> Self {
+    /// Starts this number of nodes.
+    pub(crate) fn new(nodes: u32, underlay: Underlay) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let wire = Network::new().unwrap();
         let mut all = Vec::new();
@@ -154,10 +163,10 @@ impl Lab {
             let namespace = Namespace::new();
             wire.connect(&namespace, "eth0", number).unwrap();
             let mut data_path: Vec<IpAddr> = Vec::new();
-            if underlay.contains('4') {
+            if underlay != Underlay::Ipv6 {
                 data_path.push(Addresses::NODES.address(number).into());
             }
-            if underlay.contains('6') {
+            if underlay != Underlay::Ipv4 {
                 data_path.push(Addresses::NODES.address_v6(number).into());
             }
             all.push(Node {
@@ -189,11 +198,11 @@ impl Lab {
 
     /// Starts the network of a node, like its daemon.
     pub(crate) fn start(&mut self, node: usize) {
-        self.start_with(node, Duration::from_secs(1));
+        self.start_with_pass_period(node, Duration::from_secs(1));
     }
 
     /// Like [`Self::start`], with a different interval between two comparisons with the kernel.
-    pub(crate) fn start_with(&mut self, node: usize, pass_period: Duration) {
+    pub(crate) fn start_with_pass_period(&mut self, node: usize, pass_period: Duration) {
         let node = &mut self.nodes[node];
         let mut options = Options::new(node.dir.clone());
         options.uses_egress_hook = node.uses_egress_hook;
@@ -203,7 +212,7 @@ impl Lab {
         node.network = Some(node.namespace.inside(|| NetworkHandle::open(options)).unwrap());
     }
 
-    /// Stops it immediately, like `kill -9`.
+    /// Stops the network of a node like a daemon that ends: containers keep their links and rules.
     pub(crate) fn stop(&mut self, node: usize) {
         self.nodes[node].network = None;
     }
@@ -213,7 +222,7 @@ impl Lab {
     }
 
     /// Adds an overlay network with these subnets. An IPv4 and an IPv6 subnet in one text share a
-    /// VXLAN identifier.
+    /// VNI. The VNIs of the first network start at 4106, those of the second at 4116.
     pub(crate) fn add_overlay(
         &mut self,
         subnets: &[&str],
@@ -221,11 +230,11 @@ impl Lab {
     ) -> NetworkId {
         let number = self.networks.len() as u32 + 1;
         let mut all = Vec::new();
-        for (at, ranges) in subnets.iter().enumerate() {
+        for (position, ranges) in subnets.iter().enumerate() {
             for range in ranges.split_ascii_whitespace() {
                 let subnet: ipnet::IpNet = range.parse().unwrap();
                 let gateway = subnet.hosts().next().unwrap();
-                all.push(Subnet { subnet, gateway, vni: 4096 + number * 10 + at as u32 });
+                all.push(Subnet { subnet, gateway, vni: 4096 + number * 10 + position as u32 });
             }
         }
         self.add_network(NetworkDriver::Overlay, all, change)
@@ -274,8 +283,8 @@ impl Lab {
         });
     }
 
-    /// Connects another host to the physical network. Returns its address.
-    pub(crate) fn connect(&self, machine: &Namespace, number: u8) -> IpAddr {
+    /// Connects another host to the physical network. Returns its address, which ends in `number`.
+    pub(crate) fn connect_host(&self, machine: &Namespace, number: u8) -> IpAddr {
         self.wire.connect(machine, "eth0", number).unwrap();
         Addresses::NODES.address(number).into()
     }
@@ -321,8 +330,9 @@ impl Lab {
         NetworkInputs::new(node.id, node.data_path.clone(), Arc::new(endpoints))
     }
 
-    /// Runs a task on a node with these network addresses. Returns its container.
-    pub(crate) async fn run(
+    /// Runs a task on a node. Each attachment has its addresses separated by spaces, or none if the
+    /// node allocates them. Returns the position of its container, and its interfaces.
+    pub(crate) async fn run_task(
         &mut self,
         node: usize,
         attachments: &[(NetworkId, &str)],
@@ -360,8 +370,9 @@ impl Lab {
         (self.containers.len() - 1, sandbox)
     }
 
-    pub(crate) fn container(&self, at: usize) -> &Namespace {
-        &self.containers[at].1
+    pub(crate) fn container(&self, position: usize) -> &Namespace {
+        let (_, namespace) = &self.containers[position];
+        namespace
     }
 
     /// Waits until a node has no differences to repair.
@@ -385,7 +396,7 @@ pub(crate) fn request(
     NetworkRequest::new("web.1".to_owned(), attachments, host_ports)
 }
 
-/// Properties of a container's interface, as shown by the `ip` program.
-pub(crate) fn shows(namespace: &Namespace, args: &str, text: &str) -> bool {
+/// Whether the output of `ip` with these arguments contains `text`.
+pub(crate) fn ip_shows(namespace: &Namespace, args: &str, text: &str) -> bool {
     namespace.ip(args).contains(text)
 }

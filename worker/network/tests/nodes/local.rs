@@ -6,12 +6,13 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use test_machine::has_namespaces;
 use types::network::{AddressPool, NetworkAttachment, NetworkDriver, PublishMode, PublishedPort};
 
-use crate::lab::{Lab, Namespace, eventually, request};
+use crate::lab::{Lab, Namespace, Underlay, eventually, request};
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
 }
 
+/// A pool in which 10.5.0.2 is reserved as an auxiliary address.
 fn pool(subnet: &str, range: Option<&str>) -> AddressPool {
     AddressPool {
         subnet: subnet.parse().unwrap(),
@@ -26,14 +27,14 @@ async fn bridge_connects_containers_and_node() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     let bridge = lab.add_network(NetworkDriver::Bridge, vec![], |spec| {
         spec.pools = vec![pool("10.5.0.0/24", None)];
     });
-    let chosen = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.ipv6 = true);
-    let (one, first) = lab.run(0, &[(bridge, "")]).await;
-    let (two, second) = lab.run(0, &[(bridge, "")]).await;
-    let (three, third) = lab.run(0, &[(chosen, "")]).await;
+    let without_pools = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.ipv6 = true);
+    let (one, first) = lab.run_task(0, &[(bridge, "")]).await;
+    let (two, second) = lab.run_task(0, &[(bridge, "")]).await;
+    let (three, third) = lab.run_task(0, &[(without_pools, "")]).await;
     // .1 is the gateway, .2 is reserved.
     assert_eq!(first.own_addresses(), [ip("10.5.0.3")]);
     assert_eq!(second.own_addresses(), [ip("10.5.0.4")]);
@@ -53,12 +54,12 @@ async fn node_with_loopback_address_attaches_containers() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     lab.nodes[0].data_path = vec![ip("127.0.0.1")];
     let bridge = lab.add_network(NetworkDriver::Bridge, vec![], |_| {});
     let overlay = lab.add_overlay(&["10.0.1.0/24"], |_| {});
     for (network, address, mtu) in [(bridge, "", 1500), (overlay, "10.0.1.5/24", 1450)] {
-        let (container, _) = lab.run(0, &[(network, address)]).await;
+        let (container, _) = lab.run_task(0, &[(network, address)]).await;
         lab.settle(0).await;
         let link = lab.container(container).ip("link show eth0");
         assert!(link.contains(&format!("mtu {mtu}")), "{link}");
@@ -70,15 +71,15 @@ async fn outbound_bridge_isolates_containers() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     let one_net = lab.add_overlay(&["10.0.1.0/24"], |_| {});
     let other_net = lab.add_overlay(&["10.0.2.0/24"], |_| {});
-    let (one, sandbox) = lab.run(0, &[(one_net, "10.0.1.5/24")]).await;
-    let (two, other) = lab.run(0, &[(other_net, "10.0.2.5/24")]).await;
-    let out = |sandbox: &swarm_network::Sandbox| sandbox.interfaces[1].ipv4().unwrap();
+    let (one, sandbox) = lab.run_task(0, &[(one_net, "10.0.1.5/24")]).await;
+    let (two, other) = lab.run_task(0, &[(other_net, "10.0.2.5/24")]).await;
+    let outbound_address = |sandbox: &swarm_network::Sandbox| sandbox.interfaces[1].ipv4().unwrap();
     let node = &lab.nodes[0].namespace;
-    node.reaches(lab.container(one), out(&sandbox)).unwrap();
-    let seen = lab.container(one).reaches(lab.container(two), out(&other));
+    node.reaches(lab.container(one), outbound_address(&sandbox)).unwrap();
+    let seen = lab.container(one).reaches(lab.container(two), outbound_address(&other));
     assert!(seen.is_err(), "{seen:?}");
 }
 
@@ -87,13 +88,13 @@ async fn macvlan_is_connected_to_the_physical_network() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, "4");
-    let wire = lab.add_network(NetworkDriver::Macvlan, vec![], |spec| {
+    let mut lab = Lab::new(2, Underlay::Ipv4);
+    let macvlan = lab.add_network(NetworkDriver::Macvlan, vec![], |spec| {
         spec.pools = vec![pool("10.5.0.0/24", Some("10.5.0.16/28"))];
         spec.options.insert("parent".to_owned(), "eth0".to_owned());
     });
-    let (one, first) = lab.run(0, &[(wire, "")]).await;
-    let (two, second) = lab.run(0, &[(wire, "")]).await;
+    let (one, first) = lab.run_task(0, &[(macvlan, "")]).await;
+    let (two, second) = lab.run_task(0, &[(macvlan, "")]).await;
     assert_eq!(first.own_addresses(), [ip("10.5.0.16")]);
     assert_eq!(second.own_addresses(), [ip("10.5.0.17")]);
     lab.container(one).reaches(lab.container(two), ip("10.5.0.17")).unwrap();
@@ -107,18 +108,18 @@ async fn configuration_network_provides_device_and_addresses() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     lab.add_network(NetworkDriver::Macvlan, vec![], |spec| {
         spec.name = "wire-config".to_owned();
         spec.config_only = true;
         spec.pools = vec![pool("10.5.0.0/24", Some("10.5.0.32/28"))];
         spec.options.insert("parent".to_owned(), "eth0".to_owned());
     });
-    let wire = lab.add_network(NetworkDriver::Macvlan, vec![], |spec| {
+    let macvlan = lab.add_network(NetworkDriver::Macvlan, vec![], |spec| {
         spec.config_from = Some("wire-config".to_owned());
     });
-    let (one, first) = lab.run(0, &[(wire, "")]).await;
-    let (two, second) = lab.run(0, &[(wire, "")]).await;
+    let (one, first) = lab.run_task(0, &[(macvlan, "")]).await;
+    let (two, second) = lab.run_task(0, &[(macvlan, "")]).await;
     assert_eq!(first.own_addresses(), [ip("10.5.0.32")]);
     assert_eq!(second.own_addresses(), [ip("10.5.0.33")]);
     lab.container(one).reaches(lab.container(two), ip("10.5.0.33")).unwrap();
@@ -129,7 +130,7 @@ async fn configuration_errors_are_reported() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     let options = |parent: &'static str, mode: &'static str| {
         move |spec: &mut types::network::NetworkSpec| {
             let subnet = if parent.is_empty() { "10.5.0.0/30" } else { "10.5.0.0/24" };
@@ -138,9 +139,9 @@ async fn configuration_errors_are_reported() {
             spec.options.insert("macvlan_mode".to_owned(), mode.to_owned());
         }
     };
-    let absent = lab.add_network(NetworkDriver::Macvlan, vec![], options("eth7", ""));
-    let odd = lab.add_network(NetworkDriver::Macvlan, vec![], options("eth0", "wild"));
-    let none = lab.add_network(NetworkDriver::Macvlan, vec![], |_| {});
+    let missing_parent = lab.add_network(NetworkDriver::Macvlan, vec![], options("eth7", ""));
+    let bad_mode = lab.add_network(NetworkDriver::Macvlan, vec![], options("eth0", "wild"));
+    let no_parent = lab.add_network(NetworkDriver::Macvlan, vec![], |_| {});
     let full = lab.add_network(NetworkDriver::Bridge, vec![], options("", ""));
     lab.update_nodes();
     let container = Namespace::new();
@@ -155,13 +156,13 @@ async fn configuration_errors_are_reported() {
     for (number, id, text) in [
         (
             1,
-            absent,
+            missing_parent,
             "network \"net1\" requires interface \"eth7\", which does not exist on this node",
         ),
-        (2, odd, "invalid macvlan_mode \"wild\" of network \"net2\": valid values are bridge"),
+        (2, bad_mode, "invalid macvlan_mode \"wild\" of network \"net2\": valid values are bridge"),
         (
             3,
-            none,
+            no_parent,
             "network \"net3\" has no parent interface: create it with --opt parent=INTERFACE",
         ),
         (4, types::NetworkId::from_number(9), "is not known to this node yet"),
@@ -183,7 +184,7 @@ async fn ipv6_clients_reach_a_server_that_listens_on_ipv4() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "46");
+    let mut lab = Lab::new(1, Underlay::DualStack);
     let attachment = NetworkAttachment {
         network: lab.add_network(NetworkDriver::Bridge, vec![], |_| {}),
         addresses: vec![],

@@ -7,29 +7,31 @@ use test_machine::{TIMEOUT, has_namespaces};
 
 use crate::encrypted::TunnelProcesses;
 use crate::ingress::{call_nodes, settle, swarm};
-use crate::lab::{Lab, Namespace, eventually, shows};
+use crate::lab::{Lab, Namespace, Underlay, eventually, ip_shows};
 
-/// The MTU of Tailscale. Containers need as much for IPv6, so the packets between nodes are
-/// fragmented.
+/// 1280 bytes are the MTU of Tailscale. Containers need 1280 bytes for IPv6 themselves, so with the
+/// VXLAN headers, the packets between nodes are fragmented.
 #[tokio::test]
 async fn networks_work_over_the_smallest_mtu_of_ipv6() {
     if !has_namespaces() {
         return;
     }
-    for (underlay, encrypted) in [("4", true), ("6", true), ("4", false)] {
+    for (underlay, encrypted) in
+        [(Underlay::Ipv4, true), (Underlay::Ipv6, true), (Underlay::Ipv4, false)]
+    {
         let mut lab = Lab::new(2, underlay);
         for node in &lab.nodes {
             // Without offload, packets have their real size.
             node.namespace.ip("link set eth0 mtu 1280 gso_max_segs 1");
         }
         let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |spec| spec.encrypted = encrypted);
-        let (one, _) = lab.run(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
-        let (two, _) = lab.run(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
+        let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
+        let (two, _) = lab.run_task(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
         let processes = TunnelProcesses::start(&lab);
         processes.connect_tunnels(&lab).await;
         for address in ["10.0.1.6", "fd00:1::6"] {
             let reached = lab.container(one).reaches(lab.container(two), address.parse().unwrap());
-            reached.unwrap_or_else(|error| panic!("{address} {underlay} {encrypted}: {error}"));
+            reached.unwrap_or_else(|error| panic!("{address} {underlay:?} {encrypted}: {error}"));
         }
     }
 }
@@ -41,7 +43,7 @@ async fn published_ports_work_over_the_smallest_mtu_of_ipv6() {
     }
     let (lab, _) = swarm().await;
     let outside = Namespace::new();
-    lab.connect(&outside, 100);
+    lab.connect_host(&outside, 100);
     for mtu in [1280, 1500] {
         let nodes = lab.nodes.iter().map(|node| &node.namespace);
         for machine in nodes.chain([&outside]) {
@@ -50,7 +52,8 @@ async fn published_ports_work_over_the_smallest_mtu_of_ipv6() {
         settle(&lab).await;
         call_nodes(&lab, &outside);
     }
-    assert!(!shows(&lab.nodes[0].namespace, "route show dev sw-in", "mtu"));
+    // Back at 1500 bytes, the route to the ingress network has no limit of its own.
+    assert!(!ip_shows(&lab.nodes[0].namespace, "route show dev sw-in", "mtu"));
 }
 
 #[tokio::test]
@@ -58,7 +61,7 @@ async fn mtu_follows_a_router_between_the_nodes() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, "4");
+    let mut lab = Lab::new(2, Underlay::Ipv4);
     let router = Addresses::NODES.address(HUB);
     let hub = lab.wire.hub();
     hub.set("net/ipv4/ip_forward", "1").unwrap();
@@ -78,20 +81,22 @@ async fn mtu_follows_a_router_between_the_nodes() {
         let namespace = &lab.nodes[node].namespace;
         namespace.ip(&format!("route add {peer} via {router}"));
         lab.stop(node);
-        // No periodic pass helps.
-        lab.start_with(node, TIMEOUT * 10);
+        // With this period, no periodic pass can detect the MTU during the test.
+        lab.start_with_pass_period(node, TIMEOUT * 10);
     }
     let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
-    let (one, _) = lab.run(0, &[(web, "10.0.1.5/24")]).await;
-    let (two, _) = lab.run(1, &[(web, "10.0.1.6/24")]).await;
+    let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
+    let (two, _) = lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
     let await_mtu = |container, mtu: &str| {
-        eventually(mtu, || shows(lab.container(container), "-o link show eth0", mtu).then_some(()));
+        eventually(mtu, || {
+            ip_shows(lab.container(container), "-o link show eth0", mtu).then_some(())
+        });
     };
-    // The probes find it before containers send anything.
+    // The probes find the path MTU before containers send anything. VXLAN takes 50 bytes of it.
     await_mtu(one, "mtu 1400");
     await_mtu(two, "mtu 1400");
 
-    // Any other packet shows a later change.
+    // A later change is detected by any packet that is too large, here one to the discard port.
     limit_path(&lab, 1400);
     let bind = || UdpSocket::bind("0.0.0.0:0").unwrap();
     let socket = lab.nodes[0].namespace.inside(bind);

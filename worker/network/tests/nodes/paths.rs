@@ -7,29 +7,31 @@ use test_machine::has_namespaces;
 use types::network::{GOSSIP_PORT, NetworkDriver};
 
 use crate::firewall::{delivers, second_wire};
-use crate::lab::{Lab, eventually};
+use crate::lab::{Lab, Underlay, eventually};
 
 #[tokio::test]
 async fn bridges_are_closed_to_other_networks_and_machines() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "46");
-    let mut containers = Vec::new();
-    for (internal, connects, count) in [(false, true, 1), (true, true, 1), (false, false, 2)] {
+    let mut lab = Lab::new(1, Underlay::DualStack);
+    let mut sandboxes = Vec::new();
+    for (internal, enable_icc, count) in [(false, true, 1), (true, true, 1), (false, false, 2)] {
         let network = lab.add_network(NetworkDriver::Bridge, vec![], |spec| {
             spec.ipv6 = true;
             spec.internal = internal;
-            spec.options = [(ISOLATION_OPTION.to_owned(), connects.to_string())].into();
+            spec.options = [(ISOLATION_OPTION.to_owned(), enable_icc.to_string())].into();
         });
         for _ in 0..count {
-            containers.push(lab.run(0, &[(network, "")]).await.1);
+            let (_, sandbox) = lab.run_task(0, &[(network, "")]).await;
+            sandboxes.push(sandbox);
         }
     }
     lab.settle(0).await;
     let node = &lab.nodes[0].namespace;
-    // The node is its default gateway.
+    // Another machine, whose default gateway is the node.
     let machine = second_wire(node, 1);
+    // The positions of the containers that the loop above has started.
     let [open, internal, isolated, neighbor] = [0, 1, 2, 3];
     let paths = [
         ("another machine", &machine, open),
@@ -39,7 +41,7 @@ async fn bridges_are_closed_to_other_networks_and_machines() {
     ];
     std::thread::scope(|scope| {
         for ((name, client, server), port) in paths.into_iter().zip(9000..) {
-            let addresses = containers[server].own_addresses();
+            let addresses = sandboxes[server].own_addresses();
             let server = lab.container(server);
             scope.spawn(move || {
                 assert_eq!(addresses.len(), 2);
@@ -58,13 +60,13 @@ async fn named_bridge_is_protected_and_removed_like_others() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "4");
+    let mut lab = Lab::new(1, Underlay::Ipv4);
     let named = lab.add_network(NetworkDriver::Bridge, vec![], |spec| {
         spec.options = [(BRIDGE_NAME_OPTION.to_owned(), "br-own".to_owned())].into();
     });
     let other = lab.add_network(NetworkDriver::Bridge, vec![], |_| {});
-    let (container, sandbox) = lab.run(0, &[(named, "")]).await;
-    let (stranger, _) = lab.run(0, &[(other, "")]).await;
+    let (container, sandbox) = lab.run_task(0, &[(named, "")]).await;
+    let (stranger, _) = lab.run_task(0, &[(other, "")]).await;
     lab.settle(0).await;
     let node = &lab.nodes[0].namespace;
     let container = lab.container(container);

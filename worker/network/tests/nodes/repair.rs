@@ -6,7 +6,7 @@ use std::time::Instant;
 use swarm_network::ChangeKind;
 use test_machine::{TIMEOUT, has_namespaces, short_or_long};
 
-use crate::lab::{Lab, Namespace};
+use crate::lab::{Lab, Namespace, Underlay};
 
 /// A small random number generator, so that every run causes the same damage.
 struct Random(u64);
@@ -32,18 +32,18 @@ fn kernel_entries(node: &Namespace) -> BTreeSet<String> {
         .map(|line| {
             let words: Vec<&str> = line.split_ascii_whitespace().collect();
             let name = words[1].trim_end_matches(':').split('@').next().unwrap();
-            let after = |word: &str| {
+            let value_of = |word: &str| {
                 let at = words.iter().position(|candidate| *candidate == word);
                 at.map_or("-", |at| words[at + 1]).to_owned()
             };
             let is_up = words[2].contains("UP");
             format!(
                 "link {name} up={is_up} mtu={} master={} learning={} neigh_suppress={} id={}",
-                after("mtu"),
-                after("master"),
-                after("learning"),
-                after("neigh_suppress"),
-                after("id")
+                value_of("mtu"),
+                value_of("master"),
+                value_of("learning"),
+                value_of("neigh_suppress"),
+                value_of("id")
             )
         })
         .collect();
@@ -55,12 +55,14 @@ fn kernel_entries(node: &Namespace) -> BTreeSet<String> {
     ];
     for (table, text) in tables {
         let ours = text.lines().filter(|line| line.contains("sw-"));
-        // Created by the kernel: addresses of ports, multicast groups and link-local addresses.
-        let differences = ours.filter(|line| {
-            let own = ["33:33", "01:00:5e", "fe80", " permanent"];
-            table != "fdb" || !own.iter().any(|word| line.contains(word)) || line.contains("dst")
+        // Skips the FDB entries that the kernel creates: for multicast groups and the addresses of
+        // ports. Ours on VXLAN devices are permanent too, but have a `dst`.
+        let configured = ours.filter(|line| {
+            let auto = ["33:33", "01:00:5e", "fe80", " permanent"];
+            table != "fdb" || !auto.iter().any(|word| line.contains(word)) || line.contains("dst")
         });
-        let unnumbered = differences.map(|line| match (table, line.split_once(':')) {
+        // An address line starts with the index of its link, which changes when that is recreated.
+        let unnumbered = configured.map(|line| match (table, line.split_once(':')) {
             ("address", Some((_, rest))) => rest.to_owned(),
             _ => line.to_owned(),
         });
@@ -69,6 +71,7 @@ fn kernel_entries(node: &Namespace) -> BTreeSet<String> {
     lines
 }
 
+/// Makes a random change to the links or entries of the node, and returns its command.
 fn damage(node: &Namespace, random: &mut Random) -> String {
     let fdb = node.run("bridge", "fdb show");
     let entries: Vec<&str> = fdb.lines().filter(|line| line.starts_with("02:42")).collect();
@@ -82,7 +85,7 @@ fn damage(node: &Namespace, random: &mut Random) -> String {
         .filter(|name| name.starts_with("sw-"))
         .collect();
     let link = &links[random.below(links.len())];
-    let what = match random.below(8) {
+    let command = match random.below(8) {
         0 if !entries.is_empty() => {
             let entry = entries[random.below(entries.len())];
             let words: Vec<&str> = entry.split_ascii_whitespace().collect();
@@ -101,9 +104,9 @@ fn damage(node: &Namespace, random: &mut Random) -> String {
         6 => "ip link add sw-foreign type bridge".to_owned(),
         _ => format!("ip neighbour add 10.0.1.77 lladdr 02:42:00:00:00:77 dev {link}"),
     };
-    let (program, args) = what.split_once(' ').unwrap();
+    let (program, args) = command.split_once(' ').unwrap();
     node.run(program, args);
-    what
+    command
 }
 
 #[tokio::test]
@@ -111,12 +114,12 @@ async fn random_damage_is_repaired() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, "4");
+    let mut lab = Lab::new(2, Underlay::Ipv4);
     let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64", "10.0.2.0/24"], |_| {});
     lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
-    let (one, _) = lab.run(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
-    let (two, _) = lab.run(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
-    lab.run(1, &[(web, "10.0.2.6/24")]).await;
+    let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
+    let (two, _) = lab.run_task(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
+    lab.run_task(1, &[(web, "10.0.2.6/24")]).await;
     for node in 0..2 {
         lab.settle(node).await;
     }
@@ -124,16 +127,16 @@ async fn random_damage_is_repaired() {
     assert!(healthy.iter().any(|line| line.contains("10.0.1.6")), "{healthy:#?}");
     let mut random = Random(4);
     for round in 0..short_or_long(8, 25) {
-        let what = damage(&lab.nodes[0].namespace, &mut random);
+        let command = damage(&lab.nodes[0].namespace, &mut random);
         let start = Instant::now();
         loop {
             // The daemon must notice it without a request.
-            let now = kernel_entries(&lab.nodes[0].namespace);
-            if now == healthy {
+            let current = kernel_entries(&lab.nodes[0].namespace);
+            if current == healthy {
                 break;
             }
-            let difference: Vec<_> = now.symmetric_difference(&healthy).collect();
-            assert!(start.elapsed() < TIMEOUT, "round {round}, {what}: {difference:#?}");
+            let difference: Vec<_> = current.symmetric_difference(&healthy).collect();
+            assert!(start.elapsed() < TIMEOUT, "round {round}, {command}: {difference:#?}");
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     }

@@ -12,7 +12,7 @@ use crate::frames::{
     ARP, Capture, ICMPV6, IPV4, IPV6, UDP, arp_reply, ethernet, fragment, mac_option, neighbor,
     packet, send, udp,
 };
-use crate::lab::{Lab, Namespace, eventually};
+use crate::lab::{Lab, Namespace, Underlay, eventually};
 
 /// A container's addresses: 10.0.1.N and fd00:1::N.
 #[derive(Clone, Copy)]
@@ -36,7 +36,7 @@ impl Endpoint {
         format!("{}/24 {}/64", self.ipv4, self.ipv6)
     }
 
-    fn local(self) -> Ipv6Addr {
+    fn link_local(self) -> Ipv6Addr {
         let [a, b, c, d, e, f] = self.mac;
         let interface = [a ^ 2, b, c, 0xff, 0xfe, d, e, f];
         Ipv6Addr::from_bits((0xfe80 << 112) | u128::from(u64::from_be_bytes(interface)))
@@ -47,6 +47,13 @@ impl Endpoint {
 type Named = (&'static str, Vec<u8>);
 
 type Names = BTreeSet<&'static str>;
+
+/// Types of ICMPv6 messages, and of the link-layer address options in them (RFC 4861).
+const SOLICITATION: u8 = 135;
+const ADVERTISEMENT: u8 = 136;
+const REDIRECT: u8 = 137;
+const SOURCE: u8 = 1;
+const TARGET: u8 = 2;
 
 /// Suffix of the frames of this test, followed by their number.
 const MARK: [u8; 4] = [0xa7; 4];
@@ -59,24 +66,27 @@ fn honest(own: Endpoint, to: Endpoint) -> Vec<Named> {
     };
     let datagram = packet(own.ipv4.into(), to.ipv4.into(), UDP, &udp(999, 999));
     let echo = [128, 0, 0, 0, 0, 7, 0, 1];
-    let solicitation = |options: &[&[u8]]| neighbor(135, to.ipv6, options);
-    let advertisement = |options: &[&[u8]]| neighbor(136, own.ipv6, options);
+    let [source, target] = [SOURCE, TARGET].map(|kind| mac_option(kind, own.mac));
+    let solicitation = |options: &[&[u8]]| neighbor(SOLICITATION, to.ipv6, options);
+    let advertisement = |options: &[&[u8]]| neighbor(ADVERTISEMENT, own.ipv6, options);
     vec![
         ("own ARP", frame(ARP, arp_reply(own.mac, own.ipv4, (to.mac, to.ipv4)))),
         ("first fragment", frame(IPV4, fragment(own.ipv4, to.ipv4, 0, &udp(999, 999)))),
         ("last fragment", frame(IPV4, fragment(own.ipv4, to.ipv4, 2, &[7; 8]))),
         ("echo", v6(own.ipv6, ICMPV6, &echo)),
-        ("link-local echo", v6(own.local(), ICMPV6, &echo)),
-        ("own solicitation", v6(own.local(), ICMPV6, &solicitation(&[&mac_option(1, own.mac)]))),
+        ("link-local echo", v6(own.link_local(), ICMPV6, &echo)),
+        ("own solicitation", v6(own.link_local(), ICMPV6, &solicitation(&[&source]))),
         ("bare solicitation", v6(own.ipv6, ICMPV6, &solicitation(&[]))),
-        ("own advertisement", v6(own.ipv6, ICMPV6, &advertisement(&[&mac_option(2, own.mac)]))),
+        ("own advertisement", v6(own.ipv6, ICMPV6, &advertisement(&[&target]))),
         ("bare advertisement", v6(own.ipv6, ICMPV6, &advertisement(&[]))),
         ("own IPv6", v6(own.ipv6, UDP, &udp(999, 999))),
         ("own IPv4", frame(IPV4, datagram)),
     ]
 }
 
-/// IPv4 and ARP frames with the addresses of `other`, and frames that containers never need.
+/// IPv4 and ARP frames with the addresses of `other`, and frames that containers never need. In the
+/// names, "for" claims its IP address, "to" points to its MAC address, "of" uses its addresses in
+/// the packet, and "as" also in the Ethernet header.
 fn attacks_v4(own: Endpoint, other: Endpoint, to: Endpoint) -> Vec<Named> {
     let frame = |from: Mac, kind, content: Vec<u8>| ethernet(to.mac, from, kind, &content);
     let datagram =
@@ -116,34 +126,35 @@ fn attacks_v6(own: Endpoint, other: Endpoint, to: Endpoint) -> Vec<Named> {
         ethernet(to.mac, own.mac, IPV6, &packet)
     };
     let icmp = |from, content: Vec<u8>| v6(from, ICMPV6, &content);
-    let mine = mac_option(2, own.mac);
-    let theirs = mac_option(2, other.mac);
-    let spoofed_arp = neighbor(136, other.ipv6, &[&mine]);
+    let mine = mac_option(TARGET, own.mac);
+    let theirs = mac_option(TARGET, other.mac);
+    let spoofed = neighbor(ADVERTISEMENT, other.ipv6, &[&mine]);
     // An unknown option, followed by the relevant one.
-    let hidden = neighbor(136, own.ipv6, &[&[200, 1, 0, 0, 0, 0, 0, 0], &theirs]);
-    // Extension headers: destination options, and a single fragment that contains the whole packet.
-    let behind = |kind, header: [u8; 8]| v6(own.ipv6, kind, &[&header[..], &spoofed_arp].concat());
-    let solicits = mac_option(1, other.mac);
+    let hidden = neighbor(ADVERTISEMENT, own.ipv6, &[&[200, 1, 0, 0, 0, 0, 0, 0], &theirs]);
+    // Behind an extension header: destination options (60), hop-by-hop options (0), or the header
+    // of a single fragment that contains the whole packet (44).
+    let behind = |kind, header: [u8; 8]| v6(own.ipv6, kind, &[&header[..], &spoofed].concat());
+    let source = mac_option(SOURCE, other.mac);
     vec![
-        ("advertisement for other", icmp(own.ipv6, spoofed_arp.clone())),
-        ("advertisement of other", icmp(other.ipv6, spoofed_arp.clone())),
-        ("advertisement to other", icmp(own.ipv6, neighbor(136, own.ipv6, &[&theirs]))),
+        ("advertisement for other", icmp(own.ipv6, spoofed.clone())),
+        ("advertisement of other", icmp(other.ipv6, spoofed.clone())),
+        ("advertisement to other", icmp(own.ipv6, neighbor(ADVERTISEMENT, own.ipv6, &[&theirs]))),
         ("hidden option", icmp(own.ipv6, hidden)),
         ("behind options", behind(60, [ICMPV6, 0, 1, 4, 0, 0, 0, 0])),
         ("behind hop options", behind(0, [ICMPV6, 0, 1, 4, 0, 0, 0, 0])),
         ("in a fragment", behind(44, [ICMPV6, 0, 0, 1, 0, 0, 0, 7])),
-        ("solicitation of other", icmp(other.ipv6, neighbor(135, to.ipv6, &[]))),
-        ("solicitation to other", icmp(own.ipv6, neighbor(135, to.ipv6, &[&solicits]))),
-        ("router", icmp(own.local(), vec![134, 0, 0, 0, 64, 0, 7, 8, 0, 0, 0, 0, 0, 0, 0, 0])),
-        ("redirect", icmp(own.local(), neighbor(137, own.ipv6, &[&[0; 16]]))),
+        ("solicitation of other", icmp(other.ipv6, neighbor(SOLICITATION, to.ipv6, &[]))),
+        ("solicitation to other", icmp(own.ipv6, neighbor(SOLICITATION, to.ipv6, &[&source]))),
+        ("router", icmp(own.link_local(), vec![134, 0, 0, 0, 64, 0, 7, 8, 0, 0, 0, 0, 0, 0, 0, 0])),
+        ("redirect", icmp(own.link_local(), neighbor(REDIRECT, own.ipv6, &[&[0; 16]]))),
         ("IPv6 of other", v6(other.ipv6, UDP, &udp(999, 999))),
-        ("DHCPv6 server", v6(own.local(), UDP, &udp(547, 546))),
+        ("DHCPv6 server", v6(own.link_local(), UDP, &udp(547, 546))),
     ]
 }
 
 /// Sends frames from the first container to another, and returns those that arrive. Waits for the
 /// expected ones.
-fn arriving(lab: &Lab, to: usize, frames: &[Named], should: &Names) -> Names {
+fn arriving(lab: &Lab, to: usize, frames: &[Named], expected: &Names) -> Names {
     let capture = Capture::start(lab.container(to));
     // The frames are distinguished by the bytes that follow the packet.
     let numbered = (0_u32..).zip(frames).map(|(number, (_, frame))| {
@@ -154,7 +165,7 @@ fn arriving(lab: &Lab, to: usize, frames: &[Named], should: &Names) -> Names {
     send(lab.container(0), "eth0", numbered.collect());
     let mut seen = BTreeSet::new();
     let start = Instant::now();
-    while !seen.is_superset(should) && start.elapsed() < TIMEOUT {
+    while !seen.is_superset(expected) && start.elapsed() < TIMEOUT {
         let Some(frame) = capture.next() else {
             std::thread::yield_now();
             continue;
@@ -193,8 +204,8 @@ fn disable_bridge_netfilter() {
 
 /// Attacks a container of the same node and one behind a tunnel, with the addresses of their
 /// neighbors.
-async fn check(is_encrypted: bool, is_internal: bool) {
-    let mut lab = Lab::new(2, "4");
+async fn check_spoofing(is_encrypted: bool, is_internal: bool) {
+    let mut lab = Lab::new(2, Underlay::Ipv4);
     for node in &lab.nodes {
         node.namespace.inside(disable_bridge_netfilter);
     }
@@ -202,10 +213,10 @@ async fn check(is_encrypted: bool, is_internal: bool) {
         spec.encrypted = is_encrypted;
         spec.internal = is_internal;
     });
-    let [own, near, by_near, far, by_far] = [5, 6, 7, 8, 9].map(Endpoint::new);
-    let neighbors = [(0, own), (0, near), (0, by_near), (1, far), (1, by_far)];
-    for (node, station) in neighbors {
-        lab.run(node, &[(network, &station.addresses())]).await;
+    let [own, near, beside_near, far, beside_far] = [5, 6, 7, 8, 9].map(Endpoint::new);
+    let neighbors = [(0, own), (0, near), (0, beside_near), (1, far), (1, beside_far)];
+    for (node, endpoint) in neighbors {
+        lab.run_task(node, &[(network, &endpoint.addresses())]).await;
     }
     let processes = is_encrypted.then(|| TunnelProcesses::start(&lab));
     if let Some(processes) = &processes {
@@ -219,8 +230,8 @@ async fn check(is_encrypted: bool, is_internal: bool) {
         let attacks = [attacks_v4(own, other, to), attacks_v6(own, other, to)].concat();
         [attacks, honest(own, to)].concat()
     };
-    let to_near = frames(near, by_near);
-    let to_far = frames(far, by_far);
+    let to_near = frames(near, beside_near);
+    let to_far = frames(far, beside_far);
     let honest = names(&honest(own, near));
     assert_eq!(arriving(&lab, 1, &to_near, &honest), honest);
     assert_eq!(arriving(&lab, 3, &to_far, &honest), honest);
@@ -231,8 +242,8 @@ async fn check(is_encrypted: bool, is_internal: bool) {
     assert_eq!(arriving(&lab, 1, &to_near, &all), all);
     assert_eq!(arriving(&lab, 3, &to_far, &honest), honest);
 
-    // Without the rules on the other node, only encryption reveals which MAC addresses belong to
-    // it.
+    // Without the rules on both nodes, all frames arrive, except that the tunnel of an encrypted
+    // network still drops frames with the source MAC address of another node's container.
     unguard(&mut lab, 1);
     let mut passing = all;
     if is_encrypted {
@@ -247,20 +258,20 @@ async fn containers_send_only_from_their_own_addresses() {
         return;
     }
     for (is_encrypted, is_internal) in [(false, false), (false, true), (true, false)] {
-        check(is_encrypted, is_internal).await;
+        check_spoofing(is_encrypted, is_internal).await;
     }
 }
 
-/// Through the node's default route with the address of another host. Only IPv6 packets are routed
-/// without a checksum.
+/// A container sends through the node with the source address of another host. The test uses IPv6,
+/// because its hand-made IPv4 packets lack the checksum that routing requires.
 #[tokio::test]
 async fn forged_packets_do_not_leave_the_node() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, "46");
+    let mut lab = Lab::new(1, Underlay::DualStack);
     let network = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.ipv6 = true);
-    let (_, sandbox) = lab.run(0, &[(network, "")]).await;
+    let (_, sandbox) = lab.run_task(0, &[(network, "")]).await;
     lab.settle(0).await;
     let Some(IpAddr::V6(own)) = sandbox.interfaces[0].ipv6() else { panic!("{sandbox:?}") };
     let Some(IpAddr::V6(machine)) = lab.nodes[0].data_path.last().copied() else {
@@ -268,7 +279,7 @@ async fn forged_packets_do_not_leave_the_node() {
     };
     // The next hop, as a permanent neighbor entry.
     let outside = Namespace::new();
-    lab.connect(&outside, 100);
+    lab.connect_host(&outside, 100);
     let to = Ipv6Addr::from_bits(machine.to_bits() + 99);
     let mac = "02:00:00:00:00:64";
     outside.ip(&format!("link set eth0 address {mac}"));
@@ -279,6 +290,7 @@ async fn forged_packets_do_not_leave_the_node() {
         let datagram = packet(from.into(), to.into(), UDP, &udp(999, port));
         ethernet(node_mac(1), sandbox.interfaces[0].mac, IPV6, &datagram)
     };
+    // Returns the destination ports that arrive: 1 for the forged packet, 2 for the honest one.
     let arriving = |lab: &Lab| {
         let capture = Capture::start(&outside);
         let frames = vec![frame(forged, 1), frame(own, 2)];
@@ -286,6 +298,7 @@ async fn forged_packets_do_not_leave_the_node() {
         let mut seen = BTreeSet::new();
         eventually("datagram", || {
             let frame = capture.next()?;
+            // The offsets are those of the Ethernet type, the next header and the UDP port.
             let is_datagram = frame[12..14] == IPV6 && frame[20] == UDP;
             let port = is_datagram.then(|| u16::from_be_bytes([frame[56], frame[57]]))?;
             seen.insert(port);

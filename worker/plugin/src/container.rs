@@ -27,7 +27,7 @@ const STOP_GRACE: Duration = Duration::from_secs(10);
 const LINES_MAX: usize = 3;
 const LINE_LEN_MAX: usize = 300;
 
-/// The containers of all plugins. Opens the runtime for the first one.
+/// The containers of all plugins. The runtime is only opened when a plugin first needs it.
 pub(crate) struct Containers {
     pub(crate) dirs: Directories,
     options: RuntimeOptions,
@@ -63,7 +63,7 @@ impl Containers {
     /// # Errors
     /// The reason, in which the output of the plugin is escaped.
     pub(crate) async fn start(&self, record: &Record) -> Result<Container, String> {
-        let began = Timestamp::now();
+        let started_at = Timestamp::now();
         let container =
             self.launch(record).await.map_err(|reason| escape::value(&reason).into_owned())?;
         let socket = self.socket(record);
@@ -72,53 +72,53 @@ impl Containers {
                 tokio::time::sleep(CONNECT_PAUSE).await;
             }
         };
-        let limit = match record.timeout_seconds {
+        let timeout = match record.timeout_seconds {
             0 => TIMEOUT_DEFAULT,
             seconds => Duration::from_secs(seconds.into()),
         };
         tokio::select! {
             () = connected => return Ok(container),
-            reason = ended(&container, began) => return Err(reason),
-            () = tokio::time::sleep(limit) => {}
+            reason = wait_for_exit(&container, started_at) => return Err(reason),
+            () = tokio::time::sleep(timeout) => {}
         }
-        // The next attempt finds a container that still runs.
+        // Errors are ignored: if the container still runs, the next start adopts it.
         drop(container.kill().await);
         drop(container.wait().await);
         let name = &record.plugin.config.interface.socket;
-        let seconds = limit.as_secs();
-        let output = last_output(&container, began).await;
+        let seconds = timeout.as_secs();
+        let output = last_output(&container, started_at).await;
         Err(format!("it did not open its socket {name} within {seconds} s{output}"))
     }
 
     async fn launch(&self, record: &Record) -> Result<Container, String> {
-        let text = |error: runtime::Error| match error.fault() {
+        let describe = |error: runtime::Error| match error.fault() {
             Some(fault) => fault.to_string(),
             None => chain(&error),
         };
-        let earlier = self.find(record).await.map_err(text)?;
-        if let Some(container) = &earlier {
-            match container.phase().await.map_err(text)? {
+        let existing = self.find(record).await.map_err(describe)?;
+        if let Some(container) = &existing {
+            match container.phase().await.map_err(describe)? {
                 Phase::Running => return Ok(container.clone()),
                 // An earlier daemon has stopped during the start.
                 Phase::Created => {
-                    container.start().await.map_err(text)?;
+                    container.start().await.map_err(describe)?;
                     return Ok(container.clone());
                 }
                 Phase::Exited => {}
             }
         }
         let dirs = self.dirs.clone();
-        let planned = record.clone();
+        let owned_record = record.clone();
         let socket = self.socket(record);
-        let spec = blocking(move || prepare(&planned, &dirs, socket)).await?;
-        let runtime = self.runtime().await.map_err(text)?;
+        let spec = blocking(move || prepare(&owned_record, &dirs, socket)).await?;
+        let runtime = self.runtime().await.map_err(describe)?;
         let id = &record.plugin.id;
-        let container = match earlier {
+        let container = match existing {
             Some(_) => runtime.restart(id, &spec, ContainerSecrets::default()).await,
             None => runtime.create(id, &spec).await,
         };
-        let container = container.map_err(text)?;
-        container.start().await.map_err(text)?;
+        let container = container.map_err(describe)?;
+        container.start().await.map_err(describe)?;
         Ok(container)
     }
 
@@ -144,19 +144,19 @@ impl Containers {
     }
 }
 
-/// Some plugins keep their state in a directory that only Docker creates. They get `own` instead,
-/// unless that directory has existed at their first start.
+/// Redirects bind mounts from `/var/lib/docker/plugins`, which only Docker creates, to
+/// `state_dir`. An existing source is kept, unless an earlier start has already redirected it.
 fn replace_docker_dir(
     spec: &mut RuntimeSpec,
-    own: &std::path::Path,
+    state_dir: &std::path::Path,
 ) -> Result<(), files::FileError> {
     for mount in &mut spec.mounts {
         if let runtime::spec::MountSource::Bind { path, .. } = &mut mount.source
             && let Ok(rest) = path.strip_prefix("/var/lib/docker/plugins")
             && !rest.iter().any(|part| part == "..")
-            && (own.join(rest).exists() || !path.exists())
+            && (state_dir.join(rest).exists() || !path.exists())
         {
-            *path = own.join(rest);
+            *path = state_dir.join(rest);
             files::create_private_dir(path).map_err(failed_to("create", path.as_path()))?;
         }
     }
@@ -165,13 +165,13 @@ fn replace_docker_dir(
 
 /// Prepares the node for the container of a plugin, and plans it. Blocks.
 fn prepare(record: &Record, dirs: &Directories, socket: PathBuf) -> Result<RuntimeSpec, String> {
-    let hostname = rustix::system::uname();
-    let mut spec = spec::plan(record, dirs, hostname.nodename().to_string_lossy().into());
+    let uname = rustix::system::uname();
+    let mut spec = spec::plan(record, dirs, uname.nodename().to_string_lossy().into());
     let devices = record.plugin.settings.devices.iter();
     for path in devices.filter_map(|device| device.path.as_ref().filter(|path| !path.is_empty())) {
         containers::share_device(&mut spec, path)?;
     }
-    replace_docker_dir(&mut spec, &dirs.of(&record.plugin.id).join("state"))
+    replace_docker_dir(&mut spec, &dirs.plugin_dir(&record.plugin.id).join("state"))
         .map_err(|error| chain(&error))?;
     let sockets = dirs.sockets(&record.plugin.id);
     files::create_private_dir(&sockets)
@@ -183,7 +183,7 @@ fn prepare(record: &Record, dirs: &Directories, socket: PathBuf) -> Result<Runti
 }
 
 /// Waits for the exit of a plugin, and describes it with the output after `since`.
-pub(crate) async fn ended(container: &Container, since: Timestamp) -> String {
+pub(crate) async fn wait_for_exit(container: &Container, since: Timestamp) -> String {
     let reason = match container.wait().await {
         Ok(status) => match status.error {
             Some(error) => error.to_string(),
@@ -195,7 +195,7 @@ pub(crate) async fn ended(container: &Container, since: Timestamp) -> String {
     format!("{}{output}", escape::value(&reason))
 }
 
-/// The last lines of a plugin, for the end of an error.
+/// The last lines of a plugin's output as a suffix for an error: `: LINE; LINE`, or nothing.
 async fn last_output(container: &Container, since: Timestamp) -> String {
     let dir = container.log_dir();
     blocking(move || {

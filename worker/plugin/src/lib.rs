@@ -8,9 +8,9 @@
 //! tmp/                       plugins that are being installed or removed; emptied at startup
 //! ```
 //!
-//! A plugin appears and disappears by renaming its directory. The plugins have their own runtime,
-//! so that no list or prune of containers includes them, and their own layers for the same reason.
-//! The store of volumes knows the state of each, and lets requests wait while it starts.
+//! A plugin appears and disappears by renaming its directory. The plugins have their own runtime
+//! and layers, so that commands that list or prune containers and images do not see them. The
+//! volume store knows the state of each plugin, and lets requests wait while the plugin starts.
 //!
 //! | spawned task | ends |
 //! |---|---|

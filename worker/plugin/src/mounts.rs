@@ -1,5 +1,5 @@
-//! The mount of the node through which the mounts of a plugin reach containers. All functions
-//! block.
+//! The shared mount on the node through which the volumes that a plugin mounts propagate to
+//! containers. All functions block.
 
 use std::ffi::OsString;
 use std::fs::Permissions;
@@ -13,23 +13,23 @@ use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_chang
 
 const MOUNT_LIST: &str = "/proc/self/mounts";
 
-/// Makes `dir` a shared mount for a plugin that does not run. Mounts of its last run remain, except
-/// those whose FUSE server has ended with it: the plugin could not mount there again.
+/// Makes `dir` a shared mount before a plugin starts. Mounts of its last run remain, except FUSE
+/// mounts: their server has ended with the plugin, and they would prevent new mounts there.
 pub(crate) fn share(dir: &Path) -> Result<(), FileError> {
-    let found = below(dir)?;
-    let is_dead = |kind: &str| matches!(kind.split('.').next(), Some("fuse" | "fuseblk"));
-    for (path, _) in found.iter().filter(|(path, kind)| path != dir && is_dead(kind)) {
+    let mounts = mounts_below(dir)?;
+    let is_fuse = |fs_type: &str| matches!(fs_type.split('.').next(), Some("fuse" | "fuseblk"));
+    for (path, _) in mounts.iter().filter(|(path, fs_type)| path != dir && is_fuse(fs_type)) {
         detach(path);
     }
     let share = || -> io::Result<()> {
-        if !found.iter().any(|(path, _)| path == dir) {
+        if !mounts.iter().any(|(path, _)| path == dir) {
             if !dir.exists() {
                 std::fs::create_dir(dir)?;
                 // The daemon's umask permits only root.
                 std::fs::set_permissions(dir, Permissions::from_mode(0o755))?;
             }
             mount_bind(dir, dir)?;
-            // As a peer of its parent, it would repeat each mount in the directory that it covers.
+            // Leaves the parent's peer group, or each mount would also appear in the covered `dir`.
             mount_change(dir, MountPropagationFlags::PRIVATE)?;
         }
         Ok(mount_change(dir, MountPropagationFlags::SHARED)?)
@@ -39,15 +39,15 @@ pub(crate) fn share(dir: &Path) -> Result<(), FileError> {
 
 /// Detaches everything at and below `dir`. Containers keep their own mounts.
 pub(crate) fn detach_all(dir: &Path) -> Result<(), FileError> {
-    let mut found = below(dir)?;
-    while let Some((top, _)) = found.last() {
-        detach(top);
-        let left = below(dir)?;
-        if left.len() >= found.len() {
+    let mut mounts = mounts_below(dir)?;
+    while let Some((outermost, _)) = mounts.last() {
+        detach(outermost);
+        let remaining = mounts_below(dir)?;
+        if remaining.len() >= mounts.len() {
             let problem = io::Error::other("it is still mounted");
-            return Err(failed_to("unmount", top)(problem));
+            return Err(failed_to("unmount", outermost)(problem));
         }
-        found = left;
+        mounts = remaining;
     }
     Ok(())
 }
@@ -59,19 +59,19 @@ fn detach(path: &Path) {
 }
 
 /// The mounts at and below `dir` with their types, the inner ones first.
-fn below(dir: &Path) -> Result<Vec<(PathBuf, String)>, FileError> {
+fn mounts_below(dir: &Path) -> Result<Vec<(PathBuf, String)>, FileError> {
     let list = std::fs::read(MOUNT_LIST).map_err(failed_to("read", Path::new(MOUNT_LIST)))?;
-    Ok(select(&list, dir))
+    Ok(parse_mounts_below(&list, dir))
 }
 
-fn select(list: &[u8], dir: &Path) -> Vec<(PathBuf, String)> {
+fn parse_mounts_below(list: &[u8], dir: &Path) -> Vec<(PathBuf, String)> {
     let mut mounts: Vec<_> = list
         .split(|byte| *byte == b'\n')
         .filter_map(|line| {
             let mut fields = line.split(|byte| *byte == b' ').skip(1);
             let path = unescape(fields.next()?);
-            let kind = fields.next()?;
-            Some((path, String::from_utf8_lossy(kind).into_owned()))
+            let fs_type = fields.next()?;
+            Some((path, String::from_utf8_lossy(fs_type).into_owned()))
         })
         .filter(|(path, _)| path.starts_with(dir))
         .collect();
@@ -79,7 +79,7 @@ fn select(list: &[u8], dir: &Path) -> Vec<(PathBuf, String)> {
     mounts
 }
 
-/// The kernel writes white space and backslashes as three octal digits.
+/// Decodes a path in which the kernel has escaped white space and backslashes in octal (`\040`).
 fn unescape(field: &[u8]) -> PathBuf {
     let mut parts = field.split(|byte| *byte == b'\\');
     let mut path = parts.next().unwrap_or_default().to_vec();
@@ -100,7 +100,7 @@ mod tests {
         let list = b"/dev/a / ext4 rw 0 0\n/dev/a /a\\040b ext4 rw 0 0\n\
                      x: /a\\040b/c\\134d fuse.rclone rw 0 0\nx /a\\040bc tmpfs rw 0 0\n";
         let expected = [("/a b/c\\d", "fuse.rclone"), ("/a b", "ext4")]
-            .map(|(path, kind)| (PathBuf::from(path), kind.to_owned()));
-        assert_eq!(select(list, Path::new("/a b")), expected);
+            .map(|(path, fs_type)| (PathBuf::from(path), fs_type.to_owned()));
+        assert_eq!(parse_mounts_below(list, Path::new("/a b")), expected);
     }
 }

@@ -39,16 +39,15 @@ pub struct Options {
 pub struct NewPlugin {
     /// Its name in the registry.
     pub remote: String,
-    /// Its name on this node; empty for the same.
+    /// Its name on this node; if empty, the name in the registry is used.
     pub alias: String,
     pub credentials: Option<Credentials>,
     /// Must include all privileges of the plugin, which can have changed since the user saw them.
     pub granted: Vec<Privilege>,
-    /// `KEY=VALUE`
+    /// Changes of its default settings, each as `KEY=VALUE`.
     pub settings: Vec<String>,
 }
 
-/// The result of an installation.
 pub struct Installed {
     pub name: String,
     /// The digest under which the registry knows it.
@@ -68,7 +67,7 @@ struct Shared {
     volumes: VolumeStore,
     tasks: Arc<TaskGroup>,
     handles: Mutex<Vec<Handle>>,
-    /// Locked from the last check of a name until its plugin exists.
+    /// Held while a name is checked and taken, so that two installations cannot get the same name.
     installing: Mutex<()>,
 }
 
@@ -77,7 +76,7 @@ impl Plugins {
     pub fn open(options: Options, tasks: &Arc<TaskGroup>) -> Result<Self, Error> {
         let dirs = Directories::open(&options.dir, options.run_dir)?;
         let records = dirs.read()?;
-        // Mounts for the node require its user namespace, and labels would forbid them.
+        // Plugins mount volumes for the node, which user namespaces and SELinux would both prevent.
         let runtime = RuntimeOptions {
             shim: options.shim,
             state_dir: dirs.containers(),
@@ -138,7 +137,7 @@ impl Plugins {
         all.pop().ok_or_else(|| Error::Unknown(key.to_owned()))
     }
 
-    /// All plugins by name.
+    /// All plugins, sorted by name.
     pub fn list(&self) -> Vec<Plugin> {
         let mut all: Vec<Plugin> = self.all().into_iter().map(|(plugin, _)| plugin).collect();
         all.sort_by(|a, b| a.name.cmp(&b.name));
@@ -146,7 +145,7 @@ impl Plugins {
     }
 
     pub fn get(&self, key: &str) -> Result<Plugin, Error> {
-        Ok(self.find(key)?.0)
+        self.find(key).map(|(plugin, _)| plugin)
     }
 
     /// The privileges that a plugin in a registry needs.
@@ -155,11 +154,11 @@ impl Plugins {
         remote: &str,
         credentials: Option<&Credentials>,
     ) -> Result<Vec<Privilege>, Error> {
-        let (_, config) = self.describe(&reference(remote)?, credentials).await?;
+        let (_, config) = self.fetch_config(&parse_reference(remote)?, credentials).await?;
         Ok(config.privileges())
     }
 
-    async fn describe(
+    async fn fetch_config(
         &self,
         remote: &Reference,
         credentials: Option<&Credentials>,
@@ -172,11 +171,11 @@ impl Plugins {
 
     /// Downloads a plugin, which is disabled afterwards. Nothing remains after an error.
     pub async fn install(&self, new: NewPlugin) -> Result<Installed, Error> {
-        let remote = reference(&new.remote)?;
+        let remote = parse_reference(&new.remote)?;
         let credentials = new.credentials.as_ref();
-        let name = name(&remote, &new.alias)?;
+        let name = local_name(&remote, &new.alias)?;
         self.check_unused(&name)?;
-        let (found, config) = self.describe(&remote, credentials).await?;
+        let (found, config) = self.fetch_config(&remote, credentials).await?;
         let mut required = config.privileges().into_iter();
         if let Some(Privilege { name, value, .. }) =
             required.find(|privilege| !privilege.is_among(&new.granted))
@@ -196,7 +195,7 @@ impl Plugins {
         };
         let dirs = self.shared.containers.dirs.clone();
         let id = plugin.id.clone();
-        let dir = blocking(move || dirs.begin(&id).map(RemoveOnDrop::new)).await?;
+        let dir = blocking(move || dirs.create_temporary(&id).map(RemoveOnDrop::new)).await?;
         let puller = &self.shared.puller;
         let layers = Box::pin(puller.unpack_plugin(&found, credentials, dir.path())).await;
         let this = self.clone();
@@ -213,7 +212,7 @@ impl Plugins {
     /// Adds a plugin that is in its temporary directory. Blocks.
     fn add(&self, record: Record) -> Result<(), Error> {
         let dirs = &self.shared.containers.dirs;
-        dirs.complete(&record)?;
+        dirs.write_temporary(&record)?;
         let _installing = self.shared.installing.lock();
         self.check_unused(&record.plugin.name)?;
         dirs.commit(&record.plugin.id)?;
@@ -260,16 +259,16 @@ impl Plugins {
     }
 }
 
-fn reference(text: &str) -> Result<Reference, Error> {
+fn parse_reference(text: &str) -> Result<Reference, Error> {
     let invalid = |error| Error::Invalid(format!("{text:?} is not a plugin name: {error}"));
     text.parse().map(Reference::with_default_tag).map_err(invalid)
 }
 
 /// The name of a new plugin, which has a tag and no digest.
-fn name(remote: &Reference, alias: &str) -> Result<String, Error> {
+fn local_name(remote: &Reference, alias: &str) -> Result<String, Error> {
     let name = match alias {
         "" => remote.clone().without_digest().with_default_tag(),
-        alias => reference(alias)?,
+        alias => parse_reference(alias)?,
     };
     let problem = if name.digest().is_some() {
         "it must not have a digest"
@@ -302,7 +301,7 @@ mod tests {
             ("team/nas", "local", None),
             ("team/nas", "../nas", None),
         ] {
-            let name = name(&reference(remote).unwrap(), alias).ok();
+            let name = local_name(&parse_reference(remote).unwrap(), alias).ok();
             assert_eq!(name.as_deref(), expected, "{remote} {alias}");
         }
     }

@@ -50,7 +50,7 @@ impl Record {
 /// The directories of all plugins.
 #[derive(Clone, Debug)]
 pub(crate) struct Directories {
-    /// Without links, like the paths of mounts.
+    /// Has no symbolic links, so that it can be compared with the paths in `/proc/self/mounts`.
     root: PathBuf,
     run_dir: PathBuf,
 }
@@ -63,7 +63,7 @@ impl Directories {
         let name = root.file_name();
         let parent = parent.canonicalize().map_err(failed_to("open", parent))?;
         let root = parent.join(name.unwrap_or_default());
-        remove(&root.join("tmp"));
+        remove_or_warn(&root.join("tmp"));
         Ok(Self { root, run_dir })
     }
 
@@ -95,13 +95,13 @@ impl Directories {
         self.root.join("containers")
     }
 
-    pub(crate) fn of(&self, id: &str) -> PathBuf {
+    pub(crate) fn plugin_dir(&self, id: &str) -> PathBuf {
         self.installed().join(id)
     }
 
     /// The `PropagatedMount` of a plugin.
     pub(crate) fn mounts(&self, id: &str) -> PathBuf {
-        self.of(id).join("mounts")
+        self.plugin_dir(id).join("mounts")
     }
 
     /// The directory with the socket of a plugin.
@@ -114,8 +114,7 @@ impl Directories {
         self.root.join("tmp").join(id)
     }
 
-    /// Creates the temporary directory of a plugin.
-    pub(crate) fn begin(&self, id: &str) -> Result<PathBuf, FileError> {
+    pub(crate) fn create_temporary(&self, id: &str) -> Result<PathBuf, FileError> {
         let dir = self.temporary(id);
         for dir in [&dir, &self.installed()] {
             files::create_private_dir(dir).map_err(failed_to("create", dir))?;
@@ -123,36 +122,36 @@ impl Directories {
         Ok(dir)
     }
 
-    /// Completes the temporary directory of a plugin, and writes all of its files to disk.
-    pub(crate) fn complete(&self, record: &Record) -> Result<(), FileError> {
+    /// Writes the record to the temporary directory of its plugin, and syncs all files to disk.
+    pub(crate) fn write_temporary(&self, record: &Record) -> Result<(), FileError> {
         let dir = self.temporary(&record.plugin.id);
         record.write(&dir)?;
         let sync = || -> io::Result<()> { Ok(rustix::fs::syncfs(File::open(&dir)?)?) };
         sync().map_err(failed_to("write", &dir))
     }
 
-    /// Installs a complete plugin.
+    /// Installs a plugin atomically, by renaming its temporary directory.
     pub(crate) fn commit(&self, id: &str) -> Result<(), FileError> {
-        self.rename(&self.temporary(id), &self.of(id))
+        self.rename(&self.temporary(id), &self.plugin_dir(id))
     }
 
     pub(crate) fn save(&self, record: &Record) -> Result<(), FileError> {
-        record.write(&self.of(&record.plugin.id))
+        record.write(&self.plugin_dir(&record.plugin.id))
     }
 
     /// Removes the files of a plugin that does not run, but never those of a mounted volume.
     pub(crate) fn remove(&self, id: &str) -> Result<(), FileError> {
-        mounts::detach_all(&self.of(id))?;
-        let trash = self.begin(id)?;
-        self.rename(&self.of(id), &trash)?;
-        remove(&trash);
-        remove(&self.sockets(id));
+        mounts::detach_all(&self.plugin_dir(id))?;
+        let trash = self.create_temporary(id)?;
+        self.rename(&self.plugin_dir(id), &trash)?;
+        remove_or_warn(&trash);
+        remove_or_warn(&self.sockets(id));
         Ok(())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), FileError> {
         fs::rename(from, to).map_err(failed_to("move", from))?;
-        // The change is visible, so the caller must continue with it.
+        // The rename has already taken effect, so a failed sync must not fail the operation.
         if let Err(error) = files::sync_dir(&self.installed()) {
             tracing::warn!(%error, "failed to write the list of plugins to disk");
         }
@@ -160,7 +159,7 @@ impl Directories {
     }
 }
 
-fn remove(dir: &Path) {
+fn remove_or_warn(dir: &Path) {
     if let Err(error) = files::remove_tree(dir) {
         tracing::warn!(dir = %dir.display(), %error, "failed to remove files of a plugin");
     }
@@ -170,7 +169,7 @@ fn remove(dir: &Path) {
 mod tests {
     use super::*;
 
-    /// It must stay readable.
+    /// A record in the first format, which later versions must still read.
     const FIRST_FORMAT: &str = r#"{"version": 1, "layers": ["layer-0"], "timeout_seconds": 5,
         "plugin": {"Id": "a", "Name": "nas:1", "Enabled": true, "Settings": {"Env": ["A=1"]},
             "Config": {"Interface": {"Socket": "nas.sock"}, "PropagatedMount": "/mnt"}}}"#;
@@ -181,19 +180,20 @@ mod tests {
         let open = || Directories::open(&dir.path().join("plugins"), dir.path().join("run"));
         let dirs = open().unwrap();
         let newer = FIRST_FORMAT.replace("\"version\": 1", "\"version\": 2");
+        // `a` is valid, `b` is damaged, `c` contains the ID of `a`, and `d` has a newer format.
         for (id, text) in [("a", FIRST_FORMAT), ("b", "{"), ("c", FIRST_FORMAT), ("d", &newer)] {
             let text = text.replace("\"a\"", if id == "d" { "\"d\"" } else { "\"a\"" });
-            fs::write(dirs.begin(id).unwrap().join(FILE), text).unwrap();
+            fs::write(dirs.create_temporary(id).unwrap().join(FILE), text).unwrap();
             dirs.commit(id).unwrap();
         }
-        let interrupted = dirs.begin("e").unwrap();
+        let interrupted = dirs.create_temporary("e").unwrap();
         let [record] = &open().unwrap().read().unwrap()[..] else {
             panic!("only the first one is valid");
         };
         let plugin = &record.plugin;
         assert!(plugin.enabled && plugin.name == "nas:1" && plugin.settings.env == ["A=1"]);
         assert_eq!(plugin.config.interface.socket, "nas.sock");
-        assert!(!interrupted.exists() && dirs.of("d").exists());
+        assert!(!interrupted.exists() && dirs.plugin_dir("d").exists());
         dirs.remove("a").unwrap();
         assert_eq!(dirs.read().unwrap(), []);
     }

@@ -25,16 +25,16 @@ pub(crate) fn plan(record: &Record, dirs: &Directories, hostname: String) -> Run
     let namespace = |is_host| {
         if is_host { Namespace::Host } else { Namespace::Own }
     };
-    let own = dirs.of(&plugin.id);
+    let plugin_dir = dirs.plugin_dir(&plugin.id);
     let mut spec = RuntimeSpec {
-        layers: record.layers.iter().map(|name| own.join(name)).collect(),
+        layers: record.layers.iter().map(|name| plugin_dir.join(name)).collect(),
         args: [&config.entrypoint[..], &settings.args].concat(),
         env: settings.env.clone(),
         cwd: config.work_dir.clone(),
         // Plugins identify their node by the hostname.
         hostname,
         keeps_files: true,
-        mounts: settings.mounts.iter().filter_map(mount).collect(),
+        mounts: settings.mounts.iter().filter_map(convert_mount).collect(),
         network: namespace(config.has_host_network()),
         pid: namespace(config.pid_host),
         ipc: namespace(config.ipc_host),
@@ -49,15 +49,17 @@ pub(crate) fn plan(record: &Record, dirs: &Directories, hostname: String) -> Run
         (&*config.propagated_mount, dirs.mounts(&plugin.id), Propagation::Shared),
         (SOCKETS, dirs.sockets(&plugin.id), Propagation::Private),
     ] {
+        let recursive = true;
         spec.mounts.push(RuntimeMount {
             target: target.to_owned(),
-            source: bind(path, propagation, true),
+            source: bind(path, propagation, recursive),
             readonly: false,
         });
     }
     if !config.linux.capabilities.is_empty() {
         spec.capabilities.add.clone_from(&config.linux.capabilities);
-        // Docker confines no plugin. The profiles would deny mounts, and the keys of file systems.
+        // As in Docker, AppArmor and seccomp are off: they would deny mounts, and the keyring
+        // calls that some file systems need.
         spec.without_apparmor = true;
         spec.seccomp = Seccomp::Unconfined;
     }
@@ -73,8 +75,8 @@ pub(crate) fn plan(record: &Record, dirs: &Directories, hostname: String) -> Run
     spec
 }
 
-/// Converts a mount with the options of OCI. Optional ones have no source until a user sets it.
-fn mount(mount: &Mount) -> Option<RuntimeMount> {
+/// Converts a mount with OCI options; `None` for an optional mount whose source is not set.
+fn convert_mount(mount: &Mount) -> Option<RuntimeMount> {
     let has = |names: &[&str]| mount.options.iter().any(|option| names.contains(&option.as_str()));
     let source = mount.source.as_ref()?;
     let source = if mount.kind == "bind" || has(&["bind", "rbind"]) {
@@ -130,7 +132,7 @@ mod tests {
     #[test]
     fn options_of_mounts_are_converted() {
         let convert = |source: &str, options: &str| {
-            let converted = mount(&Mount {
+            let converted = convert_mount(&Mount {
                 source: Some(source.to_owned()),
                 options: options.split(',').map(str::to_owned).collect(),
                 ..Mount::default()

@@ -23,7 +23,7 @@ use types::Timestamp;
 use volume::{ManagedPlugin, PluginState, VolumeStore};
 
 use crate::Error;
-use crate::container::{Containers, ended};
+use crate::container::{Containers, wait_for_exit};
 use crate::record::Record;
 
 /// Mean delays between the starts of a plugin that keeps failing.
@@ -31,7 +31,7 @@ const DELAY_MIN: Duration = Duration::from_millis(100);
 const DELAY_MAX: Duration = Duration::from_secs(20);
 /// Duration of a run after which the next delay is the shortest one.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
-/// Maximum number of commands that wait for a plugin. Further clients wait for a place.
+/// Maximum number of commands that wait for a plugin. Further clients wait to be queued.
 const COMMANDS_MAX: usize = 8;
 
 pub(crate) enum Command {
@@ -43,7 +43,7 @@ pub(crate) enum Command {
 
 type Request = (Command, oneshot::Sender<Result<(), Error>>);
 
-/// The access to a [`Supervisor`].
+/// Sends commands to a [`Supervisor`], and reads the current state of its plugin.
 #[derive(Clone)]
 pub(crate) struct Handle {
     /// `None` after the removal.
@@ -92,7 +92,7 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
-    /// Announces a plugin. It starts in [`Self::run`].
+    /// Publishes the initial state of a plugin. Its container only starts in [`Self::run`].
     pub(crate) fn new(
         record: Record,
         containers: Arc<Containers>,
@@ -121,7 +121,7 @@ impl Supervisor {
     /// Ends after the removal of the plugin.
     pub(crate) async fn run(mut self) {
         if !self.record.plugin.enabled {
-            // An earlier daemon may have ended during a command.
+            // An earlier daemon may have ended during `enable` or `disable`, leaving it running.
             self.clean_up().await;
         }
         while !matches!(self.state, State::Removed) {
@@ -136,8 +136,8 @@ impl Supervisor {
                     // The client may have left.
                     drop(respond.send(result));
                 }
-                exit = change(&self.state) => {
-                    match exit {
+                exit_reason = wait_for_exit_or_restart(&self.state) => {
+                    match exit_reason {
                         Some(reason) => self.retry_later(reason),
                         None => Box::pin(self.restart()).await,
                     }
@@ -287,10 +287,12 @@ impl Supervisor {
     }
 }
 
-/// Waits until a plugin has exited, with the reason, or until it must start.
-async fn change(state: &State) -> Option<String> {
+/// Returns the reason when a running plugin exits, or `None` when a waiting plugin must start.
+async fn wait_for_exit_or_restart(state: &State) -> Option<String> {
     match state {
-        State::Running { container, .. } => Some(ended(container, Timestamp::default()).await),
+        State::Running { container, .. } => {
+            Some(wait_for_exit(container, Timestamp::default()).await)
+        }
         State::Waiting(until) => {
             tokio::time::sleep_until(*until).await;
             None

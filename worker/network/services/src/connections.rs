@@ -1,8 +1,8 @@
 //! Checks on which ports packets from the other nodes arrive, for `swarmctl doctor`.
 //!
 //! All nodes do this at the same time: each sends probes to all others, and reports those that it
-//! does not receive. A raw socket receives the probes behind the node's firewall, also on ports of
-//! the kernel. No receiver of these ports accepts the probes as its own packets.
+//! does not receive. A raw socket receives the probes behind the node's firewall, even on ports
+//! that the kernel serves, such as VXLAN's. The regular receivers on these ports discard them.
 //!
 //! ```text
 //! every 200 ms for 5 s   a short probe to each UDP port, and one of the full MTU to VXLAN's port
@@ -29,11 +29,10 @@ use types::network::{ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT};
 const DURATION: Duration = Duration::from_secs(5);
 /// Interval between the probes to a node.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// Time limit for a TCP connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Start of a probe. VXLAN and WireGuard ignore packets that begin with zeros.
 const MAGIC: &[u8] = b"\0\0\0\0\0\0\0\0swarm port check ";
-/// Size of the headers of IPv4 and IPv6 with that of UDP.
+/// Size of the IP header plus the UDP header.
 const HEADERS_V4_BYTES: usize = 28;
 const HEADERS_V6_BYTES: usize = 48;
 const UDP_HEADER_BYTES: usize = 8;
@@ -41,7 +40,7 @@ const UDP_HEADER_BYTES: usize = 8;
 const PACKET_BYTES_DEFAULT: u32 = 1500;
 const PACKET_BYTES_MAX: usize = 1 << 16;
 
-/// This node and the others.
+/// The paths between this node and the other nodes that a check probes.
 #[derive(Clone, Debug)]
 pub(crate) struct Connections {
     node: NodeId,
@@ -59,7 +58,7 @@ struct PeerPath {
     own: IpAddr,
     /// Address of the other node.
     address: IpAddr,
-    /// Ports to which this node connects: that of image transfers, and that of a manager.
+    /// Ports to which this node connects: for image transfers, and a manager's listening port.
     tcp: Vec<SocketAddr>,
     /// Size of the largest packets that this node sends to the other one.
     packet_bytes: u32,
@@ -88,7 +87,7 @@ fn mtu(own: IpAddr, address: IpAddr) -> Option<u32> {
     mtu.ok()
 }
 
-/// An expected probe: its sender, its port, and its minimum size.
+/// An expected probe: its sender, its port, and its minimum size, which is 0 for a short probe.
 type Probe = (NodeId, u16, u32);
 
 impl Connections {
@@ -111,7 +110,7 @@ impl Connections {
     pub(crate) async fn check(self) -> HostCheck {
         let machine = self.clone();
         let machine = blocking(move || machine.check_machine());
-        let (mut check, blocked) = tokio::join!(machine, self.blocked());
+        let (mut check, blocked) = tokio::join!(machine, self.blocked_paths());
         match blocked {
             Ok(blocked) => check.blocked = blocked,
             Err(error) => check.findings.push(Finding::warning(
@@ -123,7 +122,7 @@ impl Connections {
         check
     }
 
-    /// Finds what probes of other nodes do not show. Blocks.
+    /// Checks the firewall (ports of routes, forwarded packets) and the offloads. Blocks.
     fn check_machine(&self) -> HostCheck {
         let mut check = HostCheck::default();
         if let Some((firewall, closed)) =
@@ -148,7 +147,7 @@ impl Connections {
     }
 
     /// Returns the ports on which packets do not arrive.
-    async fn blocked(self) -> std::io::Result<Vec<BlockedPath>> {
+    async fn blocked_paths(self) -> std::io::Result<Vec<BlockedPath>> {
         let is_v4 = self.peers.iter().any(|peer| peer.own.is_ipv4());
         let is_v6 = self.peers.iter().any(|peer| peer.own.is_ipv6());
         // The sockets are opened before anything is sent, so that no probe is missed.
@@ -157,20 +156,21 @@ impl Connections {
             .filter(|(_, is_used)| *is_used)
             .map(|(family, _)| raw_socket(family).map(|socket| (socket, family)))
             .collect::<std::io::Result<Vec<_>>>()?;
-        let until = Instant::now() + DURATION;
+        let deadline = Instant::now() + DURATION;
         let sender = self.clone();
         // The sender is not awaited: other nodes still need its probes after this node has received
         // all of theirs.
-        drop(tokio::task::spawn_blocking(move || sender.send(until)));
+        drop(tokio::task::spawn_blocking(move || sender.send_probes(deadline)));
         let receivers = sockets.into_iter().map(|(socket, family)| {
             let receiver = self.clone();
-            blocking(move || receiver.missing(&socket, family, until))
+            blocking(move || receiver.missing_probes(&socket, family, deadline))
         });
-        let (missing, unconnected) = tokio::join!(future::join_all(receivers), self.unconnected());
+        let (missing, blocked_tcp) =
+            tokio::join!(future::join_all(receivers), self.blocked_tcp_paths());
         let missing: BTreeSet<Probe> = missing.into_iter().flatten().collect();
-        let mut blocked = unconnected;
+        let mut blocked = blocked_tcp;
         for (from, port, packet_bytes) in &missing {
-            // If no probe arrives, the size does not matter.
+            // A missing full-size probe is only reported if short probes arrive at its port.
             if *packet_bytes == 0 || !missing.contains(&(*from, *port, 0)) {
                 blocked.push(BlockedPath {
                     from: *from,
@@ -183,12 +183,11 @@ impl Connections {
         Ok(blocked)
     }
 
-    fn ports(&self) -> [u16; 3] {
+    fn udp_ports(&self) -> [u16; 3] {
         [GOSSIP_PORT, self.vxlan_port, ENCRYPTED_PORT]
     }
 
-    /// Nodes to which a TCP connection fails.
-    async fn unconnected(&self) -> Vec<BlockedPath> {
+    async fn blocked_tcp_paths(&self) -> Vec<BlockedPath> {
         let connect = |(peer, address): (NodeId, SocketAddr)| async move {
             let connecting = tokio::net::TcpStream::connect(address);
             let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
@@ -208,26 +207,26 @@ impl Connections {
         blocked.collect()
     }
 
-    /// Sends probes to all nodes until this time. Lost ones are what the receivers look for.
-    fn send(&self, until: Instant) {
+    /// Sends probes to all nodes. Errors are ignored, because the receivers report missing probes.
+    fn send_probes(&self, deadline: Instant) {
         let mut probe = [MAGIC, self.node.to_string().as_bytes()].concat();
-        let short = probe.len();
+        let short_bytes = probe.len();
         let sockets: Vec<_> = self
             .peers
             .iter()
             .filter_map(|peer| {
                 let socket = UdpSocket::bind((peer.own, 0)).ok()?;
                 let headers = headers_bytes(peer.own.is_ipv4());
-                let long = (peer.packet_bytes as usize).saturating_sub(headers);
-                Some((socket, peer.address, long))
+                let long_bytes = (peer.packet_bytes as usize).saturating_sub(headers);
+                Some((socket, peer.address, long_bytes))
             })
             .collect();
-        while Instant::now() < until {
-            for (socket, address, long) in &sockets {
-                for port in self.ports() {
-                    let _ = socket.send_to(&probe[..short], (*address, port));
+        while Instant::now() < deadline {
+            for (socket, address, long_bytes) in &sockets {
+                for port in self.udp_ports() {
+                    let _ = socket.send_to(&probe[..short_bytes], (*address, port));
                 }
-                probe.resize(short.max(*long), 0);
+                probe.resize(short_bytes.max(*long_bytes), 0);
                 let _ = socket.send_to(&probe, (*address, self.vxlan_port));
             }
             std::thread::sleep(INTERVAL);
@@ -235,23 +234,28 @@ impl Connections {
     }
 
     /// Receives probes until all have arrived or the time is over. Returns the missing ones.
-    fn missing(&self, socket: &OwnedFd, family: AddressFamily, until: Instant) -> BTreeSet<Probe> {
+    fn missing_probes(
+        &self,
+        socket: &OwnedFd,
+        family: AddressFamily,
+        deadline: Instant,
+    ) -> BTreeSet<Probe> {
         let is_v4 = family == AddressFamily::INET;
         let peers = self.peers.iter().filter(|peer| peer.own.is_ipv4() == is_v4);
         let mut missing: BTreeSet<Probe> = peers
             .flat_map(|peer| {
-                let ports = self.ports().map(|port| (peer.node, port, 0));
+                let ports = self.udp_ports().map(|port| (peer.node, port, 0));
                 let large = (peer.node, self.vxlan_port, peer.packet_bytes);
                 ports.into_iter().chain([large])
             })
             .collect();
         let mut packet = vec![0; PACKET_BYTES_MAX];
-        while !missing.is_empty() && Instant::now() < until {
+        while !missing.is_empty() && Instant::now() < deadline {
             // The timeout of the socket and interruptions are no errors.
             let Ok((length, _)) = recv(socket, &mut packet[..], RecvFlags::empty()) else {
                 continue;
             };
-            if let Some((node, port, bytes)) = parse(&packet[..length], is_v4) {
+            if let Some((node, port, bytes)) = parse_probe(&packet[..length], is_v4) {
                 missing.retain(|&(from, to, size)| (from, to) != (node, port) || size > bytes);
             }
         }
@@ -273,7 +277,7 @@ fn raw_socket(family: AddressFamily) -> std::io::Result<OwnedFd> {
 }
 
 /// Sender, port and size of a probe. Raw sockets return the IP header only for IPv4.
-fn parse(packet: &[u8], is_v4: bool) -> Option<(NodeId, u16, u32)> {
+fn parse_probe(packet: &[u8], is_v4: bool) -> Option<(NodeId, u16, u32)> {
     let header = if is_v4 { usize::from(packet.first()? & 0xf) * 4 } else { 0 };
     let udp = packet.get(header..)?;
     let port = u16::from_be_bytes(udp.get(2..4)?.try_into().ok()?);
@@ -293,14 +297,15 @@ mod tests {
     fn only_probes_are_parsed() {
         let node = NodeId::from_number(7);
         let payload = [MAGIC, node.to_string().as_bytes(), &[0; 100]].concat();
+        // A UDP header from port 1 to 4789. The byte 0x45 starts an IPv4 header of 20 bytes.
         let udp = [&[0, 1, 0x12, 0xb5, 0, 0, 0, 0][..], &payload].concat();
         let ipv4 = [&[0x45; 20][..], &udp].concat();
         let size = u32::try_from(payload.len()).unwrap();
-        assert_eq!(parse(&ipv4, true), Some((node, 4789, size + 28)));
-        assert_eq!(parse(&udp, false), Some((node, 4789, size + 48)));
+        assert_eq!(parse_probe(&ipv4, true), Some((node, 4789, size + 28)));
+        assert_eq!(parse_probe(&udp, false), Some((node, 4789, size + 48)));
         for length in 0..20 + UDP_HEADER_BYTES + MAGIC.len() + 1 {
-            assert_eq!(parse(&ipv4[..length], true), None, "{length}");
+            assert_eq!(parse_probe(&ipv4[..length], true), None, "{length}");
         }
-        assert_eq!(parse(&[0x45; 100], true), None);
+        assert_eq!(parse_probe(&[0x45; 100], true), None);
     }
 }

@@ -26,8 +26,8 @@ const NAME_BYTES_MAX: usize = 253;
 
 /// Networks and published ports of a container without a service.
 ///
-/// The node allocates nothing before the container starts: each start can get other addresses and,
-/// without a number, another port. For each of these containers, the crate `local`
+/// The node allocates nothing before the container starts: each start can get other addresses, and
+/// other host ports where the user has not specified them. For each container, the crate `local`
 ///
 /// 1. converts the spec with [`Self::new`], and sets `TaskSpec::networks` to [`Self::targets`].
 ///    `Task::attachments` and `Task::host_ports` stay empty;
@@ -35,7 +35,7 @@ const NAME_BYTES_MAX: usize = 253;
 ///    `Executor::retain`, and after each change, such as a new name;
 /// 3. runs the container with its `Controller`, which reserves interfaces, addresses and ports when
 ///    it creates the container, and releases them when the program has ended;
-/// 4. shows what a running container has: `Networks::sandbox`;
+/// 4. reads the addresses and ports of a running container from `Networks::sandbox`;
 /// 5. calls `Networks::remove_container` after it has removed the container.
 ///
 /// To change the networks, it saves the spec returned by `Networks::connected` or
@@ -43,7 +43,7 @@ const NAME_BYTES_MAX: usize = 253;
 /// container runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerNetworks {
-    /// Its names on own networks: that of the container, the start of its ID, and its hostname.
+    /// Its DNS names on user-defined networks, in this order: name, short ID and hostname.
     pub(crate) names: Vec<String>,
     pub(crate) namespace: Namespace,
     /// Its networks. Without any, the container only has a loopback interface.
@@ -52,7 +52,7 @@ pub struct ContainerNetworks {
     /// Published ports. For the number 0, the node selects a free port.
     pub(crate) ports: Vec<PublishedPort>,
     pub(crate) port_ranges: Vec<PortRange>,
-    /// Whether it has its ports even if a service was published there since its last run.
+    /// Whether it keeps its ports even if a service was published there since its last run.
     pub(crate) keeps_ports: bool,
     pub(crate) bandwidth: Bandwidth,
 }
@@ -78,7 +78,7 @@ pub(crate) struct CheckedEndpoint {
     pub(crate) aliases: Vec<String>,
     pub(crate) ips: Vec<IpAddr>,
     pub(crate) mac: Option<Mac>,
-    /// With prefix lengths.
+    /// Link-local addresses with their prefix lengths.
     pub(crate) link_local: Vec<IpNet>,
     pub(crate) interface: InterfaceOptions,
     pub(crate) gateway_priority: i64,
@@ -90,7 +90,7 @@ impl CheckedEndpoint {
     }
 }
 
-/// Another name of a container, which only this container resolves.
+/// A `--link`: an alias for `container` that only the linking container resolves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Link {
     pub(crate) container: String,
@@ -111,7 +111,7 @@ impl ContainerNetworks {
         let mode = &spec.network_mode;
         let mut endpoints = Vec::new();
         for endpoint in &spec.networks {
-            endpoints.push(self::endpoint(endpoint)?);
+            endpoints.push(checked_endpoint(endpoint)?);
         }
         let namespace = match mode {
             NetworkMode::Container(key) => Namespace::Container(key.clone()),
@@ -121,19 +121,20 @@ impl ContainerNetworks {
             | NetworkMode::None
             | NetworkMode::Named(_) => Namespace::Own,
         };
-        let is_alone = mode.is_exclusive();
-        if is_alone && !endpoints.is_empty() {
+        let is_exclusive = mode.is_exclusive();
+        if is_exclusive && !endpoints.is_empty() {
             return invalid(format!(
                 "network mode {mode} excludes other networks: omit one of them"
             ));
         }
-        if !is_alone {
+        if !is_exclusive {
             let network = if let NetworkMode::Named(network) = mode {
                 network.as_str()
             } else {
                 DEFAULT_BRIDGE_NAMES[0]
             };
             let is_listed = endpoints.iter().any(|endpoint| endpoint.network == network);
+            // The network that the mode selects comes first, unless the list already contains it.
             if endpoints.is_empty() || (*mode != NetworkMode::Listed && !is_listed) {
                 let first =
                     CheckedEndpoint { network: network.to_owned(), ..CheckedEndpoint::default() };
@@ -143,10 +144,10 @@ impl ContainerNetworks {
         if endpoints.len().max(spec.links.len()) > NAMES_MAX {
             return invalid(format!("more than {NAMES_MAX} networks or links"));
         }
-        let ports = ports(spec, image_ports)?;
+        let ports = published_ports(spec, image_ports)?;
         let mut port_ranges = spec.port_ranges.clone();
         for PortRange { port, last } in &mut port_ranges {
-            *port = checked(port)?;
+            *port = checked_port(port)?;
             if !(1..=*last).contains(&port.published_port) {
                 let first = port.published_port;
                 return invalid(format!("{first}-{last} is not a range of ports"));
@@ -161,10 +162,10 @@ impl ContainerNetworks {
         Ok(Self {
             names,
             endpoints,
-            links: spec.links.iter().map(|text| link(text)).collect::<Result<_>>()?,
+            links: spec.links.iter().map(|text| parse_link(text)).collect::<Result<_>>()?,
             // Without interfaces of its own, the program binds its ports itself.
-            ports: if is_alone { Vec::new() } else { ports },
-            port_ranges: if is_alone { Vec::new() } else { port_ranges },
+            ports: if is_exclusive { Vec::new() } else { ports },
+            port_ranges: if is_exclusive { Vec::new() } else { port_ranges },
             keeps_ports: false,
             bandwidth: Bandwidth::of(&spec.task.container.labels).unwrap_or_default(),
             namespace,
@@ -190,7 +191,8 @@ impl ContainerNetworks {
         !self.endpoints.iter().all(CheckedEndpoint::is_default_bridge)
     }
 
-    /// The networks of its task. Own networks are not among them.
+    /// The value for `TaskSpec::networks`, which only marks the network modes `host` and `none`.
+    /// All other networks reach the node through `Networks::set_container`.
     pub fn targets(&self) -> Vec<NetworkAttachmentSpec> {
         let target = match &self.namespace {
             Namespace::Host => NetworkTarget::Host,
@@ -208,7 +210,7 @@ impl ContainerNetworks {
         }
     }
 
-    /// Whether this is its complete container ID, whose start is its second name.
+    /// Whether `id` is the full ID of this container. Only the short ID in `names` is compared.
     pub(crate) fn has_id(&self, id: &str) -> bool {
         self.names.get(1).is_some_and(|start| id.starts_with(start.as_str()))
     }
@@ -223,7 +225,7 @@ fn invalid<T>(problem: impl Into<String>) -> Result<T> {
     Err(InvalidNetworks(problem.into()))
 }
 
-fn endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
+fn checked_endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
     let NetworkEndpoint {
         network,
         aliases,
@@ -263,7 +265,7 @@ fn endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
         ips: ips.clone(),
         mac: match mac_address.as_str() {
             "" => None,
-            text => Some(mac(text)?),
+            text => Some(parse_mac(text)?),
         },
         link_local: link_local_ips.iter().map(link_local).collect::<Result<_>>()?,
         interface: InterfaceOptions::new(driver_options).map_err(InvalidNetworks)?,
@@ -271,7 +273,7 @@ fn endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
     })
 }
 
-/// Adds the length of the subnet that every link has.
+/// Checks a link-local address, and adds the standard prefix length of its family.
 fn link_local(ip: &IpAddr) -> Result<IpNet> {
     let length = match ip {
         IpAddr::V4(ip) if ip.is_link_local() => 16,
@@ -287,8 +289,8 @@ fn check_name(name: &str) -> Result<()> {
     if is_valid { Ok(()) } else { invalid(format!("{name:?} is not a valid name of a container")) }
 }
 
-/// Parses the address of a single interface, such as `02:42:ac:11:00:02`.
-fn mac(text: &str) -> Result<Mac> {
+/// Parses a unicast MAC address, such as `02:42:ac:11:00:02`.
+fn parse_mac(text: &str) -> Result<Mac> {
     let bytes: Option<Vec<u8>> = text
         .split([':', '-'])
         .map(|byte| match byte.len() {
@@ -297,7 +299,7 @@ fn mac(text: &str) -> Result<Mac> {
         })
         .collect();
     let mac = bytes.and_then(|bytes| Mac::try_from(bytes).ok());
-    // The lowest bit marks addresses of groups.
+    // The lowest bit of the first byte marks multicast addresses.
     match mac.filter(|mac| mac[0] & 1 == 0 && *mac != [0; 6]) {
         Some(mac) => Ok(mac),
         None => {
@@ -314,18 +316,19 @@ pub fn split_link(text: &str) -> (&str, &str) {
     (container.trim_start_matches('/'), alias)
 }
 
-fn link(text: &str) -> Result<Link> {
+fn parse_link(text: &str) -> Result<Link> {
     let (container, alias) = split_link(text);
     check_name(container)?;
     check_name(alias)?;
     Ok(Link { container: container.to_owned(), alias: alias.to_owned() })
 }
 
-/// A port that the node publishes for a single container.
-fn checked(port: &PublishedPort) -> Result<PublishedPort> {
+/// Validates a port, and sets its mode to `Host`, because only this node publishes it.
+fn checked_port(port: &PublishedPort) -> Result<PublishedPort> {
     if port.target_port == 0 {
         return invalid("the container port of a published port is required: use 1 to 65535");
     }
+    // The kernel does not forward packets for ::1, so the node relays these connections itself.
     let is_relayed = port.protocol == Protocol::Tcp && port.interface.is_empty();
     if port.host_ip == Some(std::net::Ipv6Addr::LOCALHOST.into()) && !is_relayed {
         return invalid(format!(
@@ -337,11 +340,11 @@ fn checked(port: &PublishedPort) -> Result<PublishedPort> {
     Ok(PublishedPort { mode: PublishMode::Host, ..port.clone() })
 }
 
-/// The published ports, and the exposed ones if all are published.
-fn ports(spec: &LocalSpec, image_ports: &[String]) -> Result<Vec<PublishedPort>> {
+/// The ports of the spec, and with `--publish-all` also the remaining exposed ports.
+fn published_ports(spec: &LocalSpec, image_ports: &[String]) -> Result<Vec<PublishedPort>> {
     let mut ports = Vec::new();
     for port in &spec.ports {
-        ports.push(checked(port)?);
+        ports.push(checked_port(port)?);
     }
     if spec.publish_all {
         let ranges = spec.port_ranges.iter().map(|range| &range.port);

@@ -26,11 +26,10 @@ mod trials;
 
 use check::Checked;
 
-/// How long the start of a container waits for the process. The configuration is sent later in any
-/// case.
+/// How long the start of a container waits for the datapath process. After a timeout, the
+/// configuration is still sent as soon as the process responds.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Maximum number of queued requests.
 const REQUESTS_MAX: usize = 16;
 
 /// Requests to [`run_sync`].
@@ -77,8 +76,8 @@ impl Discovery {
         self.endpoints.send_replace(endpoints);
     }
 
-    /// Enables DNS in a container, with upstream servers from `dns`. A container without DNS is
-    /// better than none, so errors are only logged.
+    /// Enables DNS in a container, with upstream servers from `dns`. Errors are only logged, so
+    /// that the container still starts.
     pub(crate) async fn add(&self, sandbox: &Sandbox, pid: i32, dns: &DnsConfig) {
         if !sandbox.has_dns() {
             return;
@@ -134,15 +133,15 @@ impl Discovery {
     pub(crate) async fn check(&self) -> Checked {
         let sandboxes = self.configured.lock().clone();
         let (reply, response) = oneshot::channel();
-        let over = || Checked {
+        let stopped = || Checked {
             unrepaired: vec!["DNS configuration has stopped".to_owned()],
             ..Checked::default()
         };
         let check = Request::Check { sandboxes, reply };
         if self.requests.send(check).await.is_err() {
-            return over();
+            return stopped();
         }
-        let checked = response.await.unwrap_or_else(|_| over());
+        let checked = response.await.unwrap_or_else(|_| stopped());
         self.repairs.fetch_add(checked.differences.len() as u64, Ordering::Relaxed);
         checked
     }
@@ -161,8 +160,8 @@ impl Discovery {
         self.repairs.load(Ordering::Relaxed)
     }
 
-    /// Removes containers that only a previous daemon had configured.
-    pub(crate) async fn complete(&self) {
+    /// Makes the process forget the containers that only a previous daemon had configured.
+    pub(crate) async fn remove_stale(&self) {
         let completed = tokio::time::timeout(TIMEOUT, self.datapath.complete()).await;
         if let Ok(Err(error)) = completed {
             tracing::warn!(%error, "failed to remove stale sandboxes from datapath process");
@@ -231,23 +230,24 @@ pub(crate) fn records(endpoints: &EndpointTable) -> BTreeMap<NetworkId, NetworkR
 
 fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
     let mut sets: BTreeMap<String, RecordSet> = BTreeMap::new();
-    // An unreachable name would hide the same name in another network.
-    let on_it = |service: &&Arc<ServiceEndpoint>| is_on(network.id, service);
-    for service in endpoints.services.values().filter(on_it) {
+    // A record for a service that is not on this network would hide its name on another network.
+    let is_on_network = |service: &&Arc<ServiceEndpoint>| has_record_on(network.id, service);
+    for service in endpoints.services.values().filter(is_on_network) {
         let set = service_set(network.id, service);
         sets.insert(set.owner.clone(), set);
     }
-    let switched = trials::switched(network.id, endpoints);
+    let switched_services = trials::switched(network.id, endpoints);
     for task in endpoints.tasks.values() {
         let Some(mut record) = task_record(network.id, task) else {
             continue;
         };
         let owner = task.service.to_string();
         let service = endpoints.services.get(&task.service);
-        if service.is_none_or(|service| !is_on(network.id, service)) {
+        if service.is_none_or(|service| !has_record_on(network.id, service)) {
             // A user attached the task directly, with its own aliases.
-            let here = task.attachments.iter().filter(|attached| attached.network == network.id);
-            for alias in here.flat_map(|attached| &attached.aliases) {
+            let attachments =
+                task.attachments.iter().filter(|attached| attached.network == network.id);
+            for alias in attachments.flat_map(|attached| &attached.aliases) {
                 if !record.names.contains(alias) {
                     record.names.push(alias.clone());
                 }
@@ -256,9 +256,11 @@ fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
         if let Some(service) = service.filter(|_| task.is_candidate) {
             trials::add_candidate(&mut sets, service_set(network.id, service), &record);
         }
-        if task.is_candidate != switched.contains(&task.service) {
+        let is_on_listed_side = task.is_candidate == switched_services.contains(&task.service);
+        if !is_on_listed_side {
             trials::hide(&mut record, task);
         }
+        // A `dnsrr` service has no virtual IP, so it gets its record wherever it has a task.
         if let Some(service) = service.filter(|service| service.mode == EndpointMode::Dnsrr) {
             let set = service_set(network.id, service);
             sets.entry(owner.clone()).or_insert(set);
@@ -277,15 +279,16 @@ fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
 }
 
 /// Whether a service has its own record on a network. With `dnsrr` only its tasks have addresses.
-fn is_on(network: NetworkId, service: &ServiceEndpoint) -> bool {
+fn has_record_on(network: NetworkId, service: &ServiceEndpoint) -> bool {
     let mut addresses = service.virtual_ips.iter();
     let mut aliases = service.aliases.iter();
-    addresses.any(|vip| vip.network == network) || aliases.any(|(of, _)| *of == network)
+    addresses.any(|vip| vip.network == network)
+        || aliases.any(|(alias_network, _)| *alias_network == network)
 }
 
 fn service_set(network: NetworkId, service: &ServiceEndpoint) -> RecordSet {
     let addresses = service.virtual_ips.iter().filter(|vip| vip.network == network);
-    let aliases = service.aliases.iter().filter(|(of, _)| *of == network);
+    let aliases = service.aliases.iter().filter(|(alias_network, _)| *alias_network == network);
     let names = std::iter::once(&service.name).chain(aliases.map(|(_, name)| name));
     RecordSet {
         owner: service.service.to_string(),
@@ -301,9 +304,10 @@ fn service_set(network: NetworkId, service: &ServiceEndpoint) -> RecordSet {
 
 fn task_record(network: NetworkId, task: &TaskEndpoint) -> Option<TaskRecord> {
     let attachment = task.attachments.iter().find(|attachment| attachment.network == network)?;
-    let full = format!("{}.{}", task.name, task.task);
-    let mut names = vec![full, task.name.clone(), short_id(task.task.as_str()).to_owned()];
+    let full_name = format!("{}.{}", task.name, task.task);
+    let mut names = vec![full_name, task.name.clone(), short_id(task.task.as_str()).to_owned()];
     names.push(match task.hostname.as_str() {
+        // The default hostname is the short form of the container ID in Docker's API.
         "" => oci::Digest::of_task(task.task).short(),
         hostname => hostname.to_owned(),
     });

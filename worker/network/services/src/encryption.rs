@@ -19,7 +19,7 @@ use crate::wireguard_keys::{KeyTiming, WireguardKeyFile, WireguardKeys};
 /// Time limit for a change in the process.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a task waits for the tunnels of its networks, several attempts.
+/// How long a task waits for the tunnels of its networks: long enough for several retries.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delay before a failed change is repeated.
@@ -30,10 +30,10 @@ const KERNEL_PERIOD: Duration = Duration::from_secs(30);
 
 type PublicKeys = Vec<[u8; 32]>;
 
-/// Result of the changes.
+/// The tunnels that are in effect.
 #[derive(Default)]
 struct TunnelState {
-    /// Identifiers of the networks with a tunnel device.
+    /// VXLAN network identifiers of the networks with a tunnel device.
     vnis: BTreeSet<u32>,
     /// Error of the last change.
     problem: Option<String>,
@@ -41,13 +41,14 @@ struct TunnelState {
 
 /// Encrypted networks of this node.
 pub(crate) struct Encryption {
+    /// Current public keys of this node.
     keys: watch::Receiver<PublicKeys>,
-    /// Last reported public keys.
+    /// Public keys in the latest description of the node for the managers.
     described: Mutex<PublicKeys>,
     /// Public keys that the managers know.
     known: watch::Sender<PublicKeys>,
     /// Number of swarms that the node has left.
-    left: watch::Sender<u64>,
+    leave_count: watch::Sender<u64>,
     state: watch::Receiver<TunnelState>,
 }
 
@@ -62,14 +63,14 @@ impl Encryption {
         tasks: &TaskGroup,
     ) -> Self {
         let file = WireguardKeyFile::in_dir(run_dir);
-        let ring = file.read().unwrap_or_else(|| {
-            let ring = WireguardKeys::new(PrivateKey::generate(), Timestamp::now());
-            keep(&file, &ring);
-            ring
+        let key_ring = file.read().unwrap_or_else(|| {
+            let key_ring = WireguardKeys::new(PrivateKey::generate(), Timestamp::now());
+            save_keys(&file, &key_ring);
+            key_ring
         });
-        let (published, keys) = watch::channel(public(&ring));
+        let (published, keys) = watch::channel(public_keys(&key_ring));
         let (known, known_keys) = watch::channel(PublicKeys::new());
-        let (left, leaves) = watch::channel(0);
+        let (leave_count, leave_count_rx) = watch::channel(0);
         let (state_tx, state) = watch::channel(TunnelState::default());
         let sync = DatapathSync {
             tunnels: network.encryption(),
@@ -78,18 +79,18 @@ impl Encryption {
             datapath,
             wireguard,
             file,
-            ring,
+            key_ring,
             timing,
             published,
             known: known_keys,
-            left: leaves,
+            leave_count: leave_count_rx,
             state: state_tx,
             connection: 0,
             sent: None,
             has_failed: false,
         };
         tasks.spawn_endless("keys of encrypted networks", sync.run());
-        Self { keys, described: Mutex::default(), known, left, state }
+        Self { keys, described: Mutex::default(), known, leave_count, state }
     }
 
     /// Public keys for other nodes, the preferred one first.
@@ -99,12 +100,12 @@ impl Encryption {
         keys
     }
 
-    /// Waits for changed keys.
+    /// Waits until the keys differ from those that [`Self::describe`] last returned.
     pub(crate) async fn description_changed(&self) {
         let mut keys = self.keys.clone();
         let is_new = |keys: &PublicKeys| *keys != *self.described.lock();
-        let is_over = keys.wait_for(is_new).await.is_err();
-        if is_over {
+        let has_stopped = keys.wait_for(is_new).await.is_err();
+        if has_stopped {
             std::future::pending::<()>().await;
         }
     }
@@ -134,33 +135,33 @@ impl Encryption {
 
     /// Replaces all keys, because the node leaves its swarm.
     pub(crate) fn leave(&self) {
-        self.left.send_modify(|count| *count += 1);
+        self.leave_count.send_modify(|count| *count += 1);
     }
 }
 
-fn public(ring: &WireguardKeys) -> PublicKeys {
-    ring.public().into_iter().map(|key| key.0).collect()
+fn public_keys(key_ring: &WireguardKeys) -> PublicKeys {
+    key_ring.public().into_iter().map(|key| key.0).collect()
 }
 
-fn keep(file: &WireguardKeyFile, ring: &WireguardKeys) {
-    if let Err(error) = file.write(ring) {
-        // The keys work until the daemon restarts; the next one generates others.
+fn save_keys(file: &WireguardKeyFile, key_ring: &WireguardKeys) {
+    if let Err(error) = file.write(key_ring) {
+        // The keys still work from memory, but the next daemon will not have them.
         tracing::error!(%error, "failed to save WireGuard keys");
     }
 }
 
-/// Applies the desired tunnels.
+/// The background task that rotates the keys and applies the desired tunnels.
 struct DatapathSync {
     network: NetworkHandle,
     datapath: Datapath,
     wireguard: Wireguard,
     file: WireguardKeyFile,
-    ring: WireguardKeys,
+    key_ring: WireguardKeys,
     timing: KeyTiming,
     tunnels: watch::Receiver<Option<Arc<DesiredTunnels>>>,
     published: watch::Sender<PublicKeys>,
     known: watch::Receiver<PublicKeys>,
-    left: watch::Receiver<u64>,
+    leave_count: watch::Receiver<u64>,
     state: watch::Sender<TunnelState>,
     connections: watch::Receiver<u64>,
     /// Number of the last connection to the process.
@@ -174,8 +175,7 @@ struct DatapathSync {
 impl DatapathSync {
     async fn run(mut self) {
         if self.wireguard == Wireguard::UserSpace {
-            // An earlier daemon may have used the kernel's WireGuard, whose device has the same
-            // port.
+            // A WireGuard device that an earlier daemon left in the kernel would occupy the port.
             let removed = apply_in_kernel(DesiredTunnels::default()).await;
             if let Err(error) = removed {
                 tracing::warn!(error, "failed to remove the kernel's WireGuard device");
@@ -183,32 +183,32 @@ impl DatapathSync {
         }
         loop {
             let now = Timestamp::now();
-            if self.left.has_changed().unwrap_or(false) {
-                self.left.mark_unchanged();
-                self.ring = WireguardKeys::new(PrivateKey::generate(), now);
-                self.keep();
+            if self.leave_count.has_changed().unwrap_or(false) {
+                self.leave_count.mark_unchanged();
+                self.key_ring = WireguardKeys::new(PrivateKey::generate(), now);
+                self.save_and_publish_keys();
             }
             let known = self.known.borrow_and_update().clone();
-            if self.ring.advance(now, &known, self.timing, PrivateKey::generate) {
-                self.keep();
-                tracing::info!(keys = ?self.ring.public(), "WireGuard keys rotated");
+            if self.key_ring.advance(now, &known, self.timing, PrivateKey::generate) {
+                self.save_and_publish_keys();
+                tracing::info!(keys = ?self.key_ring.public(), "WireGuard keys rotated");
             }
             let connection = *self.connections.borrow_and_update();
             if std::mem::replace(&mut self.connection, connection) != connection {
                 // The connection may lead to a new process with other devices.
                 self.sent = None;
                 if self.wireguard == Wireguard::Kernel {
-                    // A process that an earlier daemon has configured uses the same port.
-                    let none = self.apply_in_process(DesiredTunnels::default()).await;
-                    none.unwrap_or_else(|error| tracing::warn!(error, "failed to stop tunnels"));
+                    // Tunnels that an earlier daemon started in the process would occupy the port.
+                    let stopped = self.apply_in_process(DesiredTunnels::default()).await;
+                    stopped.unwrap_or_else(|error| tracing::warn!(error, "failed to stop tunnels"));
                 }
             }
             let tunnels = self.tunnels.borrow_and_update().clone();
             // Tunnels of a previous daemon continue until the desired ones are known.
             if let Some(tunnels) = tunnels {
-                self.send(&tunnels).await;
+                self.apply(&tunnels).await;
             }
-            let due = self.ring.due_at(self.timing).map(|at| at.since(Timestamp::now()));
+            let due = self.key_ring.due_at(self.timing).map(|at| at.since(Timestamp::now()));
             let retry = self.has_failed.then_some(RETRY);
             let check = (self.wireguard == Wireguard::Kernel).then_some(KERNEL_PERIOD);
             let next = due.into_iter().chain(retry).chain(check).min();
@@ -219,11 +219,12 @@ impl DatapathSync {
                 changed = self.known.changed() => if changed.is_err() {
                     return;
                 },
-                changed = self.left.changed() => {
+                changed = self.leave_count.changed() => {
                     if changed.is_err() {
                         return;
                     }
-                    self.left.mark_changed();
+                    // Waiting has marked the change as seen, but the next iteration must see it.
+                    self.leave_count.mark_changed();
                 }
                 changed = self.connections.changed() => if changed.is_err() {
                     return;
@@ -234,14 +235,15 @@ impl DatapathSync {
     }
 
     /// Saves the keys and then publishes them, so that the next daemon has every published key.
-    fn keep(&self) {
-        keep(&self.file, &self.ring);
-        self.published.send_replace(public(&self.ring));
+    fn save_and_publish_keys(&self) {
+        save_keys(&self.file, &self.key_ring);
+        self.published.send_replace(public_keys(&self.key_ring));
     }
 
-    async fn send(&mut self, tunnels: &DesiredTunnels) {
-        let desired = DesiredTunnels { keys: self.ring.secrets(), ..tunnels.clone() };
+    async fn apply(&mut self, tunnels: &DesiredTunnels) {
+        let desired = DesiredTunnels { keys: self.key_ring.secrets(), ..tunnels.clone() };
         let is_same = self.sent.as_ref() == Some(&desired);
+        // `Ok(true)` means that the WireGuard device in the kernel was created again.
         let applied = match self.wireguard {
             Wireguard::UserSpace if is_same => return,
             Wireguard::UserSpace => self.apply_in_process(desired.clone()).await.map(|()| false),
@@ -257,18 +259,18 @@ impl DatapathSync {
             Ok(is_recreated) => is_recreated,
             Err(problem) => return self.state.send_modify(|state| state.problem = Some(problem)),
         };
-        let devices = |of: &DesiredTunnels| -> Vec<u32> {
-            of.networks.iter().map(|network| network.vni).collect()
+        let vnis_of = |tunnels: &DesiredTunnels| -> Vec<u32> {
+            tunnels.networks.iter().map(|network| network.vni).collect()
         };
-        let before = self.sent.replace(desired.clone());
-        let has_new = Some(devices(&desired)) != before.as_ref().map(devices);
-        if (has_new || is_recreated)
+        let previous = self.sent.replace(desired.clone());
+        let vnis_changed = Some(vnis_of(&desired)) != previous.as_ref().map(vnis_of);
+        if (vnis_changed || is_recreated)
             && let Err(error) = self.network.reconcile_now().await
         {
             tracing::warn!(%error, "failed to attach tunnel devices, retrying");
         }
         self.state.send_replace(TunnelState {
-            vnis: devices(&desired).into_iter().collect(),
+            vnis: vnis_of(&desired).into_iter().collect(),
             problem: None,
         });
     }

@@ -29,11 +29,11 @@ pub(crate) enum DesiredGossip {
     On(GossipView),
 }
 
-/// Configures gossip. The process keeps its configuration.
+/// Passes the gossip configuration to the datapath process, and publishes the states of peers.
 pub(crate) struct Gossip {
     wanted: watch::Sender<DesiredGossip>,
-    /// The dead peers; `None` while gossip is off.
-    lost: watch::Receiver<DeadPeers>,
+    /// `None` while gossip is off.
+    dead_peers: watch::Receiver<DeadPeers>,
     peers: watch::Receiver<PeerStates>,
 }
 
@@ -45,17 +45,17 @@ impl Gossip {
         on_change: impl Fn(Arc<BTreeSet<NodeId>>) + Send + Sync + 'static,
     ) -> Self {
         let (wanted, desired) = watch::channel(DesiredGossip::Unchanged);
-        let (lost, dead_peers) = watch::channel(None);
+        let (dead_peers, dead_peers_rx) = watch::channel(None);
         let peers = datapath.peers();
         tasks.spawn_endless("gossip", async move {
-            let sender = send_configuration(&datapath, desired, &lost);
-            let publisher = publish_dead_peers(&datapath, &lost, on_change);
+            let sender = send_configuration(&datapath, desired, &dead_peers);
+            let publisher = publish_dead_peers(&datapath, &dead_peers, on_change);
             tokio::join!(sender, publisher);
         });
-        Self { wanted, lost: dead_peers, peers }
+        Self { wanted, dead_peers: dead_peers_rx, peers }
     }
 
-    /// Sets the desired state.
+    /// Sets the desired state. `Unchanged` keeps the previous state.
     pub(crate) fn set(&self, wanted: DesiredGossip) {
         self.wanted.send_if_modified(|known| {
             let is_new = wanted != DesiredGossip::Unchanged && wanted != *known;
@@ -66,8 +66,8 @@ impl Gossip {
         });
     }
 
-    pub(crate) fn lost(&self) -> watch::Receiver<DeadPeers> {
-        self.lost.clone()
+    pub(crate) fn dead_peers(&self) -> watch::Receiver<DeadPeers> {
+        self.dead_peers.clone()
     }
 
     /// Whether a peer is alive. `None` if gossip has never reached it.
@@ -83,9 +83,9 @@ impl Gossip {
 /// Derives the desired state from the endpoint table. Without keys, as after a restart, gossip
 /// continues unchanged.
 ///
-/// Uses one socket with one address family: IPv4 if the node has it, because pairs of nodes prefer
-/// it.
-pub(crate) fn wanted(
+/// Uses one socket with one address family: IPv4 if the node has it, as for all other traffic
+/// between nodes. Peers without an address of that family are omitted.
+pub(crate) fn desired(
     node: Option<NodeId>,
     data_path: &[IpAddr],
     endpoints: &EndpointTable,
@@ -97,16 +97,16 @@ pub(crate) fn wanted(
     let (Some(node), Some(own)) = (node, own.or(data_path.first()).copied()) else {
         return DesiredGossip::Unchanged;
     };
-    let of_family = |of: &[IpAddr]| {
-        let mut like = of.iter().filter(|address| address.is_ipv4() == own.is_ipv4());
-        like.next().copied()
+    let address_in_own_family = |addresses: &[IpAddr]| {
+        let mut matching = addresses.iter().filter(|address| address.is_ipv4() == own.is_ipv4());
+        matching.next().copied()
     };
     let peers: Vec<Peer> = endpoints
         .peers
         .values()
         .filter(|peer| peer.node != node)
         .filter_map(|peer| {
-            let address = SocketAddr::new(of_family(&peer.data_path)?, GOSSIP_PORT);
+            let address = SocketAddr::new(address_in_own_family(&peer.data_path)?, GOSSIP_PORT);
             Some(Peer { node: peer.node, address })
         })
         .collect();
@@ -128,17 +128,17 @@ pub(crate) fn wanted(
 async fn send_configuration(
     datapath: &Datapath,
     mut wanted: watch::Receiver<DesiredGossip>,
-    lost: &watch::Sender<DeadPeers>,
+    dead_peers: &watch::Sender<DeadPeers>,
 ) {
     let mut is_running = false;
     while wanted.changed().await.is_ok() {
         loop {
-            let now = wanted.borrow_and_update().clone();
-            let result = match now {
+            let desired = wanted.borrow_and_update().clone();
+            let result = match desired {
                 DesiredGossip::Unchanged => Ok(()),
                 DesiredGossip::Off => {
                     is_running = false;
-                    lost.send_replace(None);
+                    dead_peers.send_replace(None);
                     datapath.clear_gossip().await
                 }
                 // A node without peers needs no gossip, so no process is started for it.
@@ -147,10 +147,10 @@ async fn send_configuration(
                     let set = datapath.set_gossip(view).await;
                     if set.is_ok() {
                         is_running = true;
-                        lost.send_if_modified(|lost| {
-                            let was_off = lost.is_none();
+                        dead_peers.send_if_modified(|dead_peers| {
+                            let was_off = dead_peers.is_none();
                             if was_off {
-                                *lost = Some(dead(&datapath.peers().borrow()));
+                                *dead_peers = Some(dead_nodes(&datapath.peers().borrow()));
                             }
                             was_off
                         });
@@ -165,30 +165,30 @@ async fn send_configuration(
     }
 }
 
-/// Publishes the dead peers.
+/// Passes each new set of dead peers to `on_change`, and to `dead_peers` while gossip is on.
 async fn publish_dead_peers(
     datapath: &Datapath,
-    lost: &watch::Sender<DeadPeers>,
+    dead_peers: &watch::Sender<DeadPeers>,
     on_change: impl Fn(Arc<BTreeSet<NodeId>>),
 ) {
     let mut peers = datapath.peers();
     let mut published = Arc::default();
-    let mut counted = (0, 0);
+    let mut logged_counts = (0, 0);
     loop {
         let states = peers.borrow_and_update().clone();
-        let now = dead(&states);
+        let dead = dead_nodes(&states);
         let up = states.values().filter(|state| **state == Liveness::Up).count();
-        if counted != (up, now.len()) {
-            counted = (up, now.len());
-            tracing::info!(up, lost = now.len(), "gossip membership changed");
+        if logged_counts != (up, dead.len()) {
+            logged_counts = (up, dead.len());
+            tracing::info!(up, lost = dead.len(), "gossip membership changed");
         }
-        if now != published {
-            published = Arc::clone(&now);
-            on_change(Arc::clone(&now));
-            lost.send_if_modified(|lost| {
-                let is_on = lost.is_some();
+        if dead != published {
+            published = Arc::clone(&dead);
+            on_change(Arc::clone(&dead));
+            dead_peers.send_if_modified(|dead_peers| {
+                let is_on = dead_peers.is_some();
                 if is_on {
-                    *lost = Some(now);
+                    *dead_peers = Some(dead);
                 }
                 is_on
             });
@@ -199,8 +199,8 @@ async fn publish_dead_peers(
     }
 }
 
-fn dead(states: &PeerStates) -> Arc<BTreeSet<NodeId>> {
-    let down = states.iter().filter(|(_, one)| **one == Liveness::Down);
+fn dead_nodes(states: &PeerStates) -> Arc<BTreeSet<NodeId>> {
+    let down = states.iter().filter(|(_, state)| **state == Liveness::Down);
     Arc::new(down.map(|(node, _)| *node).collect())
 }
 
@@ -213,6 +213,7 @@ mod tests {
 
     use super::*;
 
+    /// Each peer is the number of its node ID and its addresses, separated by spaces.
     fn endpoints(keys: Vec<SecretBytes>, peers: &[(u128, &str)]) -> EndpointTable {
         let peer = |(number, addresses): &(u128, &str)| {
             let node = NodeId::from_number(*number);
@@ -239,12 +240,12 @@ mod tests {
 
     #[test]
     fn gossip_uses_peers_of_same_address_family() {
-        let own = Some(NodeId::from_number(1));
-        let both = ["2001:db8::1".parse().unwrap(), "192.0.2.1".parse().unwrap()];
+        let node = Some(NodeId::from_number(1));
+        let dual_stack = ["2001:db8::1".parse().unwrap(), "192.0.2.1".parse().unwrap()];
         let keys = vec![SecretBytes::new(vec![7; 32]), SecretBytes::new(vec![8; 32])];
         let peers = [(1, "192.0.2.1"), (2, "2001:db8::2 192.0.2.2"), (3, "2001:db8::3")];
         let table = endpoints(keys.clone(), &peers);
-        let DesiredGossip::On(view) = wanted(own, &both, &table) else {
+        let DesiredGossip::On(view) = desired(node, &dual_stack, &table) else {
             panic!("it has keys");
         };
         assert_eq!(view.listen, "192.0.2.1:7946".parse().unwrap());
@@ -252,7 +253,7 @@ mod tests {
         assert_eq!(view.peers[0].address, "192.0.2.2:7946".parse().unwrap());
         let first: &[u8] = &view.keys[0].0;
         assert_eq!((first, view.keys.len()), (keys[0].bytes(), 2));
-        let DesiredGossip::On(view) = wanted(own, &both[..1], &table) else {
+        let DesiredGossip::On(view) = desired(node, &dual_stack[..1], &table) else {
             panic!("it has keys");
         };
         assert_eq!(view.peers.len(), 2, "those with IPv6");
@@ -260,12 +261,12 @@ mod tests {
 
     #[test]
     fn gossip_stops_only_without_settings() {
-        let own = Some(NodeId::from_number(1));
-        let place = ["192.0.2.1".parse().unwrap()];
+        let node = Some(NodeId::from_number(1));
+        let data_path = ["192.0.2.1".parse().unwrap()];
         let peers = [(2, "192.0.2.2")];
-        assert_eq!(wanted(own, &place, &endpoints(vec![], &peers)), DesiredGossip::Unchanged);
+        assert_eq!(desired(node, &data_path, &endpoints(vec![], &peers)), DesiredGossip::Unchanged);
         let table = endpoints(vec![SecretBytes::new(vec![7; 32])], &peers);
-        assert_eq!(wanted(own, &[], &table), DesiredGossip::Unchanged);
-        assert_eq!(wanted(own, &place, &EndpointTable::default()), DesiredGossip::Off);
+        assert_eq!(desired(node, &[], &table), DesiredGossip::Unchanged);
+        assert_eq!(desired(node, &data_path, &EndpointTable::default()), DesiredGossip::Off);
     }
 }

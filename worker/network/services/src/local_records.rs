@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use types::{NetworkId, TaskId};
 
 use crate::container_networks::{ContainerMap, ContainerNetworks, Link};
-use crate::networks::local::find;
+use crate::networks::local::find_local;
 
 /// Everything from which the records are derived.
 pub(crate) struct LocalRecords {
@@ -20,7 +20,6 @@ pub(crate) struct LocalRecords {
 }
 
 impl LocalRecords {
-    /// Waits for a change.
     pub(crate) async fn changed(&mut self) -> Result<(), watch::error::RecvError> {
         tokio::select! {
             changed = self.networks.changed() => changed,
@@ -29,8 +28,8 @@ impl LocalRecords {
         }
     }
 
-    /// The current records of the networks that belong to this node only, and the names that only
-    /// single containers know.
+    /// The current records of the networks that belong to this node only, and of the private zones
+    /// in which containers resolve the aliases of their links.
     pub(crate) fn get(&mut self) -> BTreeMap<NetworkId, NetworkRecords> {
         let networks = Arc::clone(&self.networks.borrow_and_update());
         let sandboxes = Arc::clone(&self.sandboxes.borrow_and_update());
@@ -46,7 +45,7 @@ fn records(
 ) -> BTreeMap<NetworkId, NetworkRecords> {
     let mut all: BTreeMap<NetworkId, NetworkRecords> = networks
         .values()
-        .map(|network| (network.id, empty(network.id, &network.spec.name)))
+        .map(|network| (network.id, empty_records(network.id, &network.spec.name)))
         .collect();
     for (id, container) in containers.iter() {
         let Some(sandbox) = sandboxes.get(id) else {
@@ -58,14 +57,14 @@ fn records(
             };
             if let Some(records) = all.get_mut(&network) {
                 let names = names(container, networks, network);
-                records.sets.push(set(*id, names, addresses(interface, networks)));
+                records.sets.push(record_set(*id, names, addresses(interface, networks)));
             }
         }
         if let Some(zone) = sandbox.own_names {
-            let mut records = empty(zone, "");
+            let mut records = empty_records(zone, "");
             let links = container.links.iter();
             records.sets = links
-                .filter_map(|link| linked(link, sandbox, networks, sandboxes, containers))
+                .filter_map(|link| link_record(link, sandbox, networks, sandboxes, containers))
                 .collect();
             all.insert(zone, records);
         }
@@ -73,7 +72,7 @@ fn records(
     all
 }
 
-fn empty(network: NetworkId, name: &str) -> NetworkRecords {
+fn empty_records(network: NetworkId, name: &str) -> NetworkRecords {
     NetworkRecords { network, name: name.to_owned(), sets: Vec::new() }
 }
 
@@ -84,14 +83,14 @@ fn names(
     network: NetworkId,
 ) -> Vec<String> {
     let requested = container.endpoints.iter();
-    let here = requested.filter(|endpoint| {
-        find(networks, &endpoint.network).is_ok_and(|found| found.id == network)
+    let on_network = requested.filter(|endpoint| {
+        find_local(networks, &endpoint.network).is_ok_and(|found| found.id == network)
     });
-    let aliases = here.flat_map(|endpoint| &endpoint.aliases);
+    let aliases = on_network.flat_map(|endpoint| &endpoint.aliases);
     container.names.iter().chain(aliases).cloned().collect()
 }
 
-fn set(container: TaskId, names: Vec<String>, addresses: Vec<IpAddr>) -> RecordSet {
+fn record_set(container: TaskId, names: Vec<String>, addresses: Vec<IpAddr>) -> RecordSet {
     RecordSet {
         owner: container.to_string(),
         version: 0,
@@ -102,39 +101,41 @@ fn set(container: TaskId, names: Vec<String>, addresses: Vec<IpAddr>) -> RecordS
 }
 
 fn addresses(interface: &Interface, networks: &NodeOnlyNetworks) -> Vec<IpAddr> {
-    // Networks of the swarm only allocate addresses of their own families.
+    // An unknown network is the default bridge, whose IPv6 addresses get no names, or belongs to
+    // the swarm, where an interface only has IPv6 addresses if the network enables IPv6.
     let has_ipv6 = |id| networks.get(&id).map_or(id != DEFAULT_BRIDGE, |network| network.spec.ipv6);
     interface.named_addresses(interface.network.is_some_and(has_ipv6))
 }
 
 /// The record of a link; `None` while its container does not run or is on other networks.
-fn linked(
+fn link_record(
     link: &Link,
-    from: &Sandbox,
+    linking: &Sandbox,
     networks: &NodeOnlyNetworks,
     sandboxes: &RunningSandboxes,
     containers: &ContainerMap,
 ) -> Option<RecordSet> {
     let mut all = containers.iter();
     let (id, container) = all.find(|(_, container)| container.names.contains(&link.container))?;
-    let to = match container.shared_with() {
+    let target = match container.shared_with() {
+        // With the network mode `container:`, the addresses are those of the namespace's owner.
         Some(key) => {
-            let mut all = containers.iter();
-            sandboxes.get(all.find(|(_, owner)| owner.has_id(key))?.0)?
+            let (owner_id, _) = containers.iter().find(|(_, owner)| owner.has_id(key))?;
+            sandboxes.get(owner_id)?
         }
         None => sandboxes.get(id)?,
     };
     let is_common = |interface: &&Interface| {
-        let mut own = from.interfaces.iter();
+        let mut own = linking.interfaces.iter();
         own.any(|own| own.network.is_some() && own.network == interface.network)
     };
-    let interface = to.interfaces.iter().find(is_common)?;
+    let interface = target.interfaces.iter().find(is_common)?;
     let mut names = vec![link.alias.clone()];
     // On the default bridge, no other record has the linked container's own name.
     names.extend((interface.network == Some(DEFAULT_BRIDGE)).then(|| link.container.clone()));
     names.dedup();
-    let mut set = set(*id, names, addresses(interface, networks));
-    // Two links can lead to the same container.
+    let mut set = record_set(*id, names, addresses(interface, networks));
+    // Owners must be unique in a zone, but two links can lead to the same container.
     set.owner = format!("{}.{}", link.alias, set.owner);
     Some(set)
 }

@@ -46,11 +46,12 @@ mod swarm;
 /// Networks of the node's tasks.
 pub struct Networks {
     network: NetworkHandle,
-    known: Arc<Mutex<ReceivedState>>,
+    received: Arc<Mutex<ReceivedState>>,
     /// Containers without a service.
     containers: watch::Sender<Arc<ContainerMap>>,
     /// The attachments of those containers to networks of the swarm.
     swarm: SwarmAttachments,
+    /// `None` if the node has no program for the datapath process.
     process: Option<DatapathServices>,
     bridge_defaults: local::BridgeDefaults,
     events: Journal,
@@ -64,8 +65,8 @@ pub struct Options {
     pub state_dir: PathBuf,
     /// Existing directory on a tmpfs, for keys.
     pub run_dir: PathBuf,
-    /// Program of the datapath process. With it, the node can also run the proxy next to the
-    /// daemon's program.
+    /// Program of the datapath process. Without it, the node has no DNS, gossip, encryption or
+    /// routes. The program of the proxy is expected next to the daemon's program.
     pub datapath: Option<ProgramSource>,
     /// Rotation of the keys for encrypted networks.
     pub key_timing: KeyTiming,
@@ -85,7 +86,7 @@ struct DatapathServices {
     routes: Routes,
 }
 
-/// State received so far.
+/// The inputs that the agent and gossip have provided so far.
 #[derive(Default)]
 struct ReceivedState {
     node: Option<NodeId>,
@@ -132,16 +133,16 @@ impl Networks {
             let ended = stopping.run_until_cancelled(ended).await;
             ended.unwrap_or(Ok(()))
         });
-        let known = Arc::new(Mutex::new(ReceivedState::default()));
+        let received = Arc::new(Mutex::new(ReceivedState::default()));
         let containers = watch::Sender::default();
         let process = datapath.map(|program| {
             let datapath = connect_datapath(datapath_client::Options { program, socket }, tasks);
             let handle = network.clone();
-            let known = Arc::clone(&known);
+            let received = Arc::clone(&received);
             let on_change = move |lost| {
-                let mut known = known.lock();
-                known.lost = lost;
-                known.apply(&handle);
+                let mut received = received.lock();
+                received.lost = lost;
+                received.apply(&handle);
             };
             let local = LocalRecords {
                 networks: network.watch_networks(),
@@ -151,7 +152,7 @@ impl Networks {
             let gossip = Gossip::start(datapath.clone(), tasks, on_change);
             DatapathServices {
                 discovery: Discovery::start(datapath.clone(), local, tasks),
-                routes: Routes::start(proxy, gossip.lost(), tasks),
+                routes: Routes::start(proxy, gossip.dead_peers(), tasks),
                 gossip,
                 encryption: Encryption::start(
                     network.clone(),
@@ -165,7 +166,7 @@ impl Networks {
         });
         Ok(Self {
             network,
-            known,
+            received,
             containers,
             swarm: SwarmAttachments::default(),
             process,
@@ -183,10 +184,10 @@ impl Networks {
         self.process.as_ref().map(|process| &process.routes)
     }
 
-    fn apply(&self, known: &ReceivedState) {
-        known.apply(&self.network);
-        if let (Some(process), Some(endpoints)) = (&self.process, &known.endpoints) {
-            let wanted = gossip::wanted(known.node, &known.data_path, endpoints);
+    fn apply(&self, received: &ReceivedState) {
+        received.apply(&self.network);
+        if let (Some(process), Some(endpoints)) = (&self.process, &received.endpoints) {
+            let wanted = gossip::desired(received.node, &received.data_path, endpoints);
             process.gossip.set(wanted);
         }
     }
@@ -203,32 +204,33 @@ impl Networks {
             return Ok(None);
         }
         let mut attachments = attachments(task);
+        // With published ports, the reservation adds an outbound interface, so no bridge is needed.
         if attachments.is_empty() && task.host_ports.is_empty() {
             attachments.push(default_bridge(Vec::new()));
         }
         let request = NetworkRequest::new(task.name(), attachments, task.host_ports.clone());
         let request = request.limited(&task.spec.container.labels);
         let reserved = self.reserve_named(task.id, request).await;
-        reserved.map(Some).map_err(refused)
+        reserved.map(Some).map_err(executor_error)
     }
 
     /// Attaches a task's container to its networks, and enables DNS with the upstream servers of
     /// `dns`.
     pub async fn attach(&self, sandbox: &Sandbox, pid: i32, dns: &DnsConfig) -> Result<(), Error> {
-        let number = u32::try_from(pid).unwrap_or_default();
-        let attached = self.network.attach(sandbox.task, number).await;
-        attached.map_err(refused)?;
-        let encrypted = self.known.lock().encrypted_vnis(sandbox);
+        let unsigned_pid = u32::try_from(pid).unwrap_or_default();
+        let attached = self.network.attach(sandbox.task, unsigned_pid).await;
+        attached.map_err(executor_error)?;
+        let encrypted = self.received.lock().encrypted_vnis(sandbox);
         if let (Some(process), false) = (&self.process, encrypted.is_empty()) {
             let ready = process.encryption.ready(&encrypted).await;
             ready.map_err(|problem| Error::Fatal(format!("encrypted network: {problem}")))?;
         }
-        self.add_names(sandbox, pid, dns).await;
+        self.enable_dns(sandbox, pid, dns).await;
         Ok(())
     }
 
-    /// Enables DNS in a container, and its names in others.
-    async fn add_names(&self, sandbox: &Sandbox, pid: i32, dns: &DnsConfig) {
+    /// Enables DNS in a container. For a local one, waits until other containers can resolve it.
+    async fn enable_dns(&self, sandbox: &Sandbox, pid: i32, dns: &DnsConfig) {
         let Some(discovery) = self.discovery() else {
             return;
         };
@@ -251,19 +253,19 @@ impl Networks {
             Ok(AttachmentChange::Unknown) if request.attachments.is_empty() => Ok(()),
             Ok(AttachmentChange::Unknown) => {
                 let reserved = self.reserve_named(task.id, request).await;
-                self.attach(&reserved.map_err(refused)?, pid, dns).await
+                self.attach(&reserved.map_err(executor_error)?, pid, dns).await
             }
             Ok(AttachmentChange::Changed(sandbox)) => {
-                self.add_names(&sandbox, pid, dns).await;
+                self.enable_dns(&sandbox, pid, dns).await;
                 Ok(())
             }
-            Err(error) => Err(refused(error)),
+            Err(error) => Err(executor_error(error)),
         }
     }
 
     /// Detaches a task from its networks. Idempotent.
     pub async fn release(&self, task: TaskId) -> Result<(), Error> {
-        // DNS holds a descriptor of the container's namespace.
+        // DNS is stopped first, because its descriptor keeps the container's namespace alive.
         if let Some(discovery) = self.discovery() {
             discovery.remove(task).await;
         }
@@ -281,18 +283,18 @@ impl Networks {
     ) -> Result<(), Error> {
         let known: BTreeSet<TaskId> = self.container_ids().chain(known.iter().copied()).collect();
         let retained = self.network.retain(known.clone()).await;
-        let living = retained.map_err(|error| Error::temporary(&error))?;
-        self.resume_on_swarm(&living);
+        let running = retained.map_err(|error| Error::temporary(&error))?;
+        self.resume_on_swarm(&running);
         if let Some(discovery) = self.discovery() {
             discovery.retain(&known).await;
-            for (sandbox, pid) in living {
+            for (sandbox, pid) in running {
                 let pid = i32::try_from(pid).unwrap_or_default();
                 let dns = dns(sandbox.task);
                 discovery.add(&sandbox, pid, &dns).await;
             }
             // The records must replace those that the previous daemon has sent.
             discovery.flush().await;
-            discovery.complete().await;
+            discovery.remove_stale().await;
         }
         Ok(())
     }
@@ -308,8 +310,8 @@ impl Networks {
         }
     }
 
-    /// The addresses to which the hostname leads in the container itself: those of all its
-    /// networks, or for a task those of the first one.
+    /// The addresses to which a container resolves its own hostname: those on all networks for a
+    /// local container, and those of the main interface for a task.
     pub fn hostname_addresses(&self, sandbox: &Sandbox) -> Vec<IpAddr> {
         let interfaces: Vec<&Interface> = if self.container(sandbox.task).is_some() {
             let all = sandbox.interfaces.iter();
@@ -337,7 +339,7 @@ impl Networks {
 
     /// Services and tasks on the networks of this node.
     pub fn endpoints(&self) -> Arc<EndpointTable> {
-        self.known.lock().endpoints.clone().unwrap_or_default()
+        self.received.lock().endpoints.clone().unwrap_or_default()
     }
 }
 
@@ -346,13 +348,13 @@ impl NodeNetworks for Networks {
     fn describe(&self) -> NodeNetwork {
         let encryption = self.process.as_ref().map(|process| &process.encryption);
         let machine_subnets = self.network.machine_subnets();
-        let mut known = self.known.lock();
-        known.described_subnets.clone_from(&machine_subnets);
-        known.described_proxy_problem =
+        let mut received = self.received.lock();
+        received.described_subnets.clone_from(&machine_subnets);
+        received.described_proxy_problem =
             self.routes().map(|routes| routes.problem.borrow().clone()).unwrap_or_default();
         NodeNetwork {
-            proxy_problem: known.described_proxy_problem.clone(),
-            data_path: known.data_path.clone(),
+            proxy_problem: received.described_proxy_problem.clone(),
+            data_path: received.data_path.clone(),
             wireguard_keys: encryption.map_or_else(Vec::new, Encryption::describe),
             machine_subnets,
             public_addresses: self.network.public_addresses(),
@@ -360,14 +362,14 @@ impl NodeNetworks for Networks {
     }
 
     async fn description_changed(&self) {
-        let described = self.known.lock().described_subnets.clone();
+        let described = self.received.lock().described_subnets.clone();
         let keys = async {
             match &self.process {
                 Some(process) => process.encryption.description_changed().await,
                 None => std::future::pending().await,
             }
         };
-        let problem = self.known.lock().described_proxy_problem.clone();
+        let problem = self.received.lock().described_proxy_problem.clone();
         let proxy = async {
             self.routes()?
                 .problem
@@ -385,11 +387,11 @@ impl NodeNetworks for Networks {
     }
 
     fn set_node_addresses(&self, node: NodeId, data_path: Vec<IpAddr>, manager_port: u16) {
-        let mut known = self.known.lock();
-        known.manager_port = manager_port;
-        known.node = Some(node);
-        known.data_path = data_path;
-        self.apply(&known);
+        let mut received = self.received.lock();
+        received.manager_port = manager_port;
+        received.node = Some(node);
+        received.data_path = data_path;
+        self.apply(&received);
     }
 
     fn set_known_keys(&self, keys: Vec<[u8; 32]>) {
@@ -399,7 +401,7 @@ impl NodeNetworks for Networks {
     }
 
     fn set_endpoints(&self, endpoints: Arc<EndpointTable>) {
-        let mut known = self.known.lock();
+        let mut received = self.received.lock();
         if let Some(process) = &self.process {
             process.discovery.set_endpoints(Arc::clone(&endpoints));
             process.routes.set_endpoints(Arc::clone(&endpoints));
@@ -408,12 +410,12 @@ impl NodeNetworks for Networks {
         if let (Some(process), None) = (&self.process, &endpoints.settings) {
             process.encryption.leave();
         }
-        known.endpoints = Some(endpoints);
-        self.apply(&known);
+        received.endpoints = Some(endpoints);
+        self.apply(&received);
     }
 
     async fn endpoints_applied(&self) {
-        // A thread that has stopped ends the worker, and with it the session that waits for this.
+        // This only fails if the network thread has stopped, which ends the whole worker anyway.
         drop(self.network.flush().await);
         if let Some(process) = &self.process {
             process.discovery.flush().await;
@@ -422,9 +424,9 @@ impl NodeNetworks for Networks {
     }
 
     fn dead_peers(&self) -> watch::Receiver<DeadPeers> {
-        let none = || watch::channel(None).1;
+        let without_gossip = || watch::channel(None).1;
         let gossip = self.process.as_ref().map(|process| &process.gossip);
-        gossip.map_or_else(none, Gossip::lost)
+        gossip.map_or_else(without_gossip, Gossip::dead_peers)
     }
 
     fn answers(&self, node: NodeId) -> Option<bool> {
@@ -456,11 +458,11 @@ impl NodeNetworks for Networks {
     fn statistics(&self) -> NetworkStatistics {
         let counts = self.network.counts();
         let repairs = counts.repairs.into_iter();
-        let endpoints = self.known.lock().endpoints.clone();
+        let endpoints = self.received.lock().endpoints.clone();
         NetworkStatistics {
             networks: endpoints.map_or(0, |endpoints| endpoints.networks.len()),
             passes: counts.passes,
-            repairs: repairs.map(|(kind, n)| (kind.to_string(), n)).collect(),
+            repairs: repairs.map(|(kind, count)| (kind.to_string(), count)).collect(),
             failed_changes: counts.refusals,
         }
     }
@@ -481,13 +483,13 @@ impl NodeNetworks for Networks {
             unrepaired: verified.unrepaired,
             passes: counts.passes,
             pass_last_us: u64::try_from(counts.pass_last.as_micros()).unwrap_or(u64::MAX),
-            repairs: repairs.map(|(kind, n)| (kind.to_string(), n)).collect(),
+            repairs: repairs.map(|(kind, count)| (kind.to_string(), count)).collect(),
             failed_changes: counts.refusals,
         };
         if let Some(discovery) = self.discovery() {
-            let names = discovery.check().await;
-            check.differences.extend(names.differences);
-            check.unrepaired.extend(names.unrepaired);
+            let dns_check = discovery.check().await;
+            check.differences.extend(dns_check.differences);
+            check.unrepaired.extend(dns_check.unrepaired);
             let counted = ("dns".to_owned(), discovery.repairs());
             check.repairs.extend([counted]);
         }
@@ -496,10 +498,10 @@ impl NodeNetworks for Networks {
 
     async fn check_connections(&self, order: HostCheckOrder) -> HostCheck {
         let connections = {
-            let known = self.known.lock();
-            let endpoints = known.endpoints.as_deref();
-            let new = |node| Connections::new(node, &known.data_path, &order, endpoints);
-            known.node.map(new)
+            let received = self.received.lock();
+            let endpoints = received.endpoints.as_deref();
+            let new = |node| Connections::new(node, &received.data_path, &order, endpoints);
+            received.node.map(new)
         };
         match connections {
             Some(connections) => connections.check().await,
@@ -563,7 +565,7 @@ fn default_bridge(aliases: Vec<String>) -> NetworkAttachment {
 }
 
 /// Docker's kernel parameters for a new network namespace: unprivileged programs can use ports
-/// below 1024 and send pings. The runtime sets them once, so that those of the user stay.
+/// below 1024 and send pings. The runtime sets them only once, so the user's values remain.
 #[must_use]
 pub fn default_sysctls() -> BTreeMap<String, String> {
     let defaults = [
@@ -573,8 +575,8 @@ pub fn default_sysctls() -> BTreeMap<String, String> {
     defaults.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
 }
 
-/// Converts a network error: another node may succeed, unless the error is temporary.
-fn refused(error: network::Error) -> Error {
+/// Converts a network error: temporary if a retry on this node can succeed, and otherwise fatal.
+fn executor_error(error: network::Error) -> Error {
     match error {
         network::Error::UnknownNetwork(_)
         | network::Error::NoView

@@ -33,8 +33,9 @@ pub fn reachable_resolv_conf() -> ResolvConf {
     reachable(host_resolv_conf(), &upstream)
 }
 
-/// Replaces servers at loopback addresses, which refer to the container itself there: by those of
-/// systemd-resolved, or by the embedded DNS server, which queries them from the node.
+/// Removes servers at loopback addresses, which a container cannot reach. If none remain, uses the
+/// `upstream` servers of systemd-resolved, or else the embedded DNS server, which forwards queries
+/// from the namespace of the node.
 fn reachable(mut conf: ResolvConf, upstream: &ResolvConf) -> ResolvConf {
     conf.servers.retain(|server| !server.is_loopback());
     if conf.servers.is_empty() {
@@ -56,12 +57,13 @@ mod tests {
     #[test]
     fn containers_reach_the_servers_of_a_node_with_its_own_resolver() {
         let conf = |text: &str| ResolvConf::parse(text);
-        let own = "nameserver 127.0.0.1\n";
+        let loopback = "nameserver 127.0.0.1\n";
         let public = "nameserver 9.9.9.9\n";
+        // 127.0.0.11 is the embedded DNS server.
         for (node, upstream, expected) in [
-            (format!("{own}{public}"), "", "9.9.9.9"),
-            (own.to_owned(), public, "9.9.9.9"),
-            (own.to_owned(), own, "127.0.0.11"),
+            (format!("{loopback}{public}"), "", "9.9.9.9"),
+            (loopback.to_owned(), public, "9.9.9.9"),
+            (loopback.to_owned(), loopback, "127.0.0.11"),
             ("nameserver ::1".to_owned(), "", "127.0.0.11"),
         ] {
             let servers = reachable(conf(&node), &conf(upstream)).servers;

@@ -20,12 +20,13 @@ use types::route::{Route, Tls};
 /// Interval at which the problem of a proxy is read.
 const CHECK_PERIOD: Duration = Duration::from_secs(2);
 
-/// The proxy of an earlier daemon continues with its table and its keys until new ones are set.
+/// The daemon's side of the proxy. A proxy that an earlier daemon has started keeps its table and
+/// its keys until new ones are set.
 pub(crate) struct Routes {
     proxy: Proxy,
     /// The latest endpoint table with its serial number.
     table: watch::Sender<(u64, Arc<EndpointTable>)>,
-    /// Number of the last table that was passed to the proxy.
+    /// Serial number of the last table that was passed to the proxy.
     applied: watch::Receiver<u64>,
     keys: watch::Sender<RouteKeys>,
     /// Why the proxy does not serve all its ports; empty if it does.
@@ -46,7 +47,7 @@ impl Routes {
         });
         let table = watch::Sender::default();
         let keys = watch::Sender::default();
-        let sender = Sender {
+        let sync = ProxySync {
             proxy: proxy.clone(),
             table: table.subscribe(),
             keys: keys.subscribe(),
@@ -54,18 +55,21 @@ impl Routes {
             applied: watch::Sender::default(),
             problem: watch::Sender::default(),
         };
-        let applied = sender.applied.subscribe();
-        let problem = sender.problem.subscribe();
-        tasks.spawn_endless("routes", sender.run());
+        let applied = sync.applied.subscribe();
+        let problem = sync.problem.subscribe();
+        tasks.spawn_endless("routes", sync.run());
         Self { proxy, table, applied, keys, problem }
     }
 
     pub(crate) fn set_endpoints(&self, endpoints: Arc<EndpointTable>) {
-        // The node has left the swarm.
+        // Without settings, the node has left the swarm, and must not keep the keys of its routes.
         if endpoints.settings.is_none() {
             self.set_keys(RouteKeys::default());
         }
-        self.table.send_modify(|table| *table = (table.0 + 1, endpoints));
+        self.table.send_modify(|(serial, table)| {
+            *serial += 1;
+            *table = endpoints;
+        });
     }
 
     pub(crate) fn set_keys(&self, keys: RouteKeys) {
@@ -74,8 +78,8 @@ impl Routes {
 
     /// Waits until the proxy uses the last table, or has failed.
     pub(crate) async fn flush(&self) {
-        let last = self.table.borrow().0;
-        drop(self.applied.clone().wait_for(|number| *number >= last).await);
+        let (latest_serial, _) = *self.table.borrow();
+        drop(self.applied.clone().wait_for(|serial| *serial >= latest_serial).await);
     }
 
     pub(crate) async fn statistics(&self) -> Option<ProxyStatistics> {
@@ -106,7 +110,7 @@ impl Routes {
 }
 
 /// Sends the latest table, keys and lost nodes to the proxy, and watches its status.
-struct Sender {
+struct ProxySync {
     proxy: Proxy,
     table: watch::Receiver<(u64, Arc<EndpointTable>)>,
     keys: watch::Receiver<RouteKeys>,
@@ -115,10 +119,12 @@ struct Sender {
     problem: watch::Sender<String>,
 }
 
-impl Sender {
+impl ProxySync {
     async fn run(mut self) {
+        // `None` before the first table; `Some(None)` if the node needs no proxy.
         let mut sent = None;
-        let mut trouble = (vec![], String::new());
+        let mut last_taken_ports = vec![];
+        let mut last_error = String::new();
         let mut check = tokio::time::interval(CHECK_PERIOD);
         check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -134,19 +140,20 @@ impl Sender {
                     self.proxy.set_lost(lost.iter().map(ToString::to_string).collect()).await;
                 }
                 Ok(()) = self.table.changed() => {
-                    let (number, endpoints) = self.table.borrow_and_update().clone();
+                    let (serial, endpoints) = self.table.borrow_and_update().clone();
                     let table = table(&endpoints);
                     if sent.as_ref() != Some(&table) {
-                        // The client tries again, and its status has the error.
+                        // After an error, `Proxy` retries and reports it in its status.
                         drop(self.proxy.set_table(table.clone()).await);
                         sent = Some(table);
                     }
-                    self.applied.send_replace(number);
+                    self.applied.send_replace(serial);
                 }
                 _ = check.tick(), if is_watched => {
                     let Status { taken_ports, error, .. } = self.proxy.status().await.unwrap_or_default();
-                    if (&taken_ports, &error) != (&trouble.0, &trouble.1) {
-                        trouble = (taken_ports.clone(), error.clone());
+                    if (&taken_ports, &error) != (&last_taken_ports, &last_error) {
+                        last_taken_ports = taken_ports.clone();
+                        last_error = error.clone();
                         self.problem.send_replace(background::blocking(move || describe(&taken_ports, error)).await);
                     }
                 }
@@ -185,7 +192,7 @@ pub(crate) fn ports(endpoints: &EndpointTable) -> Vec<String> {
     open.map(|port| format!("{port}/tcp")).collect()
 }
 
-/// `None` if this node needs no proxy.
+/// Derives the configuration of the proxy; `None` if this node needs no proxy.
 fn table(endpoints: &EndpointTable) -> Option<Table> {
     let settings = endpoints.settings.as_ref()?.proxy.as_ref()?;
     let ingress = endpoints.networks.values().find(|network| network.spec.ingress)?.id;

@@ -21,22 +21,23 @@ use types::local::{ConnectedContainer, ContainerAttachments};
 use types::network::NetworkAttachment;
 
 /// How long a container waits for the managers.
-const RESPONSE_MAX: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Responses of the managers, with the request.
+/// For each container, its request and the managers' response to that request.
 type Responses = BTreeMap<TaskId, (ConnectedContainer, ContainerAttachments)>;
 
 /// The containers on networks of the swarm.
 #[derive(Debug, Default)]
 pub(crate) struct SwarmAttachments {
-    /// `None` before [`Self::resume`], so that the managers never receive only a part.
+    /// The published copy of `requested`. `None` before [`Self::resume`], because the managers
+    /// would release the addresses of running containers that an incomplete set omits.
     sent: watch::Sender<ConnectedContainers>,
     requested: watch::Sender<BTreeMap<TaskId, ConnectedContainer>>,
     responses: watch::Sender<Responses>,
 }
 
 impl SwarmAttachments {
-    /// The containers for the managers.
+    /// Subscribes to the set of containers that the agent sends to the managers.
     pub(crate) fn watch(&self) -> watch::Receiver<ConnectedContainers> {
         self.sent.subscribe()
     }
@@ -50,10 +51,10 @@ impl SwarmAttachments {
             }
         });
         self.sent.send_replace(Some(Arc::default()));
-        self.send();
+        self.publish();
     }
 
-    fn send(&self) {
+    fn publish(&self) {
         let requested = self.requested.borrow().clone();
         self.sent.send_if_modified(|sent| match sent {
             Some(sent) if **sent != requested => {
@@ -67,8 +68,7 @@ impl SwarmAttachments {
     /// Requests the attachments of a container, in the order of its networks.
     ///
     /// # Errors
-    /// The managers do not respond, or the reason for their refusal. The container is forgotten
-    /// then.
+    /// If the managers refuse or do not respond in time. The request is withdrawn then.
     pub(crate) async fn attach(
         &self,
         container: ConnectedContainer,
@@ -78,10 +78,11 @@ impl SwarmAttachments {
         self.requested.send_modify(|requested| {
             requested.insert(id, container.clone());
         });
-        self.send();
-        let is_response = |all: &Responses| all.get(&id).is_some_and(|(to, _)| *to == container);
+        self.publish();
+        let is_response =
+            |all: &Responses| all.get(&id).is_some_and(|(request, _)| *request == container);
         let waiting = responses.wait_for(is_response);
-        let response = match tokio::time::timeout(RESPONSE_MAX, waiting).await {
+        let response = match tokio::time::timeout(RESPONSE_TIMEOUT, waiting).await {
             Ok(Ok(responses)) => responses.get(&id).map(|(_, response)| response.clone()),
             // Only the timeout occurs, because this object owns the sender.
             Ok(Err(_)) | Err(_) => None,
@@ -92,7 +93,7 @@ impl SwarmAttachments {
             None => format!(
                 "no manager has attached the container to its networks within {} s: check `swarmctl info`, \
                  and upgrade managers of earlier versions",
-                RESPONSE_MAX.as_secs()
+                RESPONSE_TIMEOUT.as_secs()
             ),
         };
         self.detach(id);
@@ -103,10 +104,10 @@ impl SwarmAttachments {
     pub(crate) fn detach(&self, id: TaskId) {
         self.responses.send_if_modified(|responses| responses.remove(&id).is_some());
         self.requested.send_if_modified(|requested| requested.remove(&id).is_some());
-        self.send();
+        self.publish();
     }
 
-    /// Handles the response to `containers`.
+    /// Handles the managers' response `attached` to the published set `containers`.
     pub(crate) fn respond(
         &self,
         containers: &ConnectedContainers,
@@ -116,7 +117,7 @@ impl SwarmAttachments {
         let mut received = Responses::new();
         for response in attached {
             let container = containers.as_ref().and_then(|all| all.get(&response.id));
-            // The container may have changed in the meantime.
+            // A response to a request that has changed since is ignored.
             let container =
                 container.filter(|container| requested.get(&container.id) == Some(*container));
             let Some(container) = container else { continue };
@@ -148,6 +149,7 @@ mod tests {
         }
     }
 
+    /// An empty `problem` means success.
     fn response(problem: &str) -> Vec<ContainerAttachments> {
         vec![ContainerAttachments {
             id: TaskId::from_number(1),
@@ -158,27 +160,28 @@ mod tests {
 
     #[tokio::test]
     async fn responses_belong_to_the_latest_request() {
-        let all = SwarmAttachments::default();
-        let mut sent = all.watch();
+        let attachments = SwarmAttachments::default();
+        let mut sent = attachments.watch();
         let managers = async {
             // Nothing is sent before the containers of the earlier daemon are known.
             assert!(!sent.has_changed().unwrap());
-            all.resume(std::iter::empty());
+            attachments.resume(std::iter::empty());
             let first = sent.borrow_and_update().clone();
             assert_eq!(first.as_ref().unwrap()[&TaskId::from_number(1)], container("a"));
+            // A refusal for another network is ignored, so the following success counts.
             let other = BTreeMap::from([(TaskId::from_number(1), container("b"))]);
-            all.respond(&Some(Arc::new(other)), response("of another request"));
-            all.respond(&first, response(""));
+            attachments.respond(&Some(Arc::new(other)), response("of another request"));
+            attachments.respond(&first, response(""));
         };
-        let (attached, ()) = tokio::join!(all.attach(container("a")), managers);
+        let (attached, ()) = tokio::join!(attachments.attach(container("a")), managers);
         assert_eq!(attached, Ok(vec![]));
 
         let managers = async {
             sent.changed().await.unwrap();
             let second = sent.borrow_and_update().clone();
-            all.respond(&second, response("not attachable"));
+            attachments.respond(&second, response("not attachable"));
         };
-        let (refused, ()) = tokio::join!(all.attach(container("b")), managers);
+        let (refused, ()) = tokio::join!(attachments.attach(container("b")), managers);
         assert_eq!(refused, Err(Error::Fatal("not attachable".to_owned())));
         assert!(sent.borrow().as_ref().unwrap().is_empty(), "it is forgotten");
     }

@@ -51,7 +51,7 @@ impl Default for KeyTiming {
     }
 }
 
-/// A key with the time of its first use, or of its creation.
+/// A key with the time at which it became the current key, or for the next key was generated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Key {
     secret: PrivateKey,
@@ -64,8 +64,8 @@ impl Key {
     }
 }
 
-/// The keys. A new key first accepts packets and is published, then it is used for sending, and the
-/// previous one accepts packets until the next rotation. One pair of keys therefore always matches.
+/// A new key first accepts packets and is published, then it is used for sending. The previous
+/// key accepts packets until the next rotation, so each peer always knows a key that works.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct WireguardKeys {
     current: Key,
@@ -93,19 +93,19 @@ impl WireguardKeys {
     }
 
     /// Performs the step that is due. `known` are the public keys that the managers have, and
-    /// `make` generates a key. Returns whether the keys have changed.
+    /// `generate` generates a key. Returns whether the keys have changed.
     pub(crate) fn advance(
         &mut self,
         now: Timestamp,
         known: &[[u8; 32]],
         timing: KeyTiming,
-        make: impl FnOnce() -> PrivateKey,
+        generate: impl FnOnce() -> PrivateKey,
     ) -> bool {
         let Some(next) = &self.next else {
             if now.since(self.current.since) < timing.period {
                 return false;
             }
-            self.next = Some(Key::new(make(), now));
+            self.next = Some(Key::new(generate(), now));
             self.previous = None;
             return true;
         };
@@ -132,7 +132,7 @@ impl WireguardKeys {
     }
 }
 
-/// Key file with mode 0600 on a tmpfs, because keys are not needed after a reboot.
+/// Path of the key file, which has mode 0600 and is on a tmpfs: a reboot makes the keys obsolete.
 #[derive(Clone, Debug)]
 pub(crate) struct WireguardKeyFile(PathBuf);
 
@@ -217,7 +217,7 @@ mod tests {
         numbers.iter().map(|number| key(*number).public().0).collect()
     }
 
-    fn order(ring: &WireguardKeys) -> Vec<[u8; 32]> {
+    fn keys_in_order(ring: &WireguardKeys) -> Vec<[u8; 32]> {
         ring.public().iter().map(|key| key.0).collect()
     }
 
@@ -239,14 +239,15 @@ mod tests {
             (5111, &[2, 1], true, &[2, 3]),
             (5112, &[2, 1], false, &[2, 3]),
         ];
-        let mut made = 1;
+        let mut last_key_number = 1;
         for (secs, known, changes, expected) in steps {
-            let make = || {
-                made += 1;
-                key(made)
+            let generate = || {
+                last_key_number += 1;
+                key(last_key_number)
             };
-            assert_eq!(ring.advance(at(secs), &public(known), TIMING, make), changes, "at {secs}");
-            assert_eq!(order(&ring), public(expected), "at {secs}");
+            let has_changed = ring.advance(at(secs), &public(known), TIMING, generate);
+            assert_eq!(has_changed, changes, "at {secs}");
+            assert_eq!(keys_in_order(&ring), public(expected), "at {secs}");
         }
     }
 
@@ -258,7 +259,7 @@ mod tests {
         assert_eq!(ring.due_at(TIMING), None, "the new key must be published first");
         assert!(!ring.advance(at(120), &public(&[2]), TIMING, || key(3)));
         assert_eq!(ring.due_at(TIMING), Some(at(130)));
-        // Keys that the managers have lost are published again.
+        // If the managers lose the next key, the rotation waits for a new confirmation.
         assert!(!ring.advance(at(131), &public(&[1]), TIMING, || key(3)));
         assert_eq!(ring.due_at(TIMING), None);
     }

@@ -1,6 +1,6 @@
 //! Coalesces packets of a TCP flow, so that the kernel receives many at once.
 
-use crate::frame::{ETHERNET_LEN, Family, Tcp};
+use crate::frame::{ETHERNET_LEN, Family, TcpOffsets};
 use crate::segment::{VNET_HEADER_LEN, VnetHeader};
 
 /// Longest coalesced frame in bytes, limited by IP's 16-bit length.
@@ -14,9 +14,10 @@ const TCP_PSH: u8 = 0x08;
 pub(crate) struct Coalescer {
     /// Room for the TAP header, followed by the frame; empty if no frame waits.
     pending: Vec<u8>,
-    tcp: Option<Tcp>,
+    /// Offsets in the waiting frame; `None` if it is not TCP.
+    tcp: Option<TcpOffsets>,
     /// Payload size of the first packet; all but the last have the same.
-    size: usize,
+    segment_size: usize,
     packets: usize,
 }
 
@@ -25,24 +26,25 @@ impl Coalescer {
         Self {
             pending: Vec::with_capacity(VNET_HEADER_LEN + COALESCED_MAX + 2000),
             tcp: None,
-            size: 0,
+            segment_size: 0,
             packets: 0,
         }
     }
 
     /// Adds a frame. `write` receives completed frames with their TAP header.
     pub(crate) fn push(&mut self, frame: &[u8], mut write: impl FnMut(&[u8])) {
-        if self.joins(frame) {
+        if self.continues_pending(frame) {
             let tcp = self.tcp.expect("only TCP joins");
             self.pending.extend_from_slice(&frame[tcp.data..]);
+            // Byte 13 of the TCP header has the flags.
             self.pending[VNET_HEADER_LEN + tcp.header + 13] |= tcp.flags(frame) & TCP_PSH;
             self.packets += 1;
         } else {
             self.flush(&mut write);
             self.pending.resize(VNET_HEADER_LEN, 0);
             self.pending.extend_from_slice(frame);
-            self.tcp = Tcp::find(frame);
-            self.size = self.tcp.map_or(0, |tcp| packet_end(frame, tcp) - tcp.data);
+            self.tcp = TcpOffsets::find(frame);
+            self.segment_size = self.tcp.map_or(0, |tcp| packet_end(frame, tcp) - tcp.data);
             self.packets = 1;
         }
         if !self.may_grow() {
@@ -60,10 +62,11 @@ impl Coalescer {
             tcp.set_lengths(frame);
             let pseudo = tcp.pseudo_sum(frame, frame.len() - tcp.header);
             // The kernel completes the checksum from the sum of the pseudo header.
-            let partial = crate::frame::carry(pseudo);
+            let partial = crate::frame::fold(pseudo);
             frame[tcp.header + 16..tcp.header + 18].copy_from_slice(&partial.to_be_bytes());
-            let size = u16::try_from(self.size).expect("a packet's data is below 64 KiB");
-            let header = VnetHeader::joined(tcp, size).write();
+            let segment_size =
+                u16::try_from(self.segment_size).expect("a packet's data is below 64 KiB");
+            let header = VnetHeader::coalesced(tcp, segment_size).write();
             self.pending[..VNET_HEADER_LEN].copy_from_slice(&header);
         }
         write(&self.pending);
@@ -71,14 +74,13 @@ impl Coalescer {
         self.tcp = None;
     }
 
-    /// Whether the waiting frame can grow.
     fn may_grow(&self) -> bool {
         let frame = &self.pending[VNET_HEADER_LEN..];
         self.tcp.is_some_and(|tcp| {
-            let data = frame.len() - tcp.data;
+            let payload_len = frame.len() - tcp.data;
             // A shorter packet or a PSH flag ends the frame.
-            self.size > 0
-                && data.is_multiple_of(self.size)
+            self.segment_size > 0
+                && payload_len.is_multiple_of(self.segment_size)
                 && tcp.flags(frame) == TCP_ACK
                 // Padding after the first packet would become part of the payload.
                 && (self.packets > 1 || packet_end(frame, tcp) == frame.len())
@@ -86,29 +88,29 @@ impl Coalescer {
     }
 
     /// Whether `frame` continues the waiting frame.
-    fn joins(&self, frame: &[u8]) -> bool {
+    fn continues_pending(&self, frame: &[u8]) -> bool {
         let (Some(tcp), false) = (self.tcp, self.pending.is_empty()) else {
             return false;
         };
-        let have = &self.pending[VNET_HEADER_LEN..];
-        if Tcp::find(frame) != Some(tcp) || packet_end(frame, tcp) != frame.len() {
+        let pending = &self.pending[VNET_HEADER_LEN..];
+        if TcpOffsets::find(frame) != Some(tcp) || packet_end(frame, tcp) != frame.len() {
             return false;
         }
-        let data = frame.len() - tcp.data;
-        let follows = tcp
-            .sequence(have)
-            .wrapping_add(u32::try_from(have.len() - tcp.data).unwrap_or(u32::MAX));
-        data > 0
-            && data <= self.size
-            && have.len() + data < COALESCED_MAX
-            && tcp.sequence(frame) == follows
+        let payload_len = frame.len() - tcp.data;
+        let next_sequence = tcp
+            .sequence(pending)
+            .wrapping_add(u32::try_from(pending.len() - tcp.data).unwrap_or(u32::MAX));
+        payload_len > 0
+            && payload_len <= self.segment_size
+            && pending.len() + payload_len < COALESCED_MAX
+            && tcp.sequence(frame) == next_sequence
             && tcp.flags(frame) & !TCP_PSH == TCP_ACK
-            && same_flow(have, frame, tcp)
+            && same_flow(pending, frame, tcp)
     }
 }
 
 /// End of the packet according to its length field; padding may follow.
-fn packet_end(frame: &[u8], tcp: Tcp) -> usize {
+fn packet_end(frame: &[u8], tcp: TcpOffsets) -> usize {
     let word = |at: usize| usize::from(u16::from_be_bytes([frame[at], frame[at + 1]]));
     let end = match tcp.family {
         Family::V4 => ETHERNET_LEN + word(ETHERNET_LEN + 2),
@@ -119,22 +121,22 @@ fn packet_end(frame: &[u8], tcp: Tcp) -> usize {
 
 /// Whether the headers are equal except for length, identification, checksums, sequence number and
 /// PSH.
-fn same_flow(have: &[u8], frame: &[u8], tcp: Tcp) -> bool {
-    let same = |from: usize, to: usize| have[from..to] == frame[from..to];
+fn same_flow(pending: &[u8], frame: &[u8], tcp: TcpOffsets) -> bool {
+    let same = |from: usize, to: usize| pending[from..to] == frame[from..to];
     let ip = ETHERNET_LEN;
-    let internet = match tcp.family {
+    let same_ip_header = match tcp.family {
         // Version and traffic class, then flags to protocol, then addresses.
         Family::V4 => same(ip, ip + 2) && same(ip + 6, ip + 10) && same(ip + 12, ip + 20),
         Family::V6 => same(ip, ip + 4) && same(ip + 6, ip + 40),
     };
-    let t = tcp.header;
+    let start = tcp.header;
     // Ports, acknowledgment number, header length, window, urgent pointer and options.
     same(0, ETHERNET_LEN)
-        && internet
-        && same(t, t + 4)
-        && same(t + 8, t + 13)
-        && same(t + 14, t + 16)
-        && same(t + 18, tcp.data)
+        && same_ip_header
+        && same(start, start + 4)
+        && same(start + 8, start + 13)
+        && same(start + 14, start + 16)
+        && same(start + 18, tcp.data)
 }
 
 #[cfg(test)]
@@ -142,10 +144,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::segment::tests::{checksum_holds, tcp_frame};
-    use crate::segment::{VnetHeader, cut};
+    use crate::segment::tests::{has_valid_checksum, tcp_frame};
+    use crate::segment::{VnetHeader, for_each_packet};
 
-    fn join(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    fn coalesce(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
         let mut coalescer = Coalescer::new();
         let mut written = vec![];
         for frame in frames {
@@ -155,12 +157,13 @@ mod tests {
         written
     }
 
-    fn pieces(v6: bool, data: &[u8], size: u16) -> Vec<Vec<u8>> {
-        let mut frame = tcp_frame(v6, 7, 0x18, data);
-        let header = VnetHeader::joined(Tcp::find(&frame).unwrap(), size);
-        let mut pieces = vec![];
-        cut(header, &mut frame, &mut vec![], |p| pieces.push(p.to_vec())).unwrap();
-        pieces
+    fn segments(v6: bool, data: &[u8], size: u16) -> Vec<Vec<u8>> {
+        let mut frame = tcp_frame(v6, 7, TCP_ACK | TCP_PSH, data);
+        let header = VnetHeader::coalesced(TcpOffsets::find(&frame).unwrap(), size);
+        let mut segments = vec![];
+        for_each_packet(header, &mut frame, &mut vec![], |packet| segments.push(packet.to_vec()))
+            .unwrap();
+        segments
     }
 
     proptest! {
@@ -170,16 +173,17 @@ mod tests {
             data in proptest::collection::vec(any::<u8>(), 1..9000),
             size in 100u16..1500,
         ) {
-            let written = join(&pieces(v6, &data, size));
+            let written = coalesce(&segments(v6, &data, size));
             prop_assert_eq!(written.len(), 1);
             let frame = &written[0][VNET_HEADER_LEN..];
-            let tcp = Tcp::find(frame).unwrap();
+            let tcp = TcpOffsets::find(frame).unwrap();
             prop_assert_eq!(&frame[tcp.data..], &data[..]);
             // Segmenting it again returns the same packets with valid checksums.
             let header = VnetHeader::read(written[0][..VNET_HEADER_LEN].try_into().unwrap());
             let mut again = vec![];
-            cut(header, &mut frame.to_vec(), &mut vec![], |p| again.push(p.to_vec())).unwrap();
-            prop_assert!(again.iter().all(|piece| checksum_holds(piece)));
+            let collect = |packet: &[u8]| again.push(packet.to_vec());
+            for_each_packet(header, &mut frame.to_vec(), &mut vec![], collect).unwrap();
+            prop_assert!(again.iter().all(|packet| has_valid_checksum(packet)));
         }
 
         #[test]
@@ -187,19 +191,20 @@ mod tests {
             frames in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 14..120), 0..8),
         ) {
             let total: usize = frames.iter().map(Vec::len).sum();
-            let written = join(&frames);
-            let got: usize = written.iter().map(|w| w.len() - VNET_HEADER_LEN).sum();
-            prop_assert_eq!(got, total);
+            let written = coalesce(&frames);
+            let written_len: usize = written.iter().map(|out| out.len() - VNET_HEADER_LEN).sum();
+            prop_assert_eq!(written_len, total);
         }
     }
 
     #[test]
     fn other_flows_and_gaps_are_not_coalesced() {
-        let first = pieces(false, &[1; 1000], 500)[0].clone();
-        let mut other = pieces(false, &[1; 1000], 500)[1].clone();
-        other[34] ^= 1;
-        assert_eq!(join(&[first.clone(), other]).len(), 2, "another port");
-        let gap = pieces(false, &[1; 1500], 500)[2].clone();
-        assert_eq!(join(&[first, gap]).len(), 2, "a gap in the sequence");
+        let first = segments(false, &[1; 1000], 500)[0].clone();
+        let mut other = segments(false, &[1; 1000], 500)[1].clone();
+        let source_port_offset = ETHERNET_LEN + 20;
+        other[source_port_offset] ^= 1;
+        assert_eq!(coalesce(&[first.clone(), other]).len(), 2, "another port");
+        let gap = segments(false, &[1; 1500], 500)[2].clone();
+        assert_eq!(coalesce(&[first, gap]).len(), 2, "a gap in the sequence");
     }
 }

@@ -12,6 +12,7 @@ use rustix::io::Errno;
 
 use crate::segment::VNET_HEADER_LEN;
 
+// Flags of `linux/if_tun.h`.
 const IFF_TAP: u16 = 0x0002;
 const IFF_NO_PI: u16 = 0x1000;
 const IFF_VNET_HDR: u16 = 0x4000;
@@ -21,9 +22,10 @@ const TUN_F_TSO6: libc::c_ulong = 0x04;
 
 /// Control device, and its major and minor number.
 const CONTROL: &str = "/dev/net/tun";
-const CONTROL_NUMBER: (u32, u32) = (10, 200);
+const CONTROL_MAJOR: u32 = 10;
+const CONTROL_MINOR: u32 = 200;
 
-/// Constants of `linux/if_tun.h`.
+// Requests for `ioctl` of `linux/if_tun.h`.
 const TUNSETIFF: libc::c_ulong = 0x4004_54ca;
 const TUNSETOFFLOAD: libc::c_ulong = 0x4004_54d0;
 const TUNSETVNETHDRSZ: libc::c_ulong = 0x4004_54d8;
@@ -35,6 +37,7 @@ pub(crate) struct Device(File);
 impl Device {
     /// Creates the device in the network namespace of the calling thread.
     pub(crate) fn create(name: &str) -> io::Result<Self> {
+        // A `struct ifreq`: the name in the first 16 bytes, followed by the flags.
         let mut request = [0u8; 40];
         if name.is_empty() || name.len() >= libc::IFNAMSIZ || name.contains(['/', '\0']) {
             return Err(io::Error::new(
@@ -71,12 +74,12 @@ impl Device {
         Ok(self.0.try_clone()?.into())
     }
 
-    /// Reads a header and a frame; `WouldBlock` if there is none.
+    /// Reads a frame with its `virtio_net_hdr`; `WouldBlock` if there is none.
     pub(crate) fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         Ok(rustix::io::read(&self.0, buffer)?)
     }
 
-    /// Writes a header and a frame.
+    /// Writes a frame that starts with its `virtio_net_hdr`.
     pub(crate) fn write(&self, bytes: &[u8]) -> io::Result<()> {
         rustix::io::write(&self.0, bytes)?;
         Ok(())
@@ -89,8 +92,8 @@ impl AsFd for Device {
     }
 }
 
-/// Opens the control device. Creates it on systems without udev and kmod, which create it at boot:
-/// the kernel loads the module when the device is opened.
+/// Opens the control device. Its node is normally created at boot by udev or kmod; without them it
+/// is created here. Opening it makes the kernel load the module `tun`.
 fn open_control(path: &Path) -> io::Result<File> {
     let open = || {
         OpenOptions::new()
@@ -117,7 +120,7 @@ fn create_control(path: &Path) -> io::Result<()> {
         std::fs::DirBuilder::new().recursive(true).mode(0o755).create(directory)?;
     }
     let mode = Mode::from_raw_mode(0o666);
-    let number = rustix::fs::makedev(CONTROL_NUMBER.0, CONTROL_NUMBER.1);
+    let number = rustix::fs::makedev(CONTROL_MAJOR, CONTROL_MINOR);
     match mknodat(CWD, path, FileType::CharacterDevice, mode, number) {
         Ok(()) => Ok(chmod(path, mode)?),
         // Created in the meantime.

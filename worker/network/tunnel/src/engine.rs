@@ -31,13 +31,12 @@ const HANDSHAKE_BYTES: usize = 148;
 const TIMER_PERIOD: Duration = Duration::from_millis(250);
 
 /// Timer periods between resets of the handshake rate limit: one second.
-const LIMIT_PERIODS: u32 = 4;
+const PERIODS_PER_RATE_RESET: u32 = 4;
 
-/// Maximum number of frames read from a device in a row.
-const TURN_FRAMES: usize = 64;
+/// Maximum number of reads from one device or socket before the others get their turn.
+const READS_PER_TURN: usize = 64;
 
-/// Main function of a thread.
-type Body = fn(&Shared);
+type ThreadMain = fn(&Shared);
 
 /// Packet counters since the start.
 #[derive(Debug, Default)]
@@ -63,14 +62,16 @@ fn count(counter: &AtomicU64) {
 struct Shared {
     table: ArcSwap<Table>,
     /// Serializes updates and holds adopted devices that no table uses yet.
-    changing: Mutex<Devices>,
+    adopted_devices: Mutex<Devices>,
     v4: Socket,
     /// `None` on machines without IPv6.
     v6: Option<Socket>,
     counters: Counters,
-    ends: AtomicBool,
-    /// Event descriptors that wake the TX, RX and timer threads.
-    wakes: [OwnedFd; 3],
+    is_stopping: AtomicBool,
+    // An eventfd for each thread, which interrupts its `wait`.
+    wake_transmit: OwnedFd,
+    wake_receive: OwnedFd,
+    wake_timers: OwnedFd,
 }
 
 /// Data plane of the encrypted networks. Dropping it deletes its devices.
@@ -101,15 +102,17 @@ impl Tunnel {
         };
         let shared = Arc::new(Shared {
             table: ArcSwap::default(),
-            changing: Mutex::default(),
+            adopted_devices: Mutex::default(),
             v4,
             v6,
             counters: Counters::default(),
-            ends: AtomicBool::new(false),
-            wakes: [wake()?, wake()?, wake()?],
+            is_stopping: AtomicBool::new(false),
+            wake_transmit: wake()?,
+            wake_receive: wake()?,
+            wake_timers: wake()?,
         });
         let mut tunnel = Self { shared, threads: vec![] };
-        let bodies: [(&str, Body); 3] = [
+        let bodies: [(&str, ThreadMain); 3] = [
             ("tunnel-out", transmit::run),
             ("tunnel-in", receive::run),
             ("tunnel-timers", run_timers),
@@ -129,21 +132,21 @@ impl Tunnel {
     /// namespace of the calling thread. An error does not affect other networks.
     pub fn update(&self, desired: &DesiredTunnels) -> Vec<Error> {
         let shared = &self.shared;
-        let mut devices = shared.changing.lock();
+        let mut devices = shared.adopted_devices.lock();
         let previous = shared.table.load_full();
         let (next, errors) = previous.next(desired, &mut devices);
         devices.clear();
-        let fresh: Vec<_> = next
+        let new_links: Vec<_> = next
             .links
             .values()
             .filter(|link| !previous.links.contains_key(&link.slot))
             .cloned()
             .collect();
         shared.table.store(Arc::new(next));
-        for link in fresh {
+        for link in new_links {
             // Both sides start a handshake, because either may have learned of the other first or
             // still use an old session.
-            shared.initiate(&link);
+            shared.start_handshake(&link);
         }
         shared.wake();
         errors
@@ -151,7 +154,7 @@ impl Tunnel {
 
     /// Adopts a device of a previous process; the next update uses it instead of creating one.
     pub fn adopt(&self, name: String, device: OwnedFd) {
-        self.shared.changing.lock().insert(name, device);
+        self.shared.adopted_devices.lock().insert(name, device);
     }
 
     /// Stops the threads and returns the devices with their queued frames.
@@ -160,18 +163,19 @@ impl Tunnel {
     /// If there are too many open files. The devices are deleted then.
     pub fn into_devices(self) -> io::Result<Vec<(String, OwnedFd)>> {
         let table = self.shared.table.load_full();
-        let share = |segment: &Arc<Segment>| Ok((segment.name.clone(), segment.device.share()?));
-        let shared: io::Result<Vec<_>> = table.segments.values().map(share).collect();
+        let share =
+            |segment: &Arc<Segment>| Ok((segment.device_name.clone(), segment.device.share()?));
+        let devices: io::Result<Vec<_>> = table.segments.values().map(share).collect();
         // The threads have stopped reading when this returns.
         drop(self);
-        shared
+        devices
     }
 
     pub fn counters(&self) -> &Counters {
         &self.shared.counters
     }
 
-    /// Each peer, and whether there is a session with it.
+    /// The index of each peer, and whether there is a session with it.
     pub fn peers(&self) -> Vec<(u32, bool)> {
         let table = self.shared.table.load();
         let is_ready = |peer: &Peer| peer.links.iter().any(|link| link.is_established());
@@ -191,7 +195,7 @@ impl Tunnel {
 
 impl Drop for Tunnel {
     fn drop(&mut self) {
-        self.shared.ends.store(true, Ordering::Release);
+        self.shared.is_stopping.store(true, Ordering::Release);
         self.shared.wake();
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
@@ -203,7 +207,7 @@ impl Drop for Tunnel {
 
 impl Shared {
     fn wake(&self) {
-        for wake in &self.wakes {
+        for wake in [&self.wake_transmit, &self.wake_receive, &self.wake_timers] {
             // Fails only if the event is already set.
             let _ = rustix::io::write(wake, &1u64.to_ne_bytes());
         }
@@ -221,17 +225,18 @@ impl Shared {
         }
     }
 
-    fn initiate(&self, link: &Link) {
+    fn start_handshake(&self, link: &Link) {
         let mut out = [0; HANDSHAKE_BYTES];
-        let result = link.lock().format_handshake_initiation(&mut out, false);
+        let force_resend = false;
+        let result = link.lock().format_handshake_initiation(&mut out, force_resend);
         if let TunnResult::WriteToNetwork(packet) = result {
             self.send(packet, packet.len(), **link.endpoint.load());
         }
     }
 }
 
-/// Waits until `wake` or one of `fds` is readable, or until the timeout. Returns the readable
-/// `fds`.
+/// Waits until `wake` or one of `fds` is readable, or until the timeout. Returns for each of `fds`
+/// whether it is ready.
 fn wait(wake: &OwnedFd, fds: &[&dyn AsFd], timeout: Option<Duration>) -> Vec<bool> {
     let mut polled: Vec<_> = std::iter::once(PollFd::new(wake, PollFlags::IN))
         .chain(fds.iter().map(|fd| PollFd::from_borrowed_fd(fd.as_fd(), PollFlags::IN)))
@@ -253,13 +258,13 @@ fn wait(wake: &OwnedFd, fds: &[&dyn AsFd], timeout: Option<Duration>) -> Vec<boo
 
 fn run_timers(shared: &Shared) {
     let mut round = 0u32;
-    while !shared.ends.load(Ordering::Acquire) {
+    while !shared.is_stopping.load(Ordering::Acquire) {
         let table = shared.table.load_full();
         // Without peers no timer is needed.
         let period = (!table.links.is_empty()).then_some(TIMER_PERIOD);
-        wait(&shared.wakes[2], &[], period);
+        wait(&shared.wake_timers, &[], period);
         round = round.wrapping_add(1);
-        if round.is_multiple_of(LIMIT_PERIODS) {
+        if round.is_multiple_of(PERIODS_PER_RATE_RESET) {
             table.keys.iter().for_each(|key| key.limiter.reset_count());
         }
         for peer in table.peers.values() {
@@ -278,7 +283,8 @@ fn tick(shared: &Shared, link: &Link, keep_ready: bool) {
     let result = match tunn.update_timers(&mut out) {
         TunnResult::Err(_) if keep_ready => {
             // The session gave up, or its keys were wiped after a long idle time.
-            tunn.format_handshake_initiation(&mut out, true)
+            let force_resend = true;
+            tunn.format_handshake_initiation(&mut out, force_resend)
         }
         result => result,
     };

@@ -7,7 +7,6 @@ pub(crate) const ETHERNET_LEN: usize = 14;
 const TYPE_IPV4: [u8; 2] = [0x08, 0x00];
 const TYPE_IPV6: [u8; 2] = [0x86, 0xdd];
 
-/// IP protocol number of TCP.
 pub(crate) const PROTOCOL_TCP: u8 = 6;
 
 /// Adds `bytes` to a ones' complement sum.
@@ -31,13 +30,13 @@ pub(crate) fn sum(start: u32, bytes: &[u8]) -> u32 {
     u32::try_from(total).expect("folded to 32 bits")
 }
 
-/// The checksum for a sum.
-pub(crate) fn fold(total: u32) -> u16 {
-    !carry(total)
+/// The Internet checksum for the result of [`sum`].
+pub(crate) fn checksum_of(total: u32) -> u16 {
+    !fold(total)
 }
 
 /// Folds a sum to 16 bits without complementing it.
-pub(crate) fn carry(mut total: u32) -> u16 {
+pub(crate) fn fold(mut total: u32) -> u16 {
     while total >> 16 != 0 {
         total = (total & 0xffff) + (total >> 16);
     }
@@ -60,7 +59,7 @@ pub(crate) enum Family {
 
 /// Offsets of a TCP segment in a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Tcp {
+pub(crate) struct TcpOffsets {
     pub(crate) family: Family,
     /// Start of the TCP header.
     pub(crate) header: usize,
@@ -68,22 +67,23 @@ pub(crate) struct Tcp {
     pub(crate) data: usize,
 }
 
-impl Tcp {
+impl TcpOffsets {
     /// Finds TCP directly after IPv4 or IPv6 without options, fragments or extension headers.
     pub(crate) fn find(frame: &[u8]) -> Option<Self> {
-        let kind: [u8; 2] = frame.get(12..ETHERNET_LEN)?.try_into().ok()?;
+        let ether_type: [u8; 2] = frame.get(12..ETHERNET_LEN)?.try_into().ok()?;
         let ip = &frame[ETHERNET_LEN..];
-        let (family, ip_len) = match kind {
+        let (family, ip_len) = match ether_type {
             TYPE_IPV4 => {
-                let plain = *ip.first()? == 0x45
+                // Version 4 with a header of 20 bytes; no "more fragments" flag or fragment offset.
+                let is_plain_tcp = *ip.first()? == 0x45
                     && *ip.get(9)? == PROTOCOL_TCP
                     && ip[6] & 0x3f == 0
                     && ip[7] == 0;
-                (plain.then_some(Family::V4)?, 20)
+                (is_plain_tcp.then_some(Family::V4)?, 20)
             }
             TYPE_IPV6 => {
-                let plain = ip.first()? >> 4 == 6 && *ip.get(6)? == PROTOCOL_TCP;
-                (plain.then_some(Family::V6)?, 40)
+                let is_plain_tcp = ip.first()? >> 4 == 6 && *ip.get(6)? == PROTOCOL_TCP;
+                (is_plain_tcp.then_some(Family::V6)?, 40)
             }
             _ => return None,
         };
@@ -113,17 +113,18 @@ impl Tcp {
             Family::V4 => {
                 ip[2..4].copy_from_slice(&bytes(total));
                 ip[10..12].copy_from_slice(&[0, 0]);
-                let checksum = fold(sum(0, &ip[..20]));
+                let checksum = checksum_of(sum(0, &ip[..20]));
                 ip[10..12].copy_from_slice(&checksum.to_be_bytes());
             }
             Family::V6 => ip[4..6].copy_from_slice(&bytes(total - 40)),
         }
     }
 
+    /// Writes TCP's checksum, which is at offset 16 of its header.
     pub(crate) fn set_checksum(self, frame: &mut [u8]) {
         frame[self.header + 16..self.header + 18].copy_from_slice(&[0, 0]);
         let pseudo = self.pseudo_sum(frame, frame.len() - self.header);
-        let checksum = fold(sum(pseudo, &frame[self.header..]));
+        let checksum = checksum_of(sum(pseudo, &frame[self.header..]));
         frame[self.header + 16..self.header + 18].copy_from_slice(&checksum.to_be_bytes());
     }
 
@@ -137,11 +138,12 @@ impl Tcp {
     }
 }
 
-/// Flow hash for the source port of the outer header.
-pub(crate) fn flow(frame: &[u8]) -> u16 {
+/// Flow hash for the source port of the outer header. It covers the 32 bytes from the IPv4 source
+/// address on, which in IPv6 end with the ports.
+pub(crate) fn flow_hash(frame: &[u8]) -> u16 {
     let end = frame.len().min(ETHERNET_LEN + 40 + 4);
     let start = (ETHERNET_LEN + 12).min(end);
-    carry(sum(0, &frame[start..end]))
+    fold(sum(0, &frame[start..end]))
 }
 
 #[cfg(test)]
@@ -163,12 +165,12 @@ mod tests {
     proptest! {
         #[test]
         fn checksum_matches_rfc_1071(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-            prop_assert_eq!(fold(sum(0, &bytes)), reference(&bytes));
+            prop_assert_eq!(checksum_of(sum(0, &bytes)), reference(&bytes));
         }
 
         #[test]
         fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..120)) {
-            let _ = (Tcp::find(&bytes), flow(&bytes), macs(&bytes));
+            let _ = (TcpOffsets::find(&bytes), flow_hash(&bytes), macs(&bytes));
         }
     }
 }

@@ -43,7 +43,8 @@ pub const VXLAN_PORT: u16 = 4789;
 /// Complete desired state of the encrypted networks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DesiredTunnels {
-    /// Index of this node. While it is 0, no traffic passes.
+    /// Number of this node in the cluster, which determines its [`tunnel_address`]. While it is 0,
+    /// no traffic passes.
     pub index: u32,
     /// Private keys of this node, the preferred one first. All of them accept sessions.
     pub keys: Vec<PrivateKey>,
@@ -54,7 +55,7 @@ pub struct DesiredTunnels {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerNode {
-    /// Its index, from 1.
+    /// Its number in the cluster, from 1.
     pub index: u32,
     pub address: IpAddr,
     /// UDP port of its WireGuard.
@@ -72,7 +73,6 @@ pub struct EncryptedNetwork {
     pub device: String,
     /// MTU in bytes, without the Ethernet header.
     pub mtu: u32,
-    /// Neighbor entries of the segment.
     pub neighbors: Vec<NeighborEntry>,
 }
 
@@ -88,14 +88,12 @@ pub struct NeighborEntry {
 /// Errors of the tunnel.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A device could not be created.
     #[error("failed to create device {name} of an encrypted network")]
     Device {
         name: String,
         #[source]
         source: std::io::Error,
     },
-    /// The port could not be bound.
     #[error("failed to bind UDP port {port} for encrypted networks")]
     Bind {
         port: u16,

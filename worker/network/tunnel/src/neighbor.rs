@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use types::network::Mac;
 
-use crate::frame::{ETHERNET_LEN, fold, sum};
+use crate::frame::{ETHERNET_LEN, checksum_of, sum};
 
 const ARP_LEN: usize = ETHERNET_LEN + 28;
 const ND_LEN: usize = ETHERNET_LEN + 40 + 32;
@@ -17,6 +17,7 @@ const ADVERTISEMENT_FLAGS: u8 = 0x60;
 /// Returns the address that a frame resolves, if it is a request.
 pub(crate) fn requested_address(frame: &[u8]) -> Option<IpAddr> {
     match frame.get(12..14)? {
+        // The EtherType of ARP.
         [0x08, 0x06] => {
             let arp = frame.get(ETHERNET_LEN..ARP_LEN)?;
             // Ethernet, IPv4, lengths 6 and 4, request.
@@ -28,6 +29,7 @@ pub(crate) fn requested_address(frame: &[u8]) -> Option<IpAddr> {
             // A request for the sender's own address is an announcement or a probe.
             (target != sender && sender != [0; 4]).then_some(Ipv4Addr::from(target).into())
         }
+        // The EtherType of IPv6.
         [0x86, 0xdd] => {
             let ip = frame.get(ETHERNET_LEN..ETHERNET_LEN + 40 + 24)?;
             // Hop limit 255 proves that no router forwarded the packet.
@@ -51,22 +53,25 @@ pub(crate) fn answer(frame: &[u8], address: IpAddr, mac: Mac) -> Vec<u8> {
     reply.extend_from_slice(&mac);
     match address {
         IpAddr::V4(address) => {
+            // An ARP reply (operation 2), whose target is the sender of the request.
             reply.extend([0x08, 0x06, 0, 1, 8, 0, 6, 4, 0, 2]);
             reply.extend(mac);
             reply.extend(address.octets());
             reply.extend_from_slice(&frame[ETHERNET_LEN + 8..ETHERNET_LEN + 18]);
         }
         IpAddr::V6(address) => {
+            // An IPv6 header for 32 bytes of ICMPv6, addressed to the source of the request.
             reply.extend([0x86, 0xdd, 0x60, 0, 0, 0, 0, 32, ICMPV6, 255]);
             reply.extend(address.octets());
             reply.extend_from_slice(&frame[ETHERNET_LEN + 8..ETHERNET_LEN + 24]);
             reply.extend([ADVERTISEMENT, 0, 0, 0, ADVERTISEMENT_FLAGS, 0, 0, 0]);
             reply.extend(address.octets());
+            // The option "target link-layer address" (type 2), with a length of 8 bytes.
             reply.extend([2, 1]);
             reply.extend(mac);
             let message = ETHERNET_LEN + 40;
             let pseudo = sum(32 + u32::from(ICMPV6), &reply[ETHERNET_LEN + 8..message]);
-            let checksum = fold(sum(pseudo, &reply[message..]));
+            let checksum = checksum_of(sum(pseudo, &reply[message..]));
             reply[message + 2..message + 4].copy_from_slice(&checksum.to_be_bytes());
         }
     }
@@ -81,6 +86,7 @@ mod tests {
 
     #[test]
     fn arp_and_ndp_requests_are_answered() {
+        // An ARP broadcast from 02:42:0a:00:00:01 at 10.0.0.1 for the address 10.0.0.2.
         let mut request = vec![0xff; 6];
         request.extend([2, 0x42, 10, 0, 0, 1, 8, 6, 0, 1, 8, 0, 6, 4, 0, 1]);
         request.extend([2, 0x42, 10, 0, 0, 1, 10, 0, 0, 1, 0, 0, 0, 0, 0, 0, 10, 0, 0, 2]);

@@ -38,7 +38,6 @@ impl PrivateKey {
         Self::from_bytes(&bytes)
     }
 
-    /// Creates a key from its bytes.
     #[must_use]
     pub fn from_bytes(bytes: &[u8; 32]) -> Self {
         Self(x25519::StaticSecret::from(*bytes))
@@ -49,7 +48,6 @@ impl PrivateKey {
         Zeroizing::new(self.0.to_bytes())
     }
 
-    /// The corresponding public key.
     pub fn public(&self) -> PublicKey {
         PublicKey(x25519::PublicKey::from(&self.0).to_bytes())
     }
@@ -84,7 +82,7 @@ impl fmt::Debug for PublicKey {
 pub(crate) struct OwnKey {
     pub(crate) secret: PrivateKey,
     pub(crate) public: PublicKey,
-    /// Shared by all tunnels of the key, so that a flood counts once.
+    /// Shared by all links of the key, so that the handshake limit applies to all peers together.
     pub(crate) limiter: Arc<RateLimiter>,
 }
 
@@ -93,6 +91,17 @@ impl OwnKey {
         let public = secret.public();
         let limiter = RateLimiter::new(&public.0.into(), HANDSHAKES_PER_SECOND);
         Self { secret, public, limiter: Arc::new(limiter) }
+    }
+
+    /// Returns the sender of a handshake addressed to this key.
+    pub(crate) fn initiator(
+        &self,
+        packet: &boringtun::noise::HandshakeInit<'_>,
+    ) -> Option<PublicKey> {
+        let public = x25519::PublicKey::from(self.public.0);
+        boringtun::noise::handshake::parse_handshake_anon(&self.secret.0, &public, packet)
+            .ok()
+            .map(|half| PublicKey(half.peer_static_public))
     }
 }
 
@@ -116,11 +125,13 @@ impl Link {
         peer: u32,
         endpoint: SocketAddr,
     ) -> Self {
+        let preshared_key = None;
+        let persistent_keepalive = None;
         let tunn = Tunn::new(
             ours.secret.0.clone(),
             theirs.0.into(),
-            None,
-            None,
+            preshared_key,
+            persistent_keepalive,
             slot,
             Some(ours.limiter.clone()),
         );
@@ -150,21 +161,8 @@ pub(crate) struct Peer {
 
 impl Peer {
     /// The link for sending: the first one with a session, so that key rotations lose no packets.
-    pub(crate) fn pick(&self) -> Option<&Arc<Link>> {
+    pub(crate) fn sending_link(&self) -> Option<&Arc<Link>> {
         let ready = self.links.iter().find(|link| link.is_established());
         ready.or(self.links.first())
-    }
-}
-
-impl OwnKey {
-    /// Returns the sender of a handshake addressed to this key.
-    pub(crate) fn initiator(
-        &self,
-        packet: &boringtun::noise::HandshakeInit<'_>,
-    ) -> Option<PublicKey> {
-        let public = x25519::PublicKey::from(self.public.0);
-        boringtun::noise::handshake::parse_handshake_anon(&self.secret.0, &public, packet)
-            .ok()
-            .map(|half| PublicKey(half.peer_static_public))
     }
 }

@@ -1,6 +1,6 @@
 //! Segments large frames from the kernel into packets of the network's MTU.
 
-use crate::frame::{Tcp, fold, sum};
+use crate::frame::{TcpOffsets, checksum_of, sum};
 
 /// Length of the header before each frame of a TAP device with `IFF_VNET_HDR` (`struct
 /// virtio_net_hdr`).
@@ -50,7 +50,7 @@ impl VnetHeader {
     }
 
     /// Creates the header of a frame coalesced from segments with `size` bytes of payload.
-    pub(crate) fn joined(tcp: Tcp, size: u16) -> Self {
+    pub(crate) fn coalesced(tcp: TcpOffsets, size: u16) -> Self {
         let at = |offset: usize| u16::try_from(offset).expect("headers end below 64 KiB");
         Self {
             flags: NEEDS_CHECKSUM,
@@ -70,23 +70,23 @@ impl VnetHeader {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed;
 
-/// Calls `each` with every packet of the frame, including checksums. `scratch` is a buffer for
-/// building them.
-pub(crate) fn cut(
+/// Calls `on_packet` with every packet of the frame, after completing its checksums. `scratch` is
+/// a buffer for building the packets.
+pub(crate) fn for_each_packet(
     header: VnetHeader,
     frame: &mut [u8],
     scratch: &mut Vec<u8>,
-    mut each: impl FnMut(&[u8]),
+    mut on_packet: impl FnMut(&[u8]),
 ) -> Result<(), Malformed> {
     match header.gso & !GSO_ECN {
         GSO_NONE => {
             if header.flags & NEEDS_CHECKSUM != 0 {
                 finish_checksum(header, frame)?;
             }
-            each(frame);
+            on_packet(frame);
             Ok(())
         }
-        GSO_TCPV4 | GSO_TCPV6 => cut_tcp(header, frame, scratch, each),
+        GSO_TCPV4 | GSO_TCPV6 => segment_tcp(header, frame, scratch, on_packet),
         // No other offload was enabled on the device.
         _ => Err(Malformed),
     }
@@ -99,7 +99,7 @@ fn finish_checksum(header: VnetHeader, frame: &mut [u8]) -> Result<(), Malformed
         return Err(Malformed);
     }
     // The field already contains the sum of the pseudo header.
-    let checksum = match fold(sum(0, &frame[start..])) {
+    let checksum = match checksum_of(sum(0, &frame[start..])) {
         // Zero means "no checksum" in UDP.
         0 => 0xffff,
         checksum => checksum,
@@ -108,13 +108,13 @@ fn finish_checksum(header: VnetHeader, frame: &mut [u8]) -> Result<(), Malformed
     Ok(())
 }
 
-fn cut_tcp(
+fn segment_tcp(
     header: VnetHeader,
     frame: &[u8],
     scratch: &mut Vec<u8>,
-    mut each: impl FnMut(&[u8]),
+    mut on_packet: impl FnMut(&[u8]),
 ) -> Result<(), Malformed> {
-    let tcp = Tcp::find(frame).ok_or(Malformed)?;
+    let tcp = TcpOffsets::find(frame).ok_or(Malformed)?;
     let size = usize::from(header.gso_size);
     if size == 0 {
         return Err(Malformed);
@@ -122,6 +122,7 @@ fn cut_tcp(
     let data = &frame[tcp.data..];
     let first_sequence = tcp.sequence(frame);
     let flags = tcp.flags(frame);
+    // Bytes 18 and 19 of the frame are IPv4's identification, which increases with each packet.
     let first_id = u16::from_be_bytes([frame[18], frame[19]]);
     let pieces = data.len().div_ceil(size).max(1);
     for piece in 0..pieces {
@@ -139,16 +140,17 @@ fn cut_tcp(
         }
         let sequence = first_sequence.wrapping_add(u32::try_from(from).map_err(|_| Malformed)?);
         scratch[tcp.header + 4..tcp.header + 8].copy_from_slice(&sequence.to_be_bytes());
-        let mut kept = flags;
+        // As in the kernel, only the last packet keeps FIN and PSH, and only the first keeps CWR.
+        let mut piece_flags = flags;
         if piece + 1 < pieces {
-            kept &= !(TCP_FIN | TCP_PSH);
+            piece_flags &= !(TCP_FIN | TCP_PSH);
         }
         if piece > 0 {
-            kept &= !TCP_CWR;
+            piece_flags &= !TCP_CWR;
         }
-        scratch[tcp.header + 13] = kept;
+        scratch[tcp.header + 13] = piece_flags;
         tcp.set_checksum(scratch);
-        each(scratch);
+        on_packet(scratch);
     }
     Ok(())
 }
@@ -159,7 +161,9 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Creates a TCP frame over IPv4 or IPv6 without checksums.
+    const TCP_ACK: u8 = 0x10;
+
+    /// Creates a TCP frame from port 12345 to port 80, over IPv4 or IPv6, without checksums.
     pub(crate) fn tcp_frame(v6: bool, sequence: u32, flags: u8, data: &[u8]) -> Vec<u8> {
         let mut frame = vec![2, 0x42, 10, 0, 0, 2, 2, 0x42, 10, 0, 0, 1];
         let tcp_len = 20 + data.len();
@@ -181,44 +185,46 @@ pub(crate) mod tests {
         frame
     }
 
-    pub(crate) fn checksum_holds(frame: &[u8]) -> bool {
-        let tcp = Tcp::find(frame).unwrap();
+    pub(crate) fn has_valid_checksum(frame: &[u8]) -> bool {
+        let tcp = TcpOffsets::find(frame).unwrap();
         let pseudo = tcp.pseudo_sum(frame, frame.len() - tcp.header);
-        fold(sum(pseudo, &frame[tcp.header..])) == 0
+        checksum_of(sum(pseudo, &frame[tcp.header..])) == 0
     }
 
     proptest! {
-            #[test]
-            fn segments_are_valid_packets_with_all_data(
-                v6: bool,
-                data in proptest::collection::vec(any::<u8>(), 0..9000),
-                size in 1u16..1500,
-            ) {
-                let mut frame = tcp_frame(v6, u32::MAX - 100, 0x19, &data);
-                let tcp = Tcp::find(&frame).unwrap();
-                let header = VnetHeader::joined(tcp, size);
-                let mut scratch = vec![];
-    let mut pieces = vec![];
-                cut(header, &mut frame, &mut scratch, |piece| pieces.push(piece.to_vec())).unwrap();
-                let mut joined = vec![];
-                for (n, piece) in pieces.iter().enumerate() {
-                    prop_assert!(checksum_holds(piece));
-                    let tcp = Tcp::find(piece).unwrap();
-                    let at = u32::try_from(joined.len()).unwrap();
-                    prop_assert_eq!(tcp.sequence(piece), (u32::MAX - 100).wrapping_add(at));
-                    let last = n + 1 == pieces.len();
-                    prop_assert_eq!(tcp.flags(piece) & 0x09 != 0, last, "FIN and PSH end the data");
-                    joined.extend_from_slice(&piece[tcp.data..]);
-                }
-                prop_assert_eq!(joined, data);
+        #[test]
+        fn segments_are_valid_packets_with_all_data(
+            v6: bool,
+            data in proptest::collection::vec(any::<u8>(), 0..9000),
+            size in 1u16..1500,
+        ) {
+            // The sequence number wraps around within the data.
+            let mut frame = tcp_frame(v6, u32::MAX - 100, TCP_ACK | TCP_PSH | TCP_FIN, &data);
+            let tcp = TcpOffsets::find(&frame).unwrap();
+            let header = VnetHeader::coalesced(tcp, size);
+            let mut pieces = vec![];
+            let collect = |piece: &[u8]| pieces.push(piece.to_vec());
+            for_each_packet(header, &mut frame, &mut vec![], collect).unwrap();
+            let mut joined = vec![];
+            for (n, piece) in pieces.iter().enumerate() {
+                prop_assert!(has_valid_checksum(piece));
+                let tcp = TcpOffsets::find(piece).unwrap();
+                let at = u32::try_from(joined.len()).unwrap();
+                prop_assert_eq!(tcp.sequence(piece), (u32::MAX - 100).wrapping_add(at));
+                let last = n + 1 == pieces.len();
+                let ends_data = tcp.flags(piece) & (TCP_FIN | TCP_PSH) != 0;
+                prop_assert_eq!(ends_data, last, "FIN and PSH end the data");
+                joined.extend_from_slice(&piece[tcp.data..]);
             }
-
-            #[test]
-            fn arbitrary_headers_and_frames_never_panic(
-                header: [u8; VNET_HEADER_LEN],
-                mut frame in proptest::collection::vec(any::<u8>(), 0..200),
-            ) {
-                let _ = cut(VnetHeader::read(header), &mut frame, &mut vec![], |_| {});
-            }
+            prop_assert_eq!(joined, data);
         }
+
+        #[test]
+        fn arbitrary_headers_and_frames_never_panic(
+            header: [u8; VNET_HEADER_LEN],
+            mut frame in proptest::collection::vec(any::<u8>(), 0..200),
+        ) {
+            let _ = for_each_packet(VnetHeader::read(header), &mut frame, &mut vec![], |_| {});
+        }
+    }
 }

@@ -31,13 +31,13 @@ type Control = [u64; 8];
 pub(crate) struct Socket {
     udp: UdpSocket,
     /// False after the kernel has rejected segmentation.
-    segments: AtomicBool,
+    supports_gso: AtomicBool,
 }
 
 impl Socket {
     /// Binds the port on all addresses of a family.
     pub(crate) fn bind(family: IpAddr, port: u16) -> io::Result<Self> {
-        let (domain, any): (_, SocketAddr) = match family {
+        let (domain, wildcard): (_, SocketAddr) = match family {
             IpAddr::V4(_) => (libc::AF_INET, (Ipv4Addr::UNSPECIFIED, port).into()),
             IpAddr::V6(_) => (libc::AF_INET6, (Ipv6Addr::UNSPECIFIED, port).into()),
         };
@@ -52,10 +52,11 @@ impl Socket {
         };
         let fd = udp.as_raw_fd();
         if domain == libc::AF_INET6 {
-            // Each family has its own socket.
+            // Otherwise this socket would also claim the port of the IPv4 socket.
             set_option(fd, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, 1)?;
         }
-        // Above the system's limit if permitted. Smaller buffers only lose bursts.
+        // The FORCE options exceed the system's limit, but need CAP_NET_ADMIN. With the smaller
+        // buffers of the fallback, only bursts lose packets.
         for (option, fallback) in
             [(libc::SO_RCVBUFFORCE, libc::SO_RCVBUF), (libc::SO_SNDBUFFORCE, libc::SO_SNDBUF)]
         {
@@ -66,24 +67,25 @@ impl Socket {
         if set_option(fd, libc::SOL_UDP, UDP_GRO, 1).is_err() {
             tracing::warn!("UDP GRO not available: encrypted networks are slower");
         }
-        let (raw, len) = raw_address(any);
+        let (raw, len) = raw_address(wildcard);
         // SAFETY: the address outlives the call and `len` is its length.
         if unsafe { libc::bind(fd, (&raw const raw).cast(), len) } < 0 {
             return Err(io::Error::last_os_error());
         }
-        Ok(Self { udp, segments: AtomicBool::new(true) })
+        Ok(Self { udp, supports_gso: AtomicBool::new(true) })
     }
 
     /// Sends packets of `size` bytes; the last one may be shorter. Failed sends are packet loss.
     pub(crate) fn send(&self, packets: &[u8], size: usize, to: SocketAddr) -> io::Result<()> {
         let per_call = (SEND_BYTES_MAX / size).clamp(1, SEGMENTS_MAX) * size;
         for chunk in packets.chunks(per_call) {
-            if chunk.len() > size && self.segments.load(Ordering::Relaxed) {
+            if chunk.len() > size && self.supports_gso.load(Ordering::Relaxed) {
                 match self.send_once(chunk, Some(size), to) {
+                    // In both cases, the packets are sent one by one below.
                     Err(error) if exceeds_mtu(&error) => {}
                     Err(error) if refuses_segments(&error) => {
                         tracing::warn!(%error, "UDP GSO not available: encrypted networks are slower");
-                        self.segments.store(false, Ordering::Relaxed);
+                        self.supports_gso.store(false, Ordering::Relaxed);
                     }
                     result => {
                         result?;
@@ -100,14 +102,14 @@ impl Socket {
 
     fn send_once(&self, bytes: &[u8], size: Option<usize>, to: SocketAddr) -> io::Result<()> {
         let (mut raw, len) = raw_address(to);
-        let mut vector =
+        let mut iovec =
             libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
         let mut control: Control = [0; 8];
         // SAFETY: an all-zero message header is a valid one.
         let mut message: libc::msghdr = unsafe { zeroed() };
         message.msg_name = (&raw mut raw).cast();
         message.msg_namelen = len;
-        message.msg_iov = &raw mut vector;
+        message.msg_iov = &raw mut iovec;
         message.msg_iovlen = 1;
         if let Some(size) = size {
             let size = u16::try_from(size).map_err(|_| io::ErrorKind::InvalidInput)?;
@@ -136,19 +138,18 @@ impl Socket {
         // SAFETY: all-zero addresses and message headers are valid.
         let (mut from, mut message): (libc::sockaddr_storage, libc::msghdr) =
             unsafe { (zeroed(), zeroed()) };
-        let mut vector =
-            libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
+        let mut iovec = libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
         let mut control: Control = [0; 8];
         message.msg_name = (&raw mut from).cast();
         message.msg_namelen = size_of::<libc::sockaddr_storage>() as _;
-        message.msg_iov = &raw mut vector;
+        message.msg_iov = &raw mut iovec;
         message.msg_iovlen = 1;
         message.msg_control = control.as_mut_ptr().cast();
         message.msg_controllen = size_of::<Control>() as _;
         // SAFETY: everything the header points to outlives the call and has the length it says.
-        let got = unsafe { libc::recvmsg(self.udp.as_raw_fd(), &raw mut message, 0) };
-        let got = usize::try_from(got).map_err(|_| io::Error::last_os_error())?;
-        let mut size = got;
+        let received_len = unsafe { libc::recvmsg(self.udp.as_raw_fd(), &raw mut message, 0) };
+        let received_len = usize::try_from(received_len).map_err(|_| io::Error::last_os_error())?;
+        let mut packet_size = received_len;
         // SAFETY: the kernel filled `control` with whole messages, which these macros walk.
         unsafe {
             let mut header = libc::CMSG_FIRSTHDR(&raw const message);
@@ -156,13 +157,13 @@ impl Socket {
                 if (*header).cmsg_level == libc::SOL_UDP && (*header).cmsg_type == UDP_GRO {
                     let segment_size =
                         libc::CMSG_DATA(header).cast::<libc::c_int>().read_unaligned();
-                    size = usize::try_from(segment_size).unwrap_or(got).max(1);
+                    packet_size = usize::try_from(segment_size).unwrap_or(received_len).max(1);
                 }
                 header = libc::CMSG_NXTHDR(&raw const message, header);
             }
         }
-        let from = address(&from).ok_or(io::ErrorKind::InvalidData)?;
-        Ok((got, size, from))
+        let from = socket_address(&from).ok_or(io::ErrorKind::InvalidData)?;
+        Ok((received_len, packet_size, from))
     }
 }
 
@@ -218,7 +219,7 @@ fn raw_address(address: SocketAddr) -> (libc::sockaddr_storage, libc::socklen_t)
     (raw, len as libc::socklen_t)
 }
 
-fn address(raw: &libc::sockaddr_storage) -> Option<SocketAddr> {
+fn socket_address(raw: &libc::sockaddr_storage) -> Option<SocketAddr> {
     match i32::from(raw.ss_family) {
         libc::AF_INET => {
             // SAFETY: the family says what the storage holds.

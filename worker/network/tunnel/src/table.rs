@@ -11,16 +11,20 @@ use crate::device::Device;
 use crate::peers::{Link, OwnKey, Peer, PrivateKey, PublicKey};
 use crate::{DesiredTunnels, EncryptedNetwork, Error, PeerNode};
 
-/// Number of links: WireGuard's indexes have 32 bits, and the last 8 identify sessions.
+/// Maximum number of links: WireGuard's indexes have 32 bits, and the last 8 identify sessions.
 const SLOTS: u32 = 1 << 24;
 
 #[derive(Default)]
 pub(crate) struct Table {
+    /// Index of this node.
     pub(crate) index: u32,
     pub(crate) keys: Vec<Arc<OwnKey>>,
+    /// By node index.
     pub(crate) peers: HashMap<u32, Peer>,
+    /// By [`Link::slot`].
     pub(crate) links: HashMap<u32, Arc<Link>>,
     by_keys: HashMap<(PublicKey, PublicKey), Arc<Link>>,
+    /// By VXLAN network identifier.
     pub(crate) segments: HashMap<u32, Arc<Segment>>,
     next_slot: u32,
 }
@@ -28,9 +32,10 @@ pub(crate) struct Table {
 /// Unused devices of a previous process, by name.
 pub(crate) type Devices = HashMap<String, OwnedFd>;
 
+/// A VXLAN segment with its TAP device.
 pub(crate) struct Segment {
     pub(crate) vni: u32,
-    pub(crate) name: String,
+    pub(crate) device_name: String,
     pub(crate) device: Arc<Device>,
     /// Node of each MAC address; `None` for this node.
     neighbors: HashMap<Mac, Option<u32>>,
@@ -39,7 +44,7 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// The node that owns a MAC address.
+    /// The index of the other node that owns a MAC address.
     pub(crate) fn peer_of(&self, mac: Mac) -> Option<u32> {
         self.neighbors.get(&mac).copied().flatten()
     }
@@ -61,7 +66,7 @@ impl Table {
         let mut next = Self { index: desired.index, next_slot: self.next_slot, ..Self::default() };
         next.keys = desired.keys.iter().map(|key| self.own_key(key)).collect();
         for peer in &desired.peers {
-            let links = next.links_with(peer, self);
+            let links = next.add_links_to(peer, self);
             next.peers.insert(peer.index, Peer { links });
         }
         let mut errors = vec![];
@@ -76,7 +81,6 @@ impl Table {
         (next, errors)
     }
 
-    /// The link between two keys.
     pub(crate) fn link_between(&self, ours: PublicKey, theirs: PublicKey) -> Option<&Arc<Link>> {
         self.by_keys.get(&(ours, theirs))
     }
@@ -87,8 +91,8 @@ impl Table {
         known.cloned().unwrap_or_else(|| Arc::new(OwnKey::new(key.clone())))
     }
 
-    /// The links to a peer for all pairs of keys, the preferred pair first.
-    fn links_with(&mut self, peer: &PeerNode, previous: &Self) -> Vec<Arc<Link>> {
+    /// Adds and returns the links to a peer for all pairs of keys, the preferred pair first.
+    fn add_links_to(&mut self, peer: &PeerNode, previous: &Self) -> Vec<Arc<Link>> {
         let endpoint = SocketAddr::new(peer.address, peer.port);
         let mut links = vec![];
         for theirs in &peer.keys {
@@ -128,7 +132,7 @@ impl Table {
         devices: &mut Devices,
     ) -> std::io::Result<Segment> {
         let previous = self.segments.get(&network.vni);
-        let device = match previous.filter(|previous| previous.name == network.device) {
+        let device = match previous.filter(|previous| previous.device_name == network.device) {
             Some(previous) => previous.device.clone(),
             None => Arc::new(match devices.remove(&network.device) {
                 Some(fd) => Device::adopt(fd),
@@ -139,7 +143,7 @@ impl Table {
         let remote = network.neighbors.iter().filter(|entry| entry.peer.is_some());
         Ok(Segment {
             vni: network.vni,
-            name: network.device.clone(),
+            device_name: network.device.clone(),
             device,
             neighbors: neighbors.map(|entry| (entry.mac, entry.peer)).collect(),
             remote: remote

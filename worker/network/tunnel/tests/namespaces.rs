@@ -13,7 +13,7 @@ use test_machine::capture::Capture;
 use test_machine::{eventually, short_or_long, uninterrupted};
 use tunnel::PrivateKey;
 
-use machines::{Family, Machine, Machines, inner, is_outer, is_resolution};
+use machines::{Family, Machine, Machines, is_link_control, is_underlay, overlay_address};
 
 const MIB: usize = 1 << 20;
 
@@ -31,10 +31,10 @@ fn transfer(from: &Machine, to: &Machine, address: SocketAddr, len: usize) {
     });
     let (mut stream, _) = listener.accept().unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-    let mut got = vec![];
-    stream.read_to_end(&mut got).unwrap();
+    let mut received = vec![];
+    stream.read_to_end(&mut received).unwrap();
     sender.join().unwrap().unwrap();
-    assert!(got == pattern(len), "{} of {len} bytes, or other ones", got.len());
+    assert!(received == pattern(len), "{} of {len} bytes, or other ones", received.len());
 }
 
 #[test]
@@ -49,8 +49,8 @@ fn streams_are_intact_for_all_address_families() {
             let port = 7000 + u16::try_from(n).unwrap();
             let a = &machines.a;
             let b = &machines.b;
-            transfer(a, b, SocketAddr::new(inner(2, family), port), bytes);
-            transfer(b, a, SocketAddr::new(inner(1, family), port), bytes);
+            transfer(a, b, SocketAddr::new(overlay_address(2, family), port), bytes);
+            transfer(b, a, SocketAddr::new(overlay_address(1, family), port), bytes);
         }
         let counters = machines.a.tunnel().counters();
         assert!(counters.sealed.load(Ordering::Relaxed) > 1000);
@@ -69,21 +69,22 @@ fn no_plaintext_is_sent() {
         machines.a.run(|| {
             let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
             // Without a tunnel there may be no route or no neighbor entry.
-            let _ = socket.send_to(MARK, (inner(2, Family::V4), 9));
+            let _ = socket.send_to(MARK, (overlay_address(2, Family::V4), 9));
         });
     };
+    // The text is sent before the tunnels exist, while they run, and after each has stopped.
     send(&machines);
     machines.connect(Family::V4);
     send(&machines);
-    let received = machines.b.run(|| {
-        let socket = UdpSocket::bind((inner(2, Family::V4), 9)).unwrap();
+    let receiver = machines.b.run(|| {
+        let socket = UdpSocket::bind((overlay_address(2, Family::V4), 9)).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         socket
     });
     eventually("a datagram", || {
         send(&machines);
         let mut buffer = [0; 100];
-        let length = uninterrupted(|| received.recv(&mut buffer))?;
+        let length = uninterrupted(|| receiver.recv(&mut buffer))?;
         Ok(&buffer[..length] == MARK)
     })
     .unwrap();
@@ -92,13 +93,13 @@ fn no_plaintext_is_sent() {
     machines.a.stop();
     send(&machines);
     let frames = capture.frames();
-    let frames: Vec<_> = frames.iter().filter(|frame| is_outer(frame)).collect();
+    let frames: Vec<_> = frames.iter().filter(|frame| is_underlay(frame)).collect();
     let port = tunnel::PORT.to_be_bytes();
     let sealed = frames.iter().filter(|frame| frame.holds(&port)).count();
     assert!(sealed > 2, "handshake and data were seen: {} frames", frames.len());
     for frame in frames {
         assert!(!frame.holds(MARK), "plaintext: {frame:?}");
-        assert!(is_resolution(frame) || frame.holds(&port), "{frame:?}");
+        assert!(is_link_control(frame) || frame.holds(&port), "{frame:?}");
     }
 }
 
@@ -108,11 +109,11 @@ fn key_rotation_does_not_interrupt_streams() {
         return;
     };
     machines.connect(Family::V4);
-    let address = SocketAddr::new(inner(2, Family::V4), 7000);
+    let address = SocketAddr::new(overlay_address(2, Family::V4), 7000);
     let listener = machines.b.run(move || TcpListener::bind(address).unwrap());
     let sender = machines.a.namespace.spawn(move || {
         let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(20)).unwrap();
-        // A write stalls no longer than a handshake takes; lost keys would stall it for 15 s.
+        // A handshake delays a write briefly; a lost session would stall it for 15 s and fail here.
         stream.set_write_timeout(Some(Duration::from_secs(10))).unwrap();
         let block = pattern(64 * 1024);
         let mut sent = 0usize;
@@ -125,12 +126,12 @@ fn key_rotation_does_not_interrupt_streams() {
     });
     let (mut stream, _) = listener.accept().unwrap();
     let reader = std::thread::spawn(move || {
-        let mut got = vec![];
-        stream.read_to_end(&mut got).unwrap();
-        got.len()
+        let mut received = vec![];
+        stream.read_to_end(&mut received).unwrap();
+        received.len()
     });
     for _ in 0..3 {
-        // The order in which the managers rotate keys: distribute, use, remove.
+        // The steps of a rotation: publish a new key, prefer it, and remove the old one.
         machines.a.keys.push(PrivateKey::generate());
         machines.b.keys.push(PrivateKey::generate());
         machines.update();
@@ -153,11 +154,11 @@ fn node_cannot_use_addresses_of_other_nodes() {
     };
     machines.connect(Family::V4);
     // For node b, the address of node a belongs to a third node.
-    machines.b.owner_of_a = Some(3);
+    machines.b.owner_of_peer_address = Some(3);
     machines.update();
     machines.a.run(|| {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-        socket.connect((inner(2, Family::V4), 9)).unwrap();
+        socket.connect((overlay_address(2, Family::V4), 9)).unwrap();
         socket.send(b"x").unwrap();
     });
     let counters = machines.b.tunnel().counters();

@@ -15,9 +15,11 @@ fn port(published_port: u16, target_port: u16, address: &str) -> PublishedPort {
     }
 }
 
+/// The error, or the networks, `target=MODE`, `shares=CONTAINER` and the ports, which are written
+/// as `[IP:]HOST_PORT:CONTAINER_PORT/PROTOCOL`. The host port 0 lets the node select one.
 fn show(spec: &LocalSpec) -> String {
-    let networks = match ContainerNetworks::new(vec!["c1".to_owned()], spec, &["80-81".to_owned()])
-    {
+    let image_ports = ["80-81".to_owned()];
+    let networks = match ContainerNetworks::new(vec!["c1".to_owned()], spec, &image_ports) {
         Ok(networks) => networks,
         Err(error) => return error.to_string(),
     };
@@ -70,7 +72,7 @@ fn published_and_exposed_ports() {
         ("", vec![port(1, 80, "127.0.0.1")], false, "bridge 127.0.0.1:1:80/tcp"),
         ("", vec![], true, "bridge 0:9/sctp 0:80/tcp 0:81/tcp"),
         ("", vec![port(1, 80, "")], true, "bridge 1:80/tcp 0:9/sctp 0:81/tcp"),
-        // The program binds its ports itself.
+        // With the host network, ports are ignored, because the program binds them itself.
         ("host", vec![port(1, 80, "")], true, "target=host"),
         ("container:db", vec![port(1, 80, "")], false, "ports belong to the container"),
         (
@@ -96,12 +98,12 @@ fn published_and_exposed_ports() {
 
 #[test]
 fn addresses_and_names_are_checked() {
-    let with = |change: fn(&mut NetworkEndpoint)| {
+    let check_changed = |change: fn(&mut NetworkEndpoint)| {
         let mut endpoint = endpoint("front");
         change(&mut endpoint);
-        super::endpoint(&endpoint)
+        checked_endpoint(&endpoint)
     };
-    let full = with(|endpoint| {
+    let full = check_changed(|endpoint| {
         endpoint.ips = vec!["10.1.0.5".parse().unwrap(), "fd00::5".parse().unwrap()];
         endpoint.mac_address = "02-42-AC-11-00-02".to_owned();
         endpoint.aliases = vec!["db".to_owned()];
@@ -127,10 +129,10 @@ fn addresses_and_names_are_checked() {
             "the default bridge supports neither aliases nor",
         ),
     ] {
-        let error = with(change).unwrap_err().to_string();
+        let error = check_changed(change).unwrap_err().to_string();
         assert!(error.contains(expected), "{expected}: {error}");
     }
-    let link = |text| link(text).map(|link| (link.container, link.alias));
+    let link = |text| parse_link(text).map(|link| (link.container, link.alias));
     let pair = |a: &str, b: &str| Ok((a.to_owned(), b.to_owned()));
     assert_eq!(link("db"), pair("db", "db"));
     assert_eq!(link("/c1:db"), pair("c1", "db"));

@@ -9,11 +9,11 @@ use types::{NetworkId, TaskId};
 /// Kind of these differences in reports.
 const KIND: &str = "dns";
 
-/// Result of a comparison.
 #[derive(Debug, Default)]
 pub(crate) struct Checked {
+    /// Differences found before the repair.
     pub(crate) differences: Vec<NetworkDifference>,
-    /// Remaining differences.
+    /// Differences that remain after the repair, or the reason why the comparison failed.
     pub(crate) unrepaired: Vec<String>,
 }
 
@@ -30,17 +30,17 @@ pub(crate) async fn check(
             return Checked { unrepaired: vec![problem], ..Checked::default() };
         }
     };
-    for one in &found {
-        tracing::warn!(what = one.description, "repairing DNS records");
+    for difference in &found {
+        tracing::warn!(what = difference.description, "repairing DNS records");
     }
     if let Err(error) = datapath.repeat().await {
         tracing::warn!(%error, "failed to resend DNS records");
     }
-    let left = match differences(datapath, sent, sandboxes).await {
-        Ok(left) => left.into_iter().map(|difference| difference.description).collect(),
+    let remaining = match differences(datapath, sent, sandboxes).await {
+        Ok(remaining) => remaining.into_iter().map(|difference| difference.description).collect(),
         Err(problem) => vec![problem],
     };
-    Checked { differences: found, unrepaired: left }
+    Checked { differences: found, unrepaired: remaining }
 }
 
 async fn differences(
@@ -62,15 +62,15 @@ fn compare(
     sandboxes: &BTreeSet<TaskId>,
 ) -> Vec<NetworkDifference> {
     let mut found = Vec::new();
-    let mut note = |network, what| {
-        found.push(NetworkDifference { kind: KIND.to_owned(), network, description: what });
+    let mut note = |network, description| {
+        found.push(NetworkDifference { kind: KIND.to_owned(), network, description });
     };
-    let answered: BTreeSet<&str> = status.sandboxes.iter().map(|id| id.as_str()).collect();
+    let configured: BTreeSet<&str> = status.sandboxes.iter().map(|id| id.as_str()).collect();
     let wanted: BTreeSet<&str> = sandboxes.iter().map(TaskId::as_str).collect();
-    for task in wanted.difference(&answered) {
+    for task in wanted.difference(&configured) {
         note(None, format!("start DNS in task {task}"));
     }
-    for task in answered.difference(&wanted) {
+    for task in configured.difference(&wanted) {
         note(None, format!("stop DNS in task {task}"));
     }
     let known = &status.networks;
@@ -78,15 +78,15 @@ fn compare(
         note(Some(*network), format!("remove DNS records of network {network}"));
     }
     for (id, records) in sent {
-        let mut rest = known.get(id).cloned().unwrap_or_default();
+        let mut fingerprints = known.get(id).cloned().unwrap_or_default();
         for set in &records.sets {
-            if rest.remove(&set.owner) != Some(set.fingerprint()) {
+            if fingerprints.remove(&set.owner) != Some(set.fingerprint()) {
                 let owner = &set.owner;
                 let name = &records.name;
                 note(Some(*id), format!("send DNS records of {owner} on {name}"));
             }
         }
-        for owner in rest.into_keys() {
+        for owner in fingerprints.into_keys() {
             let name = &records.name;
             note(Some(*id), format!("remove DNS records of {owner} on {name}"));
         }
@@ -100,7 +100,7 @@ mod tests {
 
     use super::*;
 
-    fn records(owners: &[(&str, &str)]) -> NetworkRecords {
+    fn records(owners_and_names: &[(&str, &str)]) -> NetworkRecords {
         let set = |(owner, name): &(&str, &str)| RecordSet {
             owner: (*owner).to_owned(),
             version: 0,
@@ -111,7 +111,7 @@ mod tests {
         NetworkRecords {
             network: NetworkId::from_number(1),
             name: "front".to_owned(),
-            sets: owners.iter().map(set).collect(),
+            sets: owners_and_names.iter().map(set).collect(),
         }
     }
 
@@ -129,26 +129,26 @@ mod tests {
 
     #[test]
     fn every_difference_is_named() {
-        let one = TaskId::from_number(1);
-        let two = TaskId::from_number(2);
+        let wanted_task = TaskId::from_number(1);
+        let stale_task = TaskId::from_number(2);
         let front = records(&[("a", "web"), ("b", "db")]);
         let sent = BTreeMap::from([(front.network, front.clone())]);
         let find = |status: &Status| -> Vec<String> {
-            let found = compare(status, &sent, &[one].into());
+            let found = compare(status, &sent, &[wanted_task].into());
             found.into_iter().map(|difference| difference.description).collect()
         };
-        assert_eq!(find(&status_of(&[front], &[one])), [] as [String; 0]);
-        let other = records(&[("a", "www"), ("c", "old")]);
+        assert_eq!(find(&status_of(&[front], &[wanted_task])), [] as [String; 0]);
+        let outdated = records(&[("a", "www"), ("c", "old")]);
         let mut unknown = records(&[]);
         unknown.network = NetworkId::from_number(2);
         let expected = [
-            format!("start DNS in task {one}"),
-            format!("stop DNS in task {two}"),
+            format!("start DNS in task {wanted_task}"),
+            format!("stop DNS in task {stale_task}"),
             format!("remove DNS records of network {}", unknown.network),
             "send DNS records of a on front".to_owned(),
             "send DNS records of b on front".to_owned(),
             "remove DNS records of c on front".to_owned(),
         ];
-        assert_eq!(find(&status_of(&[other, unknown], &[two])), expected);
+        assert_eq!(find(&status_of(&[outdated, unknown], &[stale_task])), expected);
     }
 }

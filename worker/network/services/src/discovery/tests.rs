@@ -14,7 +14,7 @@ fn network(number: u128, name: &str) -> Network {
     }
 }
 
-fn till(network: NetworkId, service: ServiceId) -> TaskEndpoint {
+fn shop_task(network: NetworkId, service: ServiceId) -> TaskEndpoint {
     TaskEndpoint {
         task: TaskId::from_number(9),
         service,
@@ -51,7 +51,7 @@ fn records_are_derived_per_network() {
         virtual_ips: vec![VirtualIp { network: web.id, address: "10.0.1.2/24".parse().unwrap() }],
         aliases: vec![(web.id, "store".to_owned()), (other.id, "elsewhere".to_owned())],
     };
-    let task = till(web.id, service.service);
+    let task = shop_task(web.id, service.service);
     let networks = [web.clone(), other.clone(), ingress];
     let endpoints = EndpointTable {
         networks: networks.into_iter().map(|network| (network.id, Arc::new(network))).collect(),
@@ -64,10 +64,9 @@ fn records_are_derived_per_network() {
     let [shop] = &found[&web.id].sets[..] else { panic!("{found:?}") };
     assert_eq!(shop.names, ["shop", "store"]);
     assert_eq!(shop.virtual_ips, ["10.0.1.2".parse::<std::net::IpAddr>().unwrap()]);
-    assert_eq!(
-        shop.tasks[0].names[1..],
-        ["shop.1", "0000000000000", "till"].map(|name| name[..name.len().min(12)].to_owned())
-    );
+    // The full name is followed by the task name, the short ID and the hostname.
+    assert_eq!(shop.tasks[0].names[1..], ["shop.1", "000000000000", "till"]);
+    // On `other`, the service has only an alias, and therefore no addresses.
     let [elsewhere] = &found[&other.id].sets[..] else { panic!("{found:?}") };
     assert!(elsewhere.virtual_ips.is_empty() && elsewhere.tasks.is_empty());
 }
@@ -87,9 +86,9 @@ fn name_is_hidden_on_networks_without_its_service() {
         virtual_ips: vec![VirtualIp { network: web.id, address: "10.0.1.2/24".parse().unwrap() }],
         aliases: vec![],
     };
-    let mut task = till(web.id, service.service);
+    let mut task = shop_task(web.id, service.service);
     let id = task.task;
-    let sent = |task: TaskEndpoint, service: Option<ServiceEndpoint>| {
+    let records_with = |task: TaskEndpoint, service: Option<ServiceEndpoint>| {
         let networks = [web.clone(), side.clone()].into_iter();
         let endpoints = EndpointTable {
             networks: networks.map(|network| (network.id, Arc::new(network))).collect(),
@@ -102,7 +101,7 @@ fn name_is_hidden_on_networks_without_its_service() {
         };
         records(&endpoints)
     };
-    let found = sent(task.clone(), Some(service.clone()));
+    let found = records_with(task.clone(), Some(service.clone()));
     assert_eq!(found[&side.id].sets, [], "the first record is that of web");
     // A task that a user attached has its names and aliases on every node.
     task.attachments.push(NetworkAttachment {
@@ -111,14 +110,14 @@ fn name_is_hidden_on_networks_without_its_service() {
         aliases: vec!["probe".to_owned()],
     });
     for service in [Some(service.clone()), None] {
-        let found = sent(task.clone(), service);
+        let found = records_with(task.clone(), service);
         let [set] = &found[&side.id].sets[..] else { panic!("{found:?}") };
         assert!(set.names.is_empty() && set.virtual_ips.is_empty());
         let names = [format!("shop.1.{id}"), "shop.1".to_owned()];
         assert_eq!(set.tasks[0].names[..2], names);
         assert_eq!(set.tasks[0].names[3..], ["till", "probe"]);
     }
-    let rr = ServiceEndpoint { mode: EndpointMode::Dnsrr, virtual_ips: vec![], ..service };
-    let found = sent(task, Some(rr));
+    let dnsrr = ServiceEndpoint { mode: EndpointMode::Dnsrr, virtual_ips: vec![], ..service };
+    let found = records_with(task, Some(dnsrr));
     assert_eq!(found[&web.id].sets[0].names, ["shop"], "its tasks have the addresses");
 }

@@ -1,5 +1,5 @@
-//! Names during a trial. DNS has no shares, so the names of a service list one side, and
-//! `next.NAME` the candidates.
+//! DNS names during a trial. DNS cannot divide traffic by percentage, so the names of a service
+//! resolve to the tasks of only one side, and `next.NAME` resolves to the candidate tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +7,8 @@ use datapath_client::{RecordSet, TaskRecord};
 use types::endpoint_table::{EndpointTable, TaskEndpoint};
 use types::{NetworkId, ServiceId};
 
-/// The services whose names list their candidates: at 100 %, or with a share and without a stable
-/// task.
+/// The services whose names resolve to their candidate tasks: the candidate has a share and serves
+/// on this network, and either its share is 100 % or no stable task serves there.
 pub(super) fn switched(network: NetworkId, endpoints: &EndpointTable) -> BTreeSet<ServiceId> {
     let serves = |service: ServiceId, is_candidate: bool| {
         endpoints.tasks.values().any(|task| {
@@ -17,12 +17,14 @@ pub(super) fn switched(network: NetworkId, endpoints: &EndpointTable) -> BTreeSe
                 && task.attachments.iter().any(|attachment| attachment.network == network)
         })
     };
-    let tried = endpoints
+    let candidate_serves = |service| serves(service, true);
+    let stable_serves = |service| serves(service, false);
+    let in_trial = endpoints
         .services
         .values()
-        .filter(|service| service.candidate_share > 0 && serves(service.service, true));
-    let switched =
-        tried.filter(|service| service.candidate_share == 100 || !serves(service.service, false));
+        .filter(|service| service.candidate_share > 0 && candidate_serves(service.service));
+    let switched = in_trial
+        .filter(|service| service.candidate_share == 100 || !stable_serves(service.service));
     switched.map(|service| service.service).collect()
 }
 
@@ -42,7 +44,8 @@ pub(super) fn add_candidate(
     set.tasks.push(TaskRecord { names: vec![], ..task.clone() });
 }
 
-/// Leaves a task only the names that the other side does not have.
+/// Removes a task from the answers for its service, and drops its name and hostname, which a task
+/// of the other side can also have. The names that contain its ID still resolve.
 pub(super) fn hide(record: &mut TaskRecord, task: &TaskEndpoint) {
     record.is_serving = false;
     record.names.retain(|name| *name != task.name && *name != task.hostname);

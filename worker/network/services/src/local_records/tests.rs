@@ -1,4 +1,4 @@
-//! Names of containers on own bridges and the default one.
+//! Names of containers on user-defined bridges and on the default bridge.
 
 use network::{InterfaceKind, LinkName};
 use types::local::{LocalSpec, NetworkEndpoint};
@@ -35,7 +35,7 @@ fn interface(network: NetworkId, address: &str) -> Interface {
             is_isolated: false,
         },
         mac: [2; 6],
-        // As with a published port.
+        // The IPv6 address must not appear in the records, because no network enables IPv6.
         addresses: vec![address.parse().unwrap(), "fd00::2/64".parse().unwrap()],
         on_link: vec![],
         gateways: vec![],
@@ -47,7 +47,7 @@ fn interface(network: NetworkId, address: &str) -> Interface {
     }
 }
 
-/// A container with the address of its number on this network, with a link.
+/// A container at 172.18.0.`number` with one `--link`. On `front`, it also has the alias `app`.
 fn container(number: u8, name: &str, network: &str, link: &str) -> (ContainerNetworks, Sandbox) {
     let spec = LocalSpec {
         networks: vec![NetworkEndpoint {
@@ -84,7 +84,8 @@ fn containers_are_known_on_own_networks_only() {
     ];
     let running = all.iter().filter(|(networks, _)| networks.name() != "stopped");
     let sandboxes = running.map(|(_, sandbox)| (sandbox.task, sandbox.clone()));
-    let containers = all.iter().map(|(networks, one)| (one.task, Arc::new(networks.clone())));
+    let containers =
+        all.iter().map(|(networks, sandbox)| (sandbox.task, Arc::new(networks.clone())));
     let records = records(&front(), &sandboxes.collect(), &containers.collect());
     let shown: Vec<String> = records
         .values()
@@ -96,6 +97,8 @@ fn containers_are_known_on_own_networks_only() {
             })
         })
         .collect();
+    // Each line is `NETWORK: NAMES [ADDRESSES]`. The first two are the unnamed zones with the links
+    // of `web` and `old`. Links to containers that are unknown or on other networks have no record.
     assert_eq!(
         shown,
         [

@@ -10,8 +10,8 @@ use types::local::{LocalSpec, NetworkEndpoint, NetworkMode};
 use types::network::{NetworkAttachment, Protocol, PublishMode, PublishedPort};
 use types::{NetworkId, TaskId};
 
-use super::local::{HOST_ADDRESS_OPTION, find};
-use super::{Networks, refused};
+use super::local::{HOST_ADDRESS_OPTION, find_local};
+use super::{Networks, executor_error};
 use crate::container_networks::{ContainerNetworks, Namespace};
 use crate::{InvalidNetworks, LocalNetworkError};
 
@@ -55,10 +55,11 @@ impl Networks {
         endpoint: NetworkEndpoint,
         is_running: bool,
     ) -> Result<LocalSpec, LocalNetworkError> {
-        let mut spec = listed(spec)?;
-        let added = check(LocalSpec { networks: vec![endpoint.clone()], ..LocalSpec::default() })?;
+        let mut spec = with_listed_networks(spec)?;
+        let added =
+            validated(LocalSpec { networks: vec![endpoint.clone()], ..LocalSpec::default() })?;
         self.check_addresses(&added)?;
-        let id = if self.is_of_swarm(&endpoint.network) {
+        let id = if self.is_swarm_network(&endpoint.network) {
             self.swarm_network(&endpoint.network)
         } else {
             Some(self.find_network(&endpoint.network)?)
@@ -66,8 +67,8 @@ impl Networks {
         let is_same = |other: &NetworkEndpoint| {
             other.network == endpoint.network || id.is_some_and(|id| self.is_on_network(other, id))
         };
-        let known = spec.networks.iter().position(is_same);
-        match known {
+        let position = spec.networks.iter().position(is_same);
+        match position {
             Some(_) if is_running => {
                 return Err(LocalNetworkError::Refused(format!(
                     "the container is already connected: its endpoint already exists in network {}",
@@ -78,14 +79,14 @@ impl Networks {
             None => spec.networks.push(endpoint),
         }
         spec.network_mode = NetworkMode::Listed;
-        check(spec)
+        validated(spec)
     }
 
     /// Rejects requested addresses outside of the subnets of their network, if this node has it
     /// already.
     pub fn check_addresses(&self, spec: &LocalSpec) -> Result<(), LocalNetworkError> {
         for endpoint in &spec.networks {
-            let Ok(network) = find(&self.network.networks(), &endpoint.network) else {
+            let Ok(network) = find_local(&self.network.networks(), &endpoint.network) else {
                 continue;
             };
             let pools = &network.spec.pools;
@@ -106,7 +107,7 @@ impl Networks {
     /// Checks that the networks of a container exist, as far as this node can know it.
     pub fn check_existence(&self, container: &ContainerNetworks) -> Result<(), LocalNetworkError> {
         for endpoint in &container.endpoints {
-            if !self.is_of_swarm(&endpoint.network) {
+            if !self.is_swarm_network(&endpoint.network) {
                 self.find_network(&endpoint.network)?;
             }
         }
@@ -122,15 +123,15 @@ impl Networks {
         spec: &LocalSpec,
         network: &str,
     ) -> Result<LocalSpec, LocalNetworkError> {
-        let mut spec = listed(spec)?;
+        let mut spec = with_listed_networks(spec)?;
         // A removed network has no ID.
         let id = self.find_network(network).ok();
         let is_same = |endpoint: &NetworkEndpoint| {
             endpoint.network == network || id.is_some_and(|id| self.is_on_network(endpoint, id))
         };
-        let before = spec.networks.len();
+        let count_before = spec.networks.len();
         spec.networks.retain(|endpoint| !is_same(endpoint));
-        if spec.networks.len() == before {
+        if spec.networks.len() == count_before {
             return Err(LocalNetworkError::Invalid(format!(
                 "the container is not connected to network {network}"
             )));
@@ -138,7 +139,7 @@ impl Networks {
         if spec.networks.is_empty() {
             spec.network_mode = NetworkMode::None;
         }
-        check(spec)
+        validated(spec)
     }
 
     fn is_on_network(&self, endpoint: &NetworkEndpoint, network: NetworkId) -> bool {
@@ -149,19 +150,19 @@ impl Networks {
         self.containers.borrow().get(&id).cloned()
     }
 
-    /// Reserves interfaces and ports.
+    /// Reserves interfaces and ports. Errors name containers instead of their IDs.
     pub(super) async fn reserve_named(
         &self,
         id: TaskId,
         request: NetworkRequest,
     ) -> Result<Sandbox, network::Error> {
         let reserved = self.network.reserve(id, request).await;
-        reserved.map_err(|error| self.with_names(error))
+        reserved.map_err(|error| self.with_container_names(error))
     }
 
-    /// Replaces IDs in an error by names, which sandboxes do not have after a restart of the
-    /// daemon.
-    pub(super) fn with_names(&self, mut error: network::Error) -> network::Error {
+    /// Replaces container IDs in an error by names. Errors contain IDs after a restart of the
+    /// daemon, because sandboxes do not store their names.
+    pub(super) fn with_container_names(&self, mut error: network::Error) -> network::Error {
         let name = |id: &str| {
             let container = id.parse().ok().and_then(|id| self.container(id));
             container.map_or_else(|| id.to_owned(), |container| container.name().to_owned())
@@ -206,7 +207,7 @@ impl Networks {
             self.check_ports(&request.host_ports)?;
         }
         let reserved = self.reserve_current(id, request).await;
-        reserved.map(Some).map_err(refused)
+        reserved.map(Some).map_err(executor_error)
     }
 
     /// Converts the networks of a container to IDs, and has the managers allocate addresses on
@@ -216,7 +217,7 @@ impl Networks {
         id: TaskId,
         container: &ContainerNetworks,
     ) -> Result<NetworkRequest, Error> {
-        let mut of_swarm = self.attach_to_swarm(id, container).await?.into_iter();
+        let mut allocated = self.attach_to_swarm(id, container).await?.into_iter();
         let mut request = NetworkRequest {
             name: container.name().to_owned(),
             host_ports: container.ports.clone(),
@@ -227,7 +228,7 @@ impl Networks {
         };
         for endpoint in &container.endpoints {
             let attachment =
-                if self.is_of_swarm(&endpoint.network) { of_swarm.next() } else { None };
+                if self.is_swarm_network(&endpoint.network) { allocated.next() } else { None };
             let is_allocated = attachment.is_some();
             let attachment = match attachment {
                 Some(attachment) => attachment,
@@ -250,6 +251,7 @@ impl Networks {
                 gateway_priority: endpoint.gateway_priority,
                 ..ChosenAddresses::default()
             };
+            // On a network of the swarm, the managers have already handled requested addresses.
             if !is_allocated {
                 chosen.ips.clone_from(&endpoint.ips);
                 chosen.mac = endpoint.mac;
@@ -261,7 +263,8 @@ impl Networks {
         Ok(request)
     }
 
-    /// Restricts ports without an address as an option of the first network says.
+    /// Gives ports without a host address the default address: the first network's option
+    /// `host_binding_ipv4`, or the daemon's setting if that network is the default bridge.
     fn add_host_address(&self, request: &mut NetworkRequest) {
         let networks = self.network.networks();
         let first = request.attachments.first();
@@ -281,7 +284,7 @@ impl Networks {
     fn check_ports(&self, ports: &[PublishedPort]) -> Result<(), Error> {
         let endpoints = self.endpoints();
         for port in ports {
-            if let Some(service) = service_at(&endpoints, port) {
+            if let Some(service) = service_publishing(&endpoints, port) {
                 return Err(Error::Fatal(format!(
                     "port {}/{} is in use by service {service}: publish another port",
                     port.published_port, port.protocol
@@ -291,8 +294,8 @@ impl Networks {
         Ok(())
     }
 
-    /// Ports at which clients of this node reach a container without a service, instead of the
-    /// service that was published there later.
+    /// Ports of running local containers that a service has published later. On this node, clients
+    /// still reach the container there, and not the service.
     pub fn port_conflicts(&self) -> Vec<PortConflict> {
         let running = self.network.watch_sandboxes().borrow().clone();
         let containers = self.containers.borrow().clone();
@@ -304,7 +307,7 @@ impl Networks {
                 Some(PortConflict {
                     port: port.published_port,
                     protocol: port.protocol,
-                    service: service_at(&endpoints, port)?,
+                    service: service_publishing(&endpoints, port)?,
                     container: container.name().to_owned(),
                 })
             }));
@@ -313,7 +316,7 @@ impl Networks {
     }
 }
 
-/// A port of this node that a service and a container without one have published.
+/// A port of this node that both a service and a local container have published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PortConflict {
     pub port: u16,
@@ -324,8 +327,8 @@ pub struct PortConflict {
     pub container: String,
 }
 
-/// The service that publishes a port on each node.
-fn service_at(endpoints: &EndpointTable, port: &PublishedPort) -> Option<String> {
+/// The name of the service that publishes the same port through the routing mesh.
+fn service_publishing(endpoints: &EndpointTable, port: &PublishedPort) -> Option<String> {
     let is_same = |other: &PublishedPort| {
         other.mode == PublishMode::Ingress
             && port.published_port != 0
@@ -355,9 +358,9 @@ fn add_settings(endpoint: &mut NetworkEndpoint, added: NetworkEndpoint) {
     }
 }
 
-/// The spec with all networks in their list, none of them in the mode.
-pub(super) fn listed(spec: &LocalSpec) -> Result<LocalSpec, LocalNetworkError> {
-    let networks = ContainerNetworks::new(Vec::new(), spec, &[]).map_err(unusable)?;
+/// An equivalent spec whose `networks` also contain the network that its network mode implies.
+pub(super) fn with_listed_networks(spec: &LocalSpec) -> Result<LocalSpec, LocalNetworkError> {
+    let networks = ContainerNetworks::new(Vec::new(), spec, &[]).map_err(invalid_request)?;
     if networks.namespace != Namespace::Own {
         return Err(LocalNetworkError::Invalid(format!(
             "a container with network mode {} has no networks of its own",
@@ -376,12 +379,12 @@ pub(super) fn listed(spec: &LocalSpec) -> Result<LocalSpec, LocalNetworkError> {
     Ok(listed)
 }
 
-pub(super) fn check(spec: LocalSpec) -> Result<LocalSpec, LocalNetworkError> {
+pub(super) fn validated(spec: LocalSpec) -> Result<LocalSpec, LocalNetworkError> {
     let checked = ContainerNetworks::new(Vec::new(), &spec, &[]);
-    checked.map(|_| spec).map_err(unusable)
+    checked.map(|_| spec).map_err(invalid_request)
 }
 
-fn unusable(error: InvalidNetworks) -> LocalNetworkError {
+fn invalid_request(error: InvalidNetworks) -> LocalNetworkError {
     LocalNetworkError::Invalid(error.to_string())
 }
 

@@ -73,10 +73,10 @@ impl Networks {
     /// # Errors
     /// If the spec is invalid, or the name or a subnet is in use.
     pub async fn create_network(&self, spec: NetworkSpec) -> Result<NetworkId> {
-        let mut spec = configured(spec, &self.network.networks())?;
+        let mut spec = with_copied_config(spec, &self.network.networks())?;
         self.bridge_defaults.apply(&mut spec);
         check(&spec)?;
-        if predefined(&spec.name).is_some() {
+        if predefined_driver(&spec.name).is_some() {
             return Err(LocalNetworkError::Refused(format!(
                 "network with name {} already exists: it is pre-defined",
                 spec.name
@@ -87,7 +87,7 @@ impl Networks {
         let meta = Meta { created_at: now, updated_at: now, ..Meta::default() };
         let network = Network { id, meta, spec, subnets: Vec::new() };
         self.network.create_network(network.clone()).await?;
-        self.report("create", &network);
+        self.report_event("create", &network);
         Ok(id)
     }
 
@@ -98,29 +98,29 @@ impl Networks {
         match own.get(&id).or_else(|| cluster.networks.get(&id)) {
             Some(network) => network.spec.driver,
             None if id == DEFAULT_BRIDGE => NetworkDriver::Bridge,
-            // The node has already lost this network of the cluster.
+            // This is a network of the cluster that is no longer in the endpoint table.
             None => NetworkDriver::Overlay,
         }
     }
 
-    fn report(&self, action: &str, network: &Network) {
+    fn report_event(&self, action: &str, network: &Network) {
         let event = Event::local(Timestamp::now(), EventKind::Network, action, network.id)
             .with("name", &network.spec.name);
         self.events.report(event.with("type", network.spec.driver));
     }
 
-    /// The predefined networks, and those that belong to this node only, by name.
+    /// The predefined networks, and those that belong to this node only, sorted by name.
     pub fn list_networks(&self) -> Vec<LocalNetwork> {
         let running = self.network.watch_sandboxes().borrow().clone();
         let all = self.network.networks();
         let mut networks: Vec<_> = all.values().cloned().collect();
         networks.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
         let drivers = [NetworkDriver::Bridge, NetworkDriver::Host, NetworkDriver::None];
-        let next = || self.next_pool(&running);
-        let known = drivers
-            .map(|driver| (predefined_network(driver, &running, next, self.opened_at), true));
+        let next_pool = || self.next_pool(&running);
+        let predefined = drivers
+            .map(|driver| (predefined_network(driver, &running, next_pool, self.opened_at), true));
         let own = networks.into_iter().map(|network| (network, false));
-        let all = known.into_iter().chain(own);
+        let all = predefined.into_iter().chain(own);
         all.map(|(network, is_predefined)| LocalNetwork {
             endpoints: self.running_on(&network, &running),
             network,
@@ -150,9 +150,9 @@ impl Networks {
     pub fn gateways(&self, interface: &Interface) -> Vec<IpAddr> {
         let own = self.network.networks();
         let network = interface.network.and_then(|id| own.get(&id));
-        let has_way_out = network
+        let has_external_access = network
             .map_or(interface.network == Some(DEFAULT_BRIDGE), |network| !network.spec.internal);
-        if !has_way_out {
+        if !has_external_access {
             return interface.gateways.clone();
         }
         let gateway = |address: &IpNet| {
@@ -194,22 +194,22 @@ impl Networks {
     /// # Errors
     /// If there is none, or a running container uses it.
     pub async fn remove_network(&self, key: &str) -> Result<String> {
-        if predefined(key).is_some() {
+        if predefined_driver(key).is_some() {
             return Err(LocalNetworkError::Predefined(key.to_owned()));
         }
-        let network = find(&self.network.networks(), key)?;
-        let is_user =
+        let network = find_local(&self.network.networks(), key)?;
+        let uses_config =
             |other: &&Arc<Network>| other.spec.config_from.as_ref() == Some(&network.spec.name);
-        let user = self.network.networks().values().find(is_user).cloned();
-        if let Some(user) = user {
+        let dependent = self.network.networks().values().find(uses_config).cloned();
+        if let Some(dependent) = dependent {
             return Err(LocalNetworkError::Refused(format!(
                 "configuration network {:?} is in use: remove network {} first",
-                network.spec.name, user.spec.name
+                network.spec.name, dependent.spec.name
             )));
         }
         let removed = self.network.remove_network(network.id).await;
-        removed.map_err(|error| self.with_names(error))?;
-        self.report("destroy", &network);
+        removed.map_err(|error| self.with_container_names(error))?;
+        self.report_event("destroy", &network);
         Ok(network.spec.name.clone())
     }
 
@@ -230,7 +230,7 @@ impl Networks {
             }
             match self.network.remove_network(network.id).await {
                 Ok(()) => {
-                    self.report("destroy", network);
+                    self.report_event("destroy", network);
                     removed.push(network.spec.name.clone());
                 }
                 Err(network::Error::InUse { .. }) => {}
@@ -248,14 +248,15 @@ impl Networks {
         if DEFAULT_BRIDGE_NAMES.contains(&key) {
             return Ok(DEFAULT_BRIDGE);
         }
-        match find(&self.network.networks(), key) {
+        match find_local(&self.network.networks(), key) {
             Err(missing @ LocalNetworkError::NotFound(_)) => self.swarm_network(key).ok_or(missing),
             found => found.map(|network| network.id),
         }
     }
 }
 
-pub(crate) fn find(networks: &NodeOnlyNetworks, key: &str) -> Result<Arc<Network>> {
+/// Finds a network of this node by its name, ID or unique ID prefix.
+pub(crate) fn find_local(networks: &NodeOnlyNetworks, key: &str) -> Result<Arc<Network>> {
     match select(networks, key)[..] {
         [network] => Ok(Arc::clone(network)),
         [] => Err(LocalNetworkError::NotFound(key.to_owned())),
@@ -263,7 +264,7 @@ pub(crate) fn find(networks: &NodeOnlyNetworks, key: &str) -> Result<Arc<Network
     }
 }
 
-/// The networks that a key names.
+/// The networks that match a name, an ID or an ID prefix.
 pub(super) fn select<'a>(
     networks: &'a BTreeMap<NetworkId, Arc<Network>>,
     key: &str,
@@ -272,17 +273,17 @@ pub(super) fn select<'a>(
 }
 
 /// The driver of the predefined network with this name.
-fn predefined(name: &str) -> Option<NetworkDriver> {
+fn predefined_driver(name: &str) -> Option<NetworkDriver> {
     let drivers = [NetworkDriver::Bridge, NetworkDriver::Host, NetworkDriver::None];
     drivers.into_iter().find(|driver| driver.to_string() == name)
 }
 
-/// A predefined network. The default bridge has the subnet of its containers, or else the `next`
-/// one.
+/// A predefined network. The default bridge has the subnet of its containers, or without any the
+/// subnet from `next_pool`.
 fn predefined_network(
     driver: NetworkDriver,
     running: &RunningSandboxes,
-    next: impl FnOnce() -> Option<AddressPool>,
+    next_pool: impl FnOnce() -> Option<AddressPool>,
     created_at: Timestamp,
 ) -> Arc<Network> {
     let mut pools: Vec<AddressPool> = Vec::new();
@@ -302,7 +303,7 @@ fn predefined_network(
         }
     }
     if driver == NetworkDriver::Bridge && pools.is_empty() {
-        pools.extend(next());
+        pools.extend(next_pool());
     }
     Arc::new(Network {
         id: DEFAULT_BRIDGE,
@@ -324,14 +325,14 @@ fn predefined_network(
 
 /// Copies the settings of the network that `config_from` names. A configuration itself has no
 /// driver, so that no container can be connected to it.
-fn configured(mut spec: NetworkSpec, networks: &NodeOnlyNetworks) -> Result<NetworkSpec> {
+fn with_copied_config(mut spec: NetworkSpec, networks: &NodeOnlyNetworks) -> Result<NetworkSpec> {
     if spec.config_only {
         spec.driver = NetworkDriver::None;
     }
     let Some(key) = spec.config_from.take() else {
         return Ok(spec);
     };
-    let source = find(networks, &key)?;
+    let source = find_local(networks, &key)?;
     if !source.spec.config_only {
         return Err(LocalNetworkError::Invalid(format!(
             "network {key} is not a configuration: create one with --config-only"
@@ -357,9 +358,9 @@ fn configured(mut spec: NetworkSpec, networks: &NodeOnlyNetworks) -> Result<Netw
 fn check(spec: &NetworkSpec) -> Result<()> {
     let invalid = |problem: String| Err(LocalNetworkError::Invalid(problem));
     let name = &spec.name;
-    let is_inner = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
-    let starts_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
-    if !starts_well || !name.chars().all(is_inner) || name.len() > NAME_BYTES_MAX {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
+    let has_valid_start = name.starts_with(|c: char| c.is_ascii_alphanumeric());
+    if !has_valid_start || !name.chars().all(is_allowed) || name.len() > NAME_BYTES_MAX {
         return invalid(format!(
             "invalid network name {name:?}: use up to {NAME_BYTES_MAX} letters, digits, '_', '.' and \
              '-', with a letter or digit first"
@@ -382,7 +383,7 @@ fn check(spec: &NetworkSpec) -> Result<()> {
     if spec.labels.len().max(spec.options.len()) > LABELS_MAX {
         return invalid(format!("more than {LABELS_MAX} labels or options"));
     }
-    // The driver is that of the network that uses the configuration.
+    // A configuration has no driver, so its options are checked when a network copies them.
     if !spec.config_only {
         options::check(spec).map_err(LocalNetworkError::Invalid)?;
     }
@@ -390,23 +391,23 @@ fn check(spec: &NetworkSpec) -> Result<()> {
         return invalid(format!("more than {POOLS_MAX} subnets"));
     }
     for (index, pool) in spec.pools.iter().enumerate() {
-        self::pool(pool)?;
+        check_pool(pool)?;
         if matches!(pool.subnet, IpNet::V6(_)) && !spec.ipv6 {
             return invalid(format!("subnet {} requires --ipv6", pool.subnet));
         }
         if matches!(pool.subnet, IpNet::V4(_)) && !spec.ipv4 {
             return invalid(format!("subnet {} requires IPv4", pool.subnet));
         }
-        let mut before = spec.pools[..index].iter().map(|other| other.subnet);
-        let is_same = |other: &IpNet| types::address_conflict::overlap(other, &pool.subnet);
-        if let Some(other) = before.find(is_same) {
+        let mut earlier_subnets = spec.pools[..index].iter().map(|other| other.subnet);
+        let overlaps = |other: &IpNet| types::address_conflict::overlap(other, &pool.subnet);
+        if let Some(other) = earlier_subnets.find(overlaps) {
             return invalid(format!("subnet {} overlaps with {other}", pool.subnet));
         }
     }
     Ok(())
 }
 
-fn pool(pool: &AddressPool) -> Result<()> {
+fn check_pool(pool: &AddressPool) -> Result<()> {
     let invalid = |problem: String| Err(LocalNetworkError::Invalid(problem));
     let subnet = pool.subnet;
     let prefixes = match subnet {
@@ -424,11 +425,12 @@ fn pool(pool: &AddressPool) -> Result<()> {
     }
     let address = subnet.network();
     let is_unusable = address.is_loopback() || address.is_multicast() || address.is_unspecified();
-    let is_link_local = match address {
+    let is_link_local_or_reserved = match address {
+        // 240.0.0.0/4 is reserved.
         IpAddr::V4(address) => address.is_link_local() || address.octets()[0] >= 240,
         IpAddr::V6(address) => address.is_unicast_link_local(),
     };
-    if is_unusable || is_link_local {
+    if is_unusable || is_link_local_or_reserved {
         return invalid(format!(
             "subnet {subnet} has a special purpose: use a private one, such as 10.1.0.0/24"
         ));

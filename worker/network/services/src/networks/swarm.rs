@@ -7,16 +7,16 @@ use types::network::NetworkAttachment;
 use types::{NetworkId, TaskId};
 
 use super::Networks;
-use super::containers::{check, listed};
-use super::local::{find, select};
+use super::containers::{validated, with_listed_networks};
+use super::local::{find_local, select};
 use crate::LocalNetworkError;
 use crate::container_networks::{CheckedEndpoint, ContainerNetworks, DEFAULT_BRIDGE_NAMES};
 
 impl Networks {
-    /// Whether only managers can know this network: the node is in a swarm, and has none with this
-    /// name or ID.
-    pub(crate) fn is_of_swarm(&self, network: &str) -> bool {
-        let found = find(&self.network.networks(), network);
+    /// Whether the managers must look up this name or ID: the node is in a swarm, and no local
+    /// network matches. The network does not have to exist.
+    pub(crate) fn is_swarm_network(&self, network: &str) -> bool {
+        let found = find_local(&self.network.networks(), network);
         matches!(found, Err(LocalNetworkError::NotFound(_)))
             && !DEFAULT_BRIDGE_NAMES.contains(&network)
             && self.endpoints().settings.is_some()
@@ -27,23 +27,23 @@ impl Networks {
     /// # Errors
     /// If the rest of the spec is invalid.
     pub fn without_swarm(&self, spec: &LocalSpec) -> Result<Option<LocalSpec>, LocalNetworkError> {
-        let Ok(mut listed) = listed(spec) else {
+        let Ok(mut listed) = with_listed_networks(spec) else {
             // The container has no networks of its own.
             return Ok(None);
         };
-        let before = listed.networks.len();
-        listed.networks.retain(|endpoint| !self.is_of_swarm(&endpoint.network));
-        if listed.networks.len() == before {
+        let count_before = listed.networks.len();
+        listed.networks.retain(|endpoint| !self.is_swarm_network(&endpoint.network));
+        if listed.networks.len() == count_before {
             return Ok(None);
         }
         if listed.networks.is_empty() {
             listed.network_mode = NetworkMode::None;
         }
-        check(listed).map(Some)
+        validated(listed).map(Some)
     }
 
     /// Has the managers attach a container to its networks of the swarm. Returns the attachments in
-    /// their order.
+    /// the order of those networks in `container`.
     pub(super) async fn attach_to_swarm(
         &self,
         id: TaskId,
@@ -52,7 +52,7 @@ impl Networks {
         let endpoints: Vec<&CheckedEndpoint> = container
             .endpoints
             .iter()
-            .filter(|endpoint| self.is_of_swarm(&endpoint.network))
+            .filter(|endpoint| self.is_swarm_network(&endpoint.network))
             .collect();
         if let Some(endpoint) = endpoints.iter().find(|endpoint| endpoint.mac.is_some()) {
             return Err(Error::Fatal(format!(
@@ -79,9 +79,9 @@ impl Networks {
     ) -> ConnectedContainer {
         let endpoint = |endpoint: &&CheckedEndpoint| {
             let interfaces = running.into_iter().flat_map(|sandbox| &sandbox.interfaces);
-            let known = self.swarm_network(&endpoint.network);
+            let network_id = self.swarm_network(&endpoint.network);
             let mut interfaces = interfaces.filter(|interface| interface.network.is_some());
-            let interface = interfaces.find(|interface| interface.network == known);
+            let interface = interfaces.find(|interface| interface.network == network_id);
             let names = container.names.iter().chain(&endpoint.aliases);
             NetworkEndpoint {
                 network: endpoint.network.clone(),
@@ -109,7 +109,7 @@ impl Networks {
             let endpoints: Vec<&CheckedEndpoint> = container
                 .endpoints
                 .iter()
-                .filter(|endpoint| self.is_of_swarm(&endpoint.network))
+                .filter(|endpoint| self.is_swarm_network(&endpoint.network))
                 .collect();
             let id = sandbox.task;
             (!endpoints.is_empty())
@@ -118,7 +118,7 @@ impl Networks {
         self.swarm.resume(running);
     }
 
-    /// A network of the swarm that this node uses.
+    /// The only network of the swarm that this node uses and that matches `key`, if there is one.
     pub(super) fn swarm_network(&self, key: &str) -> Option<NetworkId> {
         match select(&self.endpoints().networks, key)[..] {
             [network] => Some(network.id),
@@ -126,8 +126,8 @@ impl Networks {
         }
     }
 
-    /// Reserves what a container needs. What an earlier daemon has reserved can have other
-    /// addresses than the managers have allocated since.
+    /// Reserves interfaces and ports. A reservation of an earlier daemon is replaced if the
+    /// managers have allocated other addresses since.
     pub(super) async fn reserve_current(
         &self,
         id: TaskId,

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use boringtun::noise::{Packet, Tunn, TunnResult};
 use types::network::node_mac;
 
-use super::{Counters, HANDSHAKE_BYTES, READ_BYTES, Shared, TURN_FRAMES, count, wait};
+use super::{Counters, HANDSHAKE_BYTES, READ_BYTES, READS_PER_TURN, Shared, count, wait};
 use crate::coalesce::Coalescer;
 use crate::frame::macs;
 use crate::peers::Link;
@@ -18,23 +18,27 @@ use crate::{tunnel_address, vxlan};
 
 /// Receives packets until the tunnel ends.
 pub(super) fn run(shared: &Shared) {
-    let mut worker =
-        RxWorker { shared, opened: vec![0; READ_BYTES], joiner: Coalescer::new(), joining: None };
+    let mut worker = RxWorker {
+        shared,
+        plaintext: vec![0; READ_BYTES],
+        coalescer: Coalescer::new(),
+        pending_segment: None,
+    };
     let mut buffer = vec![0; READ_BYTES];
-    while !shared.ends.load(Ordering::Acquire) {
+    while !shared.is_stopping.load(Ordering::Acquire) {
         let sockets: Vec<&Socket> = std::iter::once(&shared.v4).chain(&shared.v6).collect();
         let fds: Vec<&dyn AsFd> = sockets.iter().map(|socket| *socket as &dyn AsFd).collect();
-        let ready = wait(&shared.wakes[1], &fds, None);
+        let ready = wait(&shared.wake_receive, &fds, None);
         let table = shared.table.load_full();
         for (socket, _) in sockets.iter().zip(ready).filter(|(_, ready)| *ready) {
-            for _ in 0..TURN_FRAMES {
+            for _ in 0..READS_PER_TURN {
                 match socket.receive(&mut buffer) {
-                    Ok((len, size, from)) => {
-                        for datagram in buffer[..len].chunks(size.max(1)) {
-                            worker.datagram(&table, datagram, from);
+                    Ok((len, datagram_size, from)) => {
+                        for datagram in buffer[..len].chunks(datagram_size.max(1)) {
+                            worker.handle_datagram(&table, datagram, from);
                         }
                     }
-                    // Includes errors that the network reports for earlier packets.
+                    // The socket is empty, or reports an ICMP error for an earlier packet.
                     Err(_) => break,
                 }
             }
@@ -46,26 +50,27 @@ pub(super) fn run(shared: &Shared) {
 /// Decrypts packets and delivers their frames.
 struct RxWorker<'a> {
     shared: &'a Shared,
-    opened: Vec<u8>,
-    joiner: Coalescer,
-    joining: Option<Arc<Segment>>,
+    plaintext: Vec<u8>,
+    coalescer: Coalescer,
+    /// The segment whose frame waits in `coalescer`.
+    pending_segment: Option<Arc<Segment>>,
 }
 
 impl RxWorker<'_> {
-    fn datagram(&mut self, table: &Table, datagram: &[u8], from: SocketAddr) {
+    fn handle_datagram(&mut self, table: &Table, datagram: &[u8], from: SocketAddr) {
         let Some(link) = self.link_of(table, datagram, from) else {
             return count(&self.shared.counters.failed);
         };
-        let mut opened = std::mem::take(&mut self.opened);
+        let mut plaintext = std::mem::take(&mut self.plaintext);
         let mut input = datagram;
         loop {
             let mut tunn = link.lock();
-            let result = tunn.decapsulate(Some(from.ip()), input, &mut opened);
+            let result = tunn.decapsulate(Some(from.ip()), input, &mut plaintext);
             drop(tunn);
             match result {
                 TunnResult::WriteToNetwork(packet) => {
                     self.shared.send(packet, packet.len(), **link.endpoint.load());
-                    // Packets may have waited for the handshake.
+                    // With empty input, boringtun returns the packets queued during a handshake.
                     input = &[];
                     continue;
                 }
@@ -77,10 +82,11 @@ impl RxWorker<'_> {
             }
             break;
         }
-        self.opened = opened;
+        self.plaintext = plaintext;
     }
 
-    /// Finds the link of a datagram. Packets without a valid first MAC cause no expensive work.
+    /// Finds the link of a datagram. Handshakes with an invalid `mac1` field are dropped before
+    /// any expensive cryptography.
     fn link_of(&self, table: &Table, datagram: &[u8], from: SocketAddr) -> Option<Arc<Link>> {
         // The receiver's index consists of the link's slot and eight bits for the session.
         let slot = match Tunn::parse_incoming_packet(datagram).ok()? {
@@ -105,6 +111,7 @@ impl RxWorker<'_> {
                     let theirs = key.initiator(&packet)?;
                     return table.link_between(key.public, theirs).cloned();
                 }
+                // Under load, the sender must first prove its address with this cookie.
                 Err(TunnResult::WriteToNetwork(reply)) => {
                     self.shared.send(reply, reply.len(), from);
                     return None;
@@ -115,18 +122,19 @@ impl RxWorker<'_> {
         None
     }
 
+    /// Writes the frame of a decrypted packet to its device, if the peer owns its source addresses.
     fn deliver(&mut self, table: &Table, link: &Link, packet: &[u8]) {
         let counters = &self.shared.counters;
-        let carried = vxlan::read(packet).filter(|carried| {
-            carried.from == tunnel_address(link.peer) && carried.to == tunnel_address(table.index)
+        let outer = vxlan::read(packet).filter(|outer| {
+            outer.from == tunnel_address(link.peer) && outer.to == tunnel_address(table.index)
         });
-        let Some(carried) = carried else {
+        let Some(outer) = outer else {
             return count(&counters.spoofed);
         };
-        let Some(segment) = table.segments.get(&carried.vni) else {
+        let Some(segment) = table.segments.get(&outer.vni) else {
             return count(&counters.unknown);
         };
-        let frame = &packet[carried.offset..];
+        let frame = &packet[outer.offset..];
         let Some((to, source)) = macs(frame) else {
             return count(&counters.failed);
         };
@@ -137,21 +145,21 @@ impl RxWorker<'_> {
         if to[0] & 1 != 0 {
             return count(&counters.unknown);
         }
-        if self.joining.as_ref().is_none_or(|joining| !Arc::ptr_eq(joining, segment)) {
+        if self.pending_segment.as_ref().is_none_or(|pending| !Arc::ptr_eq(pending, segment)) {
             self.flush();
-            self.joining = Some(segment.clone());
+            self.pending_segment = Some(segment.clone());
         }
-        self.joiner.push(frame, |bytes| put(segment, bytes, counters));
+        self.coalescer.push(frame, |bytes| write_to_device(segment, bytes, counters));
     }
 
     fn flush(&mut self) {
-        if let Some(segment) = self.joining.take() {
-            self.joiner.flush(|bytes| put(&segment, bytes, &self.shared.counters));
+        if let Some(segment) = self.pending_segment.take() {
+            self.coalescer.flush(|bytes| write_to_device(&segment, bytes, &self.shared.counters));
         }
     }
 }
 
-fn put(segment: &Segment, bytes: &[u8], counters: &Counters) {
+fn write_to_device(segment: &Segment, bytes: &[u8], counters: &Counters) {
     match segment.device.write(bytes) {
         Ok(()) => count(&counters.opened),
         Err(error) => {

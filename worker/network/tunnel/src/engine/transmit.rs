@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering;
 use boringtun::noise::TunnResult;
 use types::network::{Mac, node_mac};
 
-use super::{HANDSHAKE_BYTES, READ_BYTES, Shared, TURN_FRAMES, count, wait};
-use crate::frame::{flow, macs};
+use super::{HANDSHAKE_BYTES, READ_BYTES, READS_PER_TURN, Shared, count, wait};
+use crate::frame::{flow_hash, macs};
 use crate::peers::Link;
-use crate::segment::{VNET_HEADER_LEN, VnetHeader, cut};
+use crate::segment::{VNET_HEADER_LEN, VnetHeader, for_each_packet};
 use crate::table::{Segment, Table};
 use crate::{WIREGUARD_OVERHEAD_BYTES, neighbor, tunnel_address, vxlan};
 
@@ -21,16 +21,16 @@ const BATCH_BYTES: usize = 128 * 1024;
 pub(super) fn run(shared: &Shared) {
     let mut worker = TxWorker::new(shared);
     let mut buffer = vec![0; READ_BYTES];
-    while !shared.ends.load(Ordering::Acquire) {
+    while !shared.is_stopping.load(Ordering::Acquire) {
         let table = shared.table.load_full();
         let segments: Vec<_> = table.segments.values().cloned().collect();
         let fds: Vec<&dyn AsFd> =
             segments.iter().map(|segment| &*segment.device as &dyn AsFd).collect();
-        let ready = wait(&shared.wakes[0], &fds, None);
+        let ready = wait(&shared.wake_transmit, &fds, None);
         for (segment, _) in segments.iter().zip(ready).filter(|(_, ready)| *ready) {
-            for _ in 0..TURN_FRAMES {
+            for _ in 0..READS_PER_TURN {
                 match segment.device.read(&mut buffer) {
-                    Ok(len) => worker.frame(&table, segment, &mut buffer[..len]),
+                    Ok(len) => worker.handle_frame(&table, segment, &mut buffer[..len]),
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                     Err(error) => {
                         tracing::debug!(%error, vni = segment.vni, "failed to read from a network device");
@@ -45,6 +45,7 @@ pub(super) fn run(shared: &Shared) {
 /// Encrypts frames and sends them in batches.
 struct TxWorker<'a> {
     shared: &'a Shared,
+    /// Buffers for one packet of a frame, and for that packet with its VXLAN header.
     scratch: Vec<u8>,
     plain: Vec<u8>,
     batch: Batch,
@@ -53,8 +54,9 @@ struct TxWorker<'a> {
 /// Encrypted packets of one size; the last one may be shorter.
 struct Batch {
     bytes: Vec<u8>,
+    /// Number of bytes in use.
     len: usize,
-    size: usize,
+    packet_size: usize,
 }
 
 impl<'a> TxWorker<'a> {
@@ -63,11 +65,11 @@ impl<'a> TxWorker<'a> {
             shared,
             scratch: Vec::with_capacity(READ_BYTES),
             plain: Vec::with_capacity(READ_BYTES),
-            batch: Batch { bytes: vec![0; BATCH_BYTES + READ_BYTES], len: 0, size: 0 },
+            batch: Batch { bytes: vec![0; BATCH_BYTES + READ_BYTES], len: 0, packet_size: 0 },
         }
     }
 
-    fn frame(&mut self, table: &Table, segment: &Segment, bytes: &mut [u8]) {
+    fn handle_frame(&mut self, table: &Table, segment: &Segment, bytes: &mut [u8]) {
         let counters = &self.shared.counters;
         let Some((header, frame)) = bytes.split_first_chunk_mut::<VNET_HEADER_LEN>() else {
             return count(&counters.failed);
@@ -78,10 +80,11 @@ impl<'a> TxWorker<'a> {
         };
         // The lowest bit marks broadcast and multicast addresses.
         if to[0] & 1 != 0 {
-            return self.answer(segment, frame);
+            return self.answer_neighbor_request(segment, frame);
         }
         let peer = segment.peer_of(to).or_else(|| node_of(table, to));
-        let link = peer.and_then(|peer| table.peers.get(&peer)).and_then(|peer| peer.pick());
+        let link =
+            peer.and_then(|peer| table.peers.get(&peer)).and_then(|peer| peer.sending_link());
         match link {
             Some(link) => self.seal(table.index, segment.vni, link, header, frame),
             None => count(&counters.unknown),
@@ -89,7 +92,7 @@ impl<'a> TxWorker<'a> {
     }
 
     /// Answers an ARP or ND request. All other broadcasts are dropped.
-    fn answer(&self, segment: &Segment, frame: &[u8]) {
+    fn answer_neighbor_request(&self, segment: &Segment, frame: &[u8]) {
         let counters = &self.shared.counters;
         let found = neighbor::requested_address(frame)
             .and_then(|address| Some((address, segment.resolve(address)?)));
@@ -104,14 +107,15 @@ impl<'a> TxWorker<'a> {
         }
     }
 
+    /// Segments, encapsulates, encrypts and sends a frame. `index` is the index of this node.
     fn seal(&mut self, index: u32, vni: u32, link: &Link, header: VnetHeader, frame: &mut [u8]) {
         let Self { shared, scratch, plain, batch } = self;
         let to = **link.endpoint.load();
-        let source_port = flow(frame);
+        let source_port = flow_hash(frame);
         let from = tunnel_address(index);
         let peer = tunnel_address(link.peer);
         let mut tunn = link.lock();
-        let done = cut(header, frame, scratch, |packet| {
+        let segmented = for_each_packet(header, frame, scratch, |packet| {
             plain.clear();
             plain.resize(vxlan::HEADER_LEN, 0);
             plain.extend_from_slice(packet);
@@ -119,13 +123,13 @@ impl<'a> TxWorker<'a> {
                 return count(&shared.counters.failed);
             }
             vxlan::write(plain, from, peer, vni, source_port);
-            batch.make_room(plain.len() + WIREGUARD_OVERHEAD_BYTES, |bytes, size| {
-                shared.send(bytes, size, to)
+            batch.make_room(plain.len() + WIREGUARD_OVERHEAD_BYTES, |bytes, packet_size| {
+                shared.send(bytes, packet_size, to)
             });
             match tunn.encapsulate(plain, batch.room()) {
                 TunnResult::WriteToNetwork(sealed) => {
                     let len = sealed.len();
-                    batch.add(len, |bytes, size| shared.send(bytes, size, to));
+                    batch.add(len, |bytes, packet_size| shared.send(bytes, packet_size, to));
                     count(&shared.counters.sealed);
                 }
                 // The session keeps the packet until its handshake completes.
@@ -136,10 +140,10 @@ impl<'a> TxWorker<'a> {
             }
         });
         drop(tunn);
-        if done.is_err() {
+        if segmented.is_err() {
             count(&shared.counters.failed);
         }
-        batch.flush(|bytes, size| shared.send(bytes, size, to));
+        batch.flush(|bytes, packet_size| shared.send(bytes, packet_size, to));
     }
 }
 
@@ -156,6 +160,7 @@ impl Batch {
     }
 
     fn make_room(&mut self, len: usize, send: impl FnMut(&[u8], usize)) {
+        // Without a session, boringtun writes a handshake instead of the packet.
         if self.bytes.len() - self.len < len.max(HANDSHAKE_BYTES) {
             self.flush(send);
         }
@@ -164,23 +169,23 @@ impl Batch {
     /// Adds the packet of `len` bytes that was written to [`Self::room`].
     fn add(&mut self, len: usize, mut send: impl FnMut(&[u8], usize)) {
         if self.len == 0 {
-            self.size = len;
-        } else if len > self.size {
+            self.packet_size = len;
+        } else if len > self.packet_size {
             // A longer packet starts a new batch.
-            send(&self.bytes[..self.len], self.size);
+            send(&self.bytes[..self.len], self.packet_size);
             self.bytes.copy_within(self.len..self.len + len, 0);
             self.len = 0;
-            self.size = len;
+            self.packet_size = len;
         }
         self.len += len;
-        if len < self.size || self.len >= BATCH_BYTES {
+        if len < self.packet_size || self.len >= BATCH_BYTES {
             self.flush(send);
         }
     }
 
     fn flush(&mut self, mut send: impl FnMut(&[u8], usize)) {
         if self.len > 0 {
-            send(&self.bytes[..self.len], self.size);
+            send(&self.bytes[..self.len], self.packet_size);
             self.len = 0;
         }
     }

@@ -21,7 +21,7 @@ pub(crate) enum Family {
 }
 
 /// The address of a machine on the encrypted network.
-pub(crate) fn inner(index: u32, family: Family) -> IpAddr {
+pub(crate) fn overlay_address(index: u32, family: Family) -> IpAddr {
     let last = u8::try_from(index).unwrap();
     if family == Family::V6 {
         Ipv6Addr::new(0xfd09, 0, 0, 0, 0, 0, 0, last.into()).into()
@@ -30,7 +30,7 @@ pub(crate) fn inner(index: u32, family: Family) -> IpAddr {
     }
 }
 
-fn outer(index: u32, family: Family) -> IpAddr {
+fn underlay_address(index: u32, family: Family) -> IpAddr {
     let number = u8::try_from(index).unwrap();
     if family == Family::V6 {
         Subnet::NODES.address_v6(number).into()
@@ -50,13 +50,14 @@ pub(crate) struct Machine {
     index: u32,
     pub(crate) namespace: Namespace,
     pub(crate) keys: Vec<PrivateKey>,
-    pub(crate) owner_of_a: Option<u32>,
+    /// If set, the index of a node to which this machine attributes the other machine's address.
+    pub(crate) owner_of_peer_address: Option<u32>,
     tunnel: Option<Tunnel>,
 }
 
 impl Machines {
-    /// Creates two connected machines. Prints the reason and returns `None` where that is
-    /// impossible.
+    /// Creates the machines `a` and `b` with the indexes 1 and 2. Without support for namespaces,
+    /// prints the reason and returns `None`.
     pub(crate) fn new() -> Option<Self> {
         if !has_namespaces() {
             return None;
@@ -66,7 +67,7 @@ impl Machines {
             index,
             namespace: network.machine(u8::try_from(index).unwrap()).unwrap(),
             keys: vec![PrivateKey::generate()],
-            owner_of_a: None,
+            owner_of_peer_address: None,
             tunnel: None,
         };
         Some(Self { a: machine(1), b: machine(2), family: Family::V4, _network: network })
@@ -82,15 +83,16 @@ impl Machines {
         self.update();
         for machine in [&self.a, &self.b] {
             let index = machine.index;
-            let mac =
-                endpoint_mac(inner(index, Family::V4)).map(|byte| format!("{byte:02x}")).join(":");
-            for words in [
+            let mac = endpoint_mac(overlay_address(index, Family::V4))
+                .map(|byte| format!("{byte:02x}"))
+                .join(":");
+            for arguments in [
                 format!("link set {DEVICE} address {mac} mtu {MTU}"),
-                format!("addr add {}/24 dev {DEVICE}", inner(index, Family::V4)),
-                format!("addr add {}/64 dev {DEVICE} nodad", inner(index, Family::V6)),
+                format!("addr add {}/24 dev {DEVICE}", overlay_address(index, Family::V4)),
+                format!("addr add {}/64 dev {DEVICE} nodad", overlay_address(index, Family::V6)),
                 format!("link set {DEVICE} up"),
             ] {
-                machine.namespace.ip(&words).unwrap();
+                machine.namespace.ip(&arguments).unwrap();
             }
         }
     }
@@ -107,18 +109,18 @@ impl Machines {
 
 impl Machine {
     fn desired(&self, other: &Self, family: Family) -> DesiredTunnels {
-        let station = |index: u32, peer| NeighborEntry {
-            mac: endpoint_mac(inner(index, Family::V4)),
-            addresses: vec![inner(index, Family::V4), inner(index, Family::V6)],
+        let neighbor = |index: u32, peer| NeighborEntry {
+            mac: endpoint_mac(overlay_address(index, Family::V4)),
+            addresses: vec![overlay_address(index, Family::V4), overlay_address(index, Family::V6)],
             peer,
         };
-        let holder = self.owner_of_a.unwrap_or(other.index);
+        let owner = self.owner_of_peer_address.unwrap_or(other.index);
         DesiredTunnels {
             index: self.index,
             keys: self.keys.clone(),
             peers: vec![PeerNode {
                 index: other.index,
-                address: outer(other.index, family),
+                address: underlay_address(other.index, family),
                 port: tunnel::PORT,
                 keys: other.keys.iter().map(PrivateKey::public).collect(),
             }],
@@ -126,7 +128,7 @@ impl Machine {
                 vni: VNI,
                 device: DEVICE.to_owned(),
                 mtu: MTU,
-                neighbors: vec![station(self.index, None), station(other.index, Some(holder))],
+                neighbors: vec![neighbor(self.index, None), neighbor(other.index, Some(owner))],
             }],
         }
     }
@@ -145,16 +147,19 @@ impl Machine {
     }
 }
 
-/// Whether a frame was sent by a node: those on the TAP device have the MAC addresses of the
-/// encrypted network.
-pub(crate) fn is_outer(frame: &Frame) -> bool {
-    let is_inner = |mac: &[u8]| mac[..2] == [0x02, 0x42];
-    !is_inner(&frame.bytes[..6]) && !is_inner(&frame.bytes[6..12])
+/// Whether a frame was captured on the cable. Frames on the TAP device have MAC addresses of the
+/// encrypted network, which start with 02:42.
+pub(crate) fn is_underlay(frame: &Frame) -> bool {
+    let is_overlay = |mac: &[u8]| mac[..2] == [0x02, 0x42];
+    !is_overlay(&frame.bytes[..6]) && !is_overlay(&frame.bytes[6..12])
 }
 
 /// Whether a frame is ARP, ICMPv6 or multicast that machines send automatically.
-pub(crate) fn is_resolution(frame: &Frame) -> bool {
-    let kind = &frame.bytes[12..14];
-    let is_igmp = kind == [0x08, 0x00] && frame.bytes[23] == 2;
-    kind == [0x08, 0x06] || is_igmp || (kind == [0x86, 0xdd] && matches!(frame.bytes[20], 58 | 0))
+pub(crate) fn is_link_control(frame: &Frame) -> bool {
+    let ether_type = &frame.bytes[12..14];
+    let is_igmp = ether_type == [0x08, 0x00] && frame.bytes[23] == 2;
+    let is_arp = ether_type == [0x08, 0x06];
+    // The next header is ICMPv6 (58), or the hop-by-hop options (0) of a multicast report.
+    let is_icmpv6 = ether_type == [0x86, 0xdd] && matches!(frame.bytes[20], 58 | 0);
+    is_arp || is_igmp || is_icmpv6
 }

@@ -13,7 +13,7 @@ use types::{Labels, NetworkSpec};
 /// Option of a bridge network: the address at which its containers publish ports by default.
 pub(crate) const HOST_ADDRESS_OPTION: &str = "com.docker.network.bridge.host_binding_ipv4";
 // Options of which only Docker's default is supported.
-const DEFAULT_OPTION: &str = "com.docker.network.bridge.default_bridge";
+const DEFAULT_BRIDGE_OPTION: &str = "com.docker.network.bridge.default_bridge";
 const GATEWAY_V4_OPTION: &str = "com.docker.network.bridge.gateway_mode_ipv4";
 const GATEWAY_V6_OPTION: &str = "com.docker.network.bridge.gateway_mode_ipv6";
 
@@ -24,7 +24,7 @@ const BRIDGE_OPTIONS: &[&str] = &[
     BRIDGE_NAME_OPTION,
     MASQUERADE_OPTION,
     SOURCE_OPTION,
-    DEFAULT_OPTION,
+    DEFAULT_BRIDGE_OPTION,
     GATEWAY_V4_OPTION,
     GATEWAY_V6_OPTION,
 ];
@@ -52,10 +52,11 @@ impl BridgeDefaults {
         Ok(option)
     }
 
+    /// Adds the default options that a new bridge network does not set itself.
     pub(super) fn apply(&self, spec: &mut NetworkSpec) {
         if spec.driver == NetworkDriver::Bridge && !spec.config_only {
-            let own = std::mem::replace(&mut spec.options, self.options.clone());
-            spec.options.extend(own);
+            let network_options = std::mem::replace(&mut spec.options, self.options.clone());
+            spec.options.extend(network_options);
         }
     }
 }
@@ -64,7 +65,7 @@ impl BridgeDefaults {
 pub(super) fn of_default_bridge() -> Labels {
     let name = LinkName::bridge(DEFAULT_BRIDGE).to_string();
     let options = [
-        (DEFAULT_OPTION, "true"),
+        (DEFAULT_BRIDGE_OPTION, "true"),
         (ISOLATION_OPTION, "true"),
         (MASQUERADE_OPTION, "true"),
         (HOST_ADDRESS_OPTION, "0.0.0.0"),
@@ -77,7 +78,7 @@ pub(super) fn of_default_bridge() -> Labels {
 /// values.
 pub(super) fn check(spec: &NetworkSpec) -> Result<(), String> {
     let driver = spec.driver;
-    let own = match driver {
+    let driver_options = match driver {
         NetworkDriver::Macvlan => &["parent", "macvlan_mode"][..],
         NetworkDriver::Ipvlan => &["parent", "ipvlan_mode"],
         NetworkDriver::Bridge
@@ -85,7 +86,7 @@ pub(super) fn check(spec: &NetworkSpec) -> Result<(), String> {
         | NetworkDriver::Host
         | NetworkDriver::None => BRIDGE_OPTIONS,
     };
-    let known = [own, COMMON_OPTIONS].concat();
+    let known = [driver_options, COMMON_OPTIONS].concat();
     for (key, value) in &spec.options {
         if !known.contains(&key.as_str()) {
             let known = known.join(", ");
@@ -103,7 +104,7 @@ pub(super) fn check(spec: &NetworkSpec) -> Result<(), String> {
     Ok(())
 }
 
-/// The values that an option allows, unless this is one of them.
+/// Describes the values that an option allows if `value` is invalid; otherwise `None`.
 fn violated_rule(key: &str, value: &str) -> Option<&'static str> {
     let (is_valid, allowed) = match key {
         ISOLATION_OPTION | MASQUERADE_OPTION => {
@@ -117,11 +118,12 @@ fn violated_rule(key: &str, value: &str) -> Option<&'static str> {
             is_bridge_name(value),
             "up to 15 letters, digits, '_', '.' and '-' that do not start with sw-",
         ),
+        // The name must have room for an interface number of two digits.
         INTERFACE_PREFIX_OPTION => (
             !value.is_empty() && is_interface_name(&format!("{value}00")),
             "up to 13 letters, digits, '_', '.' and '-'",
         ),
-        DEFAULT_OPTION => (value == "false", "false"),
+        DEFAULT_BRIDGE_OPTION => (value == "false", "false"),
         GATEWAY_V4_OPTION | GATEWAY_V6_OPTION => (value == "nat", "nat"),
         _ => return None,
     };

@@ -91,6 +91,7 @@ fn unusable_networks_are_rejected() {
 
 #[test]
 fn networks_are_found_by_name_and_id() {
+    // IDs have 25 digits in base 36, so these end in 010, 011 and 001.
     let networks = [(36, "front"), (37, "00000"), (1, "back")]
         .map(|(number, name)| {
             let id = NetworkId::from_number(number);
@@ -108,12 +109,13 @@ fn networks_are_found_by_name_and_id() {
         ("0000000000000000000000010", "front"),
         ("0000000000000000000000011", "00000"),
         ("000000000000000000000000", "back"),
+        // A name takes precedence over an ID prefix.
         ("00000", "00000"),
         ("000000", "several networks have an ID that starts with 000000"),
         ("fron", "network fron not found"),
         ("", "network  not found"),
     ] {
-        let found = find(&networks, key)
+        let found = find_local(&networks, key)
             .map_or_else(|error| error.to_string(), |network| network.spec.name.clone());
         assert!(found.starts_with(expected), "{key}: {found}");
     }
@@ -133,16 +135,17 @@ fn network_copies_its_configuration() {
     let mut source = with_option(NetworkDriver::Bridge, "parent", "eth0");
     source.name = "wire".to_owned();
     source.config_only = true;
-    let source = configured(source, &NodeOnlyNetworks::new()).unwrap();
+    let source = with_copied_config(source, &NodeOnlyNetworks::new()).unwrap();
     check(&source).unwrap();
     let id = NetworkId::from_number(1);
     let network = Network { id, meta: Meta::default(), spec: source, subnets: vec![] };
     let networks: NodeOnlyNetworks = [(id, Arc::new(network))].into();
-    let mut user = spec(|spec| spec.config_from = Some("wire".to_owned()));
-    user.driver = NetworkDriver::Macvlan;
-    let copy = configured(user.clone(), &networks).unwrap();
+    let mut dependent = spec(|spec| spec.config_from = Some("wire".to_owned()));
+    dependent.driver = NetworkDriver::Macvlan;
+    let copy = with_copied_config(dependent.clone(), &networks).unwrap();
     check(&copy).unwrap();
     assert_eq!(copy.options["parent"], "eth0");
-    user.ipv6 = true;
-    configured(user, &networks).unwrap_err();
+    // Only the configuration may enable IPv6.
+    dependent.ipv6 = true;
+    with_copied_config(dependent, &networks).unwrap_err();
 }

@@ -12,7 +12,7 @@ fn main() {
         // The last of several conflicting options wins, and the compiler passes `-static-pie`.
         println!("cargo:rustc-link-arg-bins=-no-pie");
         println!("cargo:rustc-link-arg-bins=-static");
-        // The daemon keeps the program in memory, and most of it would be symbols and line tables.
+        // Strips symbols and line tables, most of the file: the daemon keeps the shim in memory.
         println!("cargo:rustc-link-arg-bins=-s");
     }
 }

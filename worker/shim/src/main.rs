@@ -9,7 +9,8 @@ use std::process::ExitCode;
 use runtime::shim;
 
 fn main() -> ExitCode {
-    // The result is kept for the time when `/proc` is that of a container, or missing.
+    // The first call reads the ID map of the user namespace from `/proc` and caches the result.
+    // Later, `/proc` can be missing or belong to a container.
     this_process::last_id();
     let mut args = std::env::args_os().skip(1);
     match (args.next(), args.next(), args.next()) {

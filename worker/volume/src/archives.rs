@@ -13,7 +13,7 @@ use crate::shadow::Shadow;
 use crate::store::{Activity, VolumeStore};
 use crate::volume::{NewVolume, Volume};
 
-/// The archive of an import in error messages.
+/// How error messages refer to the archive of an import.
 const ARCHIVE: &str = "the archive";
 
 /// A volume that cannot be removed or replaced while its archive is written.
@@ -24,7 +24,7 @@ pub struct Export {
     _reservation: Reservation,
 }
 
-/// The name of a volume, which no container can use until its archive is extracted.
+/// An import in progress. It reserves the volume's name, so no container uses it until the end.
 #[derive(Debug)]
 pub struct Import {
     store: VolumeStore,
@@ -75,7 +75,7 @@ impl VolumeStore {
             Reservation::new(&self.shared, &mut state, name, Purpose::Import)?
         };
         let import = Import { store: self.clone(), reservation, if_not_empty };
-        import.existing()?;
+        import.replaceable_volume()?;
         Ok(import)
     }
 }
@@ -99,7 +99,7 @@ impl Export {
         users.map(|(task, _)| *task).collect()
     }
 
-    /// Lets containers start again.
+    /// Lets containers start again. [`Self::has_new_users`] then shows whether one has done so.
     pub fn end_pause(&self) {
         let mut state = self.store.shared.lock();
         state.reserved.insert(self.volume.name.clone(), Purpose::QuietExport);
@@ -110,7 +110,7 @@ impl Export {
         self.store.shared.lock().reserved.get(&self.volume.name) == Some(&Purpose::Export)
     }
 
-    /// An empty copy, if the disk has room for a full one. Blocks.
+    /// Creates an empty [`Shadow`], or `None` if the disk has no room to copy the volume. Blocks.
     pub fn shadow(&self) -> Result<Option<Shadow>, Error> {
         Shadow::create(&self.store, &self.volume)
     }
@@ -156,11 +156,11 @@ impl Import {
         let shared = &self.store.shared;
         let name = &self.reservation.name;
         let _writing = shared.begin_write();
-        let existing = self.existing()?;
+        let existing = self.replaceable_volume()?;
         let exists = existing.is_some();
         let volume = Volume {
             imported_at: Some(Timestamp::now().0),
-            // The file of the fence disappears with the replaced directory.
+            // The fence of a forgotten move is a file in the replaced directory, and goes with it.
             fence: None,
             ..existing.unwrap_or_else(|| Volume::new(named(name)))
         };
@@ -175,14 +175,15 @@ impl Import {
         Ok(volume)
     }
 
-    /// The volume that the import replaces, if it may.
-    fn existing(&self) -> Result<Option<Volume>, Error> {
+    /// The volume that the import replaces, if there is one. Fails if it may not be replaced.
+    fn replaceable_volume(&self) -> Result<Option<Volume>, Error> {
         let shared = &self.store.shared;
         let name = &self.reservation.name;
         let state = shared.lock();
         let Some(volume) = state.volumes.get(name).cloned() else {
             return Ok(None);
         };
+        // An anonymous volume belongs to its task, so this check always fails for it.
         if volume.owner.is_some() {
             state.check_unused(&volume)?;
         }

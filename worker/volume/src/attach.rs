@@ -56,7 +56,7 @@ impl VolumeRequest {
         !self.options.no_copy
     }
 
-    /// The mount of a volume with these driver options.
+    /// The mount of `data`, which the driver `options` can make read-only.
     fn mount(&self, data: VolumeData, options: &Labels, copy: bool) -> VolumeMount {
         VolumeMount {
             target: self.target.clone(),
@@ -95,7 +95,7 @@ impl VolumeStore {
         }
     }
 
-    /// The registered containers with volumes that may or may not run.
+    /// The restored containers with volumes, for which this daemon does not know whether they run.
     pub fn unchecked_users(&self) -> Vec<TaskId> {
         let state = self.shared.lock();
         let is_unchecked =
@@ -126,13 +126,14 @@ impl VolumeStore {
         requests: &[VolumeRequest],
     ) -> Result<Vec<VolumeMount>, Error> {
         self.wait_for_arrival(requests).await;
-        // A local container that starts again has the same ID.
+        // A local container restarts with the same ID, so a late unmount would undo its new mount.
         self.shared.finish_unmounts(|_, user| user == task).await;
         {
             let mut state = self.shared.lock();
             let volumes: BTreeSet<String> =
                 requests.iter().map(|request| request.volume_name(task)).collect();
             volumes.iter().try_for_each(|name| state.check_present(name))?;
+            // This container may write, which a running export must notice.
             for name in &volumes {
                 if state.reserved.get(name) == Some(&Purpose::QuietExport) {
                     state.reserved.insert(name.clone(), Purpose::Export);
@@ -148,11 +149,11 @@ impl VolumeStore {
             state.users.insert(task, user);
         }
         let mut mounts = Vec::with_capacity(requests.len());
-        let mut of_plugins = BTreeMap::new();
+        let mut plugin_mounts = BTreeMap::new();
         for request in requests {
             mounts.push(match request.name.as_str() {
                 "" => self.prepare_anonymous(task, request).await?,
-                _ => self.prepare_named(task, request, &mut of_plugins).await?,
+                _ => self.prepare_named(task, request, &mut plugin_mounts).await?,
             });
         }
         Ok(mounts)
@@ -184,13 +185,13 @@ impl VolumeStore {
         Ok(request.mount(VolumeData::Directory(data.await?), options, copy))
     }
 
-    /// `of_plugins` contains the directories of the volumes that plugins have already mounted for
-    /// this task. Plugins count mount requests, and each volume is unmounted once.
+    /// `plugin_mounts` has the directories of the volumes that plugins have already mounted for
+    /// this task. Plugins count mounts and get one unmount, so no volume may be mounted twice.
     async fn prepare_named(
         &self,
         task: TaskId,
         request: &VolumeRequest,
-        of_plugins: &mut BTreeMap<String, PathBuf>,
+        plugin_mounts: &mut BTreeMap<String, PathBuf>,
     ) -> Result<VolumeMount, Error> {
         let options = &request.options;
         let new = NewVolume {
@@ -203,10 +204,11 @@ impl VolumeStore {
         if volume.is_of_plugin() {
             let driver = &volume.driver;
             let name = &volume.name;
-            if !of_plugins.contains_key(name) {
+            if !plugin_mounts.contains_key(name) {
                 if volume.mounted_for.contains(&task) {
                     // An earlier daemon has requested the mount, but may not have received the
-                    // response. If the volume is not mounted, the plugin rejects the request.
+                    // response. Unmounting keeps the plugin's count right, and fails harmlessly if
+                    // the volume is not mounted.
                     let unmounted = self.shared.plugins.unmount(driver, name, task.as_str());
                     drop(unmounted.await);
                 }
@@ -217,9 +219,9 @@ impl VolumeStore {
                 blocking(move || shared.note_mounted(&mounted, task)).await?;
                 let plugins = &self.shared.plugins;
                 let mount = || plugins.mount(driver, name, task.as_str());
-                of_plugins.insert(name.clone(), plugins.call_or_recreate(&volume, mount).await?);
+                plugin_mounts.insert(name.clone(), plugins.call_or_recreate(&volume, mount).await?);
             }
-            let path = of_plugins[name].clone();
+            let path = plugin_mounts[name].clone();
             return Ok(request.mount(VolumeData::Directory(path), &Labels::new(), copy));
         }
         if !volume.has_directory() {
@@ -228,7 +230,7 @@ impl VolumeStore {
         }
         let data = self.shared.directory.data(&volume);
         if !options.subpath.is_empty() {
-            // The rest of the volume has other files, so an interrupted copy cannot be discarded.
+            // No `begin_copy`: it could discard the whole volume, with files outside the subpath.
             return Ok(request.mount(VolumeData::Directory(data), &Labels::new(), copy));
         }
         let shared = Arc::clone(&self.shared);
@@ -256,7 +258,8 @@ impl VolumeStore {
         drop(state);
         for (volume, copier) in &volumes {
             match copier {
-                // This container uses the volume without copying.
+                // Another container still copies to the volume. If that copy is interrupted, the
+                // files that this container writes must not be discarded with it.
                 Some(other) if *other != task => {
                     let _writing = self.shared.begin_write();
                     self.shared.directory.keep_copied(volume)?;
@@ -264,7 +267,7 @@ impl VolumeStore {
                 Some(_) | None => self.shared.directory.finish_copy(volume)?,
             }
         }
-        self.shared.lock().copying.retain(|_, by| *by != task);
+        self.shared.lock().copying.retain(|_, copier| *copier != task);
         Ok(())
     }
 
@@ -277,7 +280,7 @@ impl VolumeStore {
         }
         let state = &mut *state;
         for volume in state.volumes.values_mut() {
-            // The file still contains the task until the plugin has responded.
+            // `volume.json` keeps the task until the plugin has responded, in case of a crash.
             if volume.mounted_for.remove(&task) {
                 let shared = Arc::clone(&self.shared);
                 let volume = volume.clone();
@@ -305,7 +308,7 @@ impl VolumeStore {
         }
         let mut state = self.shared.lock();
         state.volumes.retain(|_, volume| !is_own(volume));
-        state.copying.retain(|_, by| *by != task);
+        state.copying.retain(|_, copier| *copier != task);
         state.users.remove(&task);
         Ok(())
     }
@@ -314,8 +317,9 @@ impl VolumeStore {
     pub fn retain(&self, is_known: impl Fn(TaskId) -> bool) -> Result<(), Error> {
         let state = self.shared.lock();
         let volumes = state.volumes.values();
-        let of_volumes = volumes.flat_map(|volume| volume.mounted_for.iter().chain(&volume.owner));
-        let tasks: BTreeSet<TaskId> = of_volumes.chain(state.users.keys()).copied().collect();
+        let volume_tasks =
+            volumes.flat_map(|volume| volume.mounted_for.iter().chain(&volume.owner));
+        let tasks: BTreeSet<TaskId> = volume_tasks.chain(state.users.keys()).copied().collect();
         drop(state);
         let mut unknown = tasks.into_iter().filter(|task| !is_known(*task));
         unknown.try_for_each(|task| self.release(task))
@@ -329,13 +333,13 @@ impl Shared {
         let is_unused = {
             let mut state = self.lock();
             match state.copying.get(&volume.name) {
-                Some(by) if *by == task => return Ok(true),
-                Some(by) => {
-                    let user = state.users.get(by);
-                    let by = user.map_or_else(|| by.to_string(), |user| user.name.clone());
+                Some(copier) if *copier == task => return Ok(true),
+                Some(copier) => {
+                    let user = state.users.get(copier);
+                    let copier = user.map_or_else(|| copier.to_string(), |user| user.name.clone());
                     return Err(Error::Busy {
                         volume: volume.name.clone(),
-                        reason: format!("task {by} copies the files of its image to it"),
+                        reason: format!("task {copier} copies the files of its image to it"),
                     });
                 }
                 None => {}

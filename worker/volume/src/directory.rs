@@ -1,4 +1,4 @@
-//! The directory of all volumes. Blocks.
+//! The directory of all volumes, whose layout is described in `lib.rs`. All functions block.
 
 mod imports;
 mod moves;
@@ -16,12 +16,14 @@ use crate::{Error, NewVolume};
 
 const METADATA: &str = "volume.json";
 const DATA: &str = "data";
-/// Receives the directories that later entries of a copy replace.
+/// Trash for the directories that later entries of an archive or later passes of a move replace.
 const REPLACED: &str = "replaced";
 const COPYING: &str = "copying";
-/// Content of the file [`COPYING`] while a program uses the volume.
+/// Content of the marker file [`COPYING`] if a program may have written to the volume, so that an
+/// interrupted copy must not be discarded. Otherwise the marker is empty.
 const USED: &[u8] = b"used";
 const MOVING: &str = "moving";
+/// A volume is created here, and renamed when it is complete.
 const NEW: &str = ".new";
 const IMPORTS: &str = ".imports";
 const TASKS: &str = ".tasks";
@@ -52,18 +54,18 @@ impl Directory {
     /// Directory with the files of a volume.
     pub(crate) fn data(&self, volume: &Volume) -> PathBuf {
         match volume.owner {
-            Some(task) => self.of_task(task).join(&volume.name),
+            Some(task) => self.task_dir(task).join(&volume.name),
             None => self.root.join(&volume.name).join(DATA),
         }
     }
 
-    fn of_task(&self, task: TaskId) -> PathBuf {
+    fn task_dir(&self, task: TaskId) -> PathBuf {
         self.root.join(TASKS).join(task.as_str())
     }
 
     pub(crate) fn read(&self) -> Result<Vec<Volume>, Error> {
         let mut volumes = vec![];
-        for name in names(&self.root)? {
+        for name in entry_names(&self.root)? {
             if !name.starts_with('.') {
                 let fence = self.read_fence(&name);
                 let volume = self.read_volume(name)?;
@@ -71,14 +73,15 @@ impl Directory {
             }
         }
         let tasks = self.root.join(TASKS);
-        for task in names(&tasks)? {
+        for task in entry_names(&tasks)? {
             let Ok(owner) = task.parse::<TaskId>() else {
                 continue;
             };
-            for name in names(&tasks.join(&task))? {
-                volumes.push(Volume { owner: Some(owner), ..plain(name) });
+            for name in entry_names(&tasks.join(&task))? {
+                volumes.push(Volume { owner: Some(owner), ..default_volume(name) });
             }
         }
+        // Volumes without readable metadata take their time of creation from their directory.
         for volume in volumes.iter_mut().filter(|volume| volume.created_at == 0) {
             let created = std::fs::metadata(self.data(volume)).map(|data| data.ctime());
             let created = u64::try_from(created.unwrap_or_default()).unwrap_or_default();
@@ -88,7 +91,7 @@ impl Directory {
     }
 
     /// Files are more important than labels: a volume with damaged metadata is still available if
-    /// its files are here. Otherwise its name stays in use.
+    /// its files are here. Otherwise it is left out, but its directory still occupies the name.
     fn read_volume(&self, name: String) -> Result<Option<Volume>, Error> {
         let path = self.root.join(&name).join(METADATA);
         let text = std::fs::read(&path);
@@ -101,7 +104,7 @@ impl Directory {
             Err(error) => {
                 tracing::error!(volume = name, %error, "failed to read the properties of a volume");
                 let has_data = self.root.join(&name).join(DATA).is_dir();
-                has_data.then(|| plain(name))
+                has_data.then(|| default_volume(name))
             }
         })
     }
@@ -109,7 +112,7 @@ impl Directory {
     /// Creates the directory of a volume.
     pub(crate) fn create(&self, volume: &Volume) -> Result<(), FileError> {
         let new = self.root.join(NEW);
-        let place = self.root.join(&volume.name);
+        let volume_dir = self.root.join(&volume.name);
         let create = || -> io::Result<()> {
             files::create_private_dir(&new)?;
             if volume.has_directory() {
@@ -119,13 +122,13 @@ impl Directory {
             if let Some(fence) = &volume.fence {
                 files::replace(&new.join(MOVING), &serde_json::to_vec(fence)?)?;
             }
-            std::fs::rename(&new, &place)?;
+            std::fs::rename(&new, &volume_dir)?;
             files::sync_dir(&self.root)
         };
         create().map_err(|error| {
-            // An error of the cleanup would hide the cause.
+            // An error of the cleanup is ignored, because it would hide the original one.
             drop(self.discard(&new));
-            failed_to("create", &place)(error)
+            failed_to("create", &volume_dir)(error)
         })
     }
 
@@ -150,7 +153,7 @@ impl Directory {
     pub(crate) fn create_for_task(&self, volume: &Volume, task: TaskId) -> Result<(), FileError> {
         let path = self.data(volume);
         let create = || -> io::Result<()> {
-            files::create_private_dir(&self.of_task(task))?;
+            files::create_private_dir(&self.task_dir(task))?;
             make_dir(&path)
         };
         create().map_err(failed_to("create", &path))
@@ -158,13 +161,13 @@ impl Directory {
 
     /// Removes the volumes of a task.
     pub(crate) fn remove_of_task(&self, task: TaskId) -> Result<(), FileError> {
-        self.discard(&self.of_task(task))?;
+        self.discard(&self.task_dir(task))?;
         self.empty_trash();
         Ok(())
     }
 
     /// Prepares a volume for the files of an image. Returns whether they must be copied.
-    /// `is_unused` tells whether no container uses the volume.
+    /// If no container uses the volume (`is_unused`), an interrupted copy is discarded first.
     pub(crate) fn begin_copy(&self, volume: &Volume, is_unused: bool) -> Result<bool, FileError> {
         let data = self.data(volume);
         let marker = self.marker(volume);
@@ -229,7 +232,7 @@ impl Directory {
     fn empty_trash(&self) {
         let trash = self.root.join(TRASH);
         let remove = move || {
-            for name in names(&trash).unwrap_or_default() {
+            for name in entry_names(&trash).unwrap_or_default() {
                 let path = trash.join(name);
                 if let Err(error) = files::remove_tree(&path) {
                     let path = path.display();
@@ -274,7 +277,7 @@ fn is_newer(text: &[u8]) -> bool {
 }
 
 /// A local volume without options and labels, whose time of creation is not known yet.
-fn plain(name: String) -> Volume {
+fn default_volume(name: String) -> Volume {
     let new = NewVolume { name, ..NewVolume::default() };
     Volume { created_at: 0, ..Volume::new(new) }
 }
@@ -289,8 +292,8 @@ fn make_dir(path: &Path) -> io::Result<()> {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755))
 }
 
-/// Names of the entries of a directory that are text.
-fn names(dir: &Path) -> Result<Vec<String>, FileError> {
+/// The names in a directory, except those that are not valid UTF-8.
+fn entry_names(dir: &Path) -> Result<Vec<String>, FileError> {
     let entries = std::fs::read_dir(dir).map_err(failed_to("read", dir))?;
     let names: io::Result<Vec<_>> =
         entries.map(|entry| Ok(entry?.file_name().into_string().ok())).collect();

@@ -14,7 +14,7 @@ pub enum Error {
         /// The invalid value and the valid ones.
         problem: String,
     },
-    /// A newer version has written the properties. Its files must not be mounted without them.
+    /// A newer swarmd wrote the volume's metadata, which this one needs to mount it correctly.
     #[error("volume {0} is from a newer version of swarmd: install that version")]
     Newer(String),
     /// No volume has this name.
@@ -95,7 +95,7 @@ impl Error {
     }
 }
 
-/// The user of a volume, and how to release the volume.
+/// Names the task or container that uses a volume, and says how to release the volume.
 fn describe_user(name: &str, is_local: bool) -> String {
     if is_local {
         format!("container {name}: remove the container first")

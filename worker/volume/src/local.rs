@@ -12,7 +12,7 @@ use crate::Error;
 /// Time limit for finding the address of a server.
 const LOOKUP_MAX: Duration = Duration::from_secs(5);
 
-/// The directory of the node that the options bind, if they do.
+/// The source directory on the node, if the options describe a bind mount.
 pub(crate) fn bound_directory(options: &Labels) -> Option<PathBuf> {
     let option = |key| options.get(key).map_or("", String::as_str);
     let mut mount_options = option("o").split(',');
@@ -21,7 +21,7 @@ pub(crate) fn bound_directory(options: &Labels) -> Option<PathBuf> {
     is_bind.then(|| PathBuf::from(option("device")))
 }
 
-/// Returns the data that the options describe.
+/// The directory or file system that the options describe. Resolves the name of its server.
 pub(crate) async fn data(volume: &str, options: &Labels) -> Result<VolumeData, Error> {
     let invalid = |problem: String| Error::InvalidDriver { volume: volume.to_owned(), problem };
     if let Some(path) = bound_directory(options) {
@@ -48,7 +48,8 @@ pub(crate) fn is_read_only(options: &Labels) -> bool {
     options.split(',').any(|option| option == "ro")
 }
 
-/// The server of a network file system. The kernel cannot look up its name.
+/// The host of a network file system, from `addr=` or else from the device; `None` for other types.
+/// The kernel cannot resolve host names, so the caller has to.
 fn server(fs_type: &str, device: &str, options: &str) -> Option<String> {
     let from_device = match fs_type {
         "nfs" | "nfs3" | "nfs4" => match device.strip_prefix('[') {
@@ -59,8 +60,8 @@ fn server(fs_type: &str, device: &str, options: &str) -> Option<String> {
         _ => return None,
     };
     let mut options = options.split(',');
-    let given = options.find_map(|option| option.strip_prefix("addr="));
-    Some(given.unwrap_or(from_device).to_owned())
+    let from_option = options.find_map(|option| option.strip_prefix("addr="));
+    Some(from_option.unwrap_or(from_device).to_owned())
 }
 
 /// Adds the address of the server to the options.

@@ -37,13 +37,13 @@ use crate::{Error, VolumeRequest};
 pub use incoming::Incoming;
 pub use outgoing::Outgoing;
 
-/// A pass for each volume follows.
+/// Command: a pass for each volume follows.
 const PASS: u8 = 1;
-/// The tasks can stop.
+/// Command: few changes remain, so the target reports that the managers can stop the tasks.
 const CAUGHT_UP: u8 = 2;
-/// The last pass for each volume follows, and then the fingerprint of each.
+/// Command: the last pass for each volume follows, and then the fingerprint of each.
 const LAST_PASS: u8 = 3;
-/// The copies must be on disk before the next command, so that stopped tasks do not wait for that.
+/// Command: write the copies to disk now, while the tasks run, to shorten their downtime later.
 const SYNC: u8 = 4;
 
 /// How long a new task waits for the notice that makes an incoming copy valid, before its attempt
@@ -90,17 +90,18 @@ impl VolumeStore {
         state.moves.iter().flat_map(|moves| moves.values()).cloned().collect()
     }
 
-    /// Locks the copies on the source of a switched move that have no fence, because an import has
-    /// replaced them while this node was away. A local container keeps its volume.
+    /// On the source of a switched move, fences the copies that lack a fence because an import has
+    /// replaced them while this node was away, so that [`Self::settle_move`] renames them as old
+    /// copies. Skips a volume that a local container uses.
     ///
     /// # Errors
     /// A temporary error until their tasks have stopped.
     pub fn fence_replaced(&self, id: u64, names: &BTreeSet<String>) -> Result<(), Error> {
         let mut state = self.shared.lock();
         for name in names {
-            let is_open = |volume: &Volume| volume.fence.is_none() && volume.has_directory();
-            // After the renaming, the name belongs to a new volume.
-            if !state.volumes.get(name).is_some_and(is_open)
+            let lacks_fence = |volume: &Volume| volume.fence.is_none() && volume.has_directory();
+            // If the old copy was already renamed, the name belongs to a new volume, which stays.
+            if !state.volumes.get(name).is_some_and(lacks_fence)
                 || state.volumes.contains_key(&old_copy_name(name, id))
                 || state.users_of(name).any(|user| user.is_local)
             {
@@ -174,8 +175,8 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// Waits briefly while a requested volume arrives. The managers assign its task when they make
-    /// it valid.
+    /// Waits briefly for the fence of a requested incoming volume to go. The managers assign the
+    /// task when they switch the move, so the task can reach this node before their decision.
     pub(crate) async fn wait_for_arrival(&self, requests: &[VolumeRequest]) {
         let mut changed = self.watch();
         if !self.is_any_arriving(requests) {

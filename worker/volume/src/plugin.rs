@@ -2,6 +2,8 @@
 //!
 //! A plugin can hang, disconnect or send anything. Each request therefore has limits for its time
 //! and the size of its response, and no other volume waits for it.
+//!
+//! A *managed* plugin runs in a container of this node; any other is a program of the machine.
 
 mod discovery;
 mod managed;
@@ -68,6 +70,7 @@ pub(crate) struct Plugins {
 #[serde(rename_all = "PascalCase")]
 struct VolumeCall<'a> {
     name: &'a str,
+    /// The task for which the volume is mounted or unmounted; empty in other requests.
     #[serde(rename = "ID", skip_serializing_if = "str::is_empty")]
     id: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -82,8 +85,8 @@ struct Response {
     implements: Vec<String>,
     mountpoint: Option<String>,
     capabilities: Capabilities,
-    volume: Option<Named>,
-    volumes: Vec<Named>,
+    volume: Option<VolumeEntry>,
+    volumes: Vec<VolumeEntry>,
 }
 
 #[derive(Default, Deserialize)]
@@ -94,7 +97,7 @@ struct Capabilities {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Named {
+struct VolumeEntry {
     name: String,
 }
 
@@ -113,12 +116,12 @@ impl Plugins {
     ) -> Result<bool, Error> {
         let operation = "create a volume";
         let plugin = self.plugin(driver, operation).await?;
-        let nothing = Labels::new();
+        let no_args = Labels::new();
         let query_max = self.options.query_max;
         // A managed plugin declares its interfaces in its configuration, so it need not support
         // `Plugin.Activate`.
         if plugin.managed.is_none() {
-            let activated = plugin.call("Plugin.Activate", &nothing, operation, query_max).await?;
+            let activated = plugin.call("Plugin.Activate", &no_args, operation, query_max).await?;
             if !activated.implements.iter().any(|interface| interface == "VolumeDriver") {
                 return Err(plugin.failed(operation, "it is not a volume driver"));
             }
@@ -127,17 +130,18 @@ impl Plugins {
         if !plugin.has_volume(name, query_max).await? {
             plugin.call("VolumeDriver.Create", &call, operation, self.options.change_max).await?;
         }
-        // Old plugins do not have this request.
+        // Old plugins lack this request, so an error means that the volume is not shared.
         let capabilities =
-            plugin.call("VolumeDriver.Capabilities", &nothing, operation, query_max).await;
+            plugin.call("VolumeDriver.Capabilities", &no_args, operation, query_max).await;
         Ok(capabilities.is_ok_and(|response| response.capabilities.scope == "global"))
     }
 
-    /// Mounts a volume for a user. Returns the directory with its files.
+    /// Mounts a volume for the task `id`. Returns the directory with its files.
     pub(crate) async fn mount(&self, driver: &str, name: &str, id: &str) -> Result<PathBuf, Error> {
         let operation = "mount a volume";
         let plugin = self.plugin(driver, operation).await?;
-        let response = self.change(&plugin, "VolumeDriver.Mount", name, id, operation).await?;
+        let response =
+            self.call_for_volume(&plugin, "VolumeDriver.Mount", name, id, operation).await?;
         let path = PathBuf::from(response.mountpoint.unwrap_or_default());
         let problem = |problem: &str| Err(plugin.failed(operation, &format!("{path:?} {problem}")));
         if !path.is_absolute()
@@ -159,7 +163,7 @@ impl Plugins {
     pub(crate) async fn unmount(&self, driver: &str, name: &str, id: &str) -> Result<(), Error> {
         let operation = "unmount a volume";
         let plugin = self.plugin(driver, operation).await?;
-        self.change(&plugin, "VolumeDriver.Unmount", name, id, operation).await.map(drop)
+        self.call_for_volume(&plugin, "VolumeDriver.Unmount", name, id, operation).await.map(drop)
     }
 
     pub(crate) async fn remove(&self, driver: &str, name: &str) -> Result<(), Error> {
@@ -169,7 +173,7 @@ impl Plugins {
         }
         let operation = "remove a volume";
         let plugin = self.plugin(driver, operation).await?;
-        self.change(&plugin, "VolumeDriver.Remove", name, "", operation).await.map(drop)
+        self.call_for_volume(&plugin, "VolumeDriver.Remove", name, "", operation).await.map(drop)
     }
 
     /// Makes a request. If it fails because a managed plugin has forgotten the volume, as after its
@@ -208,7 +212,7 @@ impl Plugins {
         matches!(plugin.has_volume(name, self.options.query_max).await, Ok(false))
     }
 
-    async fn change(
+    async fn call_for_volume(
         &self,
         plugin: &Plugin<'_>,
         method: &str,
@@ -255,7 +259,7 @@ impl Plugin<'_> {
     ) -> Result<Response, Error> {
         let body = serde_json::to_vec(request).expect("names and options become JSON");
         let response = self
-            .within(limit, method, body)
+            .send_within(limit, method, body)
             .await
             .map_err(|reason| self.failed(operation, &reason))?;
         match response.err.as_deref() {
@@ -264,18 +268,18 @@ impl Plugin<'_> {
         }
     }
 
-    /// Fails only without a response. Any error of the plugin means that it does not have the
-    /// volume.
+    /// Whether the plugin has a volume. An error in its response counts as `false`, so this fails
+    /// only if there is no valid response.
     async fn has_volume(&self, name: &str, limit: Duration) -> Result<bool, Error> {
         let body = serde_json::json!({"Name": name}).to_string().into_bytes();
         let response = self
-            .within(limit, "VolumeDriver.Get", body)
+            .send_within(limit, "VolumeDriver.Get", body)
             .await
             .map_err(|reason| self.failed("find a volume", &reason))?;
         Ok(response.volume.is_some() && response.err.is_none_or(|reason| reason.is_empty()))
     }
 
-    async fn within(
+    async fn send_within(
         &self,
         limit: Duration,
         method: &str,
@@ -309,6 +313,7 @@ impl Plugin<'_> {
             match (decode(&body), status.is_success()) {
                 (Ok(response), is_success) if is_success || response.err.is_some() => Ok(response),
                 (Err(error), true) => Err(format!("invalid response: {error}")),
+                // An HTTP error without an `Err` field: its status and body become the reason.
                 _ => Ok(Response {
                     err: Some(format!("{status}: {}", String::from_utf8_lossy(&body))),
                     ..Response::default()
@@ -318,7 +323,7 @@ impl Plugin<'_> {
         tokio::pin!(exchange, connection);
         tokio::select! {
             response = &mut exchange => response,
-            // The response may already be complete.
+            // The connection has closed, but the complete response may already be buffered.
             _ = &mut connection => exchange.await,
         }
     }
@@ -333,7 +338,7 @@ fn failed(driver: &str, operation: &'static str, reason: &str) -> Error {
     Error::Plugin {
         driver: driver.to_owned(),
         operation,
-        // Docker's client prints errors as they are.
+        // Docker's client prints errors as they are, so control characters must be escaped here.
         reason: escape::text(&reason).into_owned(),
     }
 }
@@ -346,8 +351,8 @@ fn decode(body: &[u8]) -> serde_json::Result<Response> {
     }
 }
 
-/// Go's decoder, for which plugins are written, ignores the case of keys, and treats `null` like a
-/// missing value.
+/// Converts keys to lower case and drops `null` fields. Plugins are written for Go's decoder, which
+/// ignores the case of keys and treats `null` like a missing value.
 fn lenient(value: Value) -> Value {
     match value {
         Value::Object(fields) => {

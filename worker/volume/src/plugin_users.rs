@@ -20,12 +20,12 @@ impl VolumeStore {
         drivers
     }
 
-    /// Refuses further requests to a managed plugin.
+    /// Disables a managed plugin, so that further requests to it fail.
     ///
     /// # Errors
     /// If it has mounted a volume for a container that may run.
     pub fn disable_unused_plugin(&self, name: &str) -> Result<(), Error> {
-        // Mounts are recorded under this lock before they are requested.
+        // A mount is recorded under this lock before it is requested, so the check misses none.
         let state = self.shared.lock();
         for volume in state.volumes.values().filter(|volume| volume.driver == name) {
             let mut users = volume.mounted_for.iter().filter_map(|user| state.users.get(user));
@@ -45,7 +45,7 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// The name of any volume of a plugin.
+    /// The name of one volume of the plugin `name`, or `None` if this node has no such volume.
     pub fn volume_of_plugin(&self, name: &str) -> Option<String> {
         let state = self.shared.lock();
         let volume = state.volumes.values().find(|volume| volume.driver == name);

@@ -12,11 +12,13 @@ pub(crate) enum Purpose {
     Import,
     /// An export for which the containers are paused.
     PausedExport,
-    /// An export whose pause has ended early. It stays valid until a container starts.
+    /// An export whose pause has ended, and since which no container has attached the volume.
     QuietExport,
+    /// An export during which containers may write. A `QuietExport` becomes this at an attach.
     Export,
-    /// The transfers of the move with this ID.
+    /// The source of the move with this ID.
     Send(u64),
+    /// The target of the move with this ID.
     Receive(u64),
 }
 
@@ -29,7 +31,7 @@ impl Purpose {
         }
     }
 
-    /// The error of other operations.
+    /// The error for another operation that needs the reserved volume.
     pub(crate) fn busy(self, volume: &str) -> Error {
         let activity = match self {
             Self::Removal => "removed",
@@ -41,7 +43,7 @@ impl Purpose {
     }
 }
 
-/// Excludes other operations until it is dropped, which locks the state.
+/// Excludes other operations on a volume until it is dropped. Dropping it locks the store's state.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     pub(crate) shared: Arc<Shared>,
@@ -49,7 +51,7 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
-    /// Reserves a name in `state`, which is that of `shared`.
+    /// Fails if the name is already reserved. `state` must be the locked state of `shared`.
     pub(crate) fn new(
         shared: &Arc<Shared>,
         state: &mut State,

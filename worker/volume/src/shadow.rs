@@ -1,8 +1,8 @@
 //! A copy of a volume on the same disk, from which an archive is written while the containers run.
 //!
-//! The sender and the receiver of a move maintain the copy. Some passes run beside the containers,
-//! so that the last one, for which they are paused, only has to read the files that have changed
-//! since.
+//! The copy is made in passes, with the same `Sender` and `Receiver` as a move between nodes. The
+//! first passes run while the containers do. The containers are only paused for the last pass,
+//! which copies the files that have changed since.
 
 use std::io::{self, BufReader, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use types::id::{OsRandom, RandomSource as _};
 
 use crate::{Error, Volume, VolumeStore, directory};
 
-/// The copy has caught up after a pass that is shorter than this, or after this number of passes.
+/// The copy has caught up after a pass that is shorter than this, or after `PASSES_MAX` passes.
 const QUICK_PASS: Duration = Duration::from_secs(1);
 const PASSES_MAX: u32 = 3;
 const BUFFER_BYTES: usize = 256 << 10;
@@ -41,6 +41,7 @@ impl Shadow {
             return Ok(None);
         }
         let sender = Sender::new(&OsRandom.bytes()).map_err(failed_to("copy", &source))?;
+        // The copy uses the staging directory of imports, which the reservation keeps free.
         let (path, replaced) = directory.begin_import(&volume.name)?;
         let receiver =
             Receiver::new(&path, &replaced, &format!("the copy of volume {}", volume.name))?;
@@ -76,6 +77,7 @@ impl Shadow {
         Ok(mirror.map_or(Ok(()), |(_, receiver)| receiver.finish())?)
     }
 
+    /// Copies the changes since the previous pass. `now_secs` is `None` for the last pass.
     fn pass(&mut self, now_secs: Option<i64>) -> Result<(), Error> {
         let Some((sender, receiver)) = &mut self.mirror else {
             return Ok(());

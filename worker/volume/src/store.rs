@@ -38,7 +38,7 @@ pub(crate) struct Shared {
     pub(crate) directory: Directory,
     pub(crate) plugins: Plugins,
     state: Mutex<State>,
-    /// Locked while files are changed, before `state`, which is never locked for long.
+    /// Held while files are changed. Lock it before `state`, which is never held for long.
     writing: Mutex<()>,
     /// Requests to plugins that continue in the background.
     pub(crate) tasks: TaskTracker,
@@ -64,12 +64,13 @@ pub(crate) struct State {
 /// Requests to unmount a volume, which continue in the background.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unmounting {
-    /// Ends the pauses between the attempts.
+    /// Canceled to skip the pauses between attempts, when another request waits for the unmount.
     pub(crate) hurry: CancellationToken,
+    /// Canceled after the last attempt.
     pub(crate) done: CancellationToken,
 }
 
-/// A task that uses volumes.
+/// A task or a local container that uses volumes.
 #[derive(Debug, Default)]
 pub(crate) struct User {
     pub(crate) name: String,
@@ -99,6 +100,7 @@ impl State {
         users.filter(move |user| user.volumes.contains(volume))
     }
 
+    /// Removes a volume and, unless it is anonymous, notes its removal for the managers.
     fn forget(&mut self, volume: &Volume) {
         self.volumes.remove(&volume.name);
         if !volume.labels.contains_key(ANONYMOUS_LABEL) {
@@ -141,7 +143,7 @@ impl State {
         match self.reserved.get(name) {
             Some(purpose) if !purpose.permits_containers() => Err(purpose.busy(name)),
             Some(_) | None => match self.volumes.get(name) {
-                Some(volume) if self.is_forgotten(volume) => Err(Error::Busy {
+                Some(volume) if self.has_forgotten_move(volume) => Err(Error::Busy {
                     volume: name.to_owned(),
                     reason: "the managers no longer know its move: if this is the valid copy, export it and \
                              import it with --replace, otherwise remove it"
@@ -155,15 +157,15 @@ impl State {
 
     /// Whether a volume has the fence of a move that no one will decide, for example after the
     /// restore of a backup.
-    fn is_forgotten(&self, volume: &Volume) -> bool {
-        let both = volume.fence.zip(self.moves.as_ref());
-        both.is_some_and(|(fence, moves)| !moves.contains_key(&fence.id))
+    fn has_forgotten_move(&self, volume: &Volume) -> bool {
+        let fence_and_moves = volume.fence.zip(self.moves.as_ref());
+        fence_and_moves.is_some_and(|(fence, moves)| !moves.contains_key(&fence.id))
     }
 
-    /// Fails if a move can still make this copy the valid one. A user decides about the copy of a
-    /// forgotten move.
+    /// Fails if a move can still make this copy the valid one. The copy of a move that the managers
+    /// have forgotten passes, so that a user can export, replace or remove it.
     pub(crate) fn check_not_moving(&self, volume: &Volume) -> Result<(), Error> {
-        if self.is_forgotten(volume) {
+        if self.has_forgotten_move(volume) {
             return Ok(());
         }
         volume.check_unfenced()
@@ -265,7 +267,7 @@ impl VolumeStore {
     pub fn describe(&self) -> Vec<NodeVolume> {
         let state = self.shared.lock();
         let mut volumes: Vec<&Volume> = state.volumes.values().collect();
-        // The managers know the valid copy of a volume that is moving.
+        // Anonymous volumes do not affect placement, and the managers know where a moving one is.
         volumes.retain(|volume| volume.owner.is_none() && volume.fence.is_none());
         if volumes.len() > NODE_VOLUMES_MAX {
             tracing::warn!(
@@ -311,7 +313,7 @@ impl VolumeStore {
         found.values().map(|volume| self.shared.summary(&state, volume)).collect()
     }
 
-    /// Makes a volume one of this node, if only its plugin knows it.
+    /// Registers a volume on this node if it is unknown here, but a plugin has it.
     pub async fn adopt(&self, name: &str) -> Result<(), Error> {
         let is_known = self.shared.lock().volumes.contains_key(name);
         let mut new = NewVolume { name: name.to_owned(), ..NewVolume::default() };
@@ -325,7 +327,7 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// The latest volumes that users have removed, so that the managers do not take them for lost.
+    /// The latest volumes that users have removed, which the managers must not consider lost.
     pub fn removed(&self) -> Vec<String> {
         self.shared.lock().removed.iter().cloned().collect()
     }
@@ -340,8 +342,8 @@ impl VolumeStore {
     /// Creates a volume, or returns the existing one with the same driver and options. An empty
     /// name selects a random one.
     pub async fn create(&self, mut new: NewVolume) -> Result<Volume, Error> {
-        let is_new_name = new.name.is_empty();
-        if is_new_name {
+        let is_anonymous = new.name.is_empty();
+        if is_anonymous {
             new.name = random_name();
             new.labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
         }
@@ -357,8 +359,8 @@ impl VolumeStore {
                 };
             }
         }
-        // Otherwise an empty local volume would hide the data of a plugin.
-        if !is_new_name
+        // If a plugin already has a volume with this name, an empty local one would hide its data.
+        if !is_anonymous
             && new.driver == DriverConfig::default()
             && let Some(driver) = self.shared.plugins.owner_of(&new.name).await
         {
@@ -402,6 +404,7 @@ impl VolumeStore {
     ) -> Result<VolumeSummary, Error> {
         let _writing = self.shared.begin_write();
         let mut volume = self.shared.lock().find(name)?.clone();
+        // The anonymous volume of a task has no file for labels, and always fails this check.
         if volume.owner.is_some() {
             self.shared.lock().check_unused(&volume)?;
         }
@@ -486,7 +489,7 @@ fn random_name() -> String {
     hexadecimal(&[OsRandom.bytes(), OsRandom.bytes()].concat())
 }
 
-/// The name of the volume at a path of a task's container.
+/// The name of a task's anonymous volume at the path `target`. It is the same in every daemon.
 pub(crate) fn name_for_task(task: TaskId, target: &str) -> String {
     hexadecimal(&Sha256::digest(format!("{task}{target}")))
 }

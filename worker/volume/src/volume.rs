@@ -13,7 +13,7 @@ use crate::Error;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewVolume {
     pub name: String,
-    /// Driver. The default also accepts an existing volume with another driver.
+    /// The driver and its options. The default also matches an existing volume of any other driver.
     pub driver: DriverConfig,
     pub labels: Labels,
 }
@@ -38,7 +38,7 @@ pub(crate) const VERSION: u32 = 1;
 pub struct Volume {
     #[serde(default)]
     pub(crate) version: FormatVersion<VERSION>,
-    /// Name, which is that of its directory.
+    /// Not serialized, because the volume's directory has this name.
     #[serde(skip)]
     pub name: String,
     pub driver: String,
@@ -55,10 +55,10 @@ pub struct Volume {
     /// Tasks for which the plugin has mounted it.
     #[serde(default)]
     pub(crate) mounted_for: BTreeSet<TaskId>,
-    /// The task with which it is removed.
+    /// For an anonymous volume of a task, that task, with which the volume is removed.
     #[serde(skip)]
     pub(crate) owner: Option<TaskId>,
-    /// Stored in a file of its own, so that it also holds if the properties are damaged.
+    /// Set during a move. It has a file of its own, so it also applies if `volume.json` is damaged.
     #[serde(skip)]
     pub(crate) fence: Option<Fence>,
 }
@@ -90,7 +90,8 @@ impl Volume {
         }
     }
 
-    /// Whether a request for `driver` means this volume.
+    /// Whether this volume satisfies a request for `driver`. The default driver matches any volume,
+    /// and a driver without options matches whatever options the volume has.
     pub(crate) fn has_driver(&self, driver: &DriverConfig) -> bool {
         let is_same = if driver.is_local() {
             self.driver == LOCAL_DRIVER

@@ -29,6 +29,7 @@ fn text(store: &VolumeStore, name: &str) -> String {
     std::fs::read_to_string(data(store, name).join("text")).unwrap()
 }
 
+/// Exports a volume, and checks that exporting its shadow copy gives the same archive.
 fn export(store: &VolumeStore, name: &str) -> Vec<u8> {
     let mut archive = vec![];
     let export = store.begin_export(name).unwrap();
@@ -37,9 +38,9 @@ fn export(store: &VolumeStore, name: &str) -> Vec<u8> {
     if let Some(mut shadow) = export.shadow().unwrap() {
         shadow.catch_up().unwrap();
         shadow.finish().unwrap();
-        let mut of_copy = vec![];
-        export.write(Some(&shadow), &mut of_copy).unwrap();
-        assert!(of_copy == archive, "the copy has another archive");
+        let mut shadow_archive = vec![];
+        export.write(Some(&shadow), &mut shadow_archive).unwrap();
+        assert!(shadow_archive == archive, "the copy has another archive");
     }
     archive
 }
@@ -75,7 +76,7 @@ async fn imported_volume_equals_the_exported_one() {
     for name in ["", "text", "same", "link", "sparse"] {
         assert_eq!(describe(to.join(name)), describe(from.join(name)), "{name:?}");
     }
-    assert!(to.join("sparse").metadata().unwrap().blocks() < 1024);
+    assert!(to.join("sparse").metadata().unwrap().blocks() < 1024, "the hole is kept");
     assert_eq!(export(&store, "copy"), archive);
 }
 
@@ -135,6 +136,7 @@ async fn permissions_of_samba_and_lists_of_tar_are_kept() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let from = create(&store, "db", "rows").await.join("text");
+    // Samba keeps its permissions in this attribute, which only a privileged user can set.
     if setxattr(&from, "security.NTACL", b"4", XattrFlags::empty()).is_ok() {
         import(&store, "copy", IfNotEmpty::Fail, &export(&store, "db")).unwrap();
         assert_eq!(
@@ -142,17 +144,17 @@ async fn permissions_of_samba_and_lists_of_tar_are_kept() {
             Ok(1)
         );
     }
-    let with_list = |user: &str| {
-        let list = format!("user::rw-\nuser:{user}:rw-\ngroup::---\nmask::rw-\nother::---\n");
+    let import_with_acl = |user: &str| {
+        let acl = format!("user::rw-\nuser:{user}:rw-\ngroup::---\nmask::rw-\nother::---\n");
         let mut archive = tar::Builder::new(vec![]);
-        archive.append_pax_extensions([("SCHILY.acl.access", list.as_bytes())]).unwrap();
+        archive.append_pax_extensions([("SCHILY.acl.access", acl.as_bytes())]).unwrap();
         archive.append_path_with_name(&from, "text").unwrap();
         import(&store, user, IfNotEmpty::Fail, &archive.into_inner().unwrap())
     };
-    with_list("33").unwrap();
-    let list = getxattr(data(&store, "33").join("text"), "system.posix_acl_access", &mut [0; 64]);
-    assert_eq!(list, Ok(44));
-    assert!(with_list("www-data").unwrap_err().to_string().contains("without its ID"));
+    import_with_acl("33").unwrap();
+    let acl = getxattr(data(&store, "33").join("text"), "system.posix_acl_access", &mut [0; 64]);
+    assert_eq!(acl, Ok(4 + 5 * 8), "a header and five entries");
+    assert!(import_with_acl("www-data").unwrap_err().to_string().contains("without its ID"));
 }
 
 #[tokio::test]
@@ -176,6 +178,7 @@ async fn entries_replace_links_and_pipes_without_opening_them() {
     let outside = dir.path().join("outside");
     std::fs::write(&outside, "kept").unwrap();
     let owner = outside.metadata().unwrap();
+    // Two entries named `text`: one of `kind` that points outside, and then a regular file.
     let archive = |kind: tar::EntryType| {
         let mut builder = tar::Builder::new(vec![]);
         let mut header = tar::Header::new_gnu();
@@ -226,6 +229,7 @@ async fn truncated_archive_changes_nothing() {
     create(&store, "backup", "old").await;
     create(&store, "db", "new").await;
     let archive = export(&store, "backup");
+    // An archive ends with 1024 zero bytes, and is incomplete without them.
     for length in (0..=archive.len() - 1024).step_by(256) {
         for name in ["db", "other"] {
             import(&store, name, IfNotEmpty::Replace, &archive[..length]).unwrap_err();

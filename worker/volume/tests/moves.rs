@@ -9,11 +9,11 @@ use types::TaskId;
 use types::volume::old_copy_name;
 use types::volume_move::{MovePhase, MoveStep};
 
-const ID: u64 = 7;
+const MOVE_ID: u64 = 7;
 
 fn open(dir: &Path) -> VolumeStore {
     let store = VolumeStore::open(&dir.join("volumes"), PluginOptions::default()).unwrap();
-    store.set_moves(&[ID].into());
+    store.set_moves(&[MOVE_ID].into());
     store
 }
 
@@ -36,7 +36,7 @@ async fn attach(store: &VolumeStore, task: u128) -> Result<(), Error> {
     attached.map(drop)
 }
 
-/// The directories of two nodes, and their stores. Task 1 uses the volume on the first one.
+/// The directories and stores of the source and the target. Task 1 uses `db` on the source.
 async fn nodes() -> ([tempfile::TempDir; 2], [VolumeStore; 2]) {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let stores = dirs.each_ref().map(|dir| open(dir.path()));
@@ -48,14 +48,14 @@ async fn nodes() -> ([tempfile::TempDir; 2], [VolumeStore; 2]) {
 /// Transfers the volume. Its task writes once more after the target has caught up, and then stops.
 fn transfer(source: &VolumeStore, target: &VolumeStore) {
     let (reader, writer) = std::io::pipe().unwrap();
-    let outgoing = source.begin_send(ID, &names()).unwrap();
-    let incoming = target.begin_receive(ID, &names()).unwrap();
+    let outgoing = source.begin_send(MOVE_ID, &names()).unwrap();
+    let incoming = target.begin_receive(MOVE_ID, &names()).unwrap();
     let calls = std::cell::Cell::new(0);
     let phase = || {
         if target.describe_moves()[0].step != MoveStep::CaughtUp {
             return Some(MovePhase::Copying);
         }
-        // The source has then waited for the task several times.
+        // The task stops only at the sixth call, so the source has to wait for it several times.
         if calls.replace(calls.get() + 1) == 5 {
             std::fs::write(rows(source, "db"), "final").unwrap();
             source.unmount(TaskId::from_number(1));
@@ -78,7 +78,8 @@ async fn no_copy_is_usable_before_the_decision_also_after_restarts() {
         assert!(store.describe().is_empty());
         store.remove("db").await.unwrap_err();
         store.begin_import("db", IfNotEmpty::Replace).unwrap_err();
-        assert!(store.prune(vec!["db".to_owned()]).await.unwrap().0.is_empty());
+        let (pruned, _) = store.prune(vec!["db".to_owned()]).await.unwrap();
+        assert!(pruned.is_empty());
     }
 }
 
@@ -88,13 +89,13 @@ async fn switch_leaves_the_last_write_on_the_target_and_an_old_copy() {
     transfer(&source, &target);
     // Each node restarts before and after it has carried out the decision.
     for dir in [&dirs[0], &dirs[1], &dirs[0], &dirs[1]] {
-        open(dir.path()).settle_move(ID, &names(), MovePhase::Switched).unwrap();
+        open(dir.path()).settle_move(MOVE_ID, &names(), MovePhase::Switched).unwrap();
     }
     let [source, target] = dirs.each_ref().map(|dir| open(dir.path()));
     attach(&target, 2).await.unwrap();
     assert_eq!(std::fs::read(rows(&target, "db")).unwrap(), b"final");
     assert!(source.get("db").is_err());
-    let old = old_copy_name("db", ID);
+    let old = old_copy_name("db", MOVE_ID);
     assert_eq!(std::fs::read(rows(&source, &old)).unwrap(), b"final");
     source.remove(&old).await.unwrap();
 }
@@ -104,16 +105,19 @@ async fn interrupted_transfer_leaves_only_the_source() {
     let (_dirs, [source, target]) = nodes().await;
     source.unmount(TaskId::from_number(1));
     let mut sent = vec![];
-    let outgoing = source.begin_send(ID, &names()).unwrap();
+    let outgoing = source.begin_send(MOVE_ID, &names()).unwrap();
     outgoing.send(&mut sent, || Some(MovePhase::Stopping)).unwrap();
+    // Cuts the transfer at many positions. The odd step keeps them from aligning with its records.
     for length in (0..sent.len()).step_by(29) {
-        let incoming = target.begin_receive(ID, &names()).unwrap();
-        assert!(target.settle_move(ID, &names(), MovePhase::Canceled).unwrap_err().is_temporary());
+        let incoming = target.begin_receive(MOVE_ID, &names()).unwrap();
+        assert!(
+            target.settle_move(MOVE_ID, &names(), MovePhase::Canceled).unwrap_err().is_temporary()
+        );
         incoming.receive(&sent[..length]).unwrap_err();
-        target.settle_move(ID, &names(), MovePhase::Canceled).unwrap();
+        target.settle_move(MOVE_ID, &names(), MovePhase::Canceled).unwrap();
         assert!(target.list().is_empty(), "{length}");
     }
-    source.settle_move(ID, &names(), MovePhase::Canceled).unwrap();
+    source.settle_move(MOVE_ID, &names(), MovePhase::Canceled).unwrap();
     attach(&source, 2).await.unwrap();
     assert_eq!(std::fs::read(rows(&source, "db")).unwrap(), b"first");
 }
@@ -123,9 +127,9 @@ async fn canceled_move_keeps_a_volume_that_the_target_had() {
     let (_dirs, [_, target]) = nodes().await;
     let own = NewVolume { name: "db".to_owned(), ..NewVolume::default() };
     target.create(own).await.unwrap();
-    let refused = target.begin_receive(ID, &names());
+    let refused = target.begin_receive(MOVE_ID, &names());
     assert!(matches!(refused, Err(Error::Occupied(_))), "{refused:?}");
-    target.settle_move(ID, &names(), MovePhase::Canceled).unwrap();
+    target.settle_move(MOVE_ID, &names(), MovePhase::Canceled).unwrap();
     target.get("db").unwrap();
 }
 
@@ -135,7 +139,7 @@ async fn lack_of_space_is_reported_before_the_first_file() {
     let header = format!(r#"{{"labels":[{{}}],"bytes":{}}}"#, 1_u64 << 60);
     let length = u32::try_from(header.len()).unwrap().to_le_bytes();
     let input = [&length[..], header.as_bytes()].concat();
-    let refused = target.begin_receive(ID, &names()).unwrap().receive(input.as_slice());
+    let refused = target.begin_receive(MOVE_ID, &names()).unwrap().receive(input.as_slice());
     assert!(matches!(refused, Err(Error::NoSpace { .. })), "{refused:?}");
     assert!(target.list().is_empty());
 }
@@ -144,7 +148,7 @@ async fn lack_of_space_is_reported_before_the_first_file() {
 async fn volume_of_a_container_without_a_service_stays() {
     let (_dirs, [source, _]) = nodes().await;
     source.mark_local(TaskId::from_number(1));
-    let refused = source.begin_send(ID, &names());
+    let refused = source.begin_send(MOVE_ID, &names());
     assert!(matches!(refused, Err(Error::InUse { .. })), "{refused:?}");
 }
 
@@ -168,13 +172,13 @@ async fn import_unlocks_the_copy_of_a_forgotten_move() {
 #[tokio::test]
 async fn copy_that_an_import_has_replaced_is_renamed_after_its_task() {
     let (_dirs, [source, _]) = nodes().await;
-    let waiting = source.fence_replaced(ID, &names()).unwrap_err();
+    let waiting = source.fence_replaced(MOVE_ID, &names()).unwrap_err();
     assert!(waiting.is_temporary(), "{waiting}");
     source.unmount(TaskId::from_number(1));
-    source.fence_replaced(ID, &names()).unwrap();
-    source.settle_move(ID, &names(), MovePhase::Switched).unwrap();
+    source.fence_replaced(MOVE_ID, &names()).unwrap();
+    source.settle_move(MOVE_ID, &names(), MovePhase::Switched).unwrap();
     assert!(source.get("db").is_err());
-    let old = old_copy_name("db", ID);
+    let old = old_copy_name("db", MOVE_ID);
     assert_eq!(std::fs::read(rows(&source, &old)).unwrap(), b"first");
 }
 
@@ -182,9 +186,9 @@ async fn copy_that_an_import_has_replaced_is_renamed_after_its_task() {
 async fn new_volume_with_the_name_of_a_moved_one_stays() {
     let (_dirs, [source, target]) = nodes().await;
     transfer(&source, &target);
-    source.settle_move(ID, &names(), MovePhase::Switched).unwrap();
+    source.settle_move(MOVE_ID, &names(), MovePhase::Switched).unwrap();
     attach(&source, 2).await.unwrap();
-    source.fence_replaced(ID, &names()).unwrap();
-    source.settle_move(ID, &names(), MovePhase::Switched).unwrap();
+    source.fence_replaced(MOVE_ID, &names()).unwrap();
+    source.settle_move(MOVE_ID, &names(), MovePhase::Switched).unwrap();
     source.get("db").unwrap();
 }

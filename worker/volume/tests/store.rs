@@ -20,7 +20,7 @@ fn open(dir: &Path) -> VolumeStore {
     VolumeStore::open(&dir.join("volumes"), plugins).unwrap()
 }
 
-fn new(name: &str) -> NewVolume {
+fn named(name: &str) -> NewVolume {
     NewVolume { name: name.to_owned(), ..NewVolume::default() }
 }
 
@@ -38,8 +38,8 @@ async fn volumes_and_labels_are_stored() {
     let store = open(dir.path());
     let labels = [("team".to_owned(), "shop".to_owned())];
     let created =
-        store.create(NewVolume { labels: labels.clone().into(), ..new("db") }).await.unwrap();
-    assert_eq!(store.create(new("db")).await.unwrap(), created, "the same volume");
+        store.create(NewVolume { labels: labels.clone().into(), ..named("db") }).await.unwrap();
+    assert_eq!(store.create(named("db")).await.unwrap(), created, "the same volume");
     let other = NewVolume {
         driver: DriverConfig {
             name: "local".to_owned(),
@@ -47,11 +47,11 @@ async fn volumes_and_labels_are_stored() {
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
                 .into(),
         },
-        ..new("db")
+        ..named("db")
     };
     let refused = store.create(other).await.unwrap_err();
     assert!(matches!(refused, Error::Exists { .. }), "{refused}");
-    let anonymous = store.create(new("")).await.unwrap();
+    let anonymous = store.create(named("")).await.unwrap();
     assert_eq!(anonymous.name.len(), 64);
     assert!(anonymous.labels.contains_key(ANONYMOUS_LABEL));
     let added = [("owner".to_owned(), "ops".to_owned())].into();
@@ -67,7 +67,7 @@ async fn volumes_and_labels_are_stored() {
     }
     assert!(names(&open(dir.path())).is_empty());
     for name in ["..", "a/b", ".tasks"] {
-        assert!(matches!(store.create(new(name)).await, Err(Error::InvalidName(_))));
+        assert!(matches!(store.create(named(name)).await, Err(Error::InvalidName(_))));
     }
 }
 
@@ -116,26 +116,26 @@ async fn interrupted_copy_keeps_files_of_programs() {
     for writes_first in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path());
-        let [fails, writes, later] = [1, 2, 3].map(TaskId::from_number);
+        let [failing_task, writing_task, later_task] = [1, 2, 3].map(TaskId::from_number);
         let mut without_copy = request("db");
         without_copy.options.no_copy = true;
         for is_writer in [writes_first, !writes_first] {
             if is_writer {
                 let request = std::slice::from_ref(&without_copy);
-                store.attach(writes, "web.1", request).await.unwrap();
-                store.complete(writes).unwrap();
+                store.attach(writing_task, "web.1", request).await.unwrap();
+                store.complete(writing_task).unwrap();
             } else {
-                let mounts = store.attach(fails, "job.1", &[request("db")]).await;
+                let mounts = store.attach(failing_task, "job.1", &[request("db")]).await;
                 assert!(mounts.unwrap()[0].copy);
             }
         }
         let file = store.get("db").unwrap().mountpoint.unwrap().join("file");
         std::fs::write(&file, "x").unwrap();
-        store.release(fails).unwrap();
+        store.release(failing_task).unwrap();
 
         // The machine restarts.
         let store = open(dir.path());
-        let mounts = store.attach(later, "web.1", &[request("db")]).await;
+        let mounts = store.attach(later_task, "web.1", &[request("db")]).await;
         assert!(!mounts.unwrap()[0].copy && file.exists(), "{writes_first}");
     }
 }
@@ -155,7 +155,8 @@ fn start_plugin(dir: &Path, name: &str) -> Arc<Mutex<Vec<String>>> {
             let request = String::from_utf8_lossy(&request[..size]);
             let method = request.split([' ', '/']).nth(2).unwrap_or_default();
             received.lock().push(method.to_owned());
-            // It already has the volume `old`, and writes as Go's decoder permits.
+            // The plugin already has the volume `old`. Its responses mix the case of keys and
+            // contain `null`, which Go's decoder accepts.
             let body = match method {
                 "VolumeDriver.Get" if request.contains("\"old\"") => {
                     r#"{"volume":{"name":"old"},"Err":null}"#
@@ -197,7 +198,7 @@ async fn pruning_keeps_volumes_that_other_machines_may_use() {
     ] {
         let options = options.iter().map(|&(key, value)| (key.into(), value.into()));
         let driver = DriverConfig { name: driver.to_owned(), options: options.collect() };
-        let volume = NewVolume { driver, ..new(name) };
+        let volume = NewVolume { driver, ..named(name) };
         store.create(volume).await.unwrap();
     }
     store.restore(TaskId::from_number(1), "db.1".into(), vec!["used".into()], HasRun::Possibly);
@@ -241,6 +242,7 @@ async fn repeated_mount_is_unmounted_as_often() {
         attached.await.unwrap();
     }
     let requests = requests.lock();
+    // Selects `Mount` and `Unmount`.
     let changes = requests.iter().filter(|request| request.ends_with("ount"));
     let expected = ["Mount", "Unmount", "Mount"].map(|method| format!("VolumeDriver.{method}"));
     assert!(changes.eq(&expected), "{requests:?}");
@@ -268,7 +270,7 @@ async fn unmount_precedes_the_next_mount_and_the_removal() {
     assert!(requests.ends_with(&expected), "{requests:?}");
 }
 
-/// A plugin can be off while tasks end. Otherwise other nodes could never mount the volume.
+/// A plugin can be down when a task ends. Without a later unmount, no other node could mount.
 #[tokio::test]
 async fn next_daemon_repeats_a_failed_unmount() {
     let dir = tempfile::tempdir().unwrap();
@@ -297,7 +299,7 @@ async fn next_daemon_repeats_a_failed_unmount() {
 async fn interrupted_operations_leave_no_volume() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    store.create(new("db")).await.unwrap();
+    store.create(named("db")).await.unwrap();
     let volumes = dir.path().join("volumes");
     std::fs::write(store.get("db").unwrap().mountpoint.unwrap().join("file"), "x").unwrap();
     std::fs::create_dir_all(volumes.join(".new/data")).unwrap();
@@ -342,14 +344,15 @@ async fn volume_that_a_plugin_already_has_is_used() {
     let socket = dir.path().join("socket");
     std::fs::rename(dir.path().join("plugins/hidden.sock"), &socket).unwrap();
     std::fs::create_dir(dir.path().join("specs")).unwrap();
+    // Only this spec file names the socket. It has a byte order mark and a Windows line ending.
     let spec = format!("\u{feff}unix://{}\r\n", socket.display());
     std::fs::write(dir.path().join("specs/san.spec"), spec).unwrap();
 
     let store = open(dir.path());
     assert_eq!(store.drivers(), ["local", "san"]);
     assert_eq!(store.of_plugins_only().await[0].volume.name, "old");
-    assert_eq!(store.create(new("old")).await.unwrap().driver, "san");
-    assert_eq!(store.create(new("other")).await.unwrap().driver, "local");
+    assert_eq!(store.create(named("old")).await.unwrap().driver, "san");
+    assert_eq!(store.create(named("other")).await.unwrap().driver, "local");
     assert!(store.of_plugins_only().await.is_empty());
     assert!(!requests.lock().contains(&"VolumeDriver.Create".to_owned()));
 

@@ -6,7 +6,7 @@ use test_machine::{TIMEOUT, skip, with_timeout};
 
 use crate::harness::Host;
 
-/// A host with the profile.
+/// Returns `None`, which skips the test, unless the kernel enforces the default profile.
 fn host() -> Option<Host> {
     let profiles = std::fs::read_to_string("/sys/kernel/security/apparmor/profiles");
     if !profiles.is_ok_and(|profiles| profiles.contains("swarmd-container (enforce)")) {
@@ -51,14 +51,14 @@ async fn containers_do_not_start_without_their_own_profile() {
 async fn own_profile_confines_all_programs() {
     let Some(host) = host() else { return };
     let name = format!("swarmd-test-{}", std::process::id());
-    let parse = |action: &str| {
+    let apparmor_parser = |action: &str| {
         let profile = format!(
             "profile {name} flags=(attach_disconnected) {{ file, signal, deny /denied w, }}"
         );
         let script = format!("echo '{profile}' | /sbin/apparmor_parser -K {action}");
         test_machine::run(std::process::Command::new("sh").args(["-c", &script])).unwrap();
     };
-    parse("--replace");
+    apparmor_parser("--replace");
     let script = "cat /proc/self/attr/current; touch /denied 2> /dev/null || echo denied";
     let with_profile = |script| RuntimeSpec { apparmor_profile: name.clone(), ..host.sh(script) };
     let run = host.run(&with_profile(script)).await;
@@ -66,7 +66,7 @@ async fn own_profile_confines_all_programs() {
     let args = ["sh", "-c", script].map(String::from);
     let executed = with_timeout(container.exec(&args, TIMEOUT)).await;
     with_timeout(container.remove()).await.unwrap();
-    parse("--remove");
+    apparmor_parser("--remove");
     let expected = format!("{name} (enforce)\ndenied\n");
     assert_eq!(run.stdout, expected, "{run:?}");
     assert_eq!(executed.unwrap().output, expected);
@@ -90,12 +90,13 @@ async fn profile_protects_the_kernel() {
         ..host.sh(&script)
     };
     let run = host.run(&spec).await;
+    // Only `id` succeeds. Both mounts, the write and the read are denied, even for root.
     assert_eq!(run.stdout, "0\n", "{run:?}");
     assert_eq!(run.stderr.matches("ermission denied").count(), 4, "{run:?}");
     assert_eq!(std::fs::read_to_string(setting).unwrap(), before);
 }
 
-/// Kernels since Linux 6.17 can restrict Unix sockets.
+/// Since Linux 6.17, AppArmor can restrict Unix sockets, so the profile must permit them.
 #[tokio::test]
 async fn programs_can_create_unix_sockets() {
     let Some(host) = host() else { return };
@@ -106,7 +107,7 @@ async fn programs_can_create_unix_sockets() {
     assert_eq!(run.stdout, "created\n", "{run:?}");
 }
 
-/// The seccomp filter cannot see the address family in the calls of old 32-bit programs.
+/// The profile must do this, because seccomp cannot see the family in a 32-bit `socketcall`.
 #[cfg(target_arch = "x86_64")]
 #[tokio::test]
 async fn dangerous_address_families_are_rejected() {
@@ -116,7 +117,9 @@ async fn dangerous_address_families_are_rejected() {
     if String::from_utf8_lossy(&parser.unwrap().stdout).contains("version 2.") {
         return;
     }
-    for (family, error) in [(2, 0), (38, libc::EACCES), (40, libc::EACCES)] {
+    for (family, error) in
+        [(libc::AF_INET, 0), (libc::AF_ALG, libc::EACCES), (libc::AF_VSOCK, libc::EACCES)]
+    {
         let script = crate::harness::socketcall(family);
         let run = host.run(&host.sh(&script)).await;
         assert_eq!(run.status.code, error, "family {family}: {run:?}");

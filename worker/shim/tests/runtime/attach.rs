@@ -14,8 +14,10 @@ async fn create(host: &Host, spec: &RuntimeSpec) -> Container {
     with_timeout(host.runtime.create("c", spec)).await.unwrap()
 }
 
+/// Attaches a client that can write input. `Container::attach(false)` gives one that only reads.
 async fn attach(container: &Container) -> ExecProcess {
-    with_timeout(container.attach(true)).await.unwrap()
+    let has_input = true;
+    with_timeout(container.attach(has_input)).await.unwrap()
 }
 
 #[tokio::test]
@@ -30,17 +32,18 @@ async fn clients_share_the_input_and_receive_all_output() {
     for client in [&mut first, &mut second] {
         until_output(client, "> ").await;
     }
-    let begun = write(&mut first, b"one\n").await;
+    let early_output = write(&mut first, b"one\n").await;
     assert_eq!(until_output(&mut second, "> ").await, "one\n> ");
     first.close_input();
     second.write(b"two\n");
     assert_eq!(until_output(&mut second, "> ").await, "two\n> ");
-    // Its input is closed, but not its output.
+    // The first client has closed its input, but still receives output.
     let rest = until_output(&mut first, "two\n> ").await;
-    assert_eq!(begun + &rest, "one\n> two\n> ");
+    assert_eq!(early_output + &rest, "one\n> two\n> ");
     second.detach().await.unwrap();
 
-    // A later client receives the incomplete line, and the log has the others.
+    // A later client receives only the incomplete last line; complete lines are in the log. The
+    // third client has no input, so only the `end` of the fourth ends the program.
     let mut third = with_timeout(container.attach(false)).await.unwrap();
     assert_eq!(until_output(&mut third, "> ").await, "> ");
     third.write(b"end\n");
@@ -50,9 +53,10 @@ async fn clients_share_the_input_and_receive_all_output() {
     for client in [first, third] {
         assert_eq!(finish(client).await, end);
     }
-    assert_eq!(finish(fourth).await.2, 7);
-    let after = container.attach(true).await;
-    assert!(matches!(after, Err(Error::Ended(_))), "{after:?}");
+    let (_, _, code) = finish(fourth).await;
+    assert_eq!(code, 7);
+    let after_exit = container.attach(true).await;
+    assert!(matches!(after_exit, Err(Error::Ended(_))), "{after_exit:?}");
 }
 
 #[tokio::test]
@@ -64,7 +68,7 @@ async fn input_ends_with_that_of_a_client_from_before_the_start() {
         let mut client = attach(&container).await;
         let watcher = container.attach(false).await;
         container.start().await.unwrap();
-        // More than all buffers.
+        // 3 MiB are more than all buffers between the client and the program can hold.
         let text = "x".repeat(3 << 20);
         let use_input = async {
             if is_dropped {
@@ -133,7 +137,7 @@ async fn program_waits_for_clients_that_were_attached_before_its_start() {
     container.start().await.unwrap();
     let expected = many_lines();
     let mut output = Vec::new();
-    // The rest fits into the buffers, but not into that of the client.
+    // The last 1.5 MiB stay in the buffers, so the program exits. They must survive its removal.
     while output.len() < expected.len() - (3 << 19) {
         match with_timeout(client.next()).await.unwrap() {
             ExecEvent::Output(bytes) => output.extend(bytes),
@@ -171,8 +175,8 @@ async fn clients_share_the_terminal() {
     first.close_input();
     drop(first);
     let mut third = attach(&container).await;
-    // Ctrl-C.
-    third.write(&[3]);
+    let ctrl_c = 3;
+    third.write(&[ctrl_c]);
     let (output, _, code) = finish(third).await;
     assert_eq!((output.as_str(), code), ("^Cinterrupted\r\n", 9));
     let output = until_output(second, "interrupted\r\n").await;
@@ -192,20 +196,21 @@ async fn many_clients_leave_nothing() {
         let entries = std::fs::read_dir(format!("/proc/{}/fd", shim.pid));
         entries.unwrap().count()
     };
-    let before = descriptors();
+    let idle_descriptors = descriptors();
     let mut clients = Vec::new();
     for _ in 0..ATTACHED_MAX {
         clients.push(attach(&container).await);
     }
     let error = container.attach(true).await.unwrap_err().to_string();
     assert!(error.contains("the limit of 64 attached clients"), "{error}");
-    // Other requests do not count.
+    // The limit applies only to attached clients, so the shim still answers other requests.
     container.phase().await.unwrap();
     drop(clients);
-    until("the shim to release everything", async || descriptors() <= before).await;
+    until("the shim to release everything", async || descriptors() <= idle_descriptors).await;
     let mut client = attach(&container).await;
     client.write(b"echo\n");
     until_output(&mut client, "echo\n").await;
-    client.signal(9).await.unwrap();
-    assert_eq!(finish(client).await.2, 137);
+    client.signal(libc::SIGKILL).await.unwrap();
+    let (_, _, code) = finish(client).await;
+    assert_eq!(code, 128 + libc::SIGKILL);
 }

@@ -1,5 +1,5 @@
-//! Containers with nested cgroups, and with other cgroup mounts: only version 2, and hidden as by
-//! `ip netns exec`. A test of mounts runs itself again in a mount namespace with them.
+//! Containers with nested cgroups, and hosts that mount only cgroup version 2 or hide the cgroup
+//! mounts as `ip netns exec` does. The tests of such hosts run again in their own mount namespace.
 
 use std::process::Command;
 use std::time::Duration;
@@ -8,15 +8,16 @@ use runtime::spec::{CapabilityChanges, Resources};
 use runtime::{RuntimeSpec, Step};
 use test_machine::{until, with_timeout};
 
-use crate::harness::{Host, has_cgroup_v1, is_inside};
+use crate::harness::{Host, has_cgroup_v1, rerun_with_mounts};
 
 #[tokio::test]
 async fn containers_run_with_cgroup_version_2_only() {
     let mounts = "umount -R /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup";
-    if !is_inside("cgroups::containers_run_with_cgroup_version_2_only", mounts) {
+    if !rerun_with_mounts("cgroups::containers_run_with_cgroup_version_2_only", mounts) {
         return;
     }
     let Some(host) = Host::new() else { return };
+    // Despite all capabilities, the container cannot read `/dev/mem` (1:1) or write to its cgroup.
     let all = CapabilityChanges { add: vec!["ALL".into()], drop: Vec::new() };
     let script = "cat /proc/self/cgroup | grep ^0: ; grep -c . /sys/fs/cgroup/cgroup.procs; \
                   mknod /mem c 1 1 && echo made; head -c 1 /mem || echo refused; \
@@ -39,7 +40,7 @@ async fn containers_run_with_cgroup_version_2_only() {
     assert!(host.cgroups("c").is_empty());
     with_timeout(container.remove()).await.unwrap();
 
-    // A limit without a version 2 controller is an error and not ignored.
+    // If version 2 lacks the controller for a limit, the start fails instead of ignoring the limit.
     let controllers = std::fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap();
     let resources = Resources { pids_max: Some(10), ..Resources::default() };
     let limited = RuntimeSpec { resources, ..host.sh("cat /sys/fs/cgroup/pids.max") };
@@ -55,7 +56,7 @@ async fn containers_run_with_cgroup_version_2_only() {
 async fn hidden_cgroup_hierarchies_are_handled() {
     // `ip netns exec` mounts a new /sys.
     let mounts = "umount -l /sys && mount -t sysfs sysfs /sys && [ ! -e /sys/fs/cgroup/memory ]";
-    if !is_inside("cgroups::hidden_cgroup_hierarchies_are_handled", mounts) {
+    if !rerun_with_mounts("cgroups::hidden_cgroup_hierarchies_are_handled", mounts) {
         return;
     }
     let Some(host) = Host::new() else { return };
@@ -69,6 +70,7 @@ async fn hidden_cgroup_hierarchies_are_handled() {
         memory_and_swap_bytes: Some(12 << 20),
         ..Resources::default()
     };
+    // Doubles a shell variable until the memory is exhausted.
     let script = "x=0123456789; while :; do x=$x$x; done";
     let run = host.run(&RuntimeSpec { resources, ..host.sh(script) }).await;
     assert!(run.status.oom_killed, "{run:?}");
@@ -76,8 +78,8 @@ async fn hidden_cgroup_hierarchies_are_handled() {
     with_timeout(container.remove()).await.unwrap();
 }
 
-/// As in Docker in Docker and with systemd. With version 2, the kernel admits no process to a
-/// cgroup that passes controllers to its children.
+/// Docker in Docker and systemd create cgroups below their container's. With version 2, an exec
+/// then cannot join the container's cgroup, because it passes controllers to its children.
 #[tokio::test]
 async fn programs_enter_a_container_with_nested_cgroups() {
     let Some(host) = Host::new() else { return };

@@ -9,7 +9,7 @@ use test_machine::{skip, with_timeout};
 use crate::harness::{Host, has_cgroup_v1};
 
 /// Reads a control file of the container `c`, by its names in version 1 and version 2.
-fn read(host: &Host, [v1, v2]: [&str; 2]) -> String {
+fn read_cgroup_file(host: &Host, [v1, v2]: [&str; 2]) -> String {
     let name = if has_cgroup_v1() { v1 } else { v2 };
     let mut files = host.cgroups("c").into_iter().map(|dir| dir.join(name));
     let text = files.find_map(|file| std::fs::read_to_string(file).ok());
@@ -35,7 +35,7 @@ async fn update_removes_limits() {
         return skip("no loop device");
     };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    let defaults = FILES.map(|file| read(&host, file));
+    let defaults = FILES.map(|file| read_cgroup_file(&host, file));
     let limits = Resources {
         cpu: Some(CpuQuota::from_nano_cpus(500_000_000)),
         cpu_shares: Some(512),
@@ -50,10 +50,10 @@ async fn update_removes_limits() {
         ..reserving(20 << 20)
     };
     with_timeout(container.update(limits)).await.unwrap();
-    let limited = FILES.map(|file| read(&host, file));
-    let without = Resources::default();
-    with_timeout(container.update(without)).await.unwrap();
-    assert_eq!(FILES.map(|file| read(&host, file)), defaults);
+    let limited = FILES.map(|file| read_cgroup_file(&host, file));
+    let no_limits = Resources::default();
+    with_timeout(container.update(no_limits)).await.unwrap();
+    assert_eq!(FILES.map(|file| read_cgroup_file(&host, file)), defaults);
     for (([name, _], limited), default) in FILES.iter().zip(limited).zip(defaults) {
         // Recent kernels ignore the soft limit of version 1.
         let is_optional = has_cgroup_v1() && name.contains("soft_limit");
@@ -61,19 +61,19 @@ async fn update_removes_limits() {
     }
 }
 
-/// No container of the node has needed the controller before.
+/// The update is the first use of the cpuset controller: no container has started with a cpuset.
 #[tokio::test]
 async fn update_adds_and_removes_a_cpuset() {
     const FILE: [&str; 2] = ["cpuset.cpus", "cpuset.cpus.effective"];
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    let first = Resources { cpuset_cpus: "0".to_owned(), ..Resources::default() };
-    with_timeout(container.update(first)).await.unwrap();
-    assert_eq!(read(&host, ["cpuset.cpus"; 2]), "0");
-    let without = Resources::default();
-    with_timeout(container.update(without)).await.unwrap();
-    let all = std::fs::read_to_string("/sys/devices/system/cpu/online").unwrap();
-    assert_eq!(read(&host, FILE), all.trim());
+    let first_cpu = Resources { cpuset_cpus: "0".to_owned(), ..Resources::default() };
+    with_timeout(container.update(first_cpu)).await.unwrap();
+    assert_eq!(read_cgroup_file(&host, ["cpuset.cpus"; 2]), "0");
+    let no_limits = Resources::default();
+    with_timeout(container.update(no_limits)).await.unwrap();
+    let online_cpus = std::fs::read_to_string("/sys/devices/system/cpu/online").unwrap();
+    assert_eq!(read_cgroup_file(&host, FILE), online_cpus.trim());
 }
 
 #[tokio::test]
@@ -81,9 +81,10 @@ async fn memory_is_reserved() {
     let Some(host) = Host::new() else { return };
     let spec = RuntimeSpec { resources: reserving(20 << 20), ..host.command(&["sleep", "1000"]) };
     host.start("c", &spec).await;
-    let reserved = read(&host, ["memory.soft_limit_in_bytes", "memory.low"]);
+    let reserved = read_cgroup_file(&host, ["memory.soft_limit_in_bytes", "memory.low"]);
     let unsupported = host.runtime.try_limits("c", &spec).unwrap();
     let is_reported = unsupported.contains(&Unsupported::Reservation);
+    // The reservation either applies or is reported as unsupported, which only version 1 may do.
     assert_eq!(reserved == (20 << 20).to_string(), !is_reported);
     assert!(has_cgroup_v1() || !is_reported);
 }

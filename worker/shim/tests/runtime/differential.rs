@@ -12,8 +12,8 @@ use test_machine::{busybox, skip};
 
 use crate::harness::Host;
 
-/// Checks in sections `== name`. Known differences of crun are left out: it creates `/dev/core`
-/// without `/proc/kcore`, and leaves the tmpfs on `/sys/fs/cgroup` writable.
+/// Prints what a container sees, in sections `== name`. Omits known differences of crun: it creates
+/// `/dev/core` without `/proc/kcore`, and leaves the tmpfs on `/sys/fs/cgroup` writable.
 const SCRIPT: &str = r#"
 section() { echo "== $1"; }
 section identity; grep -E '^(Uid|Gid|Groups|Cap|NoNewPrivs|Seccomp:)' /proc/self/status; id
@@ -51,7 +51,7 @@ async fn crun_and_runc_agree() {
     let data = host.dir.path().join("data");
     std::fs::create_dir(&data).unwrap();
     std::fs::write(data.join("file"), "").unwrap();
-    for (name, user, nnp, readonly) in [
+    for (name, user, no_new_privileges, readonly_rootfs) in [
         ("root", "0:0", false, false),
         ("user", "1000:1001", true, true),
         ("options", "0:0", false, false),
@@ -69,8 +69,8 @@ async fn crun_and_runc_agree() {
             cwd: "/tmp".into(),
             user: user.into(),
             hostname: "diff".into(),
-            no_new_privileges: nnp,
-            readonly_rootfs: readonly,
+            no_new_privileges,
+            readonly_rootfs,
             seccomp: Seccomp::Unconfined,
             oom_score_adj: 100,
             rlimits: vec![Rlimit { name: "nofile".into(), soft: 512, hard: 1024 }],
@@ -106,7 +106,7 @@ async fn crun_and_runc_agree() {
     }
 }
 
-/// Sets the options that differ from the defaults.
+/// Adds the settings of the case `options`: a sysctl, a loop device, a seccomp profile and limits.
 fn add_options(spec: &mut RuntimeSpec) {
     let kind = DeviceKind::Block;
     let major = 7;
@@ -137,11 +137,11 @@ fn seccomp_profile() -> Value {
     json!({
         "defaultAction": "SCMP_ACT_ALLOW",
         "architectures": ["SCMP_ARCH_X86_64", "SCMP_ARCH_X86"],
-        "syscalls": [{ "names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO", "errnoRet": 28 }],
+        "syscalls": [{ "names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO", "errnoRet": libc::ENOSPC }],
     })
 }
 
-/// Adds the same options to the configuration of the other runtimes.
+/// Adds the settings of [`add_options`] to the `config.json` for crun and runc.
 fn add_oci_options(config: &mut Value) {
     let linux = &mut config["linux"];
     linux["sysctl"] = json!({ "net.core.somaxconn": "77" });
@@ -200,7 +200,7 @@ fn run_with(
     }
     let config = serde_json::to_vec(&config).unwrap();
     std::fs::write(bundle.join("config.json"), config).unwrap();
-    // crun 1.8 does not support version 2 next to version 1, so hide it.
+    // crun 1.8 does not support cgroup version 2 next to version 1, so version 2 is unmounted.
     let script = "mount --make-rprivate / && { umount /sys/fs/cgroup/unified 2>/dev/null || true; } \
                   && exec \"$@\"";
     let output = Command::new("unshare")
@@ -217,6 +217,7 @@ fn run_with(
     Some(text(&output.stdout))
 }
 
+/// The `config.json` that corresponds to `spec`, with Docker's default capabilities and mounts.
 fn oci_config(id: &str, spec: &RuntimeSpec, data: &Path) -> Value {
     let caps: Vec<String> = [
         "CHOWN",
@@ -247,7 +248,7 @@ fn oci_config(id: &str, spec: &RuntimeSpec, data: &Path) -> Value {
         "ociVersion": "1.0.2",
         "process": {
             "terminal": false,
-            "user": { "uid": uid, "gid": gid, "umask": 18, "additionalGids": [gid] },
+            "user": { "uid": uid, "gid": gid, "umask": 0o022, "additionalGids": [gid] },
             "args": spec.args,
             "env": spec.env,
             "cwd": spec.cwd,

@@ -1,5 +1,6 @@
 //! Escapes through file descriptors of the process that enters a container (class of CVE-2024-21626
 //! and CVE-2019-5736).
+//! Exit codes of an exec: 125 if its setup fails, 126 or 127 if its program cannot be executed.
 
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
@@ -28,7 +29,7 @@ impl Attack {
         let host = Host::new()?;
         let volume = host.dir.path().join("volume");
         std::fs::create_dir(&volume).unwrap();
-        host.give(&volume);
+        host.chown_to_root(&volume);
         std::fs::write(host.dir.path().join("secret"), SECRET).unwrap();
         std::fs::copy("/bin/busybox", host.dir.path().join("tool")).unwrap();
         let passwd = "web:x:4321:4321:Web:/:/bin/sh\n";
@@ -64,10 +65,11 @@ async fn exec(container: &Container, args: &[&str]) -> ExecResult {
     with_timeout(container.exec(&args, TIMEOUT)).await.unwrap()
 }
 
-/// Links `name` in the volume to each descriptor of the entering process.
-fn each_way(attack: &Attack, name: &str, end: &str) -> impl Iterator<Item = String> {
+/// Each step links `name` in the volume to `host_file`, through the next descriptor of the
+/// entering process, and yields the target of that link.
+fn descriptor_links(attack: &Attack, name: &str, host_file: &str) -> impl Iterator<Item = String> {
     DESCRIPTORS.map(move |number| {
-        let target = format!("/proc/self/fd/{number}/{}/{end}", attack.way_out);
+        let target = format!("/proc/self/fd/{number}/{}/{host_file}", attack.way_out);
         attack.link(name, &target);
         target
     })
@@ -83,9 +85,9 @@ async fn working_directory_cannot_use_a_descriptor() {
         let target = format!("/proc/self/fd/{number}");
         attack.link("work", &target);
         let script = format!("pwd; cat {}/secret", attack.way_out);
-        let ended = exec(&container, &["/bin/sh", "-c", &script]).await;
-        assert!(!ended.output.contains(SECRET), "{target}: {ended:?}");
-        assert_eq!(ended.code, 125, "{target}: {ended:?}");
+        let result = exec(&container, &["/bin/sh", "-c", &script]).await;
+        assert!(!result.output.contains(SECRET), "{target}: {result:?}");
+        assert_eq!(result.code, 125, "{target}: {result:?}");
     }
     with_timeout(container.remove()).await.unwrap();
 }
@@ -95,12 +97,12 @@ async fn program_cannot_use_a_descriptor() {
     let Some(attack) = Attack::new() else { return };
     let container = attack.host.start("program", &attack.spec("sleep 1000")).await;
     // The host's busybox, under the name of an applet that succeeds.
-    for target in each_way(&attack, "true", "tool") {
-        let ended = exec(&container, &["/volume/true"]).await;
-        assert!(matches!(ended.code, 126 | 127), "{target}: {ended:?}");
+    for target in descriptor_links(&attack, "true", "tool") {
+        let result = exec(&container, &["/volume/true"]).await;
+        assert!(matches!(result.code, 126 | 127), "{target}: {result:?}");
         let spec = RuntimeSpec { args: vec!["/volume/true".into()], ..attack.spec("") };
-        let first = attack.host.try_run(&spec).await;
-        assert!(first.is_err(), "{target}: {first:?}");
+        let as_main_program = attack.host.try_run(&spec).await;
+        assert!(as_main_program.is_err(), "{target}: {as_main_program:?}");
     }
     with_timeout(container.remove()).await.unwrap();
 }
@@ -114,10 +116,10 @@ async fn user_cannot_be_read_from_a_host_file() {
     let spec = RuntimeSpec { user: "web".into(), ..attack.spec("sleep 1000") };
     let container = attack.host.start("user", &spec).await;
     assert_eq!(exec(&container, &["id", "-u"]).await.output, "1000\n");
-    for target in each_way(&attack, "passwd", "passwd") {
-        let ended = exec(&container, &["id", "-u"]).await;
-        assert_ne!(ended.output, "4321\n", "{target}");
-        assert_eq!(ended.code, 125, "{target}: {ended:?}");
+    for target in descriptor_links(&attack, "passwd", "passwd") {
+        let result = exec(&container, &["id", "-u"]).await;
+        assert_ne!(result.output, "4321\n", "{target}");
+        assert_eq!(result.code, 125, "{target}: {result:?}");
         assert!(attack.host.try_run(&spec).await.is_err(), "{target}");
     }
     with_timeout(container.remove()).await.unwrap();
@@ -136,14 +138,15 @@ async fn standard_input_is_always_the_null_device() {
     targets.extend(["/volume/file", "/dev/zero", "/"].map(String::from));
     for target in targets {
         attack.link("null", &target);
-        let ended = exec(&container, &["/bin/sh", "-c", &script]).await;
-        assert!(!ended.output.contains(SECRET), "{target}: {ended:?}");
-        assert_eq!(ended.code, 125, "{target}: {ended:?}");
+        let result = exec(&container, &["/bin/sh", "-c", &script]).await;
+        assert!(!result.output.contains(SECRET), "{target}: {result:?}");
+        assert_eq!(result.code, 125, "{target}: {result:?}");
     }
     with_timeout(container.remove()).await.unwrap();
 }
 
-/// CVE-2025-31133: without a link, only the number of the device tells that it is another file.
+/// CVE-2025-31133: a container replaces `/dev/null` with a regular file or another device. There is
+/// no link to refuse, so the runtime must check the device number.
 #[tokio::test]
 async fn other_files_are_not_the_null_device() {
     let Some(attack) = Attack::new() else { return };
@@ -153,11 +156,11 @@ async fn other_files_are_not_the_null_device() {
         let container = attack.host.start(name, &attack.spec(&script)).await;
         let ready = attack.volume.join(name);
         until("the replacement", async || ready.exists()).await;
-        let ended = exec(&container, &["true"]).await;
-        assert_eq!(ended.code, 125, "{name}: {ended:?}");
+        let result = exec(&container, &["true"]).await;
+        assert_eq!(result.code, 125, "{name}: {result:?}");
         with_timeout(container.remove()).await.unwrap();
     }
-    // Masks of kernel files are made of the null device.
+    // Kernel files are masked with bind mounts of `/dev/null`, so a fake one prevents the start.
     std::fs::write(attack.volume.join("null"), "").unwrap();
     let mut spec = attack.spec("true");
     spec.mounts[0].target = "/dev".into();
@@ -207,6 +210,7 @@ async fn processes_inherit_no_extra_descriptors() {
     assert_eq!(descriptors(container.pid()), expected, "init process");
     with_timeout(container.start()).await.unwrap();
 
+    // The lease stops an exec just before it executes its program, so that it can be inspected.
     let program = attack.volume.join("true");
     std::fs::copy("/bin/busybox", &program).unwrap();
     let lease = match Lease::take(&program) {
@@ -217,36 +221,36 @@ async fn processes_inherit_no_extra_descriptors() {
     };
     let args = ["/volume/true".to_owned()];
     let inspect = async {
-        // The process that enters the container soon exits. It is not in the PID namespace.
+        // The cgroup briefly also has the process that starts the exec, in another PID namespace.
         let namespace = |pid: i32| std::fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
-        let is_further =
+        let is_exec =
             |pid: &i32| *pid != container.pid() && namespace(*pid) == namespace(container.pid());
-        let mut further = None;
+        let mut exec_pid = None;
         until("exec process", async || {
-            further = processes(host, "open").into_iter().find(is_further);
-            further.is_some_and(|pid| descriptors(pid) == expected)
+            exec_pid = processes(host, "open").into_iter().find(is_exec);
+            exec_pid.is_some_and(|pid| descriptors(pid) == expected)
         })
         .await;
-        let own = privileges(container.pid());
-        assert_eq!(privileges(further.unwrap()), own, "before it executes the program");
+        let init_status = privileges(container.pid());
+        assert_eq!(privileges(exec_pid.unwrap()), init_status, "before it executes the program");
         drop(lease);
     };
-    let (ended, ()) =
+    let (result, ()) =
         with_timeout(async { tokio::join!(container.exec(&args, TIMEOUT), inspect) }).await;
-    assert_eq!(ended.unwrap().code, 0);
+    assert_eq!(result.unwrap().code, 0);
 
     let state = host.options.state_dir.join("open/state.json");
     let state: runtime::state::ContainerProcesses =
         serde_json::from_slice(&std::fs::read(state).unwrap()).unwrap();
-    let of_shim = || {
+    let shim_descriptors = || {
         let mut all = descriptors(state.shim.pid);
-        // The container's own cgroups, but not those around them.
+        // The shim may hold the container's own cgroups open, but not their parents.
         all.retain(|target| !(target.starts_with("/sys/fs/cgroup/") && target.ends_with("/open")));
         all
     };
     // The null device, signals, the container's output and the shim's socket.
     let expected =
         ["/dev/null", "/dev/null", "/dev/null", "anon_inode:[signalfd]", "pipe", "pipe", "socket"];
-    until("the shim without clients", async || of_shim() == expected).await;
+    until("the shim without clients", async || shim_descriptors() == expected).await;
     with_timeout(container.remove()).await.unwrap();
 }

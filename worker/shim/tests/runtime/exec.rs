@@ -1,4 +1,5 @@
 //! Additional processes in a running container. They end with the container.
+//! Exit codes: 125 setup failed, 126 not executable, 127 not found, 137 SIGKILL, 143 SIGTERM.
 
 use std::time::Duration;
 
@@ -28,17 +29,18 @@ async fn exec_has_the_containers_restrictions() {
         ..host.sh(&format!("{script}; sleep 1000"))
     };
     let container = host.start("confined", &spec).await;
+    // The script ends with the number of its inherited sockets, which must be 0.
     let own = until_logged(&container, "\n0\n").await;
-    let further = exec(&container, script).await;
-    assert_eq!(further.code, 0, "{}", further.output);
+    let executed = exec(&container, script).await;
+    assert_eq!(executed.code, 0, "{}", executed.output);
     let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
-    assert_eq!(lines(&own), lines(&further.output));
-    assert!(further.output.contains("COLOUR=green"), "{}", further.output);
-    assert!(further.output.contains("/tmp/here\ninside\n"), "{}", further.output);
+    assert_eq!(lines(&own), lines(&executed.output));
+    assert!(executed.output.contains("COLOUR=green"), "{}", executed.output);
+    assert!(executed.output.contains("/tmp/here\ninside\n"), "{}", executed.output);
     with_timeout(container.remove()).await.unwrap();
 }
 
-/// Waits until the container's log is complete, and returns it.
+/// Waits until the container's logged output ends with `end`, and returns it.
 async fn until_logged(container: &Container, end: &str) -> String {
     let reading = async {
         loop {
@@ -88,18 +90,18 @@ async fn exec_ends_with_its_container() {
     let Some(host) = Host::new() else { return };
     let container = host.start("together", &host.command(&["sleep", "1000"])).await;
     let args = ["sleep", "999"].map(String::from);
-    let waiting = tokio::join!(container.exec(&args, TIMEOUT), async {
+    let (result, ()) = tokio::join!(container.exec(&args, TIMEOUT), async {
         while exec(&container, "ps | grep -c 'sleep 999$'").await.output.trim() == "0" {}
         container.kill().await.unwrap();
     });
     // Either the process is killed first, or the end of the container is reported first.
-    match waiting.0 {
+    match result {
         Ok(ended) => assert_eq!(ended.code, 137),
         Err(error) => assert!(matches!(error, Error::Ended(_)), "{error:?}"),
     }
     with_timeout(container.wait()).await.unwrap();
-    let after = with_timeout(container.exec(&args, TIMEOUT)).await;
-    assert!(matches!(after, Err(Error::Ended(_))), "{after:?}");
+    let after_exit = with_timeout(container.exec(&args, TIMEOUT)).await;
+    assert!(matches!(after_exit, Err(Error::Ended(_))), "{after_exit:?}");
     with_timeout(container.remove()).await.unwrap();
 }
 
@@ -124,6 +126,7 @@ async fn concurrent_execs_are_limited() {
     let all = futures::future::join_all((0..12).map(|_| container.exec(&args, TIMEOUT)));
     let all = with_timeout(all).await;
     let done = all.iter().filter(|ended| ended.is_ok()).count();
+    // The shim runs at most 8 at a time (`EXECS_MAX`), and refuses the others.
     assert!((8..12).contains(&done), "{done}");
     assert!(all.iter().flatten().all(|ended| ended.code == 0));
     with_timeout(container.remove()).await.unwrap();
@@ -170,7 +173,7 @@ async fn spawned_program_has_its_own_streams() {
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let with_input = ExecSpec { has_input: true, ..sh("cat; echo end >&2; exit 7") };
     let mut process = container.spawn(&with_input).await.unwrap();
-    // More than all buffers.
+    // 3 MiB are more than all buffers between the client and the program can hold.
     let text = "x".repeat(3 << 20);
     process.write(text.as_bytes());
     process.close_input();
@@ -179,15 +182,16 @@ async fn spawned_program_has_its_own_streams() {
     assert!(output == text, "{} bytes", output.len());
     assert_eq!((errors.as_str(), code), ("end\n", 7));
     // Background processes keep the output open, and do not delay the end.
-    let without = container.spawn(&sh("cat; echo last; sleep 999 &")).await;
+    let without_input = container.spawn(&sh("cat; echo last; sleep 999 &")).await;
     let expected = ("last\n".to_owned(), String::new(), 0);
-    assert_eq!(finish(without.unwrap()).await, expected);
-    // It does not read its input.
+    assert_eq!(finish(without_input.unwrap()).await, expected);
+    // Unread input does not block a signal.
     let idle = ExecSpec { has_input: true, ..sh("exec sleep 998") };
     let mut process = container.spawn(&idle).await.unwrap();
     process.write(text.as_bytes());
-    process.signal(15).await.unwrap();
-    assert_eq!(finish(process).await.2, 143);
+    process.signal(libc::SIGTERM).await.unwrap();
+    let (_, _, code) = finish(process).await;
+    assert_eq!(code, 143);
 }
 
 #[tokio::test]
@@ -202,8 +206,8 @@ async fn spawned_program_can_differ_from_its_container() {
     let container = host.start("c", &spec).await;
     let script = "id -u; pwd; echo $COLOUR $MORE $HOME; echo $(ls /proc/self/fd); \
         sed -n 's/^CapEff:.//p' /proc/self/status";
-    let same = finish(container.spawn(&sh(script)).await.unwrap()).await.0;
-    // The last descriptor is that of the listed directory.
+    let (same, _, _) = finish(container.spawn(&sh(script)).await.unwrap()).await;
+    // Descriptor 3 is the directory that `ls` reads. The last line has the effective capabilities.
     assert_eq!(same, "1000\n/tmp/here\ngreen /srv\n0 1 2 3\n0000000000000000\n");
     let other = ExecSpec {
         user: "root".into(),
@@ -211,10 +215,10 @@ async fn spawned_program_can_differ_from_its_container() {
         env: vec!["COLOUR=blue".into(), "MORE=1".into()],
         ..sh(script)
     };
-    let output = finish(container.spawn(&other).await.unwrap()).await.0;
+    let (output, _, _) = finish(container.spawn(&other).await.unwrap()).await;
     assert_eq!(output, "0\n/etc\nblue 1 /root\n0 1 2 3\n00000000a80425fb\n");
     let privileged = ExecSpec { privileged: true, ..other };
-    let output = finish(container.spawn(&privileged).await.unwrap()).await.0;
+    let (output, _, _) = finish(container.spawn(&privileged).await.unwrap()).await;
     let capabilities = u64::from_str_radix(output.lines().last().unwrap(), 16).unwrap();
     assert_ne!(capabilities & (1 << 21), 0, "CAP_SYS_ADMIN: {output}");
 }
@@ -238,8 +242,8 @@ async fn spawned_program_has_a_terminal() {
     process.write(b"line\n");
     let output = until_output(&mut process, "errors\r\n").await;
     assert_eq!(output, "line\r\n30 40\r\nerrors\r\n");
-    // Ctrl-C.
-    process.write(&[3]);
+    let ctrl_c = 3;
+    process.write(&[ctrl_c]);
     let (output, _, code) = finish(process).await;
     // The kernel sends the signal before it echoes the key, so the program can be faster.
     assert_eq!(output.matches("^C").count(), 1, "{output:?}");
@@ -254,8 +258,8 @@ async fn spawned_program_has_a_terminal() {
         }],
         ..host.command(&["sleep", "1000"])
     };
-    let without = host.start("without", &spec).await;
-    let error = without.spawn(&program).await.unwrap_err();
+    let without_devpts = host.start("without", &spec).await;
+    let error = without_devpts.spawn(&program).await.unwrap_err();
     let fault = error.fault().expect("a fault");
     assert_eq!(fault.step, Step::Stdio, "{error}");
 }
@@ -290,8 +294,8 @@ async fn spawned_program_ends_with_its_connection_unless_it_is_detached() {
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let with_terminal =
         |script: &str| ExecSpec { terminal: Some(TerminalSize::default()), ..sh(script) };
-    // A program whose output is not read would block. The last `;` keeps its shell from being
-    // counted.
+    // A detached program only reaches its `sleep` if its output is drained. With the last `;`, the
+    // command line of the shell does not end with ` sleep 992`, so `count` ignores it.
     let busy = "seq 1 100000; exec sleep 992;";
     container.spawn_detached(&sh(busy)).await.unwrap();
     let detached = container.spawn_detached(&with_terminal(busy)).await;
@@ -327,17 +331,18 @@ async fn many_spawned_programs_delay_no_request_and_leave_nothing() {
     };
     let before = descriptors();
     let program = ExecSpec { has_input: true, ..sh("cat") };
-    // More than the number of connections that the shim accepts from others.
+    // The shim accepts 64 connections for requests. Spawned programs must not count toward them.
     let spawned = futures::future::join_all((0..100).map(|_| container.spawn(&program)));
     let mut spawned = with_timeout(spawned).await;
     assert_eq!(exec(&container, "echo here").await.output, "here\n");
     for process in spawned.drain(..50) {
         let mut process = process.unwrap();
         process.close_input();
-        assert_eq!(finish(process).await.2, 0);
+        let (_, _, code) = finish(process).await;
+        assert_eq!(code, 0);
     }
     drop(spawned);
-    // The shim may not have noticed before that the connection for the start was closed.
+    // `<=`, because `before` can still include the connection that started the container.
     until("the shim to release everything", async || descriptors() <= before).await;
     until("the end of all programs", async || {
         exec(&container, "ps | grep -c ' cat$'").await.output == "0\n"
@@ -346,7 +351,8 @@ async fn many_spawned_programs_delay_no_request_and_leave_nothing() {
 
     let process = container.spawn(&program).await.unwrap();
     container.kill().await.unwrap();
-    assert_eq!(finish(process).await.2, 137);
-    let after = container.spawn(&program).await;
-    assert!(matches!(after, Err(Error::Ended(_))), "{after:?}");
+    let (_, _, code) = finish(process).await;
+    assert_eq!(code, 137);
+    let after_exit = container.spawn(&program).await;
+    assert!(matches!(after_exit, Err(Error::Ended(_))), "{after_exit:?}");
 }

@@ -36,7 +36,7 @@ async fn created_container_waits_for_start() {
     assert_eq!(read_log(&container.log_dir(), Stream::Stdout), "ran\n");
     assert!(matches!(with_timeout(container.start()).await, Err(Error::Ended(_))));
     assert!(matches!(with_timeout(container.kill()).await, Err(Error::Ended(_))));
-    // The result does not change.
+    // The rejected requests have not changed the exit status.
     assert_eq!(with_timeout(container.wait()).await.unwrap().code, 0);
 }
 
@@ -47,7 +47,7 @@ async fn second_start_is_rejected() {
     let error = with_timeout(container.start()).await.unwrap_err();
     assert!(error.to_string().contains("it has already been started"), "{error}");
     with_timeout(container.kill()).await.unwrap();
-    assert_eq!(with_timeout(container.wait()).await.unwrap().signal, Some(9));
+    assert_eq!(with_timeout(container.wait()).await.unwrap().signal, Some(libc::SIGKILL));
 }
 
 #[tokio::test]
@@ -57,7 +57,7 @@ async fn handled_signal_determines_exit_code() {
     let container = host.start("c", &host.sh(script)).await;
     until("the trap", async || read_log(&container.log_dir(), Stream::Stdout) == "up\n").await;
     let status =
-        with_timeout(container.stop(libc_sigterm(), Duration::from_secs(20))).await.unwrap();
+        with_timeout(container.stop(libc::SIGTERM, Duration::from_secs(20))).await.unwrap();
     assert_eq!((status.code, status.signal), (5, None));
     assert_eq!(read_log(&container.log_dir(), Stream::Stdout), "up\ngot\n");
 }
@@ -69,8 +69,8 @@ async fn container_is_killed_after_grace_period() {
     until("the trap", async || read_log(&container.log_dir(), Stream::Stdout) == "up\n").await;
     let start = Instant::now();
     let grace = Duration::from_millis(300);
-    let status = with_timeout(container.stop(libc_sigterm(), grace)).await.unwrap();
-    assert_eq!((status.code, status.signal), (137, Some(9)));
+    let status = with_timeout(container.stop(libc::SIGTERM, grace)).await.unwrap();
+    assert_eq!((status.code, status.signal), (128 + libc::SIGKILL, Some(libc::SIGKILL)));
     let took = start.elapsed();
     assert!(took >= grace && took < Duration::from_secs(5), "{took:?}");
 }
@@ -80,8 +80,8 @@ async fn created_container_can_be_stopped_and_removed() {
     let Some(host) = Host::new() else { return };
     let container = with_timeout(host.runtime.create("c", &host.sh("true"))).await.unwrap();
     let status =
-        with_timeout(container.stop(libc_sigterm(), Duration::from_secs(20))).await.unwrap();
-    assert_eq!(status.code, 137);
+        with_timeout(container.stop(libc::SIGTERM, Duration::from_secs(20))).await.unwrap();
+    assert_eq!(status.code, 128 + libc::SIGKILL);
     let other = with_timeout(host.runtime.create("d", &host.sh("true"))).await.unwrap();
     with_timeout(other.remove()).await.unwrap();
     assert_eq!(host.runtime.list().unwrap(), ["c"]);
@@ -125,12 +125,12 @@ async fn init_reaps_zombies_and_forwards_signals_and_exit_code() {
     let spec = |script: &str| runtime::RuntimeSpec { init: true, ..host.sh(script) };
     let run = host.run(&spec("echo $$ $PPID; (sleep 0.05 &) ; exit 3")).await;
     assert_eq!((run.status.code, run.stdout.as_str()), (3, "2 1\n"), "{run:?}");
-    // The kernel only ignores signals without handlers for PID 1.
+    // As PID 1, the shell would ignore SIGTERM, for which it has no handler. Below init, it dies.
     let container = host.start("c", &spec("echo up; sleep 1000")).await;
     until("output", async || !read_log(&container.log_dir(), Stream::Stdout).is_empty()).await;
     let status =
-        with_timeout(container.stop(libc_sigterm(), Duration::from_secs(20))).await.unwrap();
-    assert_eq!(status.code, 143);
+        with_timeout(container.stop(libc::SIGTERM, Duration::from_secs(20))).await.unwrap();
+    assert_eq!(status.code, 128 + libc::SIGTERM);
 }
 
 #[tokio::test]
@@ -138,7 +138,7 @@ async fn output_without_newline_and_long_lines_are_kept() {
     let Some(host) = Host::new() else { return };
     let script = "head -c 100000 /dev/zero | tr '\\0' x; echo; echo -n end";
     let run = host.run(&host.sh(script)).await;
-    assert_eq!(run.stdout.len(), 100_000 + 1 + 4);
+    assert_eq!(run.stdout.len(), 100_000 + "\nend\n".len());
     assert!(run.stdout.ends_with("x\nend\n"));
 }
 
@@ -155,11 +155,7 @@ async fn large_output_is_rotated_and_never_blocks() {
     assert_eq!(run.status.code, 0);
     let lines: Vec<_> = run.stdout.lines().collect();
     assert_eq!(lines.last(), Some(&"200000"));
-    let first: usize = lines[0].parse().unwrap();
-    assert_eq!(lines.len(), 200_000 - first + 1, "no gap");
+    let oldest_kept: usize = lines[0].parse().unwrap();
+    assert_eq!(lines.len(), 200_000 - oldest_kept + 1, "no gap");
     assert!(lines.len() > 3000, "{} lines", lines.len());
-}
-
-const fn libc_sigterm() -> i32 {
-    15
 }

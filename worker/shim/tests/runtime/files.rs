@@ -43,7 +43,7 @@ async fn output(container: &Container, request: &FileRequest) -> Result<Vec<u8>,
     Ok(output)
 }
 
-/// Returns the entries of an archive with their owner and content.
+/// Returns the user ID and the content of each entry of an archive, by path.
 fn entries(archive: &[u8]) -> BTreeMap<String, (u64, String)> {
     let mut archive = tar::Archive::new(archive);
     let entries = archive.entries().unwrap().map(|entry| {
@@ -57,7 +57,7 @@ fn entries(archive: &[u8]) -> BTreeMap<String, (u64, String)> {
     entries.collect()
 }
 
-/// An archive with a file of user 1000.
+/// An archive with a setuid file of user 1000. The name is not checked, so it can contain `..`.
 fn archive(name: &str, content: &str) -> Vec<u8> {
     let mut header = tar::Header::new_gnu();
     header.set_size(content.len() as u64);
@@ -75,7 +75,7 @@ fn archive(name: &str, content: &str) -> Vec<u8> {
 async fn send(container: &Container, request: &FileRequest, archive: &[u8]) -> Result<(), Error> {
     let mut transfer = container.transfer_files(request)?;
     let mut input = transfer.take_input().unwrap();
-    // The process may have ended with an error.
+    // The write fails if the receiving process has already refused the request; `finish` says why.
     let _ = input.write_all(archive);
     drop(input);
     with_timeout(transfer.finish()).await
@@ -97,12 +97,12 @@ fn refusal(result: Result<(), Error>) -> String {
 async fn files_are_those_that_the_container_sees() {
     let Some(host) = Host::new() else { return };
     let data = directory(&host, "data");
-    let fixed = directory(&host, "fixed");
+    let read_only = directory(&host, "fixed");
     let spec = RuntimeSpec {
         hostname: "inside".into(),
         volumes: vec![
             volume("/data", VolumeData::Directory(data.clone())),
-            VolumeMount { readonly: true, ..volume("/fixed", VolumeData::Directory(fixed)) },
+            VolumeMount { readonly: true, ..volume("/fixed", VolumeData::Directory(read_only)) },
         ],
         ..host.command(&["sleep", "1000"])
     };
@@ -119,23 +119,24 @@ async fn files_are_those_that_the_container_sees() {
     let link = with_timeout(container.describe_file("link".into())).await.unwrap();
     assert_eq!((&*link.name, &*link.link_target), ("link", "/data/file"));
 
-    let new = archive("sub/new", "new");
-    send(&container, &write("/data", Owners::Root), &new).await.unwrap();
+    let new_file = archive("sub/new", "new");
+    send(&container, &write("/data", Owners::Root), &new_file).await.unwrap();
     send(&container, &write("/dir", Owners::OfArchive), &archive("kept", "")).await.unwrap();
-    // Something is mounted on this file.
+    // `/etc/hostname` is a bind mount, which a rename cannot replace.
     send(&container, &write("/etc", Owners::Root), &archive("hostname", "changed")).await.unwrap();
+    // The last `0` shows that no temporary file of the copy is left in `/etc`.
     let script =
         "stat -c '%u %a %n' /data/sub/new /data/kept; cat /etc/hostname; ls -A /etc | grep -c copy";
     let expected = "0 755 /data/sub/new\n1000 4755 /data/kept\nchanged0\n";
     assert_eq!(sh(&container, script).await, expected);
 
     for (path, archive, expected) in [
-        ("/none", &new, "no such file or directory"),
-        ("/data/file", &new, "extraction point is not a directory"),
-        ("/data/file/", &new, "not a directory"),
-        ("/proc/1/root", &new, "magic link"),
-        ("/fixed", &new, "mounted volume is marked read-only"),
-        ("/data", &new[..600].to_vec(), "truncated"),
+        ("/none", &new_file, "no such file or directory"),
+        ("/data/file", &new_file, "extraction point is not a directory"),
+        ("/data/file/", &new_file, "not a directory"),
+        ("/proc/1/root", &new_file, "magic link"),
+        ("/fixed", &new_file, "mounted volume is marked read-only"),
+        ("/data", &new_file[..600].to_vec(), "truncated"),
         ("/data", &self::archive("sub", ""), "cannot overwrite a directory"),
         ("/data", &self::archive("../x", ""), "leads out of the archive"),
     ] {
@@ -160,15 +161,16 @@ async fn copies_stay_in_a_container_that_changes_paths() {
         ..host.command(&["sleep", "1000"])
     };
     let container = host.start("c", &spec).await;
-    let new = archive("new/file", "");
+    let new_file = archive("new/file", "");
     {
         let _racer = Racer::start(shared.join("a"), shared.join("b"));
         for _ in 0..50 {
             // A copy may fail because of the race, but must not use files of the host.
-            let _ = send(&container, &write("/shared/a", Owners::OfArchive), &new).await;
+            let _ = send(&container, &write("/shared/a", Owners::OfArchive), &new_file).await;
             let found = output(&container, &read("/shared/a/secret")).await;
             if let Ok(found) = found {
-                assert_eq!(entries(&found)["secret"].1, "own");
+                let (_, content) = &entries(&found)["secret"];
+                assert_eq!(content, "own");
             }
         }
     }
@@ -191,6 +193,7 @@ async fn changed_files_are_listed_as_in_docker() {
         layers: vec![host.image.clone(), base.clone()],
         ..host.sh(script)
     };
+    // As in `docker diff`: A is added, C changed, D deleted. In a layer, `.wh.` marks a whiteout.
     for (id, script, expected) in [
         ("same", "true", ""),
         (
@@ -246,7 +249,8 @@ async fn files_of_exited_containers_remain_accessible() {
     let found = entries(&output(&container, &read("/file")).await.unwrap());
     assert_eq!(found["file"], (0, "text\n".to_owned()));
     let found = entries(&output(&container, &read("/data/.")).await.unwrap());
-    assert_eq!(found["./file"].1, "data");
+    let (_, content) = &found["./file"];
+    assert_eq!(content, "data");
     for path in ["/", "/data"] {
         send(&container, &write(path, Owners::Root), &archive("new", path)).await.unwrap();
         let found = output(&container, &read(&format!("{path}/new"))).await.unwrap();
@@ -273,7 +277,7 @@ async fn interrupted_copies_leave_the_previous_file() {
     while sh(&container, "ls -A /dir; cat /dir/file").await != "file\nold\n" {
         assert!(std::time::Instant::now() < deadline, "an incomplete file is left");
     }
-    // A reader that is dropped ends the process.
+    // Dropping an unfinished read ends the `swarm-shim --files` process that serves it.
     sh(&container, "dd if=/dev/zero of=/dir/large bs=1M count=10").await;
     let mut transfer = container.transfer_files(&read("/dir/large")).unwrap();
     assert!(with_timeout(transfer.next()).await.unwrap().is_some());
@@ -298,6 +302,7 @@ fn is_running(arguments: &str) -> bool {
 async fn containers_of_earlier_versions_are_explained() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
+    // The shims of earlier versions did not write this file.
     std::fs::remove_file(host.options.state_dir.join("c/files.json")).unwrap();
     let found = output(&container, &read("/etc/passwd")).await;
     assert!(found.is_ok(), "{found:?}");

@@ -13,7 +13,7 @@ use test_machine::{busybox, has_containers, leftovers, skip, with_timeout};
 /// Set while the tests run again with user namespaces.
 pub(crate) const WITH_USER_NAMESPACES: &str = "SWARM_TEST_USER_NAMESPACES";
 
-fn remap() -> Option<IdRange> {
+fn userns_remap_from_env() -> Option<IdRange> {
     std::env::var_os(WITH_USER_NAMESPACES).map(|_| IdRange::default())
 }
 
@@ -28,13 +28,14 @@ pub(crate) fn has_cgroup_v1() -> bool {
     Path::new("/sys/fs/cgroup/memory").exists()
 }
 
-static NEXT: AtomicU32 = AtomicU32::new(0);
+static NEXT_NUMBER: AtomicU32 = AtomicU32::new(0);
 
 /// An environment for containers.
 pub(crate) struct Host {
     pub(crate) runtime: Runtime,
     pub(crate) options: RuntimeOptions,
     pub(crate) dir: tempfile::TempDir,
+    /// The root file system of a BusyBox image, with the users `root` and `web` (1000).
     pub(crate) image: PathBuf,
 }
 
@@ -49,7 +50,7 @@ pub(crate) struct Run {
 impl Host {
     /// Returns `None` with a message if containers are not supported.
     pub(crate) fn new() -> Option<Self> {
-        Self::in_dir(tempfile::tempdir(), remap())
+        Self::in_dir(tempfile::tempdir(), userns_remap_from_env())
     }
 
     /// Like [`Self::new`], with a user namespace for each container.
@@ -59,12 +60,12 @@ impl Host {
 
     /// Like [`Self::new`] on a tmpfs, for tests that create many files.
     pub(crate) fn in_memory() -> Option<Self> {
-        Self::in_dir(tempfile::tempdir_in("/dev/shm"), remap())
+        Self::in_dir(tempfile::tempdir_in("/dev/shm"), userns_remap_from_env())
     }
 
     /// Like [`Self::new`] on the file system of a directory.
     pub(crate) fn on(directory: &Path) -> Option<Self> {
-        Self::in_dir(tempfile::tempdir_in(directory), remap())
+        Self::in_dir(tempfile::tempdir_in(directory), userns_remap_from_env())
     }
 
     fn in_dir(
@@ -77,7 +78,7 @@ impl Host {
         let dir = dir.expect("a temporary directory");
         let image = dir.path().join("image");
         busybox::unpack(&image).expect("an image");
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
         let options = RuntimeOptions {
             shim: ProgramSource::Path(shim()),
             state_dir: dir.path().join("state"),
@@ -89,8 +90,8 @@ impl Host {
         Some(Self { runtime, options, dir, image })
     }
 
-    /// Gives a file of the host to root of the containers.
-    pub(crate) fn give(&self, path: &Path) {
+    /// Makes the containers' root the owner of a file. Changes nothing without user namespaces.
+    pub(crate) fn chown_to_root(&self, path: &Path) {
         let root = self.options.userns_remap.map(IdRange::root);
         std::os::unix::fs::chown(path, root, root).expect("chown");
     }
@@ -116,7 +117,7 @@ impl Host {
 
     /// Like [`Self::run`], but returns errors of creating and starting.
     pub(crate) async fn try_run(&self, spec: &RuntimeSpec) -> Result<Run, Error> {
-        let id = format!("run-{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        let id = format!("run-{}", NEXT_NUMBER.fetch_add(1, Ordering::Relaxed));
         let container = with_timeout(self.runtime.create(&id, spec)).await?;
         let started = with_timeout(container.start()).await;
         let status = with_timeout(container.wait()).await?;
@@ -133,7 +134,7 @@ impl Host {
         container
     }
 
-    /// Existing cgroups of this environment in all hierarchies.
+    /// The existing cgroups, in all hierarchies, of container `below`, or the parents for `""`.
     pub(crate) fn cgroups(&self, below: &str) -> Vec<PathBuf> {
         leftovers::cgroups(Path::new(&self.options.cgroup_parent).join(below))
     }
@@ -147,7 +148,7 @@ impl Host {
 impl Drop for Host {
     fn drop(&mut self) {
         let runtime = self.runtime.clone();
-        // A drop can happen in an async test, but removal blocks.
+        // `block_on` panics on the thread of an async test, so another thread removes containers.
         let cleared = std::thread::spawn(move || {
             let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();
             executor.expect("an executor").block_on(async {
@@ -167,19 +168,20 @@ impl Drop for Host {
     }
 }
 
-/// Contains the test name in the copy of this process with changed mounts.
-const INSIDE: &str = "SWARM_TEST_INSIDE";
+/// The environment variable with the test name in the child process of [`rerun_with_mounts`].
+const RERUN_TEST: &str = "SWARM_TEST_INSIDE";
 
-/// Runs the current test again in a mount namespace that `script` has changed, and checks that it
-/// passes. Returns whether this process is that copy.
-pub(crate) fn is_inside(test: &str, mounts: &str) -> bool {
-    if std::env::var(INSIDE).as_deref() == Ok(test) {
+/// Runs `test` again in a child process, in a mount namespace that the shell commands `mounts` have
+/// changed, and checks that it passes. Returns `true` only in the child, which runs the test body.
+pub(crate) fn rerun_with_mounts(test: &str, mounts: &str) -> bool {
+    if std::env::var(RERUN_TEST).as_deref() == Ok(test) {
         return true;
     }
     if !has_containers() {
         return false;
     }
     let executable = std::env::current_exe().expect("this test's program");
+    // Exit code 77 means that the mounts failed, and skips the test.
     let script = format!(
         "set -e; mount --make-rprivate /; {{ {mounts}; }} || exit 77; exec \"$0\" --exact \"$1\" --nocapture"
     );
@@ -187,7 +189,7 @@ pub(crate) fn is_inside(test: &str, mounts: &str) -> bool {
         .args(["-m", "sh", "-c", &script])
         .arg(executable)
         .arg(test)
-        .env(INSIDE, test)
+        .env(RERUN_TEST, test)
         .output()
         .expect("unshare runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -201,7 +203,8 @@ pub(crate) fn is_inside(test: &str, mounts: &str) -> bool {
 
 /// Logged lines of a stream, each with a newline.
 pub(crate) fn read_log(dir: &Path, stream: Stream) -> String {
-    let mut reader = Reader::open(dir, Start::Oldest, 0).expect("a log");
+    let since_ns = 0;
+    let mut reader = Reader::open(dir, Start::Oldest, since_ns).expect("a log");
     let mut text = Vec::new();
     while let Some(record) = reader.next().expect("a readable log") {
         if record.stream == stream {
@@ -217,7 +220,7 @@ pub(crate) fn read_log(dir: &Path, stream: Stream) -> String {
 /// A script that creates a socket with `socketcall`, like old 32-bit programs. Its exit code is the
 /// error number.
 #[cfg(target_arch = "x86_64")]
-pub(crate) fn socketcall(family: u32) -> String {
+pub(crate) fn socketcall(family: libc::c_int) -> String {
     // An ELF header, a program header, and instructions that use the number of arguments as the
     // family.
     const PROGRAM: &str = "\

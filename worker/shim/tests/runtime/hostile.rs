@@ -11,7 +11,7 @@ use test_machine::{until, with_timeout};
 
 use crate::harness::Host;
 
-/// A layer with links on top of the image.
+/// Creates a layer of symbolic links, each given as path and target. Returns it above the image.
 fn layer(host: &Host, name: &str, links: &[(&str, &str)]) -> Vec<PathBuf> {
     let layer = host.dir.path().join(name);
     for (path, target) in links {
@@ -27,12 +27,14 @@ async fn image_with_symlinked_kernel_directories_is_rejected() {
     let Some(host) = Host::new() else { return };
     let outside = host.dir.path().join("outside");
     std::fs::create_dir(&outside).unwrap();
-    let up = format!("../../../../../../..{}", outside.display());
+    let relative_outside = format!("../../../../../../..{}", outside.display());
     for (index, name) in ["proc", "dev", "sys"].into_iter().enumerate() {
-        for (kind, target) in
-            ["/etc", outside.to_str().unwrap(), up.as_str(), "/proc/1/root"].into_iter().enumerate()
+        for (target_index, target) in
+            ["/etc", outside.to_str().unwrap(), relative_outside.as_str(), "/proc/1/root"]
+                .into_iter()
+                .enumerate()
         {
-            let layers = layer(&host, &format!("layer-{index}-{kind}"), &[(name, target)]);
+            let layers = layer(&host, &format!("layer-{index}-{target_index}"), &[(name, target)]);
             let error = host.try_run(&RuntimeSpec { layers, ..host.sh("true") }).await.unwrap_err();
             let fault = error.fault().expect("a fault");
             assert_eq!(fault.step, Step::Mount, "{error}");
@@ -47,13 +49,13 @@ async fn symlinks_in_the_image_stay_inside() {
     let Some(host) = Host::new() else { return };
     let outside = host.dir.path().join("outside");
     std::fs::create_dir(&outside).unwrap();
-    let up = format!("../../../../../../..{}", outside.display());
+    let relative_outside = format!("../../../../../../..{}", outside.display());
     let before = std::fs::read_to_string("/etc/hosts").unwrap();
     let layers = layer(
         &host,
         "links",
         &[
-            ("data", &up),
+            ("data", &relative_outside),
             ("work", outside.to_str().unwrap()),
             ("etc/hosts", "../../../../../../../../etc/hosts-elsewhere"),
             ("etc/resolv.conf", "/run/deep/resolv.conf"),
@@ -88,6 +90,7 @@ async fn image_with_magic_links_is_rejected() {
         assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Mount));
         assert!(error.to_string().contains("magic link"), "{error}");
     }
+    // The runtime never has more than 24 open descriptors.
     for number in 0..24 {
         let spec = RuntimeSpec { cwd: format!("/proc/self/fd/{number}"), ..host.sh("true") };
         let error = host.try_run(&spec).await.unwrap_err();
@@ -105,7 +108,7 @@ async fn container_cannot_overwrite_the_runtime() {
     std::fs::set_permissions(host.image.join("bin/evil"), mode).unwrap();
     let spec = RuntimeSpec {
         init: true,
-        // The profile denies access to PID 1, which has none.
+        // The AppArmor profile would already deny access to PID 1, which is unconfined.
         without_apparmor: true,
         capabilities: CapabilityChanges { add: vec!["ALL".into()], drop: Vec::new() },
         ..host.sh(
@@ -113,6 +116,7 @@ async fn container_cannot_overwrite_the_runtime() {
         )
     };
     let run = host.run(&spec).await;
+    // In a user namespace, the container can neither see nor read the program of PID 1.
     let is_visible = host.options.userns_remap.is_none();
     assert_eq!(run.stdout.starts_with("/memfd:swarm-shim (deleted)\n"), is_visible, "{run:?}");
     let refused = ["Text file busy", "Operation not permitted", "Permission denied"];
@@ -150,8 +154,8 @@ async fn special_and_endless_user_files_are_rejected() {
     }
 }
 
-/// Numbers are never names, and too large ones are not shortened to 0 (CVE-2024-40635,
-/// CVE-2026-46680). A group that a user requests is one of its groups (CVE-2023-25173).
+/// A numeric user is never looked up as a name, and too large IDs do not wrap to 0 (CVE-2024-40635,
+/// CVE-2026-46680). The requested group is also a supplementary group (CVE-2023-25173).
 #[tokio::test]
 async fn numeric_users_are_numbers() {
     let Some(host) = Host::new() else { return };
@@ -225,7 +229,7 @@ async fn concurrent_symlink_changes_cannot_escape_the_root() {
         move || {
             let mut turns = 0u64;
             while !stop.load(Ordering::Relaxed) {
-                // Three renames swap the two.
+                // Three renames swap the directory and the link.
                 for (from, to) in [("a", "t"), ("b", "a"), ("t", "b")] {
                     let _ = std::fs::rename(volume.join(from), volume.join(to));
                 }

@@ -5,8 +5,11 @@ use runtime::{RuntimeSpec, Step};
 
 use crate::harness::Host;
 
-fn names(names: &[&str]) -> Vec<String> {
-    names.iter().map(|name| String::from(*name)).collect()
+/// Docker's default capabilities, as the bit mask of `/proc/self/status`.
+const DEFAULT_CAPABILITIES: &str = "00000000a80425fb";
+
+fn strings(strings: &[&str]) -> Vec<String> {
+    strings.iter().map(|name| String::from(*name)).collect()
 }
 
 /// A field of `/proc/self/status` in a container's output.
@@ -27,7 +30,7 @@ async fn user_and_groups_are_read_from_the_image() {
     ] {
         let spec = RuntimeSpec {
             user: user.into(),
-            additional_groups: names(additional),
+            additional_groups: strings(additional),
             ..host.sh("id; echo $HOME")
         };
         let run = host.run(&spec).await;
@@ -45,22 +48,22 @@ async fn capabilities_seccomp_and_privileges_match_the_spec() {
     let status = "cat /proc/self/status";
     let run = host.run(&host.sh(status)).await;
     for set in ["CapPrm:", "CapEff:", "CapBnd:"] {
-        assert_eq!(field(&run.stdout, set), "00000000a80425fb", "{set}");
+        assert_eq!(field(&run.stdout, set), DEFAULT_CAPABILITIES, "{set}");
     }
     for set in ["CapInh:", "CapAmb:"] {
         assert_eq!(field(&run.stdout, set), "0000000000000000", "{set}");
     }
     assert_eq!(field(&run.stdout, "NoNewPrivs:"), "0");
-    assert_eq!(field(&run.stdout, "Seccomp:"), "2");
+    assert_eq!(field(&run.stdout, "Seccomp:"), "2", "filter mode");
 
     let changed = RuntimeSpec {
-        capabilities: CapabilityChanges { add: names(&["NET_ADMIN"]), drop: names(&["ALL"]) },
+        capabilities: CapabilityChanges { add: strings(&["NET_ADMIN"]), drop: strings(&["ALL"]) },
         no_new_privileges: true,
         seccomp: Seccomp::Unconfined,
         ..host.sh(status)
     };
     let run = host.run(&changed).await;
-    assert_eq!(field(&run.stdout, "CapEff:"), "0000000000001000");
+    assert_eq!(field(&run.stdout, "CapEff:"), "0000000000001000", "only CAP_NET_ADMIN");
     assert_eq!(field(&run.stdout, "CapBnd:"), "0000000000001000");
     assert_eq!(field(&run.stdout, "NoNewPrivs:"), "1");
     assert_eq!(field(&run.stdout, "Seccomp:"), "0");
@@ -69,29 +72,29 @@ async fn capabilities_seccomp_and_privileges_match_the_spec() {
     let run = host.run(&user).await;
     assert_eq!(field(&run.stdout, "CapPrm:"), "0000000000000000");
     assert_eq!(field(&run.stdout, "CapEff:"), "0000000000000000");
-    assert_eq!(field(&run.stdout, "CapBnd:"), "00000000a80425fb");
+    assert_eq!(field(&run.stdout, "CapBnd:"), DEFAULT_CAPABILITIES);
 }
 
 #[cfg(target_arch = "x86_64")]
 #[tokio::test]
 async fn old_32_bit_programs_have_network() {
     let Some(host) = Host::new() else { return };
-    let run = host.run(&host.sh(&crate::harness::socketcall(2))).await;
+    let run = host.run(&host.sh(&crate::harness::socketcall(libc::AF_INET))).await;
     assert_eq!(run.status.code, 0, "{run:?}");
 }
 
 #[tokio::test]
 async fn seccomp_profile_follows_capabilities() {
     let Some(host) = Host::new() else { return };
-    // Mounting needs CAP_SYS_ADMIN, which is missing. chroot needs CAP_SYS_CHROOT, which is a
-    // default capability.
+    // Mounting and setting the host name need CAP_SYS_ADMIN, which is missing. `mknod` needs
+    // CAP_MKNOD, which is a default capability.
     let script = "mount -t tmpfs none /bin && echo mounted; mknod /n c 1 3 && echo made; \
                   sethostname 2>/dev/null; hostname other && echo renamed; cat /proc/self/uid_map";
     let run = host.run(&host.sh(script)).await;
     assert!(!run.stdout.contains("mounted") && !run.stdout.contains("renamed"), "{run:?}");
     assert!(run.stdout.contains("made"), "{run:?}");
     let admin = RuntimeSpec {
-        capabilities: CapabilityChanges { add: names(&["SYS_ADMIN"]), drop: Vec::new() },
+        capabilities: CapabilityChanges { add: strings(&["SYS_ADMIN"]), drop: Vec::new() },
         without_apparmor: true,
         ..host.sh("mkdir /x && mount -t tmpfs none /x && echo mounted; hostname other && hostname")
     };
@@ -102,10 +105,10 @@ async fn seccomp_profile_follows_capabilities() {
 #[tokio::test]
 async fn devices_outside_the_list_cannot_be_opened() {
     let Some(host) = Host::new() else { return };
-    // The memory device. A container can create its node but not open it, even with all
-    // capabilities.
+    // Character device 1:1 is `/dev/mem`. A container can create its node but not open it, even
+    // with all capabilities.
     let spec = RuntimeSpec {
-        capabilities: CapabilityChanges { add: names(&["ALL"]), drop: Vec::new() },
+        capabilities: CapabilityChanges { add: strings(&["ALL"]), drop: Vec::new() },
         ..host.sh("mknod /mem c 1 1 && echo made; head -c 1 /mem && echo read; \
                    head -c 1 /dev/zero >/dev/null && echo zero")
     };
@@ -134,7 +137,7 @@ async fn ulimits_are_set_and_unknown_ones_rejected() {
 async fn environment_directory_and_hostname_are_set() {
     let Some(host) = Host::new() else { return };
     let spec = RuntimeSpec {
-        env: names(&["A=1", "A=2", "B=x y"]),
+        env: strings(&["A=1", "A=2", "B=x y"]),
         cwd: "/made/for/it".into(),
         hostname: "box".into(),
         ..host.sh("env | sort; pwd; hostname; cat /etc/hostname; grep box /etc/hosts")

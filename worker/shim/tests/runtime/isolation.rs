@@ -9,7 +9,7 @@ use runtime::spec::{
 };
 use test_machine::with_timeout;
 
-use crate::harness::{Host, is_inside};
+use crate::harness::{Host, rerun_with_mounts};
 
 fn bind(source: &Path, target: &str) -> RuntimeMount {
     let source = MountSource::Bind {
@@ -53,7 +53,7 @@ async fn container_has_its_own_namespaces() {
 #[tokio::test]
 async fn signal_handlers_and_mask_are_reset() {
     let Some(host) = Host::new() else { return };
-    // Shells ignore some signals themselves.
+    // `grep` runs without a shell, because shells ignore some signals themselves.
     let run = host.run(&host.command(&["grep", "^Sig[BIC]", "/proc/self/status"])).await;
     let zeros = "0000000000000000";
     let expected = format!("SigBlk:\t{zeros}\nSigIgn:\t{zeros}\nSigCgt:\t{zeros}\n");
@@ -184,8 +184,7 @@ async fn readonly_bind_includes_submounts() {
             Ok(run) if recursive => assert!(run.stderr.contains(expected), "{run:?}"),
             // Without nested mounts, the layer's read-only directory is visible.
             Ok(run) => assert!(run.stderr.contains("Read-only"), "{run:?}"),
-            // Old kernels can only clone mounts of the current namespace, and the error must say
-            // so.
+            // Old kernels can only clone mounts of the current namespace, so the mount step fails.
             Err(error) => {
                 assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Mount), "{error}");
             }
@@ -205,14 +204,14 @@ async fn kernel_paths_are_masked_or_readonly() {
     let refused = run.stdout.matches("Read-only file system").count();
     assert!(refused >= 1, "{run:?}");
     assert_eq!(run.stdout.trim().lines().count(), refused, "unexpected entries: {run:?}");
-    // A part of each processor's directory. Emulated processors have no `thermal_throttle`.
+    // A wildcard masks a part of each CPU's directory. Emulated CPUs have no `thermal_throttle`.
     let spec = RuntimeSpec {
         masked_paths: vec!["/sys/devices/system/cpu/*/topology".into()],
         ..host.sh("find /sys/devices/system/cpu/cpu0/topology")
     };
     let run = host.run(&spec).await;
     assert_eq!(run.stdout, "/sys/devices/system/cpu/cpu0/topology\n", "{run:?}");
-    // The same applies with all capabilities.
+    // `/proc/sys` stays read-only even with all capabilities.
     let spec = RuntimeSpec {
         capabilities: runtime::spec::CapabilityChanges {
             add: vec!["ALL".into()],
@@ -255,8 +254,8 @@ async fn hosts_and_resolv_conf_match_the_spec() {
     let run = host.run(&spec).await;
     let expected = "127.0.0.1\tme\n10.1.2.3\tdb\nnameserver 127.0.0.11\noptions ndots:0\nok\n";
     assert_eq!(run.stdout, expected);
-    let machine = RuntimeSpec { network: Namespace::Host, ..host.sh("cat /etc/hosts; hostname") };
-    let run = host.run(&machine).await;
+    let on_host = RuntimeSpec { network: Namespace::Host, ..host.sh("cat /etc/hosts; hostname") };
+    let run = host.run(&on_host).await;
     let hosts = std::fs::read_to_string("/etc/hosts").unwrap();
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
     assert_eq!(run.stdout.trim_end(), format!("{hosts}{name}").trim_end());
@@ -265,8 +264,8 @@ async fn hosts_and_resolv_conf_match_the_spec() {
 #[tokio::test]
 async fn container_inherits_no_host_resources() {
     let name = "isolation::container_inherits_no_host_resources";
-    // All mounts of systemd are shared.
-    if !is_inside(name, "mount --make-rshared /") {
+    // As on a host with systemd, all mounts have shared propagation. The container's must not.
+    if !rerun_with_mounts(name, "mount --make-rshared /") {
         return;
     }
     let Some(host) = Host::new() else { return };

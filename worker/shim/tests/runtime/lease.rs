@@ -10,20 +10,20 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// Blocks other processes until it is dropped, or for the time in `/proc/sys/fs/lease-break-time`.
 pub(crate) struct Lease {
     _file: File,
-    /// The kernel requests the lease back with a signal that would terminate this process.
-    _requests: Signal,
+    /// Catches the SIGIO that announces a lease break and would otherwise terminate this process.
+    _break_signal: Signal,
 }
 
 impl Lease {
     /// Takes a lease on a file that is not open. Fails on file systems without leases.
     pub(crate) fn take(path: &Path) -> std::io::Result<Self> {
-        let requests = signal(SignalKind::io())?;
+        let break_signal = signal(SignalKind::io())?;
         let file = File::open(path)?;
-        // SAFETY: takes plain numbers.
+        // SAFETY: `F_SETLEASE` takes no pointers, and `file` keeps the descriptor open.
         let result = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETLEASE, libc::F_WRLCK) };
         if result == -1 {
             return Err(std::io::Error::last_os_error());
         }
-        Ok(Self { _file: file, _requests: requests })
+        Ok(Self { _file: file, _break_signal: break_signal })
     }
 }

@@ -18,11 +18,11 @@ async fn memory_limit_is_reported_as_out_of_memory() {
     };
     // The input has no line break, so the program must keep it in memory.
     let script = "dd if=/dev/zero bs=1M count=64 2>/dev/null | tr '\\0' x | grep -c y";
-    let eater = RuntimeSpec {
+    let exceeds = RuntimeSpec {
         resources: resources.clone(),
         ..host.sh(&format!("exec sh -c \"{script}\"; exit $?"))
     };
-    let run = host.run(&eater).await;
+    let run = host.run(&exceeds).await;
     assert!(run.status.oom_killed, "{run:?}");
     let fits = RuntimeSpec { resources, ..host.sh("echo fine") };
     let run = host.run(&fits).await;
@@ -75,6 +75,7 @@ async fn container_reads_its_own_limits() {
     } else {
         let script = "cd /sys/fs/cgroup; cat cpu.max cpu.weight memory.max pids.max; \
                       echo 1 > pids.max";
+        // 512 CPU shares correspond to a version 2 weight of 59.
         (script, "50000 100000\n59")
     };
     let run = host.run(&RuntimeSpec { resources, ..host.sh(script) }).await;
@@ -114,13 +115,15 @@ async fn container_without_limits_has_defaults() {
     // Without permission to raise limits, the container has those of this process.
     let can_raise = rustix::thread::capabilities(None)
         .is_ok_and(|sets| sets.effective.contains(CapabilitySet::SYS_RESOURCE));
-    let hard = |resource, wanted: Option<u64>| match rustix::process::getrlimit(resource).maximum {
-        Some(limit) if !can_raise => Some(limit),
-        _ => wanted,
-    };
-    let files = hard(Resource::Nofile, Some(1 << 20)).unwrap_or(1 << 20);
+    let hard_limit =
+        |resource, wanted: Option<u64>| match rustix::process::getrlimit(resource).maximum {
+            Some(limit) if !can_raise => Some(limit),
+            _ => wanted,
+        };
+    let files = hard_limit(Resource::Nofile, Some(1 << 20)).unwrap_or(1 << 20);
     let processes =
-        hard(Resource::Nproc, None).map_or("unlimited".to_owned(), |limit| limit.to_string());
+        hard_limit(Resource::Nproc, None).map_or("unlimited".to_owned(), |limit| limit.to_string());
+    // The soft and the hard limit of open files, the limit of processes, and `/dev/shm` in KiB.
     let expected = format!("{}\n{files}\n{processes}\n65536\n", files.min(65536));
     assert_eq!(run.stdout, expected, "{run:?}");
     let script = "cat /sys/fs/cgroup/pids/pids.max || cat /sys/fs/cgroup/pids.max";
@@ -154,8 +157,8 @@ async fn containers_leave_resources_for_the_host() {
     with_timeout(container.remove()).await.unwrap();
 }
 
-/// Java before 25 ignores all limits if one of these hierarchies is missing. With version 2 it
-/// needs the mount only.
+/// With cgroup version 1, Java before 25 ignores all limits unless the container has each hierarchy
+/// that the script lists. With version 2, it only needs the mount on `/sys/fs/cgroup`.
 #[tokio::test]
 async fn java_detects_container_limits() {
     let Some(host) = Host::new() else { return };
@@ -168,6 +171,6 @@ async fn java_detects_container_limits() {
                   grep -q \" /sys/fs/cgroup/[a-z,]*$name[a-z,]* .* - cgroup \" /proc/self/mountinfo || echo no $name; \
                   done; cat /sys/fs/cgroup/cpuset/cpuset.cpus";
     let run = host.run(&host.sh(script)).await;
-    let all = std::fs::read_to_string("/sys/fs/cgroup/cpuset/cpuset.cpus").unwrap();
-    assert_eq!(run.stdout, all, "{run:?}");
+    let host_cpus = std::fs::read_to_string("/sys/fs/cgroup/cpuset/cpuset.cpus").unwrap();
+    assert_eq!(run.stdout, host_cpus, "{run:?}");
 }

@@ -1,5 +1,4 @@
-//! Several runs, shared namespaces, pauses and new limits: only containers without a service use
-//! them.
+//! Features of local containers: restarts, shared namespaces, pauses, quotas and changed limits.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -30,6 +29,7 @@ async fn container_runs_again_with_its_files_and_logs() {
     };
     let made = host.runtime.make_files("c", &spec).unwrap();
     assert_eq!(made.exit_status().unwrap().unwrap().code, 0);
+    // Only the first run can remove `/etc/passwd`, because later runs keep its changes.
     for (run, code) in [(1, 7), (2, 9), (3, 9)] {
         let container = rerun(&host, "c", &spec).await;
         let status = with_timeout(container.wait()).await.unwrap();
@@ -69,7 +69,7 @@ async fn containers_share_namespaces() {
     let second = RuntimeSpec {
         pid: namespace(&first, "pid"),
         ipc: namespace(&first, "ipc"),
-        // Both end with their own container.
+        // Both `sleep 2000` must end with this container, although the PID namespace remains.
         ..host
             .sh("cat /dev/shm/file; ps | grep -c '[s]leep 1000'; sleep 2000 & sleep 2000 & exit 3")
     };
@@ -103,16 +103,16 @@ async fn container_shares_namespaces_of_the_host() {
 async fn container_pauses_and_gets_new_limits() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.sh("while :; do echo x; sleep 0.01; done")).await;
-    let lines = || read_log(&container.log_dir(), Stream::Stdout).len();
-    until("output", async || lines() > 0).await;
+    let logged_bytes = || read_log(&container.log_dir(), Stream::Stdout).len();
+    until("output", async || logged_bytes() > 0).await;
     with_timeout(container.set_paused(true)).await.unwrap();
     // The shim may still write what it has received.
     tokio::time::sleep(Duration::from_millis(200)).await;
-    let before = lines();
+    let before = logged_bytes();
     tokio::time::sleep(Duration::from_millis(200)).await;
-    assert_eq!(lines(), before);
+    assert_eq!(logged_bytes(), before);
     with_timeout(container.set_paused(false)).await.unwrap();
-    until("more output", async || lines() > before).await;
+    until("more output", async || logged_bytes() > before).await;
 
     let limits =
         Resources { memory_bytes: Some(64 << 20), pids_max: Some(77), ..Resources::default() };
@@ -153,26 +153,28 @@ async fn privileged_container_can_mount_and_write_to_sys() {
 }
 
 /// A small ext4 file system with project quotas.
-struct QuotaDisk(tempfile::TempDir);
+struct QuotaDisk {
+    dir: tempfile::TempDir,
+}
 
 impl QuotaDisk {
     /// Returns `None` if this machine does not support it.
     fn mount() -> Option<Self> {
-        let disk = Self(tempfile::tempdir().unwrap());
-        let image = disk.0.path().join("image");
+        let disk = Self { dir: tempfile::tempdir().unwrap() };
+        let image = disk.dir.path().join("image");
         let root = disk.root();
         std::fs::create_dir(&root).unwrap();
         std::fs::File::create(&image).unwrap().set_len(64 << 20).unwrap();
-        let is_done =
+        let succeeds =
             |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
         let options = ["-q", "-O", "quota,project"];
-        let is_mounted = is_done(Command::new("mkfs.ext4").args(options).arg(&image))
-            && is_done(Command::new("mount").args(["-o", "loop,prjquota"]).args([&image, &root]));
+        let is_mounted = succeeds(Command::new("mkfs.ext4").args(options).arg(&image))
+            && succeeds(Command::new("mount").args(["-o", "loop,prjquota"]).args([&image, &root]));
         is_mounted.then_some(disk)
     }
 
     fn root(&self) -> PathBuf {
-        self.0.path().join("root")
+        self.dir.path().join("root")
     }
 }
 
@@ -203,7 +205,7 @@ async fn size_of_written_files_is_limited() {
             assert_eq!(run.status.code, 3, "{run:?}");
             assert!(run.stderr.contains("quota exceeded"), "{run:?}");
         }
-        // Before Linux 5.14.
+        // Kernels before Linux 5.14 cannot set the quota.
         Err(error) => assert!(error.to_string().contains("not implemented"), "{error}"),
     }
     let unlimited = RuntimeSpec { storage_bytes: None, ..limited(&host) };
@@ -220,8 +222,8 @@ async fn container_has_the_requested_parent_cgroup() {
     let cgroups = std::fs::read_to_string(path).unwrap();
     assert!(cgroups.contains(&format!("/{parent}/c\n")), "{cgroups}");
     // The next daemon finds it too.
-    let next = Runtime::new(host.options.clone()).unwrap();
-    for runtime in [&host.runtime, &next] {
+    let next_daemon = Runtime::new(host.options.clone()).unwrap();
+    for runtime in [&host.runtime, &next_daemon] {
         assert!(runtime.usage().unwrap()["c"].processes > 0);
         let found = runtime.attach("c").await.unwrap().unwrap();
         assert_eq!(found.processes().unwrap(), [container.pid()]);
@@ -238,7 +240,7 @@ async fn container_has_the_requested_parent_cgroup() {
     }
 }
 
-/// It can end before the request to continue it has returned.
+/// A container that was killed while paused can exit before the request to unpause it returns.
 #[tokio::test]
 async fn paused_container_continues_to_its_end() {
     let Some(host) = Host::new() else { return };
@@ -246,8 +248,8 @@ async fn paused_container_continues_to_its_end() {
         let container = host.start("c", &host.sh("sleep 1000")).await;
         with_timeout(container.set_paused(true)).await.unwrap();
         with_timeout(container.signal(libc::SIGKILL)).await.unwrap();
-        let continued = with_timeout(container.set_paused(false)).await;
-        assert!(matches!(continued, Ok(()) | Err(runtime::Error::Ended(_))), "{continued:?}");
+        let unpaused = with_timeout(container.set_paused(false)).await;
+        assert!(matches!(unpaused, Ok(()) | Err(runtime::Error::Ended(_))), "{unpaused:?}");
         with_timeout(container.remove()).await.unwrap();
     }
 }

@@ -34,7 +34,7 @@ fn field<'m>(message: &'m str, name: &str) -> Option<&'m str> {
 }
 
 /// Number of lines that a notice in the files reports as dropped.
-fn dropped(log_dir: &Path) -> usize {
+fn dropped_lines(log_dir: &Path) -> usize {
     let notices = read_log(log_dir, Stream::Notice);
     let numbers = notices.lines().map(|notice| {
         let (number, _) = notice.split_once(" lines were dropped").expect(notice);
@@ -75,7 +75,7 @@ async fn journald_receives_fields_and_large_messages() {
             let mut files = Vec::<OwnedFd>::new();
             let count = fd_socket::receive(&socket, &mut bytes, &mut files).unwrap();
             let mut message = String::from_utf8(bytes[..count].to_vec()).unwrap();
-            // A datagram has a limited size. The rest of the protocol is the same.
+            // A message that is too large for a datagram arrives as a sealed memfd instead.
             assert_eq!(files.len(), usize::from(size > 100_000));
             for file in files {
                 let mut file = File::from(file);
@@ -90,6 +90,7 @@ async fn journald_receives_fields_and_large_messages() {
             seen.push((text, field(&message, "PRIORITY").unwrap().to_owned()));
         }
         seen.sort();
+        // The syslog priorities: 6 is info, 3 is error.
         let expected = [("hello", "6"), ("oops", "3")];
         assert_eq!(seen, expected.map(|(text, priority)| (text.into(), priority.into())));
     }
@@ -99,8 +100,8 @@ async fn journald_receives_fields_and_large_messages() {
 async fn slow_server_delays_the_container_but_not_the_shim() {
     const LINES: usize = 1500;
     let Some(host) = Host::new() else { return };
-    // Together, the lines are longer than the pipe, which grows to 1 MiB. Few long ones, because
-    // the test also runs on emulated machines.
+    // The output must exceed the pipe, which grows to 1 MiB. It consists of few long lines, because
+    // many short ones are too slow on emulated machines.
     let padding = "x".repeat(1000);
     let path = host.dir.path().join("journal");
     let socket = UnixDatagram::bind(&path).unwrap();
@@ -112,7 +113,7 @@ async fn slow_server_delays_the_container_but_not_the_shim() {
     // The first message has arrived, so the server counts as reachable.
     socket.recv(&mut [0; 2000]).unwrap();
     let done = host.options.state_dir.join("c/upper/done");
-    // Few, because a server that accepts nothing for 10 s counts as not reachable.
+    // Only a few requests, because a server that accepts nothing for 10 s counts as unreachable.
     for _ in 0..10 {
         with_timeout(container.phase()).await.unwrap();
         assert!(!done.exists(), "the container does not wait");
@@ -128,7 +129,7 @@ async fn slow_server_delays_the_container_but_not_the_shim() {
     });
     with_timeout(reader).await.unwrap();
     assert_eq!(with_timeout(container.wait()).await.unwrap().code, 0);
-    assert_eq!(dropped(&container.log_dir()), 0);
+    assert_eq!(dropped_lines(&container.log_dir()), 0);
 }
 
 #[tokio::test]
@@ -148,7 +149,7 @@ async fn non_blocking_mode_drops_and_counts_lines() {
         received += 1;
     }
     assert!(received > 0);
-    assert_eq!(received + dropped(&container.log_dir()), LINES);
+    assert_eq!(received + dropped_lines(&container.log_dir()), LINES);
 }
 
 #[tokio::test]
@@ -171,7 +172,7 @@ async fn non_blocking_files_do_not_wait_for_the_disk() {
         writer != 0
     })
     .await;
-    // As good as a disk that does not respond.
+    // Stopping the writer imitates a disk that does not respond.
     let signal = |signal| {
         let pid = rustix::process::Pid::from_raw(writer).unwrap();
         rustix::process::kill_process(pid, signal).unwrap();
@@ -183,7 +184,7 @@ async fn non_blocking_files_do_not_wait_for_the_disk() {
     with_timeout(container.kill()).await.unwrap();
     with_timeout(container.wait()).await.unwrap();
     let written = read_log(&container.log_dir(), Stream::Stdout).lines().count();
-    let dropped = dropped(&container.log_dir());
+    let dropped = dropped_lines(&container.log_dir());
     assert!(written > 0 && dropped > 0, "{written} written, {dropped} dropped");
     assert_eq!(written + dropped, LINES);
 }
@@ -208,6 +209,7 @@ async fn syslog_continues_after_a_restart_of_the_server() {
     let read = tokio::task::spawn_blocking(move || {
         let mut listener = Some(listener);
         let mut numbers = Vec::new();
+        // The server closes after five lines, and then starts again on the same address.
         for _ in 0..2 {
             let server = listener.take().unwrap_or_else(|| TcpListener::bind(address).unwrap());
             let (stream, _) = server.accept().unwrap();
@@ -215,6 +217,7 @@ async fn syslog_continues_after_a_restart_of_the_server() {
                 // Messages on a stream end with a line break.
                 let line = line.unwrap();
                 let (head, number) = line.rsplit_once(' ').unwrap();
+                // 134 is facility 16 * 8 + severity 6 (info). Version 1 and the year follow.
                 assert!(head.starts_with("<134>1 20"), "{line}");
                 assert!(head.ends_with(&format!("Z m1 web {pid} - -")), "{line}");
                 numbers.push(number.parse::<u32>().unwrap());

@@ -8,11 +8,12 @@ use runtime::spec::{MountSource, Propagation, RuntimeMount, RuntimeSpec};
 use rustix::fs::{Mode, OFlags, openat};
 use rustix::io::Errno;
 
-use crate::harness::{Host, is_inside};
+use crate::harness::{Host, rerun_with_mounts};
 
-/// Applies to this thread, and to the threads and processes that it starts.
+/// Makes `mount_setattr` fail with `ENOSYS` in this thread, and in all that the thread starts.
 fn remove_mount_setattr() {
     let instruction = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+    // Loads the number of the system call, and skips the error (`jf` = 1) for any other call.
     let mut filter = [
         instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
         instruction(libc::BPF_JMP | libc::BPF_JEQ, 1, libc::SYS_mount_setattr as u32),
@@ -34,6 +35,7 @@ fn mounts_are_protected_without_mount_setattr() {
     let secrets = host.runtime.content_mount(&[file]).unwrap();
     let opened = openat(secrets, "a", OFlags::WRONLY, Mode::empty());
     assert_eq!(opened.err(), Some(Errno::ROFS));
+    // The tests of read-only mounts run again in a child process, which inherits the filter.
     let tests = [
         "isolation::readonly",
         "isolation::tmpfs_and_bind_mounts",
@@ -50,11 +52,12 @@ fn mounts_are_protected_without_mount_setattr() {
 #[tokio::test]
 async fn read_only_bind_keeps_restrictions_and_ignores_covered_mounts() {
     let test = "old_kernel::read_only_bind_keeps_restrictions_and_ignores_covered_mounts";
+    // The tmpfs `visible` covers two others. Its path has a space, which the mount table escapes.
     let setup = "mount -t tmpfs a /mnt && mkdir '/mnt/a b' && mount -t tmpfs covered '/mnt/a b' \
         && mkdir '/mnt/a b/c' && mount -t tmpfs covered '/mnt/a b/c' \
         && mount -t tmpfs -o noexec,nosuid visible '/mnt/a b' && touch /mnt/file \
         && mount --bind /mnt/file /mnt/file";
-    if !is_inside(test, setup) {
+    if !rerun_with_mounts(test, setup) {
         return;
     }
     let Some(host) = Host::new() else { return };

@@ -10,7 +10,7 @@ use runtime::spec::{
 use runtime::{RuntimeSpec, Step};
 use test_machine::{skip, until};
 
-use crate::harness::{Host, has_cgroup_v1, is_inside};
+use crate::harness::{Host, has_cgroup_v1, rerun_with_mounts};
 
 #[tokio::test]
 async fn program_runs_in_its_own_terminal() {
@@ -42,14 +42,14 @@ async fn program_runs_in_its_own_terminal() {
 #[tokio::test]
 async fn standard_input_is_empty_or_stays_open() {
     let Some(host) = Host::new() else { return };
-    // `timeout` ends a program that waits for input.
+    // `cat` exits with 0 at the end of its input. If it waits, SIGTERM from `timeout` gives 143.
     let script = "/bin/busybox timeout 1 cat; echo $?";
     assert_eq!(host.run(&host.sh(script)).await.stdout, "0\n");
     let open = RuntimeSpec { open_stdin: true, ..host.sh(script) };
     assert_eq!(host.run(&open).await.stdout, "143\n");
 }
 
-/// A block device without content, under another name.
+/// The loop device 7:0 as `/dev/disks/a`, and a rule that grants `access` to all loop devices.
 fn disk(access: &'static str) -> (DeviceNode, DeviceRule) {
     let node = DeviceNode {
         path: "/dev/disks/a".into(),
@@ -123,7 +123,7 @@ async fn processors_swap_and_block_devices_are_limited() {
         ..host.sh("cd /sys/fs/cgroup; grep -H . blkio/blkio.*weight io.*weight")
     };
     let run = host.run(&weighted).await;
-    // The scale of `io.weight` is ten times as wide.
+    // `io.weight` ranges from 1 to 10000 instead of 10 to 1000, so weight 500 becomes 4950.
     let is_set = |line: &str| match line.strip_prefix("io.weight:") {
         Some(value) => value == "default 4950",
         None => line.ends_with("weight:500") || line.ends_with("weight:default 500"),
@@ -137,6 +137,7 @@ async fn processors_swap_and_block_devices_are_limited() {
 #[tokio::test]
 async fn seccomp_profile_of_a_user_applies() {
     let Some(host) = Host::new() else { return };
+    // Error number 28 is ENOSPC.
     let profile = r#"{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [
         {"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO", "errnoRet": 28}]}"#;
     let spec = RuntimeSpec {
@@ -198,46 +199,46 @@ fn open_files() -> usize {
     std::fs::read_dir("/proc/self/fd").unwrap().count()
 }
 
-/// The class of CVE-2024-21626 starts with a descriptor that some path does not close.
+/// Escapes like CVE-2024-21626 need a leaked descriptor, so even failed starts must close theirs.
 #[test]
 fn no_path_leaks_descriptors() {
     // In a process of its own, because other tests open files.
-    if !is_inside("options::no_path_leaks_descriptors", "true") {
+    if !rerun_with_mounts("options::no_path_leaks_descriptors", "true") {
         return;
     }
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();
     executor.unwrap().block_on(async {
         let Some(host) = Host::new() else { return };
-        let list = "ls /proc/self/fd | grep -v -x -e 0 -e 1 -e 2 -e 3; true";
+        let list_extra_descriptors = "ls /proc/self/fd | grep -v -x -e 0 -e 1 -e 2 -e 3; true";
         let (node, rule) = disk("r");
         let bad_mount = RuntimeMount {
             target: "/proc/x".into(),
             source: MountSource::Tmpfs { size_bytes: None, mode: None },
             readonly: false,
         };
-        let with = |change: &dyn Fn(&mut RuntimeSpec)| {
-            let mut spec = host.sh(list);
+        let spec_with = |change: &dyn Fn(&mut RuntimeSpec)| {
+            let mut spec = host.sh(list_extra_descriptors);
             change(&mut spec);
             spec
         };
         let specs = [
-            with(&|_| ()),
-            with(&|spec| spec.tty = true),
-            with(&|spec| spec.open_stdin = true),
-            with(&|spec| spec.init = true),
-            with(&|spec| spec.devices = vec![node.clone()]),
-            with(&|spec| spec.resources.devices = vec![rule.clone()]),
-            with(&|spec| spec.args = vec!["/nonexistent".into()]),
-            with(&|spec| spec.user = "nobody".into()),
-            with(&|spec| spec.mounts = vec![bad_mount.clone()]),
-            with(&|spec| spec.layers = vec!["/nonexistent".into()]),
-            with(&|spec| spec.resources.memory_bytes = Some(1)),
-            with(&|spec| spec.cwd = "/proc/self/fd/3".into()),
-            with(&|spec| {
+            spec_with(&|_| ()),
+            spec_with(&|spec| spec.tty = true),
+            spec_with(&|spec| spec.open_stdin = true),
+            spec_with(&|spec| spec.init = true),
+            spec_with(&|spec| spec.devices = vec![node.clone()]),
+            spec_with(&|spec| spec.resources.devices = vec![rule.clone()]),
+            spec_with(&|spec| spec.args = vec!["/nonexistent".into()]),
+            spec_with(&|spec| spec.user = "nobody".into()),
+            spec_with(&|spec| spec.mounts = vec![bad_mount.clone()]),
+            spec_with(&|spec| spec.layers = vec!["/nonexistent".into()]),
+            spec_with(&|spec| spec.resources.memory_bytes = Some(1)),
+            spec_with(&|spec| spec.cwd = "/proc/self/fd/3".into()),
+            spec_with(&|spec| {
                 spec.sysctls.insert("kernel.core_pattern".into(), "x".into());
             }),
         ];
-        // The first container initializes what stays open.
+        // The runtime keeps some descriptors from its first container, so counting starts after it.
         let _ = host.try_run(&specs[0]).await;
         until("the removal of its files", async || {
             let mut threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();

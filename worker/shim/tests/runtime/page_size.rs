@@ -1,4 +1,4 @@
-//! Machines with pages of 16 or 64 KiB.
+//! The tmpfs for secrets must also be large enough on machines with memory pages of 16 or 64 KiB.
 
 use runtime::ContentFile;
 
@@ -18,8 +18,8 @@ fn secrets_fit_with_large_pages() {
         };
         let files: Vec<_> = (0..count).map(file).collect();
         let mount = host.runtime.content_mount(&files).unwrap();
-        let found = rustix::fs::fstatvfs(mount).unwrap();
-        let size = usize::try_from(found.f_blocks * found.f_frsize).unwrap();
+        let statistics = rustix::fs::fstatvfs(mount).unwrap();
+        let size = usize::try_from(statistics.f_blocks * statistics.f_frsize).unwrap();
         for page in [16 << 10, 64 << 10] {
             // A tmpfs counts whole pages. The ramfs of older kernels has no size.
             let needed = count * bytes.next_multiple_of(page);

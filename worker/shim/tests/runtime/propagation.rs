@@ -8,10 +8,9 @@ use runtime::spec::{CapabilityChanges, MountSource, Propagation, RuntimeMount};
 use runtime::{Container, RuntimeSpec, Step};
 use test_machine::{TIMEOUT, with_timeout};
 
-use crate::harness::{Host, is_inside};
+use crate::harness::{Host, rerun_with_mounts};
 
-/// Mounts a tmpfs of this process's mount namespace.
-fn mount(path: &str) {
+fn mount_tmpfs(path: &str) {
     std::fs::create_dir_all(path).unwrap();
     let mounted = Command::new("mount").args(["-t", "tmpfs", "none", path]).status();
     assert!(mounted.unwrap().success(), "{path}");
@@ -22,6 +21,7 @@ fn is_mounted(path: &str) -> bool {
     mounts.lines().any(|line| line.split(' ').nth(4) == Some(path))
 }
 
+/// A container that has a bind mount of `path` on `/data`, and may mount file systems itself.
 fn spec(host: &Host, path: &str, propagation: Propagation) -> RuntimeSpec {
     RuntimeSpec {
         mounts: vec![RuntimeMount {
@@ -49,7 +49,7 @@ async fn exec(container: &Container, script: &str) -> String {
 #[tokio::test]
 async fn bind_mounts_propagate_as_requested() {
     let name = "propagation::bind_mounts_propagate_as_requested";
-    if !is_inside(name, "mount -t tmpfs none /mnt && mount --make-shared /mnt") {
+    if !rerun_with_mounts(name, "mount -t tmpfs none /mnt && mount --make-shared /mnt") {
         return;
     }
     let Some(host) = Host::new() else { return };
@@ -61,7 +61,7 @@ async fn bind_mounts_propagate_as_requested() {
         let container = host.start("c", &spec(&host, "/mnt", propagation)).await;
         let outer = format!("/mnt/outer{index}");
         let inner = format!("inner{index}");
-        mount(&outer);
+        mount_tmpfs(&outer);
         let script = format!("grep -c /data/outer{index} /proc/self/mountinfo");
         let found = exec(&container, &script);
         assert_eq!(found.await.trim() == "1", appears_inside, "{propagation:?}");
@@ -70,7 +70,7 @@ async fn bind_mounts_propagate_as_requested() {
         assert_eq!(is_mounted(&format!("/mnt/{inner}")), appears_outside, "{propagation:?}");
         with_timeout(container.remove()).await.unwrap();
     }
-    // Without a shared source, nothing would propagate.
+    // Shared propagation has no effect if the source is on a private mount, so it is refused.
     let private = host.dir.path().to_str().unwrap();
     let error = host.try_run(&spec(&host, private, Propagation::Shared)).await.unwrap_err();
     assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Mount));
@@ -80,11 +80,11 @@ async fn bind_mounts_propagate_as_requested() {
 #[tokio::test]
 async fn mounts_below_a_read_only_bind_mount_can_be_writable() {
     let name = "propagation::mounts_below_a_read_only_bind_mount_can_be_writable";
-    if !is_inside(name, "mount -t tmpfs none /mnt") {
+    if !rerun_with_mounts(name, "mount -t tmpfs none /mnt") {
         return;
     }
     let Some(host) = Host::new() else { return };
-    mount("/mnt/below");
+    mount_tmpfs("/mnt/below");
     assert!(Path::new("/mnt/below").exists());
     for (recursive, writable_below, expected) in
         [(true, false, ""), (true, true, "below\n"), (false, false, "")]

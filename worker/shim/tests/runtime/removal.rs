@@ -7,9 +7,9 @@ use runtime::Runtime;
 use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat};
 use test_machine::{skip, until, with_timeout};
 
-use crate::harness::{Host, is_inside};
+use crate::harness::{Host, rerun_with_mounts};
 
-/// Creates nested directories. The path to the last one exceeds all limits.
+/// Creates nested directories through descriptors, because their path can exceed `PATH_MAX`.
 fn nest(top: &Path, levels: usize) {
     let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
     let mut dir = openat(CWD, top, flags, Mode::empty()).unwrap();
@@ -19,7 +19,7 @@ fn nest(top: &Path, levels: usize) {
     }
 }
 
-/// `std::fs::remove_dir_all` needs a file descriptor and stack space per level.
+/// `std::fs::remove_dir_all` would fail here: it needs a file descriptor and stack space per level.
 #[tokio::test]
 async fn deep_tree_is_removed_with_its_container() {
     let Some(host) = Host::in_memory() else {
@@ -53,7 +53,7 @@ async fn deep_cgroups_are_removed_with_their_container() {
 /// daemon.
 #[tokio::test]
 async fn container_that_cannot_be_removed_is_moved_to_trash() {
-    if !is_inside("removal::container_that_cannot_be_removed_is_moved_to_trash", "true") {
+    if !rerun_with_mounts("removal::container_that_cannot_be_removed_is_moved_to_trash", "true") {
         return;
     }
     let Some(host) = Host::new() else { return };
@@ -61,21 +61,22 @@ async fn container_that_cannot_be_removed_is_moved_to_trash() {
     with_timeout(container.wait()).await.unwrap();
     let state_dir = host.options.state_dir.clone();
     let busy = state_dir.join("stuck/upper/busy");
-    let mount = |args: &[&str], at: &Path| {
-        let status = Command::new(args[0]).args(&args[1..]).arg(at).status();
+    let run_on_path = |args: &[&str], path: &Path| {
+        let status = Command::new(args[0]).args(&args[1..]).arg(path).status();
         assert!(status.unwrap().success());
     };
-    mount(&["mount", "-t", "tmpfs", "tmpfs"], &busy);
+    run_on_path(&["mount", "-t", "tmpfs", "tmpfs"], &busy);
     with_timeout(container.remove()).await.unwrap();
     assert_eq!(host.runtime.list().unwrap(), Vec::<String>::new());
     let trash = state_dir.join(".trash");
     let entries = || trash.read_dir().unwrap().map(|entry| entry.unwrap().path());
-    let aside: Vec<_> = entries().collect();
-    assert_eq!(aside.len(), 1, "{aside:?}");
-    let file = aside[0].join("upper/file");
+    let trashed: Vec<_> = entries().collect();
+    assert_eq!(trashed.len(), 1, "{trashed:?}");
+    let file = trashed[0].join("upper/file");
     until("the removal of the rest", async || !file.exists()).await;
+    // A daemon starts despite the busy mount point. After the unmount, the next empties the trash.
     Runtime::new(host.options.clone()).unwrap();
-    mount(&["umount"], &aside[0].join("upper/busy"));
+    run_on_path(&["umount"], &trashed[0].join("upper/busy"));
     Runtime::new(host.options.clone()).unwrap();
     until("an empty trash", async || entries().next().is_none()).await;
 }

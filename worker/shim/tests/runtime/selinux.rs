@@ -9,7 +9,7 @@ use test_machine::{TIMEOUT, skip, with_timeout};
 
 use crate::harness::Host;
 
-/// The label of a file without its NUL.
+/// The SELinux label of a file, without the trailing NUL byte.
 fn label(path: impl AsRef<Path>) -> String {
     let mut value = [0; 200];
     let length = rustix::fs::lgetxattr(path.as_ref(), "security.selinux", &mut value)
@@ -18,8 +18,8 @@ fn label(path: impl AsRef<Path>) -> String {
     text.trim_end_matches('\0').to_owned()
 }
 
-/// The type and the level of a label.
-fn parts(label: &str) -> (&str, &str) {
+/// Splits a label of the form `user:role:type:level`.
+fn type_and_level(label: &str) -> (&str, &str) {
     let mut parts = label.splitn(4, ':').skip(2);
     (parts.next().unwrap(), parts.next().unwrap())
 }
@@ -76,25 +76,25 @@ async fn files_have_the_label_of_the_container() {
         ..host.sh("echo > /made; exec sleep 1000")
     };
     let container = host.start("a", &spec).await;
-    let own = label_of_program(&container).await;
-    let (_, level) = parts(&own);
+    let exec_label = label_of_program(&container).await;
+    let (_, level) = type_and_level(&exec_label);
     let root = format!("/proc/{}/root", container.pid());
     let paths = "/ /bin/busybox /dev /dev/null /dev/pts /dev/shm /dev/mqueue /etc/hosts /tmp /bound \
                  /bound/file";
     for path in paths.split(' ') {
         let label = label(format!("{root}{path}"));
-        assert_eq!(parts(&label), ("container_file_t", level), "{path}");
+        assert_eq!(type_and_level(&label), ("container_file_t", level), "{path}");
     }
     for (path, expected) in [
         (host.image.join("bin/busybox"), ("container_ro_file_t", "s0")),
         (host.options.state_dir.join("a/upper"), ("container_file_t", level)),
     ] {
-        assert_eq!(parts(&label(&path)), expected, "{}", path.display());
+        assert_eq!(type_and_level(&label(&path)), expected, "{}", path.display());
     }
-    // All containers can access a volume.
+    // A volume has the level `s0` without categories, so that all containers can access it.
     for path in ["", "file"] {
         let label = label(volume.join(path));
-        assert_eq!(parts(&label), ("container_file_t", "s0"), "{path}");
+        assert_eq!(type_and_level(&label), ("container_file_t", "s0"), "{path}");
     }
     container.kill().await.unwrap();
 }
@@ -105,22 +105,23 @@ async fn processes_have_their_own_label_or_the_requested_one() {
     let mut labels = Vec::new();
     for id in ["a", "b"] {
         let container = host.start(id, &host.sh("exec sleep 1000")).await;
-        let own = label_of_program(&container).await;
-        assert_eq!(parts(&own).0, "container_t", "{own}");
+        let exec_label = label_of_program(&container).await;
+        let (kind, _) = type_and_level(&exec_label);
+        assert_eq!(kind, "container_t", "{exec_label}");
         let attribute = format!("/proc/{}/attr/current", container.pid());
-        let of_init = std::fs::read_to_string(attribute).unwrap();
-        assert_eq!(of_init.trim_end_matches('\0'), own);
-        labels.push(own);
+        let init_label = std::fs::read_to_string(attribute).unwrap();
+        assert_eq!(init_label.trim_end_matches('\0'), exec_label);
+        labels.push(exec_label);
     }
     assert_ne!(labels[0], labels[1]);
-    let with = |selinux| RuntimeSpec { selinux, ..host.sh("cat /proc/self/attr/current") };
-    let chosen = SelinuxContext { level: "s0:c1,c2".to_owned(), ..SelinuxContext::default() };
-    let run = host.run(&with(chosen)).await;
+    let spec_with = |selinux| RuntimeSpec { selinux, ..host.sh("cat /proc/self/attr/current") };
+    let custom_level = SelinuxContext { level: "s0:c1,c2".to_owned(), ..SelinuxContext::default() };
+    let run = host.run(&spec_with(custom_level)).await;
     assert!(run.stdout.contains(":container_t:s0:c1,c2"), "{run:?}");
     let disabled = SelinuxContext { disable: true, ..SelinuxContext::default() };
-    let run = host.run(&with(disabled)).await;
+    let run = host.run(&spec_with(disabled)).await;
     assert!(!run.stdout.contains("container_t"), "{run:?}");
     let unknown = SelinuxContext { kind: "no_such_type_t".to_owned(), ..SelinuxContext::default() };
-    let error = host.try_run(&with(unknown)).await.unwrap_err().to_string();
+    let error = host.try_run(&spec_with(unknown)).await.unwrap_err().to_string();
     assert!(error.contains("does not permit this label"), "{error}");
 }

@@ -13,7 +13,7 @@ use runtime::state::{ContainerProcesses, Process, SOCKET_FILE};
 use runtime::{ProgramSource, Runtime, Step};
 use test_machine::{until, with_timeout};
 
-use crate::harness::{Host, is_inside, read_log};
+use crate::harness::{Host, read_log, rerun_with_mounts};
 
 fn state(host: &Host, id: &str) -> ContainerProcesses {
     let dir = host.options.state_dir.join(id);
@@ -40,28 +40,29 @@ async fn containers_survive_their_daemon() {
     let container = host.start("c", &host.sh(script)).await;
     let waiting = with_timeout(host.runtime.create("waiting", &host.sh("exit 6"))).await.unwrap();
     let pid = container.pid();
-    let other = waiting.pid();
+    let waiting_pid = waiting.pid();
     drop((container, waiting));
 
-    let later = Runtime::new(host.options.clone()).unwrap();
-    let mut ids = later.list().unwrap();
+    let next_daemon = Runtime::new(host.options.clone()).unwrap();
+    let mut ids = next_daemon.list().unwrap();
     ids.sort();
     assert_eq!(ids, ["c", "waiting"]);
-    let container = with_timeout(later.attach("c")).await.unwrap().expect("it is there");
+    let container = with_timeout(next_daemon.attach("c")).await.unwrap().expect("it is there");
     assert_eq!(container.pid(), pid);
     assert_eq!(container.phase().await.unwrap(), Phase::Running);
     until("output", async || read_log(&container.log_dir(), Stream::Stdout) == "up\n").await;
-    let status = with_timeout(container.stop(15, Duration::from_secs(20))).await.unwrap();
+    let status =
+        with_timeout(container.stop(libc::SIGTERM, Duration::from_secs(20))).await.unwrap();
     assert_eq!(status.code, 4);
 
-    let waiting = with_timeout(later.attach("waiting")).await.unwrap().expect("it is there");
-    assert_eq!((waiting.pid(), waiting.phase().await.unwrap()), (other, Phase::Created));
+    let waiting = with_timeout(next_daemon.attach("waiting")).await.unwrap().expect("it is there");
+    assert_eq!((waiting.pid(), waiting.phase().await.unwrap()), (waiting_pid, Phase::Created));
     with_timeout(waiting.start()).await.unwrap();
     assert_eq!(with_timeout(waiting.wait()).await.unwrap().code, 6);
-    assert!(with_timeout(later.attach("none")).await.unwrap().is_none());
+    assert!(with_timeout(next_daemon.attach("none")).await.unwrap().is_none());
 }
 
-/// The shims in `tests/data`, which released versions have started containers with.
+/// An upgrade: the current runtime controls containers of the released shims in `tests/data`.
 #[tokio::test]
 async fn containers_of_earlier_versions_are_controlled() {
     for (protocol, compressed) in [
@@ -69,10 +70,11 @@ async fn containers_of_earlier_versions_are_controlled() {
         (2, &include_bytes!("../data/swarm-shim-2.xz")[..]),
     ] {
         let Some(mut host) = Host::new() else { return };
-        let new = host.options.clone();
-        let program = new.state_dir.with_extension("shim");
+        let current_options = host.options.clone();
+        let program = current_options.state_dir.with_extension("shim");
         let mut file = std::fs::File::create(&program).unwrap();
-        let mut decoder = lzma_rust2::XzReader::new(compressed, true);
+        let allow_multiple_streams = true;
+        let mut decoder = lzma_rust2::XzReader::new(compressed, allow_multiple_streams);
         std::io::copy(&mut decoder, &mut file).unwrap();
         drop(file);
         std::fs::set_permissions(&program, Permissions::from_mode(0o700)).unwrap();
@@ -82,7 +84,7 @@ async fn containers_of_earlier_versions_are_controlled() {
         drop(host.start("c", &host.sh(script)).await);
         assert_eq!(state(&host, "c").protocol, protocol);
 
-        host.runtime = Runtime::new(new).unwrap();
+        host.runtime = Runtime::new(current_options).unwrap();
         let found = with_timeout(host.runtime.attach("c")).await.unwrap();
         let container = found.expect("it is there");
         assert_eq!(container.phase().await.unwrap(), Phase::Running);
@@ -95,7 +97,7 @@ async fn containers_of_earlier_versions_are_controlled() {
             assert!(error.contains("by an earlier version of swarmd"), "{error}");
         }
         until("output", async || read_log(&container.log_dir(), Stream::Stdout) == "up\n").await;
-        let stopped = with_timeout(container.stop(15, Duration::from_secs(20))).await;
+        let stopped = with_timeout(container.stop(libc::SIGTERM, Duration::from_secs(20))).await;
         assert_eq!(stopped.unwrap().code, 4);
         with_timeout(container.remove()).await.unwrap();
     }
@@ -108,6 +110,7 @@ async fn requests_of_newer_daemons_fail_alone() {
     assert_eq!(state(&host, "c").protocol, PROTOCOL);
     let socket = host.options.state_dir.join("c").join(SOCKET_FILE);
     let mut stream = UnixStream::connect(socket).unwrap();
+    // This shim does not know the operation `later`, but must still answer the next request.
     let requests = b"{\"op\":\"later\",\"size\":1}\n{\"op\":\"state\"}\n";
     stream.write_all(requests).unwrap();
     let mut replies = BufReader::new(stream).lines().map(Result::unwrap);
@@ -125,8 +128,8 @@ async fn exit_without_daemon_is_recorded() {
     let shim = state(&host, "c").shim;
     drop(container);
     until("the shim to exit", async || is_gone(shim)).await;
-    let later = Runtime::new(host.options.clone()).unwrap();
-    let container = with_timeout(later.attach("c")).await.unwrap().expect("it is there");
+    let next_daemon = Runtime::new(host.options.clone()).unwrap();
+    let container = with_timeout(next_daemon.attach("c")).await.unwrap().expect("it is there");
     assert_eq!(container.exit_status().unwrap().expect("an exit").code, 9);
     assert_eq!(with_timeout(container.wait()).await.unwrap().code, 9);
     assert_eq!(read_log(&container.log_dir(), Stream::Stdout), "bye\n");
@@ -148,7 +151,7 @@ async fn container_ends_with_its_shim() {
     let mut statuses = with_timeout(waiters.join_all()).await;
     let status = statuses.pop().expect("three");
     assert!(statuses.iter().all(|other| *other == status), "all clients receive the same status");
-    assert_eq!(status.code, 137);
+    assert_eq!(status.code, 128 + libc::SIGKILL);
     assert_eq!(status.error.map(|fault| fault.step), Some(Step::ShimDied));
     assert!(is_gone(init));
     assert!(host.cgroups("c").is_empty());
@@ -168,9 +171,9 @@ async fn dead_shim_is_cleaned_up_on_attach() {
     kill_9(running.shim);
     kill_9(created.shim);
     until("the shims' ends", async || is_gone(running.shim) && is_gone(created.shim)).await;
-    let later = Runtime::new(host.options.clone()).unwrap();
+    let next_daemon = Runtime::new(host.options.clone()).unwrap();
     for id in ["c", "d"] {
-        let container = with_timeout(later.attach(id)).await.unwrap().expect("it is there");
+        let container = with_timeout(next_daemon.attach(id)).await.unwrap().expect("it is there");
         let status = with_timeout(container.wait()).await.unwrap();
         assert_eq!(status.error.map(|fault| fault.step), Some(Step::ShimDied));
         assert!(host.cgroups(id).is_empty());
@@ -200,7 +203,7 @@ async fn process_that_survives_its_shim_is_killed() {
         until("the shim to exit", async || is_gone(shim)).await;
         assert!(!is_gone(init), "the kernel must not have killed it");
         let status = with_timeout(container.wait()).await.unwrap();
-        assert_eq!(status.code, 137);
+        assert_eq!(status.code, 128 + libc::SIGKILL);
         // A process leaves its cgroup shortly before it ends.
         until("the process to exit", async || is_gone(init)).await;
         assert!(host.cgroups("c").is_empty());
@@ -213,7 +216,7 @@ async fn flooded_shim_keeps_its_container() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let socket = host.options.state_dir.join("c/shim.sock");
-    // More connections than the shim accepts. Others wait, and the shim does not count as failed.
+    // The shim accepts 64 connections. Further requests wait, and it does not count as failed.
     let mut held = Vec::new();
     for _ in 0..80 {
         held.push(std::os::unix::net::UnixStream::connect(&socket).unwrap());
@@ -233,7 +236,7 @@ async fn flooded_shim_keeps_its_container() {
 #[tokio::test]
 async fn incomplete_container_is_cleaned_up() {
     let Some(host) = Host::new() else { return };
-    // A daemon that was killed before it started the shim leaves only a directory.
+    // A daemon that was killed before it started the shim leaves only a directory and its marker.
     let dir = host.options.state_dir.join("c");
     std::fs::create_dir(&dir).unwrap();
     std::fs::write(dir.join("made"), "").unwrap();
@@ -287,14 +290,14 @@ async fn many_containers_run_concurrently() {
 
 #[tokio::test]
 async fn full_disk_drops_output_and_keeps_container() {
-    if !is_inside(
+    if !rerun_with_mounts(
         "survival::full_disk_drops_output_and_keeps_container",
         "mount -t tmpfs -o size=8m tmpfs /mnt && export TMPDIR=/mnt",
     ) {
         return;
     }
     let Some(host) = Host::new() else { return };
-    // It exits immediately.
+    // Unlike a foreground `sleep`, `wait` lets the shell run its trap as soon as SIGTERM arrives.
     let script = "trap 'echo after; exit 4' TERM; echo before; sleep 1000 & wait";
     let container = host.start("c", &host.sh(script)).await;
     until("output", async || !read_log(&container.log_dir(), Stream::Stdout).is_empty()).await;
@@ -303,10 +306,11 @@ async fn full_disk_drops_output_and_keeps_container() {
     assert_eq!(full.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
 
     let error = with_timeout(host.runtime.create("d", &host.sh("true"))).await.unwrap_err();
-    assert!(format!("{error:?}").contains("28"), "no space left: {error:?}");
+    assert!(format!("{error:?}").contains(&libc::ENOSPC.to_string()), "no space left: {error:?}");
     assert_eq!(host.runtime.list().unwrap(), ["c"]);
     assert!(host.cgroups("d").is_empty());
-    let status = with_timeout(container.stop(15, Duration::from_secs(20))).await.unwrap();
+    let status =
+        with_timeout(container.stop(libc::SIGTERM, Duration::from_secs(20))).await.unwrap();
     assert_eq!(status.code, 4);
     until("the cgroups to be removed", async || host.cgroups("c").is_empty()).await;
 

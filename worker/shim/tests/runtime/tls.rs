@@ -38,6 +38,7 @@ fn receive(listener: &TcpListener, tls: &Tls, count: usize) -> std::io::Result<V
         stream.read_exact(&mut message)?;
         let message = String::from_utf8_lossy(&message).into_owned();
         let (head, text) = message.rsplit_once(" - - ").expect(&message);
+        // 134 is facility 16 * 8 + severity 6 (info). Version 1 and the year follow.
         assert!(head.starts_with("<134>1 20"), "{message}");
         messages.push(text.to_owned());
     }
@@ -51,32 +52,32 @@ fn server(identity: &Identity, client_ca: Option<&Authority>) -> Tls {
 #[tokio::test]
 async fn syslog_with_tls_verifies_both_sides() {
     let Some(host) = Host::new() else { return };
-    let ours = Authority::new();
-    let other = Authority::new();
+    let trusted_ca = Authority::new();
+    let other_ca = Authority::new();
     let file = |name: &str, text: &str| {
         let path = host.dir.path().join(name);
         std::fs::write(&path, text).unwrap();
         path.to_str().unwrap().to_owned()
     };
-    let client = ours.issue(&["client"]);
-    let ca = SyslogTls { ca: Some(file("ca.pem", &ours.pem())), ..SyslogTls::default() };
+    let client = trusted_ca.issue(&["client"]);
+    let ca = SyslogTls { ca: Some(file("ca.pem", &trusted_ca.pem())), ..SyslogTls::default() };
     let with_client = SyslogTls {
         client: Some((file("client.pem", &client.certificate), file("client.key", &client.key))),
         ..ca.clone()
     };
     let unverified = SyslogTls { skip_verify: true, ..SyslogTls::default() };
-    let local = server(&ours.issue(&["localhost"]), None);
-    let demanding = server(&local.identity, Some(&ours));
-    let unknown = server(&other.issue(&["localhost"]), None);
-    let elsewhere = server(&ours.issue(&["other.example"]), None);
+    let local = server(&trusted_ca.issue(&["localhost"]), None);
+    let mutual = server(&local.identity, Some(&trusted_ca));
+    let untrusted = server(&other_ca.issue(&["localhost"]), None);
+    let wrong_name = server(&trusted_ca.issue(&["other.example"]), None);
     for (name, options, server, is_accepted) in [
         ("known CA", &ca, &local, true),
-        ("client certificate", &with_client, &demanding, true),
-        ("no client certificate", &ca, &demanding, false),
-        ("unknown CA", &ca, &unknown, false),
+        ("client certificate", &with_client, &mutual, true),
+        ("no client certificate", &ca, &mutual, false),
+        ("unknown CA", &ca, &untrusted, false),
         ("CA of the system", &SyslogTls::default(), &local, false),
-        ("no verification", &unverified, &unknown, true),
-        ("another name", &ca, &elsewhere, false),
+        ("no verification", &unverified, &untrusted, true),
+        ("another name", &ca, &wrong_name, false),
     ] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut spec = host.sh("echo hello");
@@ -108,9 +109,9 @@ async fn syslog_with_tls_continues_after_a_wrong_certificate() {
         let mut listener = Some(listener);
         let mut numbers = Vec::new();
         for (tls, is_good) in [(&good, true), (&wrong, false), (&good, true)] {
-            // The server restarts.
+            // Only the first round has a listener. The others bind again, like a restarted server.
             let listener = listener.take();
-            // A child of another test can have the previous socket until its program starts.
+            // A process that another test has forked keeps the old socket open until its exec.
             let bind = || {
                 test_machine::wait_for("the port", || {
                     Ok(TcpListener::bind(address).map_err(|error| error.to_string()))

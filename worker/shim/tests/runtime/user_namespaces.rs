@@ -9,7 +9,7 @@ use runtime::volume::{VolumeData, VolumeMount};
 use runtime::{Runtime, RuntimeSpec};
 use test_machine::{TIMEOUT, with_timeout};
 
-use crate::harness::{Host, WITH_USER_NAMESPACES, is_inside};
+use crate::harness::{Host, WITH_USER_NAMESPACES, rerun_with_mounts};
 
 #[tokio::test]
 async fn root_is_an_unprivileged_user_of_the_host() {
@@ -47,7 +47,7 @@ async fn files_have_the_same_owners_inside_and_on_disk() {
         path
     };
     let volume = directory("volume");
-    let new = directory("new");
+    let empty_volume = directory("new");
     let shared = directory("shared");
     std::fs::write(host.image.join("etc/web"), "").unwrap();
     chown(host.image.join("etc/web"), Some(1000), Some(1001)).unwrap();
@@ -55,7 +55,7 @@ async fn files_have_the_same_owners_inside_and_on_disk() {
     std::fs::write(shared.join("private"), "").unwrap();
     let private = std::fs::Permissions::from_mode(0o600);
     std::fs::set_permissions(shared.join("private"), private).unwrap();
-    let with = |target: &str, path: &std::path::Path| VolumeMount {
+    let volume_mount = |target: &str, path: &std::path::Path| VolumeMount {
         target: target.into(),
         data: VolumeData::Directory(path.to_owned()),
         subpath: String::new(),
@@ -74,7 +74,7 @@ async fn files_have_the_same_owners_inside_and_on_disk() {
         |target: &str, source| RuntimeMount { target: target.into(), source, readonly: false };
     let spec = RuntimeSpec {
         cwd: "/made/here".into(),
-        volumes: vec![with("/volume", &volume), with("/etc", &new)],
+        volumes: vec![volume_mount("/volume", &volume), volume_mount("/etc", &empty_volume)],
         mounts: vec![mount("/shared", bind), mount("/memory", tmpfs)],
         ..host.sh(
             "stat -c '%u %n' / /bin/busybox /made/here /dev /dev/null /dev/shm /dev/pts/ptmx /memory \
@@ -84,6 +84,8 @@ async fn files_have_the_same_owners_inside_and_on_disk() {
         )
     };
     let run = host.run(&spec).await;
+    // The first `stat` prints nothing, because root owns all those files. The bind mount is not
+    // ID-mapped, so it shows the overflow ID 65534, and root can neither write nor read there.
     let expected = "1000:1001 /etc/web\n1000:1001 /volume\n65534:65534 /shared\n\
                     Permission denied\nPermission denied\n";
     assert_eq!(run.stdout, expected, "{run:?}");
@@ -92,8 +94,8 @@ async fn files_have_the_same_owners_inside_and_on_disk() {
         (file.uid(), file.gid())
     };
     assert_eq!(owner(volume.join("root")), (0, 0));
-    assert_eq!(owner(new.join("root")), (0, 0));
-    assert_eq!(owner(new.join("web")), (1000, 1001), "copied from the image");
+    assert_eq!(owner(empty_volume.join("root")), (0, 0));
+    assert_eq!(owner(empty_volume.join("web")), (1000, 1001), "copied from the image");
 }
 
 #[tokio::test]
@@ -127,7 +129,7 @@ async fn capabilities_do_not_apply_to_the_network_of_the_host() {
     let spec = RuntimeSpec {
         network: Namespace::Host,
         capabilities: CapabilityChanges { add: vec!["NET_ADMIN".into()], drop: vec![] },
-        // The unchanged value, in case it is permitted.
+        // The script sets the current MTU again, so the host is unchanged even if that succeeds.
         ..host.sh("readlink /proc/self/ns/net; mtu=$(cat /sys/class/net/lo/mtu)
              busybox ip link set lo mtu $mtu 2>&1 | sed 's/.*: //'")
     };
@@ -136,7 +138,7 @@ async fn capabilities_do_not_apply_to_the_network_of_the_host() {
     assert_eq!(host.run(&spec).await.stdout, expected);
 }
 
-/// Runs the tests of attacks and options again.
+/// Runs the tests of the listed modules again, with a user namespace for each container.
 #[test]
 fn other_tests_pass_in_user_namespaces() {
     let output = Command::new(std::env::current_exe().unwrap())
@@ -151,7 +153,7 @@ fn other_tests_pass_in_user_namespaces() {
 #[test]
 fn unsupported_file_system_is_reported_at_the_start() {
     let test = "user_namespaces::unsupported_file_system_is_reported_at_the_start";
-    if !is_inside(test, "mount -t ramfs ramfs /mnt && export TMPDIR=/mnt") {
+    if !rerun_with_mounts(test, "mount -t ramfs ramfs /mnt && export TMPDIR=/mnt") {
         return;
     }
     let Some(host) = Host::new() else { return };

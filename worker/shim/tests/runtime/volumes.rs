@@ -30,7 +30,11 @@ pub(crate) fn directory(host: &Host, name: &str) -> PathBuf {
 }
 
 /// Swaps two files until it is dropped.
-pub(crate) struct Racer(Arc<AtomicBool>, Option<std::thread::JoinHandle<u64>>);
+pub(crate) struct Racer {
+    stop: Arc<AtomicBool>,
+    /// Returns the number of swaps.
+    thread: Option<std::thread::JoinHandle<u64>>,
+}
 
 impl Racer {
     pub(crate) fn start(one: PathBuf, other: PathBuf) -> Self {
@@ -46,14 +50,14 @@ impl Racer {
                 turns
             }
         });
-        Self(stop, Some(thread))
+        Self { stop, thread: Some(thread) }
     }
 }
 
 impl Drop for Racer {
     fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-        let turns = self.1.take().unwrap().join().unwrap();
+        self.stop.store(true, Ordering::Relaxed);
+        let turns = self.thread.take().unwrap().join().unwrap();
         assert!(std::thread::panicking() || turns > 100, "the race took place");
     }
 }
@@ -93,7 +97,7 @@ async fn volumes_provide_directories_file_systems_and_images() {
     assert!(!host.has_mounts());
 }
 
-/// As with Docker. Without them, the container could not resolve any name.
+/// As in Docker, `hosts`, `hostname` and `resolv.conf` lie above a volume, so names still resolve.
 #[tokio::test]
 async fn volume_on_etc_does_not_hide_generated_files() {
     let Some(host) = Host::new() else { return };
@@ -153,8 +157,8 @@ async fn volume_never_receives_files_of_the_host() {
     let data = directory(&host, "data");
     let outside = directory(&host, "outside");
     std::fs::write(outside.join("secret"), "").unwrap();
-    let up = format!("../../../../../../..{}", outside.display());
-    let targets = [outside.to_str().unwrap(), &up, "/proc/1/root/etc", "/proc/self/cwd"];
+    let relative = format!("../../../../../../..{}", outside.display());
+    let targets = [outside.to_str().unwrap(), &relative, "/proc/1/root/etc", "/proc/self/cwd"];
     for (number, target) in targets.into_iter().enumerate() {
         let layer = directory(&host, &format!("layer-{number}"));
         symlink(target, layer.join("data")).unwrap();
@@ -199,8 +203,8 @@ async fn target_in_another_volume_stays_in_the_container() {
     assert!(!host.has_mounts());
 }
 
-/// The same for the working directory, which is created (CVE-2024-45310), and for secrets and
-/// configs.
+/// The runtime creates the working directory (CVE-2024-45310) and the mount points of secrets and
+/// configs. A link that another container swaps into a volume must not lead them to the host.
 #[tokio::test]
 async fn working_directory_and_secrets_in_a_volume_stay_in_the_container() {
     let Some(host) = Host::new() else { return };
@@ -220,10 +224,10 @@ async fn working_directory_and_secrets_in_a_volume_stay_in_the_container() {
         for number in 0..30 {
             let mount = host.runtime.content_mount(std::slice::from_ref(&file)).unwrap();
             let target = MountTarget::Files(vec![("0".into(), "/shared/a/secret".into())]);
-            let private =
+            let secrets =
                 ContainerSecrets { env: vec![], mounts: vec![SecretMount { mount, target }] };
             let id = format!("race-{number}");
-            let container = host.runtime.create_with(&id, &spec, private);
+            let container = host.runtime.create_with(&id, &spec, secrets);
             // The container may fail because of the race, but must not change the host.
             if let Ok(container) = with_timeout(container).await {
                 created += 1;

@@ -10,14 +10,14 @@ use super::{DATA, Directory, IMPORTS, METADATA, REPLACED, make_dir};
 use crate::volume::Volume;
 
 impl Directory {
-    fn of_import(&self, name: &str) -> PathBuf {
+    fn import_dir(&self, name: &str) -> PathBuf {
         self.root.join(IMPORTS).join(name)
     }
 
-    /// Creates the empty directories for the files of an import, and for those that later entries
-    /// replace.
+    /// Creates and returns two empty directories: the first for the files of an import, the second
+    /// for the directories that later entries of its archive replace.
     pub(crate) fn begin_import(&self, name: &str) -> Result<(PathBuf, PathBuf), FileError> {
-        let staged = self.of_import(name);
+        let staged = self.import_dir(name);
         self.discard(&staged)?;
         let data = staged.join(DATA);
         let replaced = staged.join(REPLACED);
@@ -28,7 +28,7 @@ impl Directory {
 
     /// Makes the files of an import durable.
     pub(crate) fn sync_import(&self, name: &str) -> Result<(), FileError> {
-        let staged = self.of_import(name);
+        let staged = self.import_dir(name);
         self.discard(&staged.join(REPLACED))?;
         let sync = || -> io::Result<()> { Ok(rustix::fs::syncfs(std::fs::File::open(&staged)?)?) };
         sync().map_err(failed_to("sync", &staged))
@@ -37,14 +37,14 @@ impl Directory {
     /// Turns an import into a volume in one step. An existing volume swaps its directory with the
     /// import.
     pub(crate) fn commit_import(&self, volume: &Volume, exists: bool) -> Result<(), FileError> {
-        let staged = self.of_import(&volume.name);
-        let place = self.root.join(&volume.name);
+        let staged = self.import_dir(&volume.name);
+        let volume_dir = self.root.join(&volume.name);
         let flags = if exists { RenameFlags::EXCHANGE } else { RenameFlags::empty() };
         let commit = || -> io::Result<()> {
             files::replace(&staged.join(METADATA), &serde_json::to_vec(volume)?)?;
-            Ok(rustix::fs::renameat_with(CWD, &staged, CWD, &place, flags)?)
+            Ok(rustix::fs::renameat_with(CWD, &staged, CWD, &volume_dir, flags)?)
         };
-        commit().map_err(failed_to("create", &place))
+        commit().map_err(failed_to("create", &volume_dir))
     }
 
     /// Makes the names of all volumes durable.
@@ -54,7 +54,7 @@ impl Directory {
 
     /// Removes the files of a failed import, or those that an import has replaced.
     pub(crate) fn end_import(&self, name: &str) -> Result<(), FileError> {
-        self.discard(&self.of_import(name))?;
+        self.discard(&self.import_dir(name))?;
         self.empty_trash();
         Ok(())
     }

@@ -9,7 +9,7 @@ use super::{COPYING, Directory, MOVING, REPLACED, USED};
 use crate::volume::Fence;
 
 impl Directory {
-    /// The fence of a volume. A fence that cannot be read belongs to no move, and therefore stays.
+    /// Reads the fence of a volume. An unreadable one matches no move, so the volume stays locked.
     pub(super) fn read_fence(&self, name: &str) -> Option<Fence> {
         match std::fs::read(self.root.join(name).join(MOVING)) {
             Ok(text) => Some(serde_json::from_slice(&text).unwrap_or_default()),
@@ -26,17 +26,17 @@ impl Directory {
         saved.map_err(failed_to("write", &path))
     }
 
-    /// Removes the fence of a volume durably, and what its move has left.
+    /// Removes the fence of a volume durably, and the directories that its move has replaced.
     pub(crate) fn remove_fence(&self, name: &str) -> Result<(), FileError> {
-        let place = self.root.join(name);
-        self.discard(&place.join(REPLACED))?;
-        let removed = files::remove(&place.join(MOVING)).and_then(|()| files::sync_dir(&place));
-        removed.map_err(failed_to("unlock", &place))?;
+        let dir = self.root.join(name);
+        self.discard(&dir.join(REPLACED))?;
+        let removed = files::remove(&dir.join(MOVING)).and_then(|()| files::sync_dir(&dir));
+        removed.map_err(failed_to("unlock", &dir))?;
         self.empty_trash();
         Ok(())
     }
 
-    /// Creates the directory that receives the directories which later passes of a move remove.
+    /// Creates the trash for the directories that later passes of a move remove from the copy.
     pub(crate) fn create_replaced(&self, name: &str) -> Result<PathBuf, FileError> {
         let path = self.root.join(name).join(REPLACED);
         files::create_private_dir(&path).map_err(failed_to("create", &path))?;
@@ -50,17 +50,17 @@ impl Directory {
     }
 
     /// Renames a volume. [`Self::sync`] makes this durable.
-    pub(crate) fn rename(&self, name: &str, new: &str) -> Result<(), FileError> {
-        let place = self.root.join(name);
-        std::fs::rename(&place, self.root.join(new)).map_err(failed_to("rename", &place))
+    pub(crate) fn rename(&self, name: &str, new_name: &str) -> Result<(), FileError> {
+        let dir = self.root.join(name);
+        std::fs::rename(&dir, self.root.join(new_name)).map_err(failed_to("rename", &dir))
     }
 
     /// Free space for volumes, and the size of their file system, in bytes.
     pub(crate) fn space(&self) -> Result<(u64, u64), FileError> {
-        let found = rustix::fs::statvfs(&self.root)
+        let statistics = rustix::fs::statvfs(&self.root)
             .map_err(io::Error::from)
             .map_err(failed_to("measure", &self.root))?;
-        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-        Ok((bytes(found.f_bavail), bytes(found.f_blocks)))
+        let bytes = |blocks: u64| blocks.saturating_mul(statistics.f_frsize);
+        Ok((bytes(statistics.f_bavail), bytes(statistics.f_blocks)))
     }
 }

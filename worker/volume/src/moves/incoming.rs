@@ -24,7 +24,7 @@ const HEADER_BYTES_MAX: usize = 4 << 20;
 /// they can grow while they are copied.
 const SPARE_BYTES: u64 = 16 << 20;
 
-/// The names of volumes that are being received.
+/// The receiving side of the move `id`. It reserves the names of the volumes until it is dropped.
 #[derive(Debug)]
 pub struct Incoming {
     store: VolumeStore,
@@ -36,16 +36,16 @@ impl VolumeStore {
     /// Reserves the names of the volumes of a move on its target. An existing volume is never
     /// changed, not even an earlier copy of this move: the managers may have made it the valid one.
     pub fn begin_receive(&self, id: u64, names: &BTreeSet<String>) -> Result<Incoming, Error> {
-        let reservations =
-            self.reserve_all(names, Purpose::Receive(id), |state, name| {
-                match state.volumes.get(name).map(|volume| volume.fence) {
-                    None => state.check_idle(name),
-                    Some(Some(fence)) if fence.id == id => {
-                        Err(Error::Transfer(io::Error::other("the target has restarted")))
-                    }
-                    Some(_) => Err(Error::Occupied(name.to_owned())),
+        let reservations = self.reserve_all(names, Purpose::Receive(id), |state, name| {
+            match state.volumes.get(name).map(|volume| volume.fence) {
+                None => state.check_idle(name),
+                // The volume is a copy from an earlier transfer of this move.
+                Some(Some(fence)) if fence.id == id => {
+                    Err(Error::Transfer(io::Error::other("the target has restarted")))
                 }
-            })?;
+                Some(_) => Err(Error::Occupied(name.to_owned())),
+            }
+        })?;
         Ok(Incoming { store: self.clone(), id, reservations })
     }
 }
@@ -64,24 +64,25 @@ impl Incoming {
             paths.push(path);
             receivers.push(receiver);
         }
-        let first = paths.first().cloned().unwrap_or_default();
-        let disk = File::open(&first).map_err(failed_to("open", &first))?;
-        let sync = || writeback::sync(&disk).map_err(failed_to("sync", &first));
+        // All volumes are on one file system, so any of them serves to sync it.
+        let first_path = paths.first().cloned().unwrap_or_default();
+        let disk = File::open(&first_path).map_err(failed_to("open", &first_path))?;
+        let sync = || writeback::sync(&disk).map_err(failed_to("sync", &first_path));
         let fingerprints = std::thread::scope(|scope| -> Result<Vec<[u8; 32]>, Error> {
             let (mut input, syncing) =
                 Writeback::start(scope, &disk, &mut input).map_err(Error::Transfer)?;
-            self.apply(&mut input, &mut receivers, &sync)?;
+            self.apply_commands(&mut input, &mut receivers, &sync)?;
             receivers.into_iter().try_for_each(Receiver::finish)?;
-            // The last sync runs during the verification.
+            // Dropping the `Writeback` starts the last sync, which overlaps with the verification.
             drop(input);
             let read = |path: &PathBuf| fingerprint(path).map_err(failed_to("verify", path));
             let fingerprints = paths.iter().map(read).collect::<Result<_, _>>()?;
             let synced = syncing.join().unwrap_or_else(|panic| resume_unwind(panic));
-            synced.map_err(failed_to("sync", &first))?;
+            synced.map_err(failed_to("sync", &first_path))?;
             Ok(fingerprints)
         })?;
-        for (reservation, own) in self.reservations.iter().zip(fingerprints) {
-            if own != read_array::<32>(&mut input)? {
+        for (reservation, own_fingerprint) in self.reservations.iter().zip(fingerprints) {
+            if own_fingerprint != read_array::<32>(&mut input)? {
                 return Err(Error::Differs(reservation.name.clone()));
             }
         }
@@ -89,7 +90,7 @@ impl Incoming {
     }
 
     /// Carries out the commands of the source, up to its last pass.
-    fn apply(
+    fn apply_commands(
         &self,
         input: &mut impl Read,
         receivers: &mut [Receiver],
@@ -99,7 +100,7 @@ impl Incoming {
             let [command] = read_array::<1>(input)?;
             match command {
                 CAUGHT_UP => self.store.report_move(self.id, |report| {
-                    // A restarted agent has already reported the end of this transfer.
+                    // Never go back: a restarted agent can already report this transfer as ended.
                     if report.step == MoveStep::Copying {
                         report.step = MoveStep::CaughtUp;
                     }
@@ -138,7 +139,7 @@ impl Incoming {
         let fence = Fence { id: self.id, is_incoming: true };
         let volume = Volume { fence: Some(fence), ..Volume::new(new) };
         let _writing = shared.begin_write();
-        // A creation can have begun before the reservation.
+        // A `volume create` that began before the reservation can have finished since.
         if shared.lock().volumes.contains_key(name) {
             return Err(Error::Occupied(name.to_owned()));
         }

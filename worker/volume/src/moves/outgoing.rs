@@ -16,7 +16,7 @@ use crate::store::{State, VolumeStore};
 use crate::volume::{Fence, Volume};
 use crate::{Error, directory};
 
-/// The tasks stop after a pass that is shorter than this, or after this number of passes.
+/// The copy has caught up, and the tasks can stop, after a pass this short or after `PASSES_MAX`.
 const QUICK_PASS: Duration = Duration::from_secs(1);
 const PASSES_MAX: u32 = 3;
 /// Time after which another pass begins if the managers have not stopped the tasks.
@@ -24,7 +24,7 @@ const PASS_PAUSE: Duration = Duration::from_secs(5);
 /// Time in which the containers must end. Otherwise the move fails, so that their services start
 /// again.
 const STOP_MAX: Duration = Duration::from_secs(15 * 60);
-const POLL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Volumes that cannot be removed or replaced while they are sent.
 #[derive(Debug)]
@@ -70,14 +70,14 @@ impl Outgoing {
             }
         };
         let mut senders = self.catch_up(&mut out, &is_stopping).map_err(Error::Transfer)?;
-        self.fence()?;
+        self.set_fences()?;
         let start = Instant::now();
         while let Err(error) = self.check_idle() {
             is_stopping().map_err(Error::Transfer)?;
             if start.elapsed() > STOP_MAX {
                 return Err(error);
             }
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
         }
         self.check_complete()?;
         self.finish(&mut senders, &mut out).map_err(Error::Transfer)
@@ -115,7 +115,7 @@ impl Outgoing {
                 out.flush()?;
                 let start = Instant::now();
                 while start.elapsed() < PASS_PAUSE && !is_stopping()? {
-                    std::thread::sleep(POLL);
+                    std::thread::sleep(POLL_INTERVAL);
                 }
             }
         }
@@ -131,7 +131,7 @@ impl Outgoing {
         out.flush()
     }
 
-    /// Sends the rest. Both nodes then read their copies at the same time.
+    /// Sends the last pass and the fingerprints, which the target computes at the same time.
     fn finish(&self, senders: &mut [Sender], out: &mut impl Write) -> io::Result<()> {
         self.pass(senders, LAST_PASS, out)?;
         for path in self.paths() {
@@ -145,8 +145,8 @@ impl Outgoing {
         self.volumes.iter().map(move |volume| directory.data(volume))
     }
 
-    /// Forbids further containers, also after a restart.
-    fn fence(&self) -> Result<(), Error> {
+    /// Sets durable fences, so that no further container uses the volumes, even after a restart.
+    fn set_fences(&self) -> Result<(), Error> {
         let shared = &self.store.shared;
         let fence = Fence { id: self.id, is_incoming: false };
         let _writing = shared.begin_write();
@@ -181,7 +181,7 @@ impl Outgoing {
     }
 }
 
-/// A container without a service cannot follow its volume, and would start on an empty one.
+/// Fails if a local container uses the volume: it stays on this node, and would get an empty one.
 fn check_no_local_user(state: &State, name: &str) -> Result<(), Error> {
     match state.users_of(name).find(|user| user.is_local) {
         Some(user) => {

@@ -1,16 +1,16 @@
-//! Writes a copy to disk while it arrives. Linux would begin only after half a minute, or with
-//! gigabytes.
+//! Writes the copy of a moving volume to disk while it arrives. On its own, Linux would begin the
+//! writeback only after half a minute, or when gigabytes are dirty.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::{Builder, Scope, ScopedJoinHandle};
 
-/// Input after which a sync begins, in bytes. More frequent ones delay the creation of small files.
+/// Bytes of input after which a sync begins. More frequent syncs slow the creation of small files.
 const UNSYNCED_BYTES_MAX: usize = 32 << 20;
 
-/// Input that makes a thread sync a file system from time to time, and once more when it is
-/// dropped.
+/// A reader that makes a thread sync a file system after every [`UNSYNCED_BYTES_MAX`] bytes, and
+/// once more when the reader is dropped.
 pub(super) struct Writeback<R> {
     input: R,
     unsynced_bytes: usize,
@@ -42,14 +42,14 @@ impl<R: Read> Read for Writeback<R> {
         self.unsynced_bytes += length;
         if self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
             self.unsynced_bytes = 0;
-            // A request is already waiting, or the thread has an error for its owner.
+            // Fails if a request already waits, or if the thread ended with an error for `join`.
             let _ = self.requests.try_send(());
         }
         Ok(length)
     }
 }
 
-/// Reports the errors of all writes since the descriptor was opened, each one once.
+/// Syncs the file system of `disk`. Reports each write error since `disk` was opened only once.
 pub(super) fn sync(disk: &File) -> io::Result<()> {
     Ok(rustix::fs::syncfs(disk)?)
 }

@@ -1,5 +1,5 @@
-//! Finds the plugins of the machine, and the volumes that plugins have from Docker or from other
-//! nodes.
+//! Finds the plugins that are installed on the machine, and the volumes that Docker or other nodes
+//! have created in a plugin.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,14 +12,14 @@ use types::volume::is_valid_volume_name;
 use super::{PluginOptions, Plugins, lenient};
 use crate::Error;
 
-/// Time in which a plugin must say which volumes it has. Each new local volume waits for that.
+/// Time limit for querying a plugin's volumes. Short, because each new local volume waits for it.
 const SEARCH_MAX: Duration = Duration::from_secs(3);
 
 impl Plugins {
     /// The plugins that can take requests.
     pub(crate) fn names(&self) -> Vec<String> {
         let mut drivers = self.managed.enabled();
-        drivers.extend(names(&self.options));
+        drivers.extend(installed_names(&self.options));
         drivers
     }
 
@@ -40,16 +40,17 @@ impl Plugins {
         let operation = "list its volumes";
         self.request_all(|driver| async move {
             let plugin = self.plugin(&driver, operation).await?;
-            let nothing = Labels::new();
+            let no_args = Labels::new();
             let response =
-                plugin.call("VolumeDriver.List", &nothing, operation, SEARCH_MAX).await?;
+                plugin.call("VolumeDriver.List", &no_args, operation, SEARCH_MAX).await?;
             let names = response.volumes.into_iter().map(|volume| volume.name);
             Ok(names.filter(|name| is_valid_volume_name(name)).collect())
         })
         .await
     }
 
-    /// As in Docker, a plugin that fails is left out: its socket can remain after its removal.
+    /// Sends a request to all plugins at once, and returns the answers by driver. As in Docker, a
+    /// plugin that fails is left out, because a removed plugin can leave its socket behind.
     async fn request_all<T, F>(&self, request: impl Fn(String) -> F) -> Vec<(String, T)>
     where
         F: Future<Output = Result<T, Error>>,
@@ -65,8 +66,8 @@ impl Plugins {
     }
 }
 
-/// The names of all plugins of the machine, including those of other kinds.
-fn names(options: &PluginOptions) -> BTreeSet<String> {
+/// The names of all plugins of the machine, including those that are not volume drivers.
+fn installed_names(options: &PluginOptions) -> BTreeSet<String> {
     let dirs = options.spec_dirs.iter().chain([&options.dir]);
     let entries = dirs.flat_map(std::fs::read_dir).flatten().flatten();
     let names = entries.filter_map(|entry| {
@@ -79,18 +80,18 @@ fn names(options: &PluginOptions) -> BTreeSet<String> {
 
 /// The socket of a plugin of the machine. The error says why there is none.
 pub(super) fn socket(options: &PluginOptions, name: &str) -> Result<PathBuf, String> {
-    let places = |dir: &Path, extension| {
+    let candidates = |dir: &Path, extension| {
         let file = format!("{name}.{extension}");
         [dir.join(&file), dir.join(name).join(file)]
     };
-    let [usual, nested] = places(&options.dir, "sock");
+    let [usual, nested] = candidates(&options.dir, "sock");
     if let Some(found) = [&usual, &nested].into_iter().find(|path| path.exists()) {
         return Ok(found.clone());
     }
     let mut specs = options
         .spec_dirs
         .iter()
-        .flat_map(|dir| [places(dir, "spec"), places(dir, "json")])
+        .flat_map(|dir| [candidates(dir, "spec"), candidates(dir, "json")])
         .flatten();
     let spec = specs
         .find(|path| path.is_file())
@@ -100,7 +101,7 @@ pub(super) fn socket(options: &PluginOptions, name: &str) -> Result<PathBuf, Str
     socket.map_err(|problem| format!("{}: {problem}", spec.display()))
 }
 
-/// Reads a URL, or a JSON object that has it as `Addr`.
+/// The socket that a spec file names: the file is a URL, or a JSON object with the URL as `Addr`.
 fn socket_in(spec: &str) -> Result<PathBuf, String> {
     let json = serde_json::from_str(spec).map(lenient).unwrap_or_default();
     let url = json["addr"].as_str().unwrap_or(spec).trim();

@@ -1,7 +1,7 @@
 //! The plugins that run in containers of this node, as far as requests need to know them.
 //!
-//! Their names always have a tag, so a volume never changes between such a plugin and one of the
-//! machine.
+//! Their names always have a tag (`nas:latest`), so unlike the names of plugins that are installed
+//! on the machine, they are never valid volume names. This tells the two kinds of driver apart.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -42,13 +42,13 @@ pub(crate) struct Managed {
 }
 
 impl Managed {
-    /// The driver of a new volume. As in Docker, a managed plugin precedes one of the machine.
+    /// The driver of a new volume. As in Docker, `nas` means the managed `nas:latest` if it exists.
     pub(crate) fn driver(&self, requested: &str) -> String {
         let name = plugin_name(requested).filter(|name| self.by_name.borrow().contains_key(name));
         name.unwrap_or_else(|| requested.to_owned())
     }
 
-    /// Whether only a managed plugin can have this name, and none has it.
+    /// Whether `driver` names a managed plugin that is not installed.
     pub(crate) fn is_missing(&self, driver: &str) -> bool {
         !is_valid_volume_name(driver) && !self.by_name.borrow().contains_key(driver)
     }
@@ -87,12 +87,13 @@ impl Managed {
 }
 
 impl ManagedPlugin {
-    /// Finds a directory of the plugin's container on the node.
+    /// Translates a mount point in the plugin's container to its path on the node.
     pub(super) async fn on_node(&self, path: &Path, limit: Duration) -> Result<PathBuf, String> {
         let outside = || format!("is not in its PropagatedMount {:?}", self.inner_dir);
         let rest = path.strip_prefix(&self.inner_dir).map_err(|_| outside())?;
         let path = self.outer_dir.join(rest);
-        // A link would lead to files of the node. The plugin's file system may never respond.
+        // A symbolic link could lead to other files of the node, so the path is resolved. That has
+        // its own thread and a time limit, because the plugin's file system can hang.
         match timeout(limit, on_thread(move || path.canonicalize())).await {
             Ok(Ok(found)) if found.starts_with(&self.outer_dir) => Ok(found),
             Ok(Ok(_)) => Err(outside()),

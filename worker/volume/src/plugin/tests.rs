@@ -1,4 +1,4 @@
-//! Plugins that work, hang or lie.
+//! Mount requests to fake plugins that respond correctly, hang, or send invalid responses.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ enum Sending {
     Endlessly,
 }
 
-/// A plugin that sends `response` to every request.
-fn plugins(response: &'static str, sending: Sending) -> (tempfile::TempDir, Plugins) {
+/// Starts the plugin `test`, which sends `response` to every request, or hangs if it is empty.
+fn start_plugin(response: &'static str, sending: Sending) -> (tempfile::TempDir, Plugins) {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("test")).unwrap();
     let listener = UnixListener::bind(dir.path().join("test/test.sock")).unwrap();
@@ -54,7 +54,7 @@ fn plugins(response: &'static str, sending: Sending) -> (tempfile::TempDir, Plug
 async fn mount(response: &'static str, sending: Sending) -> Result<PathBuf, String> {
     let local = tokio::task::LocalSet::new();
     let mount = async {
-        let (_dir, plugins) = plugins(response, sending);
+        let (_dir, plugins) = start_plugin(response, sending);
         let mounted = plugins.mount("test", "db", "task").await;
         mounted.map_err(|error| error.to_string())
     };

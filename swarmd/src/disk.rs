@@ -13,7 +13,7 @@ pub(crate) struct Paused(Engine);
 
 impl Drop for Paused {
     fn drop(&mut self) {
-        self.0.executor.pause(false);
+        self.0.executor.set_paused(false);
     }
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn pause_containers_if_full(state_dir: &Path, engine: &Engine) -> Opt
         || (stat.f_files > 0 && stat.f_ffree < FREE_INODES_MIN);
     is_full.then(|| {
         tracing::warn!("disk is full, containers are paused until the node has started");
-        engine.executor.pause(true);
+        engine.executor.set_paused(true);
         Paused(engine.clone())
     })
 }

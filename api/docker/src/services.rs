@@ -1,6 +1,6 @@
 //! Calls about services.
 
-use control_api::{CREDENTIALS_CONTEXT, ControlApi, ImageOptions, UpdateService, UpdateTo};
+use control_api::{ControlApi, ImageOptions, UpdateService, UpdateTo};
 use http::StatusCode;
 use seal::Plain;
 use serde_json::json;
@@ -145,7 +145,7 @@ pub(crate) async fn remove(request: Request) -> Answer {
 fn image_options(api: &ControlApi, request: &Request) -> Result<ImageOptions, Error> {
     let credentials = credentials::of(&request.headers).map(|credentials| {
         let json = serde_json::to_vec(&credentials).expect("texts become JSON");
-        let sealed = api.seal_key().seal(CREDENTIALS_CONTEXT.as_bytes(), Plain::new(json));
+        let sealed = api.seal_key().seal(seal::CREDENTIALS_CONTEXT.as_bytes(), Plain::new(json));
         sealed.map_err(|error| Error::internal(error.to_string()))
     });
     Ok(ImageOptions {

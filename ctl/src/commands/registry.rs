@@ -6,6 +6,7 @@ pub(crate) mod logout;
 use clap::{Args, Subcommand};
 use proto::control as wire;
 use registry::{Client, Credentials, DockerConfig, Options};
+use seal::CREDENTIALS_CONTEXT;
 use types::image::ImageName;
 use types::{ServiceSpec, Timestamp};
 
@@ -18,8 +19,6 @@ use crate::output::human;
 
 /// Registry of images without a registry in their name.
 pub(crate) const DOCKER_HUB: &str = "docker.io";
-/// The associated data with which credentials are sealed; a secret uses its name instead.
-const SEAL_CONTEXT: &str = "registry credentials";
 
 const COLUMNS: [Column; 3] = [
     shown("Registry", "REGISTRY"),
@@ -59,7 +58,7 @@ impl ImageFlags {
         let credentials = credentials.map(|credentials| json(&credentials));
         Ok(wire::ImageOptions {
             no_resolve: self.no_resolve_image,
-            credentials: seal(connection, SEAL_CONTEXT, credentials).await?,
+            credentials: seal(connection, CREDENTIALS_CONTEXT, credentials).await?,
             store_credentials: self.with_registry_auth,
         })
     }
@@ -137,7 +136,7 @@ impl SwarmLogin {
     async fn run(self, host: &Host) -> Result<(), Error> {
         let (registry, credentials) = self.user.read()?;
         let connection = host.connect().await?;
-        let credentials = seal(&connection, SEAL_CONTEXT, Some(json(&credentials))).await?;
+        let credentials = seal(&connection, CREDENTIALS_CONTEXT, Some(json(&credentials))).await?;
         let request =
             wire::LoginRegistryRequest { registry, credentials: credentials.unwrap_or_default() };
         connection.control().login_registry(request).await?;

@@ -63,8 +63,9 @@ impl Internet for HostInternet {
         }
         let trusted =
             background::blocking(move || trust_anchors(&root)).await.map_err(io::Error::other)?;
+        let skip_verify = false;
         let config =
-            tls_client::config(Arc::new(trusted), None, false).map_err(io::Error::other)?;
+            tls_client::config(Arc::new(trusted), None, skip_verify).map_err(io::Error::other)?;
         let name = host.try_into().map_err(io::Error::other)?;
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
         exchange(Box::new(stream), request).await

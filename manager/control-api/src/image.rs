@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use oci::manifest::{Document, PlatformFields};
 use registry::Credentials;
+use seal::CREDENTIALS_CONTEXT;
 use seal::{Plain, StoreKey};
 use store::State;
 use types::access::RegistryLogin;
@@ -32,8 +33,6 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const OWN_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The repository under which an image without a name is pinned. It belongs to no public registry.
 const UNNAMED: &str = "localhost/unnamed";
-/// Authenticated data for credentials in requests.
-pub const CREDENTIALS_CONTEXT: &str = "registry credentials";
 
 /// Returns the ID of the image that has a name on this machine.
 pub type OwnImages = std::sync::Arc<dyn Fn(&Reference) -> Option<String> + Send + Sync>;

@@ -82,7 +82,6 @@ impl ControlApi {
 
 #[cfg(test)]
 mod tests {
-    use crate::image::CREDENTIALS_CONTEXT;
     use crate::testing::Fixture;
 
     #[tokio::test]
@@ -90,7 +89,7 @@ mod tests {
         let api = Fixture::new(1, 0).await.api;
         for registry in ["reg.example", "reg.example:5000"] {
             let json = br#"{"RegistryToken":"secret"}"#.to_vec();
-            let sealed = api.seal_key().seal(CREDENTIALS_CONTEXT.as_bytes(), json.into());
+            let sealed = api.seal_key().seal(seal::CREDENTIALS_CONTEXT.as_bytes(), json.into());
             api.login_registry(registry, &sealed.unwrap()).await.unwrap();
         }
         api.logout_registry("reg.example").await.unwrap();

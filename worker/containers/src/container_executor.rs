@@ -330,7 +330,7 @@ impl Executor for ContainerExecutor {
         self.shared.cpu_times().await
     }
 
-    fn pause(&self, is_paused: bool) {
+    fn set_paused(&self, is_paused: bool) {
         self.shared.runtime.set_paused(is_paused);
     }
 

@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 use trace::Span;
 use types::logs::LogOptions;
 use types::network::PublishedPort;
-use types::task::{CONTAINER_LOST, CONTAINER_MISSING, ContainerStatus};
+use types::task::{ContainerStatus, lost_container_error, missing_container_error};
 use types::{Event, Task, TaskId, Timestamp};
 
 use crate::health::Probe;
@@ -500,7 +500,7 @@ impl Inner {
 
     /// The error for a container that another program has removed.
     fn missing_error(&self) -> Error {
-        Error::Fatal(format!("{CONTAINER_MISSING}: {}", self.id))
+        Error::Fatal(missing_container_error(&self.id))
     }
 }
 
@@ -508,7 +508,7 @@ impl Inner {
 fn task_result(exit: &ExitStatus) -> Result<Exit, Error> {
     match &exit.error {
         Some(fault) if fault.step == Step::ShimDied => {
-            Err(Error::Fatal(format!("{CONTAINER_LOST}: {fault}")))
+            Err(Error::Fatal(lost_container_error(fault)))
         }
         Some(fault) => Err(Error::Fatal(format!("starting container failed: {fault}"))),
         None => Ok(Exit {

@@ -84,11 +84,11 @@ pub(crate) fn resolver(
     let conf = if has_embedded_dns {
         ResolvConf::for_sandbox(machine, &user)
     } else if !is_on_host_network(task) {
-        ResolvConf::without_us(reachable, &user)
+        ResolvConf::without_embedded_dns(reachable, &user)
     } else if user == ResolvConf::default() {
         return None;
     } else {
-        ResolvConf::without_us(machine, &user)
+        ResolvConf::without_embedded_dns(machine, &user)
     };
     Some(Dns { nameservers: conf.servers, search: conf.search, options: conf.options })
 }

@@ -52,7 +52,7 @@ pub trait Executor: Send + Sync + 'static {
     async fn cpu_times(&self) -> BTreeMap<TaskId, Duration>;
 
     /// Pauses or unpauses all containers.
-    fn pause(&self, is_paused: bool);
+    fn set_paused(&self, is_paused: bool);
 
     /// Creates the controller of a task. Performs no I/O: its first request finds existing
     /// resources.

@@ -124,7 +124,7 @@ impl<T: SimulatedExecutor> Executor for T {
             .collect()
     }
 
-    fn pause(&self, _: bool) {}
+    fn set_paused(&self, _: bool) {}
 
     fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller> {
         Arc::new(SimulatedController { machine: self.clone(), task: task.id })

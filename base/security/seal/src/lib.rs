@@ -25,6 +25,9 @@ pub use receiver::{OpenKey, SealKey};
 pub use store::StoreKey;
 pub use zeroize::Zeroizing;
 
+/// The context of the registry credentials in a request. That of a secret is its name.
+pub const CREDENTIALS_CONTEXT: &str = "registry credentials";
+
 /// Plaintext in a buffer that is wiped on drop.
 pub type Plain = Zeroizing<Vec<u8>>;
 

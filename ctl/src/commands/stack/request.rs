@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use compose::{Object, Project};
 use prost::Message as _;
 use proto::control::{DeployStackRequest, DeployStackResponse, ObjectProblem, ResolveImages};
+use seal::CREDENTIALS_CONTEXT;
 use types::image::ImageName;
 use types::stack::STACK_IMAGE_LABEL;
 use types::{ChangePlan, ServiceSpec, StackSpec};
@@ -20,8 +21,6 @@ use crate::error::Error;
 
 /// Maximum size of a request that managers accept, in bytes.
 const REQUEST_BYTES_MAX: usize = 3 << 20;
-/// The associated data for sealing credentials. The manager needs the same text to open them.
-const SEAL_CONTEXT: &str = "registry credentials";
 
 #[derive(Args, Debug)]
 pub(super) struct DeployFlags {
@@ -71,7 +70,7 @@ impl DeployFlags {
                 secret.data = data.transpose()?.map(types::SecretBytes::new);
             }
             for (registry, json) in credentials {
-                sealed_credentials.insert(registry, seal_with(key, SEAL_CONTEXT, json)?);
+                sealed_credentials.insert(registry, seal_with(key, CREDENTIALS_CONTEXT, json)?);
             }
         }
         let resolve_images = match self.resolve_image {

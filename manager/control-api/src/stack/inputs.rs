@@ -14,7 +14,7 @@ use super::draft::{Names, numbered};
 use super::images::ImageChoice;
 use crate::content::Vault;
 use crate::service::dependencies::check_cycle;
-use crate::{CREDENTIALS_CONTEXT, ControlApi, Error, Invalid, ObjectProblem};
+use crate::{ControlApi, Error, Invalid, ObjectProblem};
 
 pub(super) struct Inputs {
     pub(super) networks: Vec<NetworkSpec>,
@@ -106,7 +106,7 @@ impl ControlApi {
         spec: &ServiceSpec,
     ) -> Result<Option<Plain>, Error> {
         let sealed = request.credentials_for(spec).filter(|_| request.store_credentials);
-        sealed.map(|sealed| self.open_sent(CREDENTIALS_CONTEXT, sealed)).transpose()
+        sealed.map(|sealed| self.open_sent(seal::CREDENTIALS_CONTEXT, sealed)).transpose()
     }
 }
 

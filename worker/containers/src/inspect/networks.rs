@@ -81,9 +81,9 @@ fn addresses(interface: &Interface, gateways: &[IpAddr], endpoint_id: String) ->
     Addresses {
         endpoint_id,
         gateway: gateway(true),
-        ipv6_address: text(interface.address(false)),
+        ipv6_address: text(interface.ipv6()),
         ipv6_prefix_length: prefix_length(false),
-        ipv4_address: text(interface.address(true)),
+        ipv4_address: text(interface.ipv4()),
         ipv4_prefix_length: prefix_length(true),
         ipv6_gateway: gateway(false),
         mac_address: mac.join(":"),

@@ -103,7 +103,7 @@ async fn rollback_restores_registry_credentials() {
     let deploy = async |services: &[(&str, &str)], password: &str| {
         let plain = Plain::new(password.as_bytes().to_vec());
         let sealed =
-            fixture.api.seal_key().seal(crate::CREDENTIALS_CONTEXT.as_bytes(), plain).unwrap();
+            fixture.api.seal_key().seal(seal::CREDENTIALS_CONTEXT.as_bytes(), plain).unwrap();
         let mut request = DeployStack {
             prune: true,
             images: ResolveImages::Never,

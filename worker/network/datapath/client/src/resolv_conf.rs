@@ -45,7 +45,8 @@ impl ResolvConf {
     /// The `resolv.conf` of a container with embedded DNS, from the node's and the user's settings.
     #[must_use]
     pub fn for_sandbox(host: &Self, user: &Self) -> Self {
-        let mut conf = Self { servers: vec![DNS_ADDRESS.into()], ..Self::without_us(host, user) };
+        let mut conf =
+            Self { servers: vec![DNS_ADDRESS.into()], ..Self::without_embedded_dns(host, user) };
         // As in Docker: with `ndots:0`, a name such as `web` is tried before the search domains.
         if conf.ndots().is_none() {
             conf.options.push("ndots:0".to_owned());
@@ -55,7 +56,7 @@ impl ResolvConf {
 
     /// The `resolv.conf` of a container without embedded DNS.
     #[must_use]
-    pub fn without_us(host: &Self, user: &Self) -> Self {
+    pub fn without_embedded_dns(host: &Self, user: &Self) -> Self {
         Self {
             servers: if user.servers.is_empty() {
                 host.servers.clone()
@@ -93,7 +94,7 @@ impl ResolvConf {
         };
         // The embedded server must not query itself.
         let upstream = servers.iter().filter(|server| **server != DNS_ADDRESS);
-        let conf = Self::without_us(host, user);
+        let conf = Self::without_embedded_dns(host, user);
         Forwarding {
             servers: upstream
                 .take(SERVERS_MAX)
@@ -147,7 +148,7 @@ mod tests {
             ResolvConf::parse("nameserver 127.0.0.11\noptions ndots:2")
         );
         assert_eq!(
-            ResolvConf::without_us(&host, &user),
+            ResolvConf::without_embedded_dns(&host, &user),
             ResolvConf::parse("nameserver 10.0.0.2\noptions ndots:2")
         );
     }

@@ -1,6 +1,7 @@
 //! How fast the planners are: `cargo run --release -p swarm-tests --example planning`.
 //!
-//! Prints `name: value unit`: the time planners took, then all time with store and simulated workers.
+//! Each line has the time that the planners took, the total time including the store and the
+//! simulated workers, and the number of transactions.
 
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
@@ -16,7 +17,7 @@ fn service(name: String, replicas: u64) -> ServiceSpec {
     ServiceSpec { name, mode: ServiceMode::Replicated { replicas }, ..ServiceSpec::default() }
 }
 
-fn world(nodes: usize) -> World {
+fn world_with_nodes(nodes: usize) -> World {
     let mut world = World::default();
     for _ in 0..nodes {
         world.add_node(&Machine::default());
@@ -25,7 +26,7 @@ fn world(nodes: usize) -> World {
     world
 }
 
-/// Does something, and prints how long it took.
+/// Runs `act` on the world, and prints one line of results.
 fn measure(name: &str, world: &mut World, act: impl FnOnce(&mut World)) {
     world.planning = Duration::ZERO;
     let transactions = world.transactions;
@@ -39,21 +40,21 @@ fn measure(name: &str, world: &mut World, act: impl FnOnce(&mut World)) {
 
 fn main() {
     // Cost per service when thousands of services exist.
-    measure("10,000 services without replicas, one by one", &mut world(5), |world| {
+    measure("10,000 services without replicas, one by one", &mut world_with_nodes(5), |world| {
         for number in 0..10_000 {
             world.create_service(service(format!("s{number}"), 0)).expect("names are numbered");
             world.settle();
         }
     });
     for count in [100, 10_000] {
-        of_tasks(count);
+        measure_service_lifecycle(count);
     }
 }
 
-fn of_tasks(count: u64) {
-    let mut world = world(100);
+fn measure_service_lifecycle(count: u64) {
+    let mut world = world_with_nodes(100);
     let world = &mut world;
-    let id = world.create_service(service("web".into(), count)).expect("the first");
+    let id = world.create_service(service("web".into(), count)).expect("the name is free");
     measure(&format!("{count} tasks on 100 nodes, created to running"), world, World::settle);
     let (node, task) = world.workers().running()[0];
     measure(&format!("one of {count} tasks fails"), world, |world| {

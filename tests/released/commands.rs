@@ -7,13 +7,15 @@ mod compare;
 pub(crate) fn check(mut program: clap::Command) -> Result<(), String> {
     program.build();
     let name = program.get_name().to_owned();
-    let mut found = vec![];
-    collect(&program, &name, &mut found);
-    compare::check(&format!("{name}.txt"), found)
+    let mut elements = vec![];
+    collect(&program, &name, &mut elements);
+    compare::check(&format!("{name}.txt"), elements)
 }
 
-fn collect(command: &clap::Command, path: &str, found: &mut Vec<String>) {
-    found.push(path.to_owned());
+/// Adds a line for the command at `path`, and for each of its flags, values, arguments and
+/// subcommands, such as `swarmctl logs --tail VALUE`.
+fn collect(command: &clap::Command, path: &str, elements: &mut Vec<String>) {
+    elements.push(path.to_owned());
     for argument in command.get_arguments().filter(|argument| argument.get_id() != "help") {
         let takes_value = argument.get_action().takes_values();
         let long = argument
@@ -27,7 +29,7 @@ fn collect(command: &clap::Command, path: &str, found: &mut Vec<String>) {
             .into_iter()
             .map(|name| format!("-{name}"));
         for flag in long.chain(short) {
-            found.push(if takes_value {
+            elements.push(if takes_value {
                 format!("{path} {flag} VALUE")
             } else {
                 format!("{path} {flag}")
@@ -39,19 +41,19 @@ fn collect(command: &clap::Command, path: &str, found: &mut Vec<String>) {
                         names.collect::<Vec<_>>()
                     },
                 );
-            found.extend(values.map(|value| format!("{path} {flag}={value}")));
+            elements.extend(values.map(|value| format!("{path} {flag}={value}")));
         }
         if let Some(position) = argument.get_index() {
-            let number = argument.get_num_args().map_or(1, |range| range.max_values());
+            let values_max = argument.get_num_args().map_or(1, |range| range.max_values());
             // An argument that can be repeated still accepts a single value.
-            found.push(format!("{path} argument {position}"));
-            found.extend((number > 1).then(|| format!("{path} argument {position}...")));
+            elements.push(format!("{path} argument {position}"));
+            elements.extend((values_max > 1).then(|| format!("{path} argument {position}...")));
         }
     }
     for subcommand in command.get_subcommands().filter(|subcommand| subcommand.get_name() != "help")
     {
         for name in std::iter::once(subcommand.get_name()).chain(subcommand.get_all_aliases()) {
-            collect(subcommand, &format!("{path} {name}"), found);
+            collect(subcommand, &format!("{path} {name}"), elements);
         }
     }
 }

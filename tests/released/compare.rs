@@ -1,16 +1,17 @@
-//! Compares an interface with the one of the last release. Each crate with an interface includes this
+//! Compares an interface with that of the last release. Each crate with an interface includes this
 //! file in its tests.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Fails if the last release had elements that are missing now. `name` is the file with its elements.
+/// Fails if the last release had elements, such as flags, that `current` lacks. The file `name` in
+/// `tests/released` lists the released elements, one per line.
 ///
 /// With `UPDATE_RELEASED=1`, the current elements become those of the last release.
 pub(crate) fn check(name: &str, current: impl IntoIterator<Item = String>) -> Result<(), String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut roots = path.ancestors().map(|root| root.join("tests/released"));
-    let path = roots.find(|path| path.is_dir()).ok_or("tests/released does not exist")?.join(name);
+    let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut dirs = crate_dir.ancestors().map(|root| root.join("tests/released"));
+    let path = dirs.find(|path| path.is_dir()).ok_or("tests/released does not exist")?.join(name);
     let current: BTreeSet<String> = current.into_iter().collect();
     if std::env::var_os("UPDATE_RELEASED").is_some() {
         let lines: String = current.iter().map(|line| format!("{line}\n")).collect();

@@ -27,11 +27,12 @@ use crate::sim_executor::SimExecutor;
 
 /// Timeout of each condition.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
-/// Most checks open a connection, which takes the processor from the daemons for milliseconds.
-const LOOK_PAUSE: Duration = Duration::from_millis(40);
+/// The pause between two checks of a condition. Most checks open a connection, which takes
+/// milliseconds of CPU time from the daemons.
+const POLL_INTERVAL: Duration = Duration::from_millis(40);
 
-/// A free port on the loopback interface.
-const ANYWHERE: &str = "127.0.0.1:0";
+/// A loopback address for which the kernel chooses a free port.
+const ANY_PORT: &str = "127.0.0.1:0";
 
 #[derive(Clone, Debug, Default)]
 pub struct Builder {
@@ -67,7 +68,7 @@ impl Cluster {
         Builder::default()
     }
 
-    /// Adds a node that has not joined a cluster.
+    /// Adds a machine that has not joined a cluster, and returns its index.
     pub async fn add_machine(&mut self, name: &str) -> Result<usize> {
         let mut machine = Machine {
             name: name.to_owned(),
@@ -81,7 +82,7 @@ impl Cluster {
         Ok(self.machines.len() - 1)
     }
 
-    /// Adds a node and joins it to the cluster.
+    /// Adds a machine, joins it to the cluster, and returns its index.
     pub async fn join(&mut self, name: &str, role: NodeRole) -> Result<usize> {
         let remote = self.a_manager().await?.advertise_addr()?;
         let token = self.token(role).await?;
@@ -115,6 +116,7 @@ impl Cluster {
         .await
     }
 
+    /// The join token for a role.
     pub async fn token(&self, role: NodeRole) -> Result<String> {
         let mut control = self.a_manager().await?.control().await?;
         let cluster =
@@ -170,7 +172,6 @@ impl Builder {
         self
     }
 
-    /// Settings of the cluster.
     #[must_use]
     pub fn spec(mut self, spec: ClusterSpec) -> Self {
         self.spec = spec;
@@ -187,7 +188,7 @@ impl Builder {
     pub async fn start(self) -> Result<Cluster> {
         let mut cluster = Cluster { machines: vec![], dir: TempDir::new()?, timing: self.timing };
         let first = cluster.add_machine("m1").await?;
-        let init = Init { listen_addr: ANYWHERE.to_owned(), spec: self.spec, ..Init::default() };
+        let init = Init { listen_addr: ANY_PORT.to_owned(), spec: self.spec, ..Init::default() };
         cluster.machines[first].daemon()?.init(init).await?;
         for number in 2..=self.managers {
             cluster.join(&format!("m{number}"), NodeRole::Manager).await?;
@@ -201,8 +202,8 @@ impl Builder {
 }
 
 impl Machine {
-    /// The node's identity in a subdirectory of its state directory. Reads a copy, because opening
-    /// the files of a running daemon would undo a change in progress.
+    /// The identity in a subdirectory of the state directory, or with `""` the current one. Reads a
+    /// copy, because opening the files of a running daemon would undo a change in progress.
     pub fn identity(&self, directory: &str) -> Result<Identity> {
         let copy = tempfile::tempdir()?;
         let state_dir = self.options().state_dir.join(directory);
@@ -224,15 +225,14 @@ impl Machine {
     pub async fn power_off(&mut self) {
         if let Some(daemon) = self.daemon.take() {
             daemon.shutdown().await;
-            // Connections can outlast the daemon and keep its image store open. The end of a
-            // process would release the lock, and so does another file.
+            // Connections can outlast the daemon and keep its image store locked. No process ends
+            // here to release the lock, so the next daemon gets a new lock file.
             let lock = self.dir.join("state/images/images.lock");
             let replaced = std::fs::remove_file(&lock).and_then(|()| std::fs::write(&lock, ""));
             replaced.expect("the daemon has created the file");
         }
     }
 
-    /// Options of the daemon.
     pub fn options(&self) -> Options {
         Options {
             registries: registry::Options::default(),
@@ -259,7 +259,7 @@ impl Machine {
         let join = Join {
             remote_addr: remote.to_owned(),
             token: token.to_owned(),
-            listen_addr: ANYWHERE.to_owned(),
+            listen_addr: ANY_PORT.to_owned(),
             ..Join::default()
         };
         Ok(self.daemon()?.join(join).await?)
@@ -378,15 +378,13 @@ impl Machine {
         }
     }
 
-    /// Changes the role of a node.
     pub async fn set_role(&self, node: NodeId, role: NodeRole) -> Result<()> {
         self.update_node(node, |spec| spec.role = objects::NodeRole::from(role).into()).await
     }
 
-    /// Changes the availability of a node.
     pub async fn set_availability(&self, node: NodeId, availability: Availability) -> Result<()> {
-        let number = objects::Availability::from(availability).into();
-        self.update_node(node, |spec| spec.availability = number).await
+        let wire_value = objects::Availability::from(availability).into();
+        self.update_node(node, |spec| spec.availability = wire_value).await
     }
 }
 
@@ -397,16 +395,16 @@ pub fn state(view: &NodeView) -> NodeState {
     status.map_or(NodeState::Unknown, |status| status.state().into())
 }
 
-/// Polls until `look` succeeds.
-pub async fn eventually<T: Debug>(what: &str, look: impl AsyncFn() -> Result<T>) -> Result<T> {
+/// Polls until `check` succeeds. After [`TIMEOUT`], fails with an error that names `what`.
+pub async fn eventually<T: Debug>(what: &str, check: impl AsyncFn() -> Result<T>) -> Result<T> {
     let started = Instant::now();
     loop {
-        match look().await {
+        match check().await {
             Ok(found) => return Ok(found),
             Err(error) if started.elapsed() > TIMEOUT => {
                 return Err(error.context(format!("waited {TIMEOUT:?} for {what}")));
             }
-            Err(_) => tokio::time::sleep(LOOK_PAUSE).await,
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }

@@ -18,7 +18,8 @@
 //! `+exit@3s` completes, `+start@3s` and `+stop@3s` take three seconds to start or stop, `+busy@3s`
 //! uses two CPUs at first, and `+reject` cannot be prepared. `+crash` fails before it is ready,
 //! `+port@81` listens there instead of on port 80, and `+hang` leaves requests unanswered. The
-//! variable `DOES` can contain the same words. `task fail web.1/v2` selects a task by its image.
+//! environment variable `DOES` can contain the same suffixes. `task fail web.1/v2` selects the
+//! task whose image starts with `v2`.
 
 mod audit;
 mod load;
@@ -40,30 +41,30 @@ pub(crate) use world::{CountedIds, EPOCH};
 pub use world::{Machine, World};
 
 /// Ends a command after which the leader loops do not run yet.
-const LATER: &str = "…";
+const NO_SETTLE_SUFFIX: &str = "…";
 
 /// Runs a script and returns its output.
 pub fn run(script: &str) -> anyhow::Result<String> {
     let mut world = World::default();
-    let mut shown = String::new();
+    let mut transcript = String::new();
     for (number, line) in script.lines().enumerate() {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
-            writeln!(shown, "{line}")?;
+            writeln!(transcript, "{line}")?;
             continue;
         }
         let words: Vec<&str> = line.split_whitespace().collect();
         let output =
-            command(&mut world, &words).with_context(|| format!("line {}: {line}", number + 1))?;
-        writeln!(shown, "> {line}")?;
-        shown.push_str(&output);
+            execute(&mut world, &words).with_context(|| format!("line {}: {line}", number + 1))?;
+        writeln!(transcript, "> {line}")?;
+        transcript.push_str(&output);
     }
-    Ok(shown)
+    Ok(transcript)
 }
 
-fn command(world: &mut World, words: &[&str]) -> anyhow::Result<String> {
+fn execute(world: &mut World, words: &[&str]) -> anyhow::Result<String> {
     let (words, settles) = match words.split_last() {
-        Some((&LATER, words)) => (words, false),
+        Some((&NO_SETTLE_SUFFIX, words)) => (words, false),
         Some(_) | None => (words, true),
     };
     match words {
@@ -78,8 +79,8 @@ fn command(world: &mut World, words: &[&str]) -> anyhow::Result<String> {
         ["settle"] => {}
         ["history", limit] => world.set_history_limit(limit.parse()?),
         ["leader", "change"] => world.change_leader(),
-        ["node", words @ ..] => node(world, words)?,
-        ["service", words @ ..] => service(world, words)?,
+        ["node", words @ ..] => run_node_command(world, words)?,
+        ["service", words @ ..] => run_service_command(world, words)?,
         ["task", "fail", name] => end(world, name, TaskState::Failed, "task: non-zero exit (1)")?,
         ["task", "exit", name] => end(world, name, TaskState::Complete, "")?,
         _ => bail!("unknown command"),
@@ -90,10 +91,10 @@ fn command(world: &mut World, words: &[&str]) -> anyhow::Result<String> {
     Ok(String::new())
 }
 
-fn node(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
+fn run_node_command(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
     match words {
         ["add", count, flags @ ..] => {
-            let machine = machine(flags)?;
+            let machine = parse_machine(flags)?;
             for _ in 0..count.parse::<usize>()? {
                 world.add_node(&machine);
             }
@@ -134,7 +135,7 @@ fn node(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
             });
         }
         ["resources", name, flags @ ..] => {
-            let resources = machine(flags)?.resources;
+            let resources = parse_machine(flags)?.resources;
             let id = node_named(world, name)?;
             world.edit_node(id, |node| {
                 if let Some(description) = &mut node.description {
@@ -147,7 +148,7 @@ fn node(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn machine(flags: &[&str]) -> anyhow::Result<Machine> {
+fn parse_machine(flags: &[&str]) -> anyhow::Result<Machine> {
     let mut machine = Machine::default();
     for pair in flags.chunks(2) {
         match pair {
@@ -171,7 +172,7 @@ fn node_named(world: &World, name: &str) -> anyhow::Result<NodeId> {
     Ok(node.with_context(|| format!("no node {name}"))?.id)
 }
 
-fn service(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
+fn run_service_command(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
     match words {
         ["create", name, flags @ ..] => {
             let mut spec = ServiceSpec { name: (*name).to_owned(), ..ServiceSpec::default() };
@@ -218,13 +219,14 @@ fn service_named(world: &World, name: &str) -> anyhow::Result<ServiceId> {
     Ok(service.with_context(|| format!("no service {name}"))?.id)
 }
 
+/// Ends the container of a running task with this state and error.
 fn end(world: &mut World, name: &str, state: TaskState, err: &str) -> anyhow::Result<()> {
     let id = running_task(world, name)?;
     ensure!(world.end_task(id, state, err), "{name} does not run");
     Ok(())
 }
 
-/// The running task shown under this name.
+/// The running task that the tables show as `name`. A suffix `/IMAGE` also selects by image.
 fn running_task(world: &World, name: &str) -> anyhow::Result<TaskId> {
     let (name, image) = name.split_once('/').unwrap_or((name, ""));
     let runs = |task: &Task| {

@@ -20,7 +20,6 @@ pub struct SimExecutor {
 }
 
 impl SimExecutor {
-    /// Creates an executor without containers.
     #[must_use]
     pub fn new(hostname: &str) -> Self {
         Self { hostname: hostname.to_owned(), containers: SimulatedContainers::default() }
@@ -73,13 +72,14 @@ impl SimulatedExecutor for SimExecutor {
             is_partial: false,
             details: Default::default(),
         };
-        let first = futures::stream::iter(options.stdout.then(|| Ok(vec![line])));
+        let existing = futures::stream::iter(options.stdout.then(|| Ok(vec![line])));
         if options.follow {
+            // An empty batch marks the end of the existing lines.
             let caught_up = futures::stream::iter([Ok(vec![])]);
-            let more = futures::stream::pending();
-            first.chain(caught_up).chain(more).boxed()
+            let future_lines = futures::stream::pending();
+            existing.chain(caught_up).chain(future_lines).boxed()
         } else {
-            first.boxed()
+            existing.boxed()
         }
     }
 }

@@ -36,7 +36,7 @@ use crate::scenario::{CountedIds, EPOCH};
 /// Simulated time after which a condition counts as not met.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Polling interval in simulated time.
-const LOOK_PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub struct Simulation {
     /// The managers, including stopped ones.
@@ -46,8 +46,8 @@ pub struct Simulation {
     pub network: Network,
     cluster_id: ClusterId,
     system: System,
-    /// Managers whose process has ended, but whose tasks have not noticed yet.
-    ending: TaskTracker,
+    /// Stops the background tasks of managers that have crashed or left the Raft group.
+    stopping: TaskTracker,
 }
 
 /// The machine of a manager, with its disk.
@@ -62,9 +62,10 @@ pub struct Machine {
     running: Option<(Arc<Manager>, Port)>,
 }
 
-/// Losses of a manager that stops without warning.
+/// The kind of crash, which determines what a manager loses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
+    /// The process dies: all its writes reach the disk.
     Process,
     /// The power fails: writes since the last sync are lost as well.
     Power,
@@ -94,7 +95,7 @@ impl Simulation {
             network: Network::default(),
             cluster_id: initial.cluster.id,
             system,
-            ending: TaskTracker::new(),
+            stopping: TaskTracker::new(),
         };
         let node_id = initial.node.id;
         let bootstrap = Bootstrap::Create(Box::new((initial.cluster, initial.node)));
@@ -139,8 +140,8 @@ impl Simulation {
             Loss::Process => machine.disk.detach(),
             Loss::Power => machine.disk.lose_unsynced(),
         }
-        // Without network and disk, nothing that it still does has an effect.
-        self.ending.spawn(async move { manager.stop().await });
+        // The manager has lost its network and disk, so its orderly stop has no effect on the test.
+        self.stopping.spawn(async move { manager.stop().await });
     }
 
     /// Starts a stopped manager with its disk.
@@ -206,8 +207,8 @@ impl Simulation {
             NodeRole::Worker => root.worker_token.clone(),
             NodeRole::Manager => root.manager_token.clone(),
         };
-        let stranger = self.network.stranger();
-        let channel = raft::Dialer::dial(&stranger, &leader.addr)
+        let anonymous = self.network.stranger();
+        let channel = raft::Dialer::dial(&anonymous, &leader.addr)
             .await
             .expect("the leader accepts connections");
         let key = PrivateKey::generate().expect("the system has randomness");
@@ -233,7 +234,7 @@ impl Simulation {
         }
     }
 
-    /// Addresses of all managers.
+    /// Addresses of all managers, including stopped ones.
     pub fn addrs(&self) -> Vec<String> {
         self.managers.iter().map(|manager| manager.addr.clone()).collect()
     }
@@ -299,7 +300,7 @@ impl Simulation {
         let started_at = Instant::now();
         while !condition(self) {
             assert!(started_at.elapsed() < TIMEOUT, "not in time: {what}");
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -61,6 +61,7 @@ async fn every_manager_accepts_service_commands() {
         assert!(lines >= 10, "{lines} lines through {}", machine.name);
     }
 
+    // A worker does not serve the control API.
     let refused = machines[3].self_view().await.unwrap_err().to_string();
     assert!(refused.contains("not a swarm manager"), "{refused}");
     cluster.shutdown().await;
@@ -69,20 +70,20 @@ async fn every_manager_accepts_service_commands() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drained_node_loses_tasks_and_paused_node_keeps_them() {
     let cluster = Cluster::new().managers(1).workers(2).start().await.unwrap();
-    let [manager, first, second] = &cluster.machines[..] else { panic!("three machines") };
+    let [manager, paused, drained] = &cluster.machines[..] else { panic!("three machines") };
     manager.create_service("web", 6).await.unwrap();
     cluster.running("web", 6).await.unwrap();
-    manager.set_availability(first.node_id().unwrap(), Availability::Pause).await.unwrap();
-    manager.set_availability(second.node_id().unwrap(), Availability::Drain).await.unwrap();
+    manager.set_availability(paused.node_id().unwrap(), Availability::Pause).await.unwrap();
+    manager.set_availability(drained.node_id().unwrap(), Availability::Drain).await.unwrap();
     eventually("the drained node to have no tasks", async || {
-        ensure!(second.executor.running().is_empty(), "{} run", second.executor.running().len());
+        ensure!(drained.executor.running().is_empty(), "{} run", drained.executor.running().len());
         Ok(())
     })
     .await
     .unwrap();
     cluster.running("web", 6).await.unwrap();
     assert_eq!(
-        first.executor.running().len(),
+        paused.executor.running().len(),
         2,
         "a paused node keeps its tasks and gets no new ones"
     );

@@ -22,15 +22,16 @@ use types::{NodeId, Schedule, ServiceId, ServiceSpec, TaskState};
 
 use self::random::Random;
 
-const STEPS: usize = 80;
+const EVENTS: usize = 80;
 
+/// A random image. Its suffix sets the behavior of its containers: see `swarm_tests::scenario`.
 fn image(random: &mut Random) -> String {
     let behaviors = ["", "", "", "+stop@3s", "+start@2s", "+fail@4s", "+exit@5s", "+reject"];
     let behavior = random.one(behaviors);
     format!("v{}{behavior}", random.roll(4))
 }
 
-fn change(spec: &mut ServiceSpec, random: &mut Random) {
+fn change_spec(spec: &mut ServiceSpec, random: &mut Random) {
     match random.roll(12) {
         8..=10 if !spec.mode.is_global() => {
             let (key, value) = random.one([
@@ -93,7 +94,7 @@ fn new_service(world: &mut World, random: &mut Random, number: usize) {
         ServiceMode::Replicated { replicas: random.roll(7) }
     };
     for _ in 0..3 {
-        change(&mut spec, random);
+        change_spec(&mut spec, random);
     }
     world.create_service(spec).expect("names are numbered");
 }
@@ -106,7 +107,7 @@ fn services(world: &World) -> Vec<ServiceId> {
     world.state().services().map(|service| service.id).collect()
 }
 
-fn step(world: &mut World, random: &mut Random, number: usize) {
+fn apply_random_event(world: &mut World, random: &mut Random, number: usize) {
     let node = random.pick(&nodes(world)).expect("there is always a node");
     let service = random.pick(&services(world));
     match random.roll(20) {
@@ -119,7 +120,7 @@ fn step(world: &mut World, random: &mut Random, number: usize) {
         0 | 1 if services(world).len() < 6 => new_service(world, random, number),
         2..=4 => {
             if let Some(service) = service {
-                world.update_service(service, |spec| change(spec, random));
+                world.update_service(service, |spec| change_spec(spec, random));
             }
         }
         5 => {
@@ -189,26 +190,26 @@ fn heal(world: &mut World) {
 /// All differences between running containers and declared services.
 fn divergence(world: &World) -> Vec<String> {
     let state = world.state();
-    let mut wrong = Vec::new();
-    let mut filled: BTreeMap<ServiceId, Vec<(u64, Option<NodeId>)>> = BTreeMap::new();
+    let mut problems = Vec::new();
+    let mut running_slots: BTreeMap<ServiceId, Vec<(u64, Option<NodeId>)>> = BTreeMap::new();
     for (node, id) in world.workers().running() {
         let Some(task) = state.task(id) else {
-            wrong.push(format!("{id} runs but is not stored"));
+            problems.push(format!("{id} runs but is not stored"));
             continue;
         };
         if task.spec.container.image != "good" {
-            wrong.push(format!("{} still runs {}", task.name(), task.spec.container.image));
+            problems.push(format!("{} still runs {}", task.name(), task.spec.container.image));
         }
         let position = (task.slot, (task.slot == 0).then_some(node));
-        filled.entry(task.service_id).or_default().push(position);
+        running_slots.entry(task.service_id).or_default().push(position);
     }
     for service in state.services() {
-        let mut found = filled.remove(&service.id).unwrap_or_default();
+        let mut found = running_slots.remove(&service.id).unwrap_or_default();
         found.sort_unstable();
         let running = found.len();
         found.dedup();
         if found.len() != running {
-            wrong.push(format!("{}: several run in one slot: {found:?}", service.spec.name));
+            problems.push(format!("{}: several run in one slot: {found:?}", service.spec.name));
         }
         let wanted = match service.spec.mode {
             ServiceMode::Replicated { replicas } => {
@@ -223,21 +224,21 @@ fn divergence(world: &World) -> Vec<String> {
             }
         };
         if running != wanted {
-            wrong.push(format!("{}: {running} of {wanted} run: {found:?}", service.spec.name));
+            problems.push(format!("{}: {running} of {wanted} run: {found:?}", service.spec.name));
         }
         if service.trial.is_some() || service.rebalancing.is_active() {
-            wrong.push(format!("{:?} {:?}", service.trial, service.rebalancing));
+            problems.push(format!("{:?} {:?}", service.trial, service.rebalancing));
         }
         if let Some(update) = &service.update_status
             && !matches!(update.state, UpdateState::Completed | UpdateState::RollbackCompleted)
         {
-            wrong.push(format!("{}: {update:?}", service.spec.name));
+            problems.push(format!("{}: {update:?}", service.spec.name));
         }
     }
-    if !filled.is_empty() {
-        wrong.push(format!("tasks of no service run: {filled:?}"));
+    if !running_slots.is_empty() {
+        problems.push(format!("tasks of no service run: {running_slots:?}"));
     }
-    wrong
+    problems
 }
 
 fn run(seed: u64) {
@@ -246,14 +247,14 @@ fn run(seed: u64) {
     for _ in 0..3 {
         world.add_node(&Machine::default());
     }
-    for number in 0..STEPS {
-        step(&mut world, &mut random, number);
+    for number in 0..EVENTS {
+        apply_random_event(&mut world, &mut random, number);
     }
     heal(&mut world);
     world.advance(Duration::from_secs(600));
     assert_eq!(divergence(&world), Vec::<String>::new(), "after healing");
 
-    // The moves of one service can give those of an earlier one a better node.
+    // Rebalancing one service can free a better node for another, so it may take several rounds.
     world.add_node(&Machine::default());
     let is_balanced = (0..5).any(|_| {
         let before = world.workers().running();
@@ -315,26 +316,29 @@ fn random_histories_converge() {
 fn expected_runs(days: u64) -> Vec<u64> {
     // 2001-09-10T00:00:00, and the changes of the clocks in UTC.
     const FIRST_DAY: u64 = 1_000_080_000;
-    const WINTER: u64 = 1_004_230_800;
-    const SUMMER: u64 = 1_017_536_400;
-    let to_utc = |local: u64| match local - 7200 {
-        time if !(WINTER..SUMMER).contains(&time) => time,
-        // The hour that the clocks skip.
-        _ => (local - 3600).min(SUMMER),
+    const WINTER_TIME_START: u64 = 1_004_230_800;
+    const SUMMER_TIME_START: u64 = 1_017_536_400;
+    const HOUR: u64 = 3600;
+    // Berlin is two hours ahead of UTC in summer, and one hour in winter.
+    let to_utc = |local: u64| match local - 2 * HOUR {
+        time if !(WINTER_TIME_START..SUMMER_TIME_START).contains(&time) => time,
+        // A run in the hour that the clocks skip takes place when summer time starts.
+        _ => (local - HOUR).min(SUMMER_TIME_START),
     };
-    let times = (0..days * 4).map(|run| FIRST_DAY + run * 21_600 + 9000);
+    let times = (0..days * 4).map(|run| FIRST_DAY + run * 6 * HOUR + 2 * HOUR + 30 * 60);
     times.map(to_utc).collect()
 }
 
 #[test]
 fn scheduled_job_runs_once_at_each_time_of_a_year() {
     const OUTAGE_SECS_MAX: u64 = 600;
+    const RUN_INTERVAL_SECS: u64 = 6 * 3600;
     let mut random = Random(1);
     let mut world = World::default();
     for _ in 0..3 {
         world.add_node(&Machine::default());
     }
-    // Until midnight in Berlin.
+    // Advance to shortly before midnight in Berlin, so that the first run is on the next day.
     world.advance(Duration::from_secs(73_000));
     let mut spec = ServiceSpec {
         name: "backup".to_owned(),
@@ -352,7 +356,7 @@ fn scheduled_job_runs_once_at_each_time_of_a_year() {
     let expected = expected_runs(short_or_long(55, 365));
     let mut created = BTreeMap::new();
     while created.len() < expected.len() {
-        world.advance(Duration::from_secs(random.roll(21_600)));
+        world.advance(Duration::from_secs(random.roll(RUN_INTERVAL_SECS)));
         for task in world.state().tasks_of_service(id) {
             let run = task.job_iteration.unwrap().index;
             created.insert((run, task.id), task.meta.created_at.0 / 1_000_000_000);
@@ -360,9 +364,10 @@ fn scheduled_job_runs_once_at_each_time_of_a_year() {
         // Half of the leaders fail a moment before or after a run.
         if random.chance(2) {
             let next = expected.get(created.len()).copied().unwrap_or_default();
+            // Virtual time starts 10^9 seconds after the epoch.
             let now = 1_000_000_000 + world.elapsed().as_secs();
             let until = next.saturating_sub(now + 30) + random.roll(120);
-            world.advance(Duration::from_secs(until.min(21_600)));
+            world.advance(Duration::from_secs(until.min(RUN_INTERVAL_SECS)));
         }
         world.lose_leader(Duration::from_secs(random.roll(OUTAGE_SECS_MAX)));
     }

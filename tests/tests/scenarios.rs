@@ -22,40 +22,40 @@ fn scripts() -> Vec<PathBuf> {
 
 #[test]
 fn scenarios_match_golden_files() {
-    let updates = std::env::var_os("UPDATE_GOLDEN").is_some();
+    let rewrites_golden = std::env::var_os("UPDATE_GOLDEN").is_some();
     let mut differing = Vec::new();
     for script in scripts() {
         let text = std::fs::read_to_string(&script)
             .unwrap_or_else(|error| panic!("{}: {error}", script.display()));
-        let shown = match std::panic::catch_unwind(|| swarm_tests::scenario::run(&text)) {
-            Ok(Ok(shown)) => shown,
+        let actual = match std::panic::catch_unwind(|| swarm_tests::scenario::run(&text)) {
+            Ok(Ok(actual)) => actual,
             Ok(Err(error)) => panic!("{}: {error:#}", script.display()),
             Err(_) => panic!("{}: violated an invariant, see above", script.display()),
         };
         let golden = script.with_extension("golden");
-        if updates {
-            std::fs::write(&golden, &shown).expect("a writable golden file");
+        if rewrites_golden {
+            std::fs::write(&golden, &actual).expect("a writable golden file");
             continue;
         }
         let expected = std::fs::read_to_string(&golden).unwrap_or_default();
-        if shown != expected {
-            differing.push(difference(&script, &expected, &shown));
+        if actual != expected {
+            differing.push(difference(&script, &expected, &actual));
         }
     }
     assert!(differing.is_empty(), "{}", differing.join("\n"));
 }
 
 /// The first different line and its context.
-fn difference(script: &Path, expected: &str, shown: &str) -> String {
-    let pairs = expected.lines().zip(shown.lines());
-    let same = pairs.take_while(|(expected, shown)| expected == shown).count();
-    let from = same.saturating_sub(3);
-    let part = |text: &str| text.lines().skip(from).take(8).collect::<Vec<_>>().join("\n");
+fn difference(script: &Path, expected: &str, actual: &str) -> String {
+    let pairs = expected.lines().zip(actual.lines());
+    let equal_lines = pairs.take_while(|(expected, actual)| expected == actual).count();
+    let first_line = equal_lines.saturating_sub(3);
+    let excerpt = |text: &str| text.lines().skip(first_line).take(8).collect::<Vec<_>>().join("\n");
     format!(
         "{}: line {}\n--- expected\n{}\n--- shown\n{}",
         script.display(),
-        same + 1,
-        part(expected),
-        part(shown)
+        equal_lines + 1,
+        excerpt(expected),
+        excerpt(actual)
     )
 }

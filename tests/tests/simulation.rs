@@ -1,4 +1,5 @@
-//! Complete managers with Raft in simulated time.
+//! Complete managers with Raft in simulated time. `Simulation::start` takes the number of managers
+//! and the number of workers.
 
 mod links;
 mod liveness;
@@ -50,11 +51,11 @@ async fn tasks_are_replaced_after_loss_of_worker_and_leader() {
         })
         .await;
 
-    let old = cluster.wait_for_leader().await;
+    let old_leader = cluster.wait_for_leader().await;
     let kept = cluster.workers[2].executor.running();
-    cluster.crash(old, Loss::Power);
-    let new = cluster.wait_for_leader().await;
-    assert_ne!(new, old);
+    cluster.crash(old_leader, Loss::Power);
+    let new_leader = cluster.wait_for_leader().await;
+    assert_ne!(new_leader, old_leader);
     let second = cluster.workers[1].node_id;
     cluster.workers[1].crash();
     cluster
@@ -70,14 +71,14 @@ async fn tasks_are_replaced_after_loss_of_worker_and_leader() {
         "other tasks are not affected"
     );
 
-    cluster.restart(old).await;
+    cluster.restart(old_leader).await;
     cluster
         .until("the restarted manager has caught up", |cluster| {
             let version = |index: usize| {
                 let manager = cluster.managers[index].manager();
                 manager.map(|manager| manager.store().state().version())
             };
-            version(old) == version(new)
+            version(old_leader) == version(new_leader)
         })
         .await;
 }
@@ -89,11 +90,11 @@ async fn restarted_worker_keeps_its_containers() {
     cluster
         .until("all tasks run", |cluster| nodes(cluster).len() == 4 && has_containers(cluster))
         .await;
-    let before = cluster.workers[0].executor.running();
+    let containers_before = cluster.workers[0].executor.running();
     let managers = cluster.addrs();
     cluster.workers[0].restart(managers);
     // The new worker reports the end of a task that the previous one had started.
-    let ended = *before.keys().next().unwrap();
+    let ended = *containers_before.keys().next().unwrap();
     cluster.workers[0].executor.end(ended, 1);
     cluster
         .until("the task is replaced", |cluster| {
@@ -101,30 +102,30 @@ async fn restarted_worker_keeps_its_containers() {
             tasks.len() == 4 && tasks.iter().all(|task| task.id != ended) && has_containers(cluster)
         })
         .await;
-    let after = cluster.workers[0].executor.running();
-    let mut others = before.iter().filter(|(task, _)| **task != ended);
-    assert!(others.all(|(task, number)| after.get(task) == Some(number)));
+    let containers_after = cluster.workers[0].executor.running();
+    let mut others = containers_before.iter().filter(|(task, _)| **task != ended);
+    assert!(others.all(|(task, number)| containers_after.get(task) == Some(number)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn separated_leader_is_replaced_and_follows_again() {
     let cluster = Simulation::start(3, 1).await;
-    let old = cluster.wait_for_leader().await;
-    let separated = cluster.managers[old].node_id;
+    let old_leader = cluster.wait_for_leader().await;
+    let separated = cluster.managers[old_leader].node_id;
     cluster.network.partition(&[&[separated]]);
     cluster
         .until("the others elect a leader", |cluster| {
-            cluster.leader().is_some_and(|leader| leader != old)
+            cluster.leader().is_some_and(|leader| leader != old_leader)
         })
         .await;
     cluster.create_service("web", 2).await;
     cluster.until("the tasks run", |cluster| nodes(cluster).len() == 2).await;
-    let old = cluster.managers[old].manager().unwrap();
-    assert!(old.store().state().service_by_name("web").is_none());
+    let old_leader = cluster.managers[old_leader].manager().unwrap();
+    assert!(old_leader.store().state().service_by_name("web").is_none());
     cluster.network.partition(&[]);
     cluster
         .until("the separated manager has caught up", |_| {
-            old.store().state().service_by_name("web").is_some()
+            old_leader.store().state().service_by_name("web").is_some()
         })
         .await;
 }
@@ -146,8 +147,8 @@ async fn status_contains_every_leader_loop() {
             loops.iter().all(is_idle)
         })
         .await;
-    let errors: Vec<_> = manager.status().loops;
-    let errors: Vec<_> = errors.iter().filter_map(|status| status.last_error.as_ref()).collect();
+    let loops: Vec<_> = manager.status().loops;
+    let errors: Vec<_> = loops.iter().filter_map(|status| status.last_error.as_ref()).collect();
     assert!(errors.is_empty(), "{errors:?}");
 }
 

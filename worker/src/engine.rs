@@ -33,7 +33,7 @@ const MACHINE_ID: &str = "/etc/machine-id";
 pub struct Engine {
     pub executor: Arc<dyn Executor>,
     pub networks: Arc<dyn NodeNetworks>,
-    /// `None` if the tasks are no containers.
+    /// `None` if the executor does not run real containers, as in simulations.
     pub containers: Option<ContainerParts>,
 }
 
@@ -66,7 +66,7 @@ pub struct EngineOptions {
     pub engine_labels: Labels,
     /// Generic resources of the node, such as GPUs.
     pub resources: NodeResources,
-    /// Log driver of tasks without their own.
+    /// Log driver of tasks that specify none.
     pub log_driver: LogDriver,
     /// Receives the events of containers and networks.
     pub events: Journal,
@@ -100,7 +100,7 @@ impl Engine {
         };
         let networks = Networks::open(networks, tasks);
         let networks = Arc::new(networks.map_err(|error| Error::Network(Box::new(error)))?);
-        let hostname = rustix::system::uname();
+        let uname = rustix::system::uname();
         let local_dir = options.state_dir.join("local");
         let programs = ProgramOptions {
             shim: options.shim.clone(),
@@ -124,7 +124,7 @@ impl Engine {
             puller: Some(images.puller.clone()),
             image_permissions: images.permissions.clone(),
             volumes: options.volumes,
-            hostname: hostname.nodename().to_string_lossy().into_owned(),
+            hostname: uname.nodename().to_string_lossy().into_owned(),
             engine_labels: options.engine_labels,
             resources: options.resources,
             log_driver: options.log_driver,
@@ -159,19 +159,20 @@ impl Engine {
         })
     }
 
-    /// Configures the networks of a machine that is in no swarm.
+    /// Drops the endpoints, image signing keys and volume moves of any swarm, and gives the
+    /// networks a node ID that is derived from the machine's ID.
     fn use_without_swarm(&self) {
         self.networks.set_endpoints(Arc::default());
         self.executor.set_local_keys(vec![]);
         if let Some(parts) = &self.containers {
             parts.executor.volumes().set_moves(&BTreeSet::new());
         }
-        let node = machine_node(&std::fs::read_to_string(MACHINE_ID).unwrap_or_default())
+        let node = derive_node_id(&std::fs::read_to_string(MACHINE_ID).unwrap_or_default())
             .unwrap_or_else(|| NodeId::generate(&mut OsRandom));
         self.networks.set_node_addresses(node, Vec::new(), MANAGER_PORT_DEFAULT);
     }
 
-    /// Continues with the containers of a machine that is in no swarm.
+    /// Configures a machine that is in no swarm, and restores DNS in its running containers.
     ///
     /// # Errors
     /// If names do not resolve in containers that already run.
@@ -183,8 +184,8 @@ impl Engine {
         }
     }
 
-    /// Configures the networks of a node as its agent does with the saved endpoint table, because
-    /// the agent can start much later: a locked manager waits for its key.
+    /// Configures the networks from the agent's saved endpoint table without waiting for the agent,
+    /// which can start much later: a locked manager waits for its unlock key.
     pub fn use_with_saved_networks(
         &self,
         node: NodeId,
@@ -201,7 +202,7 @@ impl Engine {
     /// Removes all containers and networks of the swarm that the node has left.
     ///
     /// # Errors
-    /// If a container cannot be removed. All others are removed.
+    /// If a container cannot be removed. The other containers are still removed.
     pub async fn clear(&self) -> Result<(), executor::Error> {
         if let Some(parts) = &self.containers {
             parts.local.leave_swarm().await;
@@ -229,7 +230,7 @@ fn open_plugins(
 }
 
 /// Derives a node ID from the content of `/etc/machine-id`.
-fn machine_node(machine_id: &str) -> Option<NodeId> {
+fn derive_node_id(machine_id: &str) -> Option<NodeId> {
     let number = u128::from_str_radix(machine_id.trim(), 16).ok();
     number.map(NodeId::from_number)
 }

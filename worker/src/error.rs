@@ -7,7 +7,6 @@ pub enum Error {
     Network(#[source] Box<network_services::Error>),
     #[error("failed to initialize the container runtime")]
     Containers(#[from] containers::Error),
-    /// The image store is unusable.
     #[error("cannot open the images of this node")]
     Images(#[from] image::Error),
     #[error("cannot open the local containers of this node")]
@@ -16,7 +15,6 @@ pub enum Error {
     Builds(#[from] builder::Error),
     #[error("cannot open the plugins of this node")]
     Plugins(#[from] plugin::Error),
-    /// The volume store is unusable.
     #[error("cannot open the volumes of this node")]
     Volumes(#[from] volume::Error),
 }

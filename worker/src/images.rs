@@ -22,8 +22,8 @@ pub struct Images {
 }
 
 impl Images {
-    /// Opens the image store in a directory, which is created if missing. `tasks` write new images
-    /// to disk, and download the copies that the managers order.
+    /// Opens the image store in a directory, which is created if missing. Adds tasks that write new
+    /// images to disk, and download the images that the managers want this node to keep.
     pub fn open(
         dir: &Path,
         registries: registry::Options,
@@ -39,8 +39,8 @@ impl Images {
         });
         let registry = Client::new(registries);
         let puller = ImagePuller::new(store.clone(), registry.clone(), Some(peers));
-        let disk = dir.to_owned();
-        let copying = puller.clone().keep_copies(move || host_check::disk::shortage(&disk));
+        let store_dir = dir.to_owned();
+        let copying = puller.clone().keep_copies(move || host_check::disk::shortage(&store_dir));
         tasks.spawn_endless("copying images", copying);
         Ok(Self { puller, permissions: ImagePermissions::default(), store, registry })
     }

@@ -13,8 +13,8 @@
 //! | networks: kernel state, DNS, gossip, encryption | `engine` | with the daemon |
 //! | writing images to disk | `images` | with the daemon |
 //!
-//! If one of the first two fails, [`Worker::failed`] returns, and the caller starts the worker
-//! again. The others are part of the daemon, which restarts. Containers keep running in both cases.
+//! If the agent or a front end's task fails, [`Worker::failed`] returns, and the caller restarts
+//! the worker. If another task fails, the daemon restarts. Containers keep running in both cases.
 
 mod engine;
 mod error;

@@ -10,8 +10,8 @@
 //! source     sends passes         sends the last pass  settles, Finished
 //! ```
 //!
-//! An interrupted stream fails the move. Both nodes then wait for the decision of the managers,
-//! however long it takes.
+//! To settle is to apply the decision of the managers to the volumes of the node. An interrupted
+//! stream fails the move. Both nodes then wait for that decision, however long it takes.
 
 mod source;
 mod target;
@@ -33,21 +33,20 @@ use volume::VolumeStore;
 
 use crate::Engine;
 
-/// Delay before a decision is carried out again, while the transfer has not ended yet.
+/// Delay before the next attempt to apply the decision, while the volumes are still in use.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
-/// Delay before a decision is carried out again after an error of the disk.
+/// Delay before the next attempt to apply the decision after a disk error.
 const ERROR_PAUSE: Duration = Duration::from_secs(5);
 /// Maximum length of a reported error in bytes. An error can contain a long path, and the
 /// description of a node has a size limit.
 const ERROR_BYTES_MAX: usize = 500;
 
-/// The part of this node in moves of volumes, and the service for their targets. Clones share all
-/// state.
+/// This node's side of volume moves, as source or as target. Clones share all state.
 #[derive(Clone)]
 pub struct VolumeMoves {
     node: NodeId,
     volumes: VolumeStore,
-    /// `None` if the tasks are no containers.
+    /// `None` if the executor does not run real containers, as in simulations.
     executor: Option<ContainerExecutor>,
     notices: watch::Receiver<Option<NodeNotice>>,
     peers: Arc<dyn PeerDialer>,
@@ -122,12 +121,14 @@ impl VolumeMoves {
         }
     }
 
-    /// Waits for the last phase of a move. `None` if the managers no longer know it.
+    /// Waits until the managers have switched or canceled a move. `None` if they no longer know it.
     async fn decision(&self, id: u64) -> Option<MovePhase> {
         let order = self.until(id, |order| order.is_none_or(|order| order.phase.is_decided()));
         Some(order.await?.phase)
     }
 
+    /// Receives the volumes if this node is the target. Then applies the decision of the managers,
+    /// and retries until that succeeds.
     async fn carry_out(self, order: MoveOrder) {
         let id = order.id;
         if order.to == self.node && !order.phase.is_decided() {
@@ -176,7 +177,8 @@ impl VolumeMoves {
         });
     }
 
-    /// Lets the store know which containers of an earlier daemon have ended.
+    /// Reports to the volume store which containers from before the last restart of the daemon have
+    /// ended, and so no longer use their volumes.
     async fn note_idle_users(&self) -> Result<(), executor::Error> {
         match &self.executor {
             Some(executor) => executor.note_idle_volume_users().await,

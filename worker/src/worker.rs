@@ -27,8 +27,8 @@ pub struct Parts {
     pub manager_port: u16,
     /// `host:port` of known managers.
     pub managers: Vec<String>,
-    /// Managers that contacted this node. The worker records the last recovery of the swarm that it
-    /// learns from its manager.
+    /// Managers that contacted this node. The worker also records here the latest recovery of the
+    /// swarm that its manager has reported.
     pub announcements: watch::Sender<Announcement>,
     pub dialer: Arc<dyn ManagerDialer>,
     pub engine: Engine,
@@ -44,11 +44,10 @@ pub struct Parts {
     pub events: NodeEvents,
     /// Receives whether the agent has a session with the leader.
     pub connected: watch::Sender<bool>,
-    /// Shows whether the agent hangs.
+    /// Records the progress of the agent, so that the daemon can detect a hang.
     pub activity: Activity,
     /// Trusted root CA and certificate issuer, which are reported to the managers.
     pub tls: watch::Receiver<TlsInfo>,
-    /// Time and random numbers.
     pub system: System,
 }
 
@@ -88,7 +87,7 @@ impl Worker {
         Self { tasks, leaving }
     }
 
-    /// Background tasks. The worker fails with the first of them, so front ends add theirs.
+    /// The background tasks, to which front ends add theirs. The worker fails if any task fails.
     pub fn tasks(&self) -> &TaskGroup {
         &self.tasks
     }
@@ -98,8 +97,8 @@ impl Worker {
         self.tasks.failed().await
     }
 
-    /// Stops the worker. Containers keep running. With `is_leaving`, it tells the managers that the
-    /// node does not return.
+    /// Stops the worker. Containers keep running. With `is_leaving`, it notifies the managers that
+    /// the node will not return.
     pub async fn stop(&self, is_leaving: bool) {
         if is_leaving {
             self.leaving.cancel();

@@ -1,4 +1,4 @@
-//! Compose files.
+//! Fuzz targets for compose files, and for the labels that configure trials and autoscaling.
 
 use std::io;
 use std::path::Path;
@@ -14,6 +14,7 @@ impl Source for Machine<'_> {
     }
 
     fn variable(&self, name: &str) -> Option<String> {
+        // Only short names are set, so that inputs can refer to both set and unset variables.
         (name.len() < 4).then(|| name.to_owned())
     }
 }
@@ -33,7 +34,8 @@ pub(crate) fn compose_file(data: &[u8]) {
                 let services = project.stack().services;
                 assert_eq!(services.len(), project.start_order().len());
                 for service in &project.services {
-                    project.container(service, 1);
+                    let replica = 1;
+                    project.container(service, replica);
                 }
             }
             Err(errors) => assert!(!errors.0.is_empty(), "a failure has a reason"),

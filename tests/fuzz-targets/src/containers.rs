@@ -4,7 +4,7 @@ use std::fs::File;
 
 use archive::{Replaced, TarReader, Tree, extract};
 
-/// A user, `/etc/passwd` and `/etc/group`, separated by NULs.
+/// The input is a user name, `/etc/passwd` and `/etc/group`, separated by NULs.
 pub(crate) fn container_user(data: &[u8]) {
     let mut parts = data.splitn(3, |byte| *byte == 0);
     let mut next = || parts.next().unwrap_or_default();
@@ -23,12 +23,13 @@ pub(crate) fn seccomp_profile(data: &[u8]) {
 /// A copy must not leave anything outside of its destination.
 pub(crate) fn copy(data: &[u8]) {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let to = dir.path().join("to");
-    std::fs::create_dir(&to).expect("a new directory");
-    let root = File::open(&to).expect("the directory").into();
-    let tree = Tree::at(root, &to, "it", None, Replaced::Kept);
-    // Most inputs are not valid.
-    drop(extract(&mut TarReader::new(data, "it"), tree, "it"));
+    let destination = dir.path().join("to");
+    std::fs::create_dir(&destination).expect("a new directory");
+    let root = File::open(&destination).expect("the directory").into();
+    let name_in_errors = "it";
+    let tree = Tree::at(root, &destination, name_in_errors, None, Replaced::Kept);
+    // Most inputs are not valid archives, so an error is no defect.
+    drop(extract(&mut TarReader::new(data, name_in_errors), tree, name_in_errors));
     let entries = std::fs::read_dir(dir.path()).expect("the directory");
     assert_eq!(entries.count(), 1, "something is next to the destination");
 }

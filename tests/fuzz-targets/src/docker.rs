@@ -1,4 +1,4 @@
-//! Requests of Docker's clients.
+//! Fuzz targets for requests to Docker's API: the request target (path and query), and the body.
 
 pub(crate) fn target(data: &[u8]) {
     api_docker::fuzzing::parse_target(&String::from_utf8_lossy(data));

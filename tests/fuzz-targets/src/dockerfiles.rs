@@ -2,7 +2,7 @@
 
 use dockerfile::{Expander, Ignore, VALUE_BYTES_MAX, excerpt};
 
-/// Errors must be in lines of the file.
+/// The line numbers of warnings and errors must lie within the file.
 pub(crate) fn dockerfile(data: &[u8]) {
     match dockerfile::parse(data) {
         Ok(file) => {
@@ -18,9 +18,10 @@ pub(crate) fn dockerfile(data: &[u8]) {
     }
 }
 
-/// The result has a limit, whatever the values of variables are.
+/// The length of an expanded text is limited, whatever the values of the variables are.
 pub(crate) fn variables(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
+    // The length of its name makes a variable unset, empty or long.
     let lookup = |name: &str| match name.len() % 3 {
         0 => None,
         1 => Some(String::new()),
@@ -33,7 +34,8 @@ pub(crate) fn variables(data: &[u8]) {
     }
 }
 
-/// The first line is a path, the others are patterns.
+/// The first line is a path, the others are patterns. If a directory is skipped as a whole, the
+/// patterns must also exclude the files in it.
 pub(crate) fn ignored_files(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (path, patterns) = text.split_once('\n').unwrap_or((&text, ""));

@@ -28,8 +28,8 @@ pub(crate) fn key_file(data: &[u8]) {
         return;
     };
     let written = file.to_text();
-    let again = KeyFile::parse(&written).expect("written data is valid");
-    assert_eq!(*again.to_text(), *written);
+    let reparsed = KeyFile::parse(&written).expect("written data is valid");
+    assert_eq!(*reparsed.to_text(), *written);
     drop((file.raft_dek(), file.raft_dek_pending(), file.kek_version()));
 }
 
@@ -40,8 +40,8 @@ fn root() -> &'static RootCa {
 
 /// Parses the data as PEM and as DER, because a fuzzer makes little progress through base64.
 pub(crate) fn csr(data: &[u8]) {
-    let wrapped = pem::encode(&pem::Pem::new("CERTIFICATE REQUEST", data));
-    for text in [&*String::from_utf8_lossy(data), &wrapped] {
+    let der_as_pem = pem::encode(&pem::Pem::new("CERTIFICATE REQUEST", data));
+    for text in [&*String::from_utf8_lossy(data), &der_as_pem] {
         let validity = Duration::from_secs(3600);
         let now = Timestamp::now();
         let cluster_id = ClusterId::from_number(1);
@@ -51,9 +51,9 @@ pub(crate) fn csr(data: &[u8]) {
             role: ClientRole::Reader,
             client_id: ClientId::from_number(3),
         };
-        let node = root().issue(text, &node, validity, now);
-        let client = root().issue_client(text, &client, validity, now);
-        assert_eq!(node.is_ok(), client.is_ok());
+        let for_node = root().issue(text, &node, validity, now);
+        let for_client = root().issue_client(text, &client, validity, now);
+        assert_eq!(for_node.is_ok(), for_client.is_ok());
     }
 }
 
@@ -62,6 +62,6 @@ pub(crate) fn root_bundle(data: &[u8]) {
         assert_eq!(bundle.pem(), data);
         assert!(bundle.roots() >= 1);
     }
-    let wrapped = pem::encode(&pem::Pem::new("CERTIFICATE", data));
-    drop(RootBundle::from_pem(wrapped));
+    let der_as_pem = pem::encode(&pem::Pem::new("CERTIFICATE", data));
+    drop(RootBundle::from_pem(der_as_pem));
 }

@@ -5,23 +5,23 @@ use oci::manifest::Document;
 use types::Platform;
 use types::image::Reference;
 
-/// An accepted reference must be read again from both of its forms.
+/// The short and the canonical form of an accepted reference must both parse to the same value.
 pub(crate) fn image_reference(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     if let Ok(reference) = text.parse::<Reference>() {
-        let shown = reference.to_string().parse();
-        assert_eq!(shown.as_ref(), Ok(&reference), "short form");
+        let reparsed = reference.to_string().parse();
+        assert_eq!(reparsed.as_ref(), Ok(&reference), "short form");
         assert_eq!(reference.canonical().parse(), Ok(reference), "long form");
     }
 }
 
 /// The first byte selects the media type in the response.
 pub(crate) fn manifest(data: &[u8]) {
-    let types = ["", oci::manifest::OCI_INDEX, oci::manifest::OCI_MANIFEST];
-    let Some((first, document)) = data.split_first() else {
+    let media_types = ["", oci::manifest::OCI_INDEX, oci::manifest::OCI_MANIFEST];
+    let Some((selector, document)) = data.split_first() else {
         return;
     };
-    let media_type = types[usize::from(*first) % types.len()];
+    let media_type = media_types[usize::from(*selector) % media_types.len()];
     match Document::parse(document, media_type, "the manifest") {
         Ok(Document::Index(index)) => drop(index.best(&Platform::current())),
         Ok(Document::Manifest(manifest)) => drop(manifest.check("the manifest")),

@@ -5,9 +5,10 @@ use store::codec;
 pub(crate) fn transaction(data: &[u8]) {
     if let Ok(transaction) = codec::decode_transaction(data) {
         let written = codec::encode_transaction(&transaction);
-        let again = codec::decode_transaction(&written).expect("written data is valid");
-        assert_eq!(again.actions.len(), transaction.actions.len());
+        let decoded_again = codec::decode_transaction(&written).expect("written data is valid");
+        assert_eq!(decoded_again.actions.len(), transaction.actions.len());
     }
+    // The same bytes also serve as input for the decoder of a transaction's result.
     drop(codec::decode_outcome(data));
 }
 

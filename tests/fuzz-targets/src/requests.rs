@@ -7,21 +7,21 @@ use types::{ClusterSpec, Node, NodeSpec, Service, ServiceSpec, Task, TaskStatus}
 /// The path of an RPC, a NUL, and the bytes of a request. Without a valid path, the first byte
 /// selects the RPC.
 pub(crate) fn rpc_request(data: &[u8]) {
-    let (path, body) = split(data);
+    let (path, body) = split_path_and_body(data);
     if proto::is_valid_request(path, body).expect("the path is that of an RPC") {
         convert(path, body);
     }
 }
 
-fn split(data: &[u8]) -> (&'static str, &[u8]) {
+fn split_path_and_body(data: &[u8]) -> (&'static str, &[u8]) {
     let end = data.iter().position(|byte| *byte == 0);
     if let Some((name, body)) = end.map(|end| (&data[..end], &data[end + 1..]))
         && let Some(path) = proto::rpc_paths().find(|path| path.as_bytes() == name)
     {
         return (path, body);
     }
-    let (first, body) = data.split_first().unwrap_or((&0, &[]));
-    let path = proto::rpc_paths().cycle().nth(usize::from(*first));
+    let (selector, body) = data.split_first().unwrap_or((&0, &[]));
+    let path = proto::rpc_paths().cycle().nth(usize::from(*selector));
     (path.expect("there are RPCs"), body)
 }
 
@@ -33,10 +33,10 @@ fn decode<T: Message + Default>(body: &[u8]) -> T {
 fn convert(path: &str, body: &[u8]) {
     match path.trim_start_matches("/swarm.") {
         "control.v1.Control/CreateService" => {
-            service_spec(decode::<control::CreateServiceRequest>(body).spec);
+            check_service_spec(decode::<control::CreateServiceRequest>(body).spec);
         }
         "control.v1.Control/UpdateService" => {
-            service_spec(decode::<control::UpdateServiceRequest>(body).spec);
+            check_service_spec(decode::<control::UpdateServiceRequest>(body).spec);
         }
         "control.v1.Control/UpdateNode" => {
             let spec = decode::<control::UpdateNodeRequest>(body).spec;
@@ -46,7 +46,7 @@ fn convert(path: &str, body: &[u8]) {
             let spec = decode::<proto::daemon::InitRequest>(body).spec;
             drop(spec.map(ClusterSpec::try_from));
         }
-        "dispatcher.v1.Dispatcher/Session" => session(decode(body)),
+        "dispatcher.v1.Dispatcher/Session" => convert_agent_message(decode(body)),
         "logs.v1.LogBroker/Publish" => {
             for line in decode::<logs::PublishMessage>(body).lines {
                 drop(line.task_id.parse::<types::TaskId>());
@@ -66,22 +66,22 @@ fn convert(path: &str, body: &[u8]) {
     round_trip::<objects::Cluster, types::Cluster>(body);
 }
 
-fn service_spec(spec: Option<objects::ServiceSpec>) {
+fn check_service_spec(spec: Option<objects::ServiceSpec>) {
     let Some(Ok(spec)) = spec.map(ServiceSpec::try_from) else {
         return;
     };
-    let again = ServiceSpec::try_from(objects::ServiceSpec::from(&spec));
-    let is_number = |spec: &ServiceSpec| {
-        // NaN is not equal to itself.
+    let converted_back = ServiceSpec::try_from(objects::ServiceSpec::from(&spec));
+    let has_no_nan = |spec: &ServiceSpec| {
+        // NaN is not equal to itself, so a spec with that ratio cannot be compared.
         let updates = [&spec.update_config, &spec.rollback_config];
         updates.iter().all(|update| !update.max_failure_ratio.is_nan())
     };
-    if is_number(&spec) {
-        assert_eq!(again.as_ref(), Ok(&spec));
+    if has_no_nan(&spec) {
+        assert_eq!(converted_back.as_ref(), Ok(&spec));
     }
 }
 
-fn session(message: dispatcher::AgentMessage) {
+fn convert_agent_message(message: dispatcher::AgentMessage) {
     use dispatcher::agent_message::Message;
     match message.message {
         Some(Message::Register(register)) => {
@@ -105,7 +105,7 @@ where
     T: TryFrom<M>,
 {
     if let Ok(Ok(object)) = M::decode(body).map(T::try_from) {
-        let again = T::try_from(M::from(&object));
-        assert!(again.is_ok(), "written data is valid");
+        let converted_back = T::try_from(M::from(&object));
+        assert!(converted_back.is_ok(), "written data is valid");
     }
 }

@@ -10,26 +10,29 @@ use proxy_client::{Route, RoutedService, Table, Trial};
 pub(crate) fn proxy_request(data: &[u8]) {
     let mut lines = data.split(|&byte| byte == b'\n');
     let uri = lines.next().and_then(|line| Uri::try_from(line).ok());
-    let mut map: HeaderMap = lines.take(100).filter_map(header).collect();
+    let mut map: HeaderMap = lines.take(100).filter_map(parse_header).collect();
     check_route(&uri.unwrap_or_default(), &map);
     headers::upgrade(&map);
     headers::rewrite_response(&mut map.clone());
-    trial::decide(&Trial { share: 50, ..Trial::default() }, &map, 0);
-    trial::set_cookie(&mut map, 0, true);
-    let ours = HeaderValue::from_static("ours");
+    let drawn = 0;
+    let is_tls = true;
+    trial::decide(&Trial { share: 50, ..Trial::default() }, &map, drawn);
+    trial::set_cookie(&mut map, drawn, is_tls);
+    let proxy_value = HeaderValue::from_static("ours");
     let origin = Origin {
-        address: &ours,
-        visitor: &ours,
-        authority: &ours,
-        is_tls: true,
+        address: &proxy_value,
+        visitor: &proxy_value,
+        authority: &proxy_value,
+        is_tls,
         is_trusted: false,
     };
+    // A client's forwarding headers must be replaced or removed, also if spelled with `_`.
     if headers::rewrite_request(&mut map, &origin).is_ok() {
-        assert_eq!(map["x-forwarded-for"], ours);
+        assert_eq!(map["x-forwarded-for"], proxy_value);
         for (name, value) in &map {
             match &*name.as_str().replace('_', "-") {
                 "host" | "x-forwarded-for" | "x-forwarded-host" | "x-real-ip" => {
-                    assert_eq!(value, ours)
+                    assert_eq!(value, proxy_value)
                 }
                 name => assert!(!["connection", "forwarded"].contains(&name)),
             }
@@ -37,11 +40,12 @@ pub(crate) fn proxy_request(data: &[u8]) {
     }
 }
 
-fn header(line: &[u8]) -> Option<(HeaderName, HeaderValue)> {
+fn parse_header(line: &[u8]) -> Option<(HeaderName, HeaderValue)> {
     let mut parts = line.splitn(2, |&byte| byte == b':');
     Some((parts.next()?.try_into().ok()?, parts.next()?.try_into().ok()?))
 }
 
+/// A matched prefix must end at a path segment, and the rest must not lead outside of it.
 fn check_route(uri: &Uri, map: &HeaderMap) -> Option<()> {
     let routes = [("a.test", ""), ("a.test", "/api"), ("*.a.test", "/api/v1")]
         .map(|(host, path)| Route { host: host.into(), path: path.into(), ..Route::default() });

@@ -12,12 +12,12 @@ mod seeds;
 /// Number of random inputs per target.
 const CASES: u32 = 256;
 
-fn corpus(target: &str) -> PathBuf {
+fn corpus_dir(target: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus").join(target)
 }
 
-fn files(target: &str) -> Vec<Vec<u8>> {
-    let mut paths: Vec<_> = std::fs::read_dir(corpus(target))
+fn read_corpus(target: &str) -> Vec<Vec<u8>> {
+    let mut paths: Vec<_> = std::fs::read_dir(corpus_dir(target))
         .unwrap_or_else(|error| panic!("the corpus of {target}: {error}"))
         .map(|entry| entry.unwrap().path())
         .collect();
@@ -29,12 +29,12 @@ fn files(target: &str) -> Vec<Vec<u8>> {
 fn corpus_is_complete_and_accepted() {
     if std::env::var_os("SWARM_WRITE_CORPUS").is_some() {
         for (target, name, data) in seeds::all() {
-            std::fs::create_dir_all(corpus(target)).unwrap();
-            std::fs::write(corpus(target).join(name), data).unwrap();
+            std::fs::create_dir_all(corpus_dir(target)).unwrap();
+            std::fs::write(corpus_dir(target).join(name), data).unwrap();
         }
     }
     for (target, _) in TARGETS {
-        let files = files(target);
+        let files = read_corpus(target);
         assert!(!files.is_empty(), "{target} has no corpus");
         for file in files {
             run(target, &file);
@@ -44,7 +44,7 @@ fn corpus_is_complete_and_accepted() {
 
 #[test]
 fn every_rpc_is_in_the_corpus() {
-    let files = files("rpc_request");
+    let files = read_corpus("rpc_request");
     for path in proto::rpc_paths() {
         let prefix = [path.as_bytes(), &[0]].concat();
         assert!(
@@ -57,7 +57,8 @@ fn every_rpc_is_in_the_corpus() {
 #[test]
 fn invalid_input_never_panics() {
     for (target, _) in TARGETS {
-        let corpus = files(target);
+        let corpus = read_corpus(target);
+        // A file of the corpus with up to seven changed bytes, and up to half of it cut off.
         let damaged = (
             proptest::sample::select(corpus),
             proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..8),

@@ -66,7 +66,7 @@ fn split_actions(text: &str) -> Actions {
 }
 
 impl Settings {
-    /// The user of the value of an `Authorization: Basic` header, if the password is right.
+    /// The user in the credentials of an `Authorization: Basic` header, if the password is right.
     fn user(&self, credentials: &str) -> Option<String> {
         let decoded = BASE64_STANDARD.decode(credentials).ok()?;
         let (name, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
@@ -78,6 +78,7 @@ impl Settings {
         users.any(|(user, correct)| user == name && correct == password)
     }
 
+    /// The actions of the first matching right. Without a match, only anonymous clients have none.
     fn actions(&self, user: Option<&str>, repository: &str) -> Actions {
         let name = user.unwrap_or("anonymous");
         let mut rights = self.rights.iter();
@@ -92,7 +93,7 @@ impl Settings {
 }
 
 impl Exchange<'_> {
-    /// Scheme in lower case and value of the credentials, or empty texts.
+    /// The lowercase scheme and the value of the `Authorization` header; empty if it is missing.
     pub(crate) fn credentials(&self) -> (String, &str) {
         let header = self.request.header("authorization");
         let (scheme, value) = header.split_once(' ').unwrap_or_default();
@@ -103,7 +104,7 @@ impl Exchange<'_> {
     pub(crate) fn authorize(&self) -> Result<(), Response> {
         let repository = &self.request.repository;
         let is_read = [Method::GET, Method::HEAD].contains(&self.request.method);
-        let needed = match self.request.endpoint {
+        let required_actions = match self.request.endpoint {
             Endpoint::Ping => "",
             Endpoint::Upload => "pull,push",
             _object if is_read => "pull",
@@ -119,7 +120,7 @@ impl Exchange<'_> {
                     .filter(|_| scheme == "basic")
                     .ok_or_else(|| unauthorized("Basic realm=\"test registry\""))?;
                 let actions = self.settings.actions(Some(&user), repository);
-                if split_actions(needed).is_subset(&actions) {
+                if split_actions(required_actions).is_subset(&actions) {
                     return Ok(());
                 }
                 let message = "requested access to the resource is denied";
@@ -129,7 +130,7 @@ impl Exchange<'_> {
                 let tokens = &self.data.tokens;
                 let is_valid = scheme == "bearer" && tokens.is_valid(value);
                 let permits = |action: &String| tokens.permits(value, repository, action);
-                if is_valid && split_actions(needed).iter().all(permits) {
+                if is_valid && split_actions(required_actions).iter().all(permits) {
                     return Ok(());
                 }
                 let realm = match &self.settings.realm {
@@ -137,8 +138,8 @@ impl Exchange<'_> {
                     None => format!("{}/token", self.origin()),
                 };
                 let mut challenge = format!("Bearer realm=\"{realm}\",service=\"{SERVICE}\"");
-                if !needed.is_empty() {
-                    challenge += &format!(",scope=\"repository:{repository}:{needed}\"");
+                if !required_actions.is_empty() {
+                    challenge += &format!(",scope=\"repository:{repository}:{required_actions}\"");
                 }
                 if is_valid {
                     challenge += ",error=\"insufficient_scope\"";
@@ -164,15 +165,15 @@ impl Exchange<'_> {
         };
         let actions = self.granted(user.as_deref(), &parameters);
         let tokens = &mut self.data.tokens;
-        let name = tokens.add_access_token(actions, self.settings.token_lifetime);
+        let access_token = tokens.add_access_token(actions, self.settings.token_lifetime);
         let mut fields = json!({
-            "token": name,
-            "access_token": name,
+            "token": access_token,
+            "access_token": access_token,
             "expires_in": self.settings.token_lifetime.as_secs(),
         });
-        let is_offline = value(&parameters, "offline_token") == "true"
+        let wants_refresh_token = value(&parameters, "offline_token") == "true"
             || value(&parameters, "access_type") == "offline";
-        if let Some(user) = user.filter(|_| is_offline) {
+        if let Some(user) = user.filter(|_| wants_refresh_token) {
             fields["refresh_token"] = tokens.add_refresh_token(&user).into();
         }
         Response::json(&fields)
@@ -193,7 +194,10 @@ impl Exchange<'_> {
             _ if self.request.method == Method::GET && !self.request.has_credentials() => {
                 return Ok(None);
             }
-            _ => self.settings.user(self.credentials().1),
+            _ => {
+                let (_scheme, credentials) = self.credentials();
+                self.settings.user(credentials)
+            }
         };
         let message = "incorrect username, password or refresh token";
         user.map(Some)

@@ -14,13 +14,13 @@ pub(crate) struct Content {
 #[derive(Default)]
 pub(crate) struct Repository {
     pub(crate) blobs: HashMap<Digest, Bytes>,
-    /// Media types and documents.
+    /// The media type and the content of each manifest.
     pub(crate) manifests: HashMap<Digest, (String, Bytes)>,
     pub(crate) tags: BTreeMap<String, Digest>,
 }
 
 impl Content {
-    /// The repository with this name. Uploads create repositories, as in most registries.
+    /// The repository with this name, which is created if it is missing.
     pub(crate) fn repository(&mut self, name: &str) -> &mut Repository {
         self.repositories.entry(name.to_owned()).or_default()
     }
@@ -45,6 +45,7 @@ impl Content {
     ) -> Digest {
         let repository = self.repository(repository);
         let digest = repository.add_untagged(media_type, document);
+        // Only a digest contains a colon.
         if !reference.contains(':') {
             repository.tags.insert(reference.to_owned(), digest);
         }

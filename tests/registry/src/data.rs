@@ -9,8 +9,9 @@ use crate::{Fault, Request};
 #[derive(Default)]
 pub(crate) struct Data {
     pub(crate) content: Content,
-    /// Received parts of blobs by upload.
+    /// The bytes received so far, by the ID of their upload.
     pub(crate) uploads: HashMap<String, Vec<u8>>,
+    /// The source of upload IDs.
     pub(crate) uploads_started: usize,
     pub(crate) tokens: Tokens,
     pub(crate) faults: Vec<Fault>,

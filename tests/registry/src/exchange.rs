@@ -11,10 +11,10 @@ use crate::data::Data;
 use crate::response::{CONTENT_DIGEST, Response};
 use crate::{Effect, Endpoint, Request, Settings};
 
-/// A request and what its response depends on.
+/// One request, with the settings, data and faults that determine its response.
 pub(crate) struct Exchange<'a> {
     pub(crate) settings: &'a Settings,
-    /// URL of the storage.
+    /// URL of the storage, the second host to which blobs are redirected.
     pub(crate) storage: &'a str,
     pub(crate) data: &'a mut Data,
     pub(crate) request: &'a Request,
@@ -32,7 +32,7 @@ impl Exchange<'_> {
     pub(crate) fn respond(&mut self) -> Response {
         match self.request.endpoint {
             Endpoint::Token => return self.token(),
-            // As S3 does.
+            // Like S3, the storage rejects credentials in addition to the signature in its URL.
             Endpoint::Storage if self.request.has_credentials() => {
                 let message = "Only one auth mechanism allowed";
                 return Response::new(StatusCode::BAD_REQUEST, message);
@@ -48,8 +48,8 @@ impl Exchange<'_> {
             match effect {
                 Effect::Missing => return self.unknown(),
                 Effect::Redirect(url) => {
-                    let target = format!("{}/{}?signature=1", self.storage, self.request.reference);
-                    let url = if url.is_empty() { &target } else { url };
+                    let stored = format!("{}/{}?signature=1", self.storage, self.request.reference);
+                    let url = if url.is_empty() { &stored } else { url };
                     return Response::new(StatusCode::TEMPORARY_REDIRECT, "").with(LOCATION, url);
                 }
                 _other => {}
@@ -102,6 +102,7 @@ impl Exchange<'_> {
             .with(CONTENT_DIGEST, &digest.to_string())
     }
 
+    /// An index of the manifests whose `subject` is the requested digest.
     fn referrers(&self) -> Response {
         let repository = self.data.content.existing(&self.request.repository);
         let manifests = repository.into_iter().flat_map(|repository| &repository.manifests);
@@ -191,10 +192,10 @@ impl Exchange<'_> {
             .with(CONTENT_DIGEST, &self.request.reference)
     }
 
-    /// Start and end of the requested range; only `bytes=A-` and `bytes=A-B` are supported.
+    /// Start and exclusive end of the requested range. Supports only `bytes=A-` and `bytes=A-B`.
     fn range(&self, size: usize) -> Option<(usize, usize)> {
-        let ignored = |effect: &Effect| matches!(effect, Effect::NoRange);
-        if self.effects.iter().any(ignored) {
+        let disables_ranges = |effect: &Effect| matches!(effect, Effect::NoRange);
+        if self.effects.iter().any(disables_ranges) {
             return None;
         }
         let (start, last) = self.request.header("range").strip_prefix("bytes=")?.split_once('-')?;

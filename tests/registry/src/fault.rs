@@ -100,6 +100,7 @@ impl Effect {
             }
             "no-header" => Self::NoHeader(value.parse().ok()?),
             "no-field" => Self::NoField(value.to_owned()),
+            // The remaining effects take no value.
             _ if !value.is_empty() => return None,
             "missing" => Self::Missing,
             "hang" => Self::Hang,
@@ -129,7 +130,7 @@ impl FromStr for Fault {
             times: u64::MAX,
         };
         for word in text.split_whitespace() {
-            fault.set(word).ok_or_else(|| {
+            fault.apply_word(word).ok_or_else(|| {
                 format!(
                     "`{word}` is not a valid part of a fault: valid are the effects status=N html=N \
                      missing redirect[=URL] delay=SECONDS hang reset cut=BYTES stall=BYTES \
@@ -145,7 +146,7 @@ impl FromStr for Fault {
 }
 
 impl Fault {
-    fn set(&mut self, word: &str) -> Option<()> {
+    fn apply_word(&mut self, word: &str) -> Option<()> {
         let (name, value) = word.split_once('=').unwrap_or((word, ""));
         match name {
             "on" => {
@@ -171,7 +172,7 @@ impl Fault {
         Some(())
     }
 
-    /// The effects on this request, which counts for `skip` and `times`.
+    /// The effects on this request. A matching request counts toward `skip` and `times`.
     pub(crate) fn effects(&mut self, request: &Request) -> &[Effect] {
         let is_match = self.endpoint.is_none_or(|endpoint| endpoint == request.endpoint)
             && self.method.as_ref().is_none_or(|method| *method == request.method)
@@ -222,8 +223,8 @@ pub(crate) fn apply(
     let mut bytes_per_second = None;
     for effect in effects {
         match effect {
-            Effect::Cut(length) => (end, bytes) = (End::Cut, first(bytes, *length)),
-            Effect::Stall(length) => (end, bytes) = (End::Stall, first(bytes, *length)),
+            Effect::Cut(length) => (end, bytes) = (End::Cut, truncated(bytes, *length)),
+            Effect::Stall(length) => (end, bytes) = (End::Stall, truncated(bytes, *length)),
             Effect::Endless => {
                 headers.remove(CONTENT_LENGTH);
                 end = End::Endless;
@@ -243,7 +244,7 @@ pub(crate) fn apply(
         let empty = Empty::new().map_err(|never| match never {});
         empty.boxed_unsync()
     } else {
-        body(bytes, end, bytes_per_second)
+        streamed_body(bytes, end, bytes_per_second)
     };
     let mut response = http::Response::new(body);
     *response.status_mut() = status;
@@ -251,7 +252,7 @@ pub(crate) fn apply(
     response
 }
 
-fn first(mut bytes: Bytes, length: usize) -> Bytes {
+fn truncated(mut bytes: Bytes, length: usize) -> Bytes {
     bytes.truncate(length);
     bytes
 }
@@ -283,9 +284,9 @@ enum End {
     Endless,
 }
 
-fn body(bytes: Bytes, end: End, bytes_per_second: Option<usize>) -> Body {
-    // Ten parts per second.
-    let part = bytes_per_second.map_or(PART_BYTES, |rate| (rate / 10).clamp(1, PART_BYTES));
+fn streamed_body(bytes: Bytes, end: End, bytes_per_second: Option<usize>) -> Body {
+    // A slow body is sent in ten parts per second.
+    let part_bytes = bytes_per_second.map_or(PART_BYTES, |rate| (rate / 10).clamp(1, PART_BYTES));
     let parts = unfold(bytes, move |mut bytes| async move {
         if bytes.is_empty() {
             match end {
@@ -300,7 +301,7 @@ fn body(bytes: Bytes, end: End, bytes_per_second: Option<usize>) -> Body {
                 End::Endless => bytes = vec![b' '; PART_BYTES].into(),
             }
         }
-        let next = bytes.split_to(part.min(bytes.len()));
+        let next = bytes.split_to(part_bytes.min(bytes.len()));
         if let Some(rate) = bytes_per_second {
             let time = next.len() as f64 / rate.max(1) as f64;
             tokio::time::sleep(Duration::from_secs_f64(time)).await;

@@ -15,7 +15,6 @@ const SIZE_ERROR: usize = 7;
 pub enum Compression {
     Gzip,
     Zstd,
-    /// Uncompressed.
     None,
 }
 
@@ -82,7 +81,7 @@ impl TestImage {
         self
     }
 
-    /// Sets the platform: operating system, architecture and variant.
+    /// Sets the platform. `variant` may be empty.
     #[must_use]
     pub fn platform(mut self, os: &str, architecture: &str, variant: &str) -> Self {
         self.platform = Platform {
@@ -93,7 +92,6 @@ impl TestImage {
         self
     }
 
-    /// Compresses the layers in this way.
     #[must_use]
     pub fn compression(mut self, compression: Compression) -> Self {
         self.compression = compression;
@@ -181,7 +179,7 @@ impl Compression {
 }
 
 /// Stores the images and returns an index of them with its media type. The first image determines
-/// the format.
+/// the format. An OCI index starts with an attestation, as `docker buildx` writes it.
 pub(crate) fn store_index(
     images: &[TestImage],
     repository: &mut Repository,

@@ -11,47 +11,49 @@ use serde_json::Value;
 
 use crate::content::Content;
 
-/// Stores all images of a layout and returns the digest of the first one, which gets the tag.
+/// Stores all images of a layout under `name`, which is `REPOSITORY[:TAG]`. The first image gets
+/// the tag, and its digest is returned.
 pub(crate) fn load(content: &mut Content, name: &str, path: &Path) -> Result<Digest> {
     let (repository, tag) = name.split_once(':').unwrap_or((name, "latest"));
-    let files = if path.is_dir() { directory(path) } else { archive(path) };
+    let files = if path.is_dir() { read_directory(path) } else { read_archive(path) };
     let files = files.with_context(|| format!("failed to read {}", path.display()))?;
     let index =
         files.get("index.json").with_context(|| format!("{} has no index.json", path.display()))?;
     let index: Value = serde_json::from_slice(index)?;
     let entries = index["manifests"].as_array();
-    let mut first = None;
+    let mut first_digest = None;
     for entry in entries.into_iter().flatten() {
-        if let Some(digest) = add(content, repository, entry, &files)? {
-            first = first.or(Some(digest));
+        if let Some(digest) = add_manifest(content, repository, entry, &files)? {
+            first_digest = first_digest.or(Some(digest));
         }
     }
-    let first = first.with_context(|| format!("{} contains no image", path.display()))?;
+    let digest = first_digest.with_context(|| format!("{} contains no image", path.display()))?;
     let tags = &mut content.repository(repository).tags;
-    tags.insert(tag.to_owned(), first);
-    Ok(first)
+    tags.insert(tag.to_owned(), digest);
+    Ok(digest)
 }
 
-/// Stores a manifest and what it refers to, as far as the layout contains it.
-fn add(
+/// Stores the manifest that `entry` describes, and the manifests and blobs to which it refers.
+/// Skips those that the layout lacks, and returns `None` if the manifest itself is missing.
+fn add_manifest(
     content: &mut Content,
     repository: &str,
     entry: &Value,
     files: &HashMap<String, Bytes>,
 ) -> Result<Option<Digest>> {
-    let file = |entry: &Value| {
+    let blob_of = |entry: &Value| {
         let digest = entry["digest"].as_str()?;
         files.get(&format!("blobs/{}", digest.replace(':', "/")))
     };
-    let Some(manifest) = file(entry) else {
+    let Some(manifest) = blob_of(entry) else {
         return Ok(None);
     };
     let fields: Value = serde_json::from_slice(manifest)?;
     for image in fields["manifests"].as_array().into_iter().flatten() {
-        add(content, repository, image, files)?;
+        add_manifest(content, repository, image, files)?;
     }
     let layers = fields["layers"].as_array().into_iter().flatten();
-    for blob in layers.chain([&fields["config"]]).filter_map(file) {
+    for blob in layers.chain([&fields["config"]]).filter_map(blob_of) {
         content.repository(repository).add_blob(blob.clone());
     }
     let media_type = entry["mediaType"].as_str().unwrap_or_default();
@@ -60,7 +62,7 @@ fn add(
 }
 
 /// Path and content of the files in an archive.
-fn archive(path: &Path) -> Result<HashMap<String, Bytes>> {
+fn read_archive(path: &Path) -> Result<HashMap<String, Bytes>> {
     let mut files = HashMap::new();
     for entry in tar::Archive::new(std::fs::File::open(path)?).entries()? {
         let mut entry = entry?;
@@ -74,7 +76,7 @@ fn archive(path: &Path) -> Result<HashMap<String, Bytes>> {
 }
 
 /// Path and content of the files of a layout in a directory.
-fn directory(path: &Path) -> Result<HashMap<String, Bytes>> {
+fn read_directory(path: &Path) -> Result<HashMap<String, Bytes>> {
     let index = std::fs::read(path.join("index.json"))?;
     let mut files = HashMap::from([("index.json".to_owned(), index.into())]);
     for blob in std::fs::read_dir(path.join("blobs/sha256"))? {

@@ -48,6 +48,7 @@ pub struct Settings {
     pub tls: Option<Tls>,
     /// The authentication that clients need.
     pub auth: Auth,
+    /// Names and passwords.
     pub users: Vec<(String, String)>,
     /// Rights in repositories: the first match counts. Without a match, users may do everything and
     /// anonymous clients nothing.
@@ -92,7 +93,6 @@ impl Registry {
         Ok(Self { state, addr, _listeners: listeners })
     }
 
-    /// The address of the registry.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
@@ -154,7 +154,6 @@ impl Registry {
         Some((media_type, document))
     }
 
-    /// The content of a blob.
     pub fn blob(&self, repository: &str, digest: &Digest) -> Option<Bytes> {
         let mut data = self.state.lock();
         data.content.repository(repository).blobs.get(digest).cloned()
@@ -165,7 +164,6 @@ impl Registry {
         self.state.lock().requests.clone()
     }
 
-    /// Forgets the requests so far.
     pub fn clear_requests(&self) {
         self.state.lock().requests.clear();
     }

@@ -24,13 +24,13 @@ pub enum Endpoint {
 
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The addressed part of the registry.
     pub endpoint: Endpoint,
     pub method: Method,
+    /// The path with the query.
     pub path: String,
-    /// Repository, or empty.
+    /// The repository in the path; empty if the endpoint has none.
     pub repository: String,
-    /// Tag, digest or upload, or empty.
+    /// The tag, digest or upload ID in the path; empty if the endpoint has none.
     pub reference: String,
     pub headers: HeaderMap,
     /// Address of the client, which identifies the connection.
@@ -45,7 +45,7 @@ impl Request {
         let (endpoint, repository, reference) = if is_storage {
             (Endpoint::Storage, "", path.trim_start_matches('/'))
         } else {
-            locate(path)
+            parse_path(path)
         };
         Self {
             endpoint,
@@ -65,6 +65,7 @@ impl Request {
         (!value.is_empty()).then_some(value)
     }
 
+    /// The decoded names and values of the query.
     pub fn parameters(&self) -> Vec<(String, String)> {
         let query = self.path.split_once('?').map_or("", |(_, query)| query);
         form_urlencoded::parse(query.as_bytes()).into_owned().collect()
@@ -90,7 +91,7 @@ pub(crate) fn value<'a>(parameters: &'a [(String, String)], name: &str) -> &'a s
 }
 
 /// Splits a path into endpoint, repository and reference.
-fn locate(path: &str) -> (Endpoint, &str, &str) {
+fn parse_path(path: &str) -> (Endpoint, &str, &str) {
     let path = match path {
         "/token" => return (Endpoint::Token, "", ""),
         "/v2" | "/v2/" => return (Endpoint::Ping, "", ""),

@@ -28,14 +28,13 @@ use crate::{Effect, Request, Settings};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// The state of a registry.
 pub(crate) struct State {
     settings: Settings,
     pub(crate) storage: SocketAddr,
     data: Mutex<Data>,
 }
 
-/// Starts both listeners; returns the address of the registry and the tasks.
+/// Starts both listeners. Returns the state, the address of the registry, and the listening tasks.
 pub(crate) async fn start(
     mut settings: Settings,
 ) -> io::Result<(Arc<State>, SocketAddr, JoinSet<()>)> {
@@ -48,8 +47,9 @@ pub(crate) async fn start(
     let state =
         Arc::new(State { settings, storage: storage.local_addr()?, data: Mutex::new(data) });
     let mut listeners = JoinSet::new();
-    listeners.spawn(accept(state.clone(), registry, tls.clone(), false));
-    listeners.spawn(accept(state.clone(), storage, tls, true));
+    for (listener, is_storage) in [(registry, false), (storage, true)] {
+        listeners.spawn(accept(state.clone(), listener, tls.clone(), is_storage));
+    }
     Ok((state, addr, listeners))
 }
 
@@ -73,7 +73,6 @@ async fn accept(
     }
 }
 
-/// A connection of a client.
 struct Connection {
     state: Arc<State>,
     client: SocketAddr,
@@ -84,6 +83,7 @@ impl Connection {
     /// Serves requests until an error, usually because the client closed the connection.
     async fn serve(self, stream: TcpStream, tls: Option<TlsAcceptor>) -> Result<(), BoxError> {
         stream.set_nodelay(true)?;
+        // The effect `reset` needs access to the socket while hyper owns the stream.
         let socket = stream.as_fd().try_clone_to_owned()?;
         match tls {
             Some(tls) => self.serve_http(tls.accept(stream).await?, socket).await,
@@ -107,13 +107,13 @@ impl Connection {
     ) -> Result<http::Response<Body>, BoxError> {
         let (parts, body) = request.into_parts();
         let request = Request::new(&parts, self.client, self.is_storage);
-        let (number, effects) = self.state.record(&request);
+        let (index, effects) = self.state.record(&request);
         for effect in &effects {
             match effect {
                 Effect::Delay(time) => tokio::time::sleep(*time).await,
                 Effect::Hang => std::future::pending().await,
                 Effect::Reset => {
-                    // The socket sends a reset when hyper closes it.
+                    // Without a linger time, the socket sends a reset when hyper closes it.
                     SockRef::from(socket).set_linger(Some(Duration::ZERO))?;
                     return Err("connection reset by a fault".into());
                 }
@@ -122,7 +122,7 @@ impl Connection {
         }
         let body = body.collect().await?.to_bytes();
         let response = self.state.respond(&request, &effects, body);
-        if let Some(recorded) = self.state.lock().requests.get_mut(number) {
+        if let Some(recorded) = self.state.lock().requests.get_mut(index) {
             recorded.status = Some(response.status);
         }
         Ok(fault::apply(response, &effects, &request.method))
@@ -134,7 +134,7 @@ impl State {
         self.data.lock()
     }
 
-    /// Records a request; returns its number and the effects of faults on it.
+    /// Records a request; returns its index and the effects of faults on it.
     fn record(&self, request: &Request) -> (usize, Vec<Effect>) {
         let mut data = self.lock();
         let effects =

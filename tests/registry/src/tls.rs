@@ -15,7 +15,7 @@ use tokio_rustls::TlsAcceptor;
 pub struct Tls {
     /// Certificate and key of the registry.
     pub identity: Identity,
-    /// Requires certificates of clients from this CA, in PEM format.
+    /// If set, clients must present a certificate from this CA, which is in PEM format.
     pub client_ca: Option<String>,
 }
 
@@ -92,7 +92,7 @@ impl Tls {
         self.config().map(TlsAcceptor::from)
     }
 
-    /// The settings of a server.
+    /// The rustls configuration for a server with these certificates.
     pub fn config(&self) -> io::Result<Arc<ServerConfig>> {
         let invalid = |error: &dyn std::fmt::Display| {
             io::Error::new(io::ErrorKind::InvalidInput, error.to_string())

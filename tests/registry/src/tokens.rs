@@ -1,11 +1,11 @@
-//! The valid tokens.
+//! The access tokens and refresh tokens that the registry has issued.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// `pull` and `push`.
+/// A subset of the actions `pull` and `push`.
 pub(crate) type Actions = BTreeSet<String>;
 
 #[derive(Default)]
@@ -24,6 +24,7 @@ struct AccessToken {
 }
 
 impl Tokens {
+    /// Invalidates all access tokens. Refresh tokens stay valid.
     pub(crate) fn expire(&mut self) {
         self.access.clear();
     }
@@ -46,23 +47,23 @@ impl Tokens {
         lifetime: Duration,
     ) -> String {
         self.count += 1;
-        let name = format!("access-{}", self.count);
+        let token = format!("access-{}", self.count);
         let expires = Instant::now() + lifetime;
-        self.access.insert(name.clone(), AccessToken { actions, expires });
-        name
+        self.access.insert(token.clone(), AccessToken { actions, expires });
+        token
     }
 
     pub(crate) fn is_valid(&self, token: &str) -> bool {
-        self.valid(token).is_some()
+        self.unexpired(token).is_some()
     }
 
-    fn valid(&self, token: &str) -> Option<&AccessToken> {
+    fn unexpired(&self, token: &str) -> Option<&AccessToken> {
         self.access.get(token).filter(|token| token.expires > Instant::now())
     }
 
     /// Whether a token permits `action` in `repository`.
     pub(crate) fn permits(&self, token: &str, repository: &str, action: &str) -> bool {
-        self.valid(token)
+        self.unexpired(token)
             .and_then(|token| token.actions.get(repository))
             .is_some_and(|actions| actions.contains(action))
     }

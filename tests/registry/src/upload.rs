@@ -20,14 +20,15 @@ impl Exchange<'_> {
         let Some(received) = self.data.uploads.get_mut(id) else {
             return self.unknown();
         };
-        // Clients must use the location of the latest response.
+        // The `state` in each upload URL is the number of bytes received, so a client that does not
+        // use the location from the latest response is detected.
         if state != Some(received.len().to_string()) {
             let message = "the location of the upload is outdated";
             return Response::error(StatusCode::NOT_FOUND, "BLOB_UPLOAD_INVALID", message);
         }
-        let start = |range: &HeaderValue| range.to_str().ok()?.split_once('-')?.0.parse().ok();
+        let start_of = |range: &HeaderValue| range.to_str().ok()?.split_once('-')?.0.parse().ok();
         let range = self.request.headers.get(CONTENT_RANGE);
-        if range.and_then(start).is_some_and(|start: usize| start != received.len()) {
+        if range.and_then(start_of).is_some_and(|start: usize| start != received.len()) {
             return self.progress(StatusCode::RANGE_NOT_SATISFIABLE);
         }
         match self.request.method {
@@ -48,13 +49,14 @@ impl Exchange<'_> {
         if let Some(digest) = self.mount() {
             return self.created(&digest);
         }
+        // A POST with a digest contains the whole blob.
         if self.request.query("digest").is_some() {
             return self.finish(self.body.clone());
         }
         self.data.uploads_started += 1;
         let id = self.data.uploads_started.to_string();
         self.data.uploads.insert(id.clone(), Vec::new());
-        self.session(StatusCode::ACCEPTED, &id, 0)
+        self.upload_status(StatusCode::ACCEPTED, &id, 0)
     }
 
     /// Adds a blob of another repository to this one, if the client may read it there.
@@ -96,10 +98,10 @@ impl Exchange<'_> {
     fn progress(&self, status: StatusCode) -> Response {
         let id = &self.request.reference;
         let received = self.data.uploads.get(id).map_or(0, Vec::len);
-        self.session(status, id, received)
+        self.upload_status(status, id, received)
     }
 
-    fn session(&self, status: StatusCode, id: &str, received: usize) -> Response {
+    fn upload_status(&self, status: StatusCode, id: &str, received: usize) -> Response {
         let origin = self.origin();
         let repository = &self.request.repository;
         let location = format!("{origin}/v2/{repository}/blobs/uploads/{id}?state={received}");

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 struct Response {
     status: StatusCode,
     headers: HeaderMap,
-    /// Nothing if the body was incomplete.
+    /// `None` if the body was incomplete.
     body: Option<Bytes>,
 }
 
@@ -29,7 +29,7 @@ impl Response {
     }
 }
 
-/// Sends one request on a new connection. `url` has no scheme.
+/// Sends one request on a new connection. The scheme of `url` is optional.
 async fn send(
     method: Method,
     url: &str,
@@ -77,6 +77,7 @@ async fn images_can_be_pulled() {
     assert_eq!(index.header("docker-content-digest"), digest.to_string());
     assert_eq!(index.header("content-type"), manifest::OCI_INDEX);
     let entries = index.json()["manifests"].as_array().unwrap().clone();
+    // The first entry is an attestation, and the second one the image.
     assert_eq!(entries[0]["platform"]["os"], "unknown");
     let image = entries[1]["digest"].as_str().unwrap();
     let accept = ("accept", manifest::OCI_MANIFEST);
@@ -92,6 +93,7 @@ async fn images_can_be_pulled() {
     assert_eq!(part.body.unwrap(), layer_bytes.slice(5..));
     let head = send(Method::HEAD, &blob, &[], "").await.unwrap();
     assert_eq!(head.header("content-length"), layer_bytes.len().to_string());
+    // The tag names an index, which this `Accept` header excludes.
     let unsupported = get(&format!("{base}/manifests/1.0"), &[accept]).await;
     assert_eq!(unsupported.status, StatusCode::NOT_FOUND);
 }
@@ -105,14 +107,14 @@ async fn images_can_be_pushed() {
 
     let session = send(Method::POST, &uploads, &[], "").await.unwrap();
     assert_eq!(session.status, StatusCode::ACCEPTED);
-    let first = session.header("location");
+    let first_location = session.header("location");
     let range = ("content-range", "0-3");
-    let chunk = send(Method::PATCH, first, &[range], "0123").await.unwrap();
+    let chunk = send(Method::PATCH, first_location, &[range], "0123").await.unwrap();
     assert_eq!(chunk.header("range"), "0-3");
-    let outdated = send(Method::PATCH, first, &[], "4567").await.unwrap();
+    let outdated = send(Method::PATCH, first_location, &[], "4567").await.unwrap();
     assert_eq!(outdated.status, StatusCode::NOT_FOUND);
-    let last = format!("{}&digest={digest}", chunk.header("location"));
-    let created = send(Method::PUT, &last, &[], "456789").await.unwrap();
+    let final_location = format!("{}&digest={digest}", chunk.header("location"));
+    let created = send(Method::PUT, &final_location, &[], "456789").await.unwrap();
     assert_eq!(created.status, StatusCode::CREATED);
     assert_eq!(registry.blob("new", &digest).unwrap(), "0123456789");
 
@@ -149,7 +151,7 @@ async fn tokens_permit_what_the_rights_allow() {
         registry.push(repository, "2", &image());
     }
     let host = registry.host();
-    // `alice:secret`
+    // `alice:secret` and `alice:wrong` in base64.
     let alice = ("authorization", "Basic YWxpY2U6c2VjcmV0");
     let wrong = ("authorization", "Basic YWxpY2U6d3Jvbmc=");
     let table = [

@@ -65,8 +65,8 @@ impl Audit {
         }
     }
 
-    /// Checks that task states never move backward, assigned tasks keep their node, and only ended
-    /// tasks are deleted.
+    /// Checks that task states never move backward, that assigned tasks keep their node, and that a
+    /// task is only deleted before its assignment, after its end, or without its node.
     ///
     /// # Panics
     /// If the change violates a rule.
@@ -78,10 +78,10 @@ impl Audit {
                 assert!(old.node_id.is_none() || new.node_id == old.node_id, "moved: {new:?}");
             }
             (Some(Object::Task(old)), None) => {
-                let lost = old.node_id.is_some_and(|node| state.node(node).is_none());
-                let stands = old.status.state;
-                let over = stands.is_terminal() || stands < TaskState::Assigned;
-                assert!(over || lost, "deleted while it ran: {old:?}");
+                let is_node_removed = old.node_id.is_some_and(|node| state.node(node).is_none());
+                let last_state = old.status.state;
+                let is_inactive = last_state.is_terminal() || last_state < TaskState::Assigned;
+                assert!(is_inactive || is_node_removed, "deleted while it ran: {old:?}");
             }
             (_, _) => {}
         }
@@ -91,22 +91,23 @@ impl Audit {
     #[must_use]
     pub fn overcommitted(state: &State) -> Vec<NodeId> {
         let exceeds = |node: &types::Node| {
-            let has = node.description.as_ref().map(|d| d.resources.clone()).unwrap_or_default();
+            let description = node.description.as_ref();
+            let capacity = description.map(|known| known.resources.clone()).unwrap_or_default();
             let holders = state.tasks_on_node(node.id).filter(|task| task.holds_resources());
             let (cpus, memory) =
                 holders.fold((0, 0), |(cpus, memory), task: &std::sync::Arc<Task>| {
                     let reserved = &task.spec.resources.reservations;
                     (cpus + reserved.nano_cpus, memory + reserved.memory_bytes)
                 });
-            cpus > has.nano_cpus || memory > has.memory_bytes
+            cpus > capacity.nano_cpus || memory > capacity.memory_bytes
         };
         state.nodes().filter(|node| exceeds(node)).map(|node| node.id).collect()
     }
 }
 
-/// Whether the orchestrator may stop a task. During an open trial, it must not stop a healthy
-/// stable task, unless that task lacks a restart or a new secret, its slot has another task, or the
-/// service has too many slots.
+/// Whether the orchestrator may stop a task. During an open trial, a running stable task may only
+/// stop if it is due for a forced update or a new secret, its node is gone, down or drained, its
+/// slot has another task, or the service has more slots than replicas.
 fn may_stop(state: &State, task: &Task) -> bool {
     let Some(service) =
         state.service(task.service_id).filter(|service| service.open_trial().is_some())
@@ -130,10 +131,11 @@ fn may_stop(state: &State, task: &Task) -> bool {
         || Some(slots.len() as u64) > service.spec.mode.replicas()
 }
 
+/// Whether `planner` may change the observed state of a task from `stored` to `state`.
 fn may_report(planner: &str, stored: Option<TaskState>, state: TaskState) -> bool {
     match planner {
         "allocator" => state.owner() == Owner::Allocator,
-        // The scheduler's status messages, and the end of tasks without a node.
+        // The scheduler explains why a task is pending, and ends tasks that never got a node.
         "scheduler" => {
             stored == Some(TaskState::Pending)
                 && matches!(state, TaskState::Pending | TaskState::Shutdown)

@@ -15,8 +15,10 @@ use types::{ServiceId, Task, TaskState, Timestamp};
 
 use super::workers::{Behavior, busy_time};
 
-/// The use of a container that is busy with its start.
+/// The CPU usage of a container during its `+busy` time after the start: two CPUs.
 const BUSY_NANO_CPUS: u64 = 2_000_000_000;
+/// Number of requests that each side of a trial receives in each report.
+const REQUESTS: u64 = 50;
 
 /// The work of each service, in billionths of a CPU. Clones share it.
 #[derive(Clone, Default)]
@@ -27,26 +29,27 @@ impl Demands {
         self.0.lock().insert(service, nano_cpus);
     }
 
-    /// The loops of a new leader.
+    /// The planners that depend on reports of nodes, with their names, as a new leader starts them.
     pub(super) fn planners(&self) -> [(&'static str, Box<dyn Planner>); 2] {
         [
             (
                 "autoscaler",
-                Box::new(WithReports { autoscaler: Autoscaler::default(), demands: self.clone() }),
+                Box::new(LoadReporter { autoscaler: Autoscaler::default(), demands: self.clone() }),
             ),
-            ("error rates", Box::new(WithRequests::default())),
+            ("error rates", Box::new(RequestReporter::default())),
         ]
     }
 }
 
-/// Sends 50 requests to each side of a trial whenever time has passed.
+/// Reports requests for both sides of each service before a plan, if time has passed since the last
+/// report. All requests to a version with `+hang` fail.
 #[derive(Default)]
-struct WithRequests {
+struct RequestReporter {
     rates: ErrorRates,
     reported_at: Timestamp,
 }
 
-impl Planner for WithRequests {
+impl Planner for RequestReporter {
     fn observe(&mut self, change: &Change) {
         self.rates.observe(change);
     }
@@ -58,15 +61,16 @@ impl Planner for WithRequests {
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let is_due = std::mem::replace(&mut self.reported_at, context.now) < context.now;
         for service in context.state.services().filter(|_| is_due) {
-            let errors = |spec: &types::ServiceSpec| 50 * u64::from(Behavior::of(&spec.task).hangs);
+            let errors =
+                |spec: &types::ServiceSpec| REQUESTS * u64::from(Behavior::of(&spec.task).hangs);
             self.rates.record(&RequestReport {
                 service: service.id,
                 counted_since: service.counted_since().unwrap_or_default(),
                 elapsed: Duration::from_secs(1),
                 counts: RequestCounts {
-                    stable: 50,
+                    stable: REQUESTS,
                     stable_errors: errors(service.stable_spec()),
-                    candidate: 50,
+                    candidate: REQUESTS,
                     candidate_errors: errors(&service.spec),
                 },
             });
@@ -76,12 +80,12 @@ impl Planner for WithRequests {
 }
 
 /// Reports the load of the running tasks before each plan of the autoscaler.
-struct WithReports {
+struct LoadReporter {
     autoscaler: Autoscaler,
     demands: Demands,
 }
 
-impl Planner for WithReports {
+impl Planner for LoadReporter {
     fn observe(&mut self, change: &Change) {
         self.autoscaler.observe(change);
     }
@@ -94,7 +98,7 @@ impl Planner for WithReports {
         let Self { autoscaler, demands } = self;
         let state = context.state;
         let now = context.now;
-        let reports = |task: &Task| {
+        let has_ready_node = |task: &Task| {
             task.node_id
                 .and_then(|id| state.node(id))
                 .is_some_and(|node| node.status.state == NodeState::Ready)
@@ -108,7 +112,7 @@ impl Planner for WithReports {
                     .filter(|task| service.side(task) == side)
                     .filter(|task| task.is_runnable() && task.status.state == TaskState::Running)
                     .collect();
-                let loads = tasks.iter().filter(|task| reports(task)).map(|task| TaskLoad {
+                let loads = tasks.iter().filter(|task| has_ready_node(task)).map(|task| TaskLoad {
                     task: task.id,
                     nano_cpus: if now.since(task.status.applied_at) < busy_time(task) {
                         BUSY_NANO_CPUS

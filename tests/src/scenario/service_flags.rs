@@ -33,9 +33,9 @@ pub(super) fn apply(spec: &mut ServiceSpec, words: &[&str]) -> anyhow::Result<()
                     total_completions: total.parse()?,
                 };
             }
-            // `db:healthy`, or `db:healthy!` to restart with it.
+            // `db:healthy`, or `db:healthy!` if an update of `db` also restarts this service.
             "--depends-on" => spec.depends_on.push(values::dependency(value()?)?),
-            // Without spaces, such as `@hourly` or `0_3_*_*_*`.
+            // Scripts are split at spaces, so `_` stands for a space: `0_3_*_*_*`.
             "--schedule" => {
                 let schedule = spec.schedule.get_or_insert_default();
                 schedule.expression = value()?.replace('_', " ");
@@ -50,7 +50,7 @@ pub(super) fn apply(spec: &mut ServiceSpec, words: &[&str]) -> anyhow::Result<()
                 };
             }
             "--label" => spec.labels.extend([values::pair(value()?)?]),
-            // `-` is an empty value.
+            // These flags set the label `swarm.FLAG`. The value `-` stands for an empty text.
             "--update-steps" | "--autoscale" | "--rebalance" => {
                 let value = value()?.trim_start_matches('-').to_owned();
                 spec.labels.insert(flag.replacen("--", "swarm.", 1), value);

@@ -16,15 +16,15 @@ pub(super) fn tasks(state: &State, service: Option<&str>) -> String {
         .map(|task| &**task)
         .filter(|task| service.is_none_or(|name| task.service_name == name))
         .collect();
-    let position = |task: &Task| (task.service_name.clone(), task.slot, fixed_node(task));
+    let position = |task: &Task| (task.service_name.clone(), task.slot, slot_node(task));
     tasks.sort_by_cached_key(|task| {
         (position(task), std::cmp::Reverse((task.meta.created_at, task.id)))
     });
     let mut rows =
         vec![["NAME", "ID", "IMAGE", "NODE", "DESIRED", "STATE", "ERROR"].map(String::from)];
-    let mut last = None;
+    let mut previous_position = None;
     for task in tasks {
-        let is_older = last.replace(position(task)) == Some(position(task));
+        let is_older = previous_position.replace(position(task)) == Some(position(task));
         let name = display_name(state, task);
         rows.push([
             if is_older { format!("\\_ {name}") } else { name },
@@ -45,14 +45,14 @@ fn explanation(state: &State, task: &Task) -> String {
     reason.unwrap_or_else(|| task.status.err.clone())
 }
 
-/// Tasks of global services use their node as slot.
-fn fixed_node(task: &Task) -> Option<NodeId> {
+/// The node that serves as the slot of a global task (slot 0); `None` for other tasks.
+fn slot_node(task: &Task) -> Option<NodeId> {
     if task.slot == 0 { task.node_id } else { None }
 }
 
 /// `web.1`, or `agent.n1` for global services.
 pub(super) fn display_name(state: &State, task: &Task) -> String {
-    match fixed_node(task) {
+    match slot_node(task) {
         Some(node) => format!("{}.{}", task.service_name, node_name(state, node)),
         None => format!("{}.{}", task.service_name, task.slot),
     }
@@ -74,13 +74,13 @@ pub(super) fn nodes(state: &State) -> String {
             node.hostname(),
             node.status.state.to_string(),
             node.spec.availability.to_string(),
-            running_on(state, node),
+            running_per_service(state, node),
         ]);
     }
     table(&rows)
 }
 
-fn running_on(state: &State, node: &Node) -> String {
+fn running_per_service(state: &State, node: &Node) -> String {
     let mut counts = std::collections::BTreeMap::<&str, usize>::new();
     for task in state.tasks_on_node(node.id) {
         if task.status.state == TaskState::Running {
@@ -101,7 +101,7 @@ pub(super) fn services(state: &State) -> String {
         let update = service.update_status.as_ref();
         rows.push([
             service.spec.name.clone(),
-            format!("{}/{}", running(state, service), wanted(state, service)),
+            format!("{}/{}", running_count(state, service), desired_count(state, service)),
             service.spec.task.container.image.to_string(),
             update.map_or_else(|| "-".to_owned(), |update| format!("{:?}", update.state)),
             messages(service),
@@ -110,7 +110,8 @@ pub(super) fn services(state: &State) -> String {
     table(&rows)
 }
 
-/// The message of its update, its share, the reason for its replicas, and the problem of its moves.
+/// The column MESSAGE: the status of the update, the share of a trial, the reason and problem of
+/// autoscaling, and the state of rebalancing.
 fn messages(service: &Service) -> String {
     let update = service.update_status.iter().map(|status| shorten_ids(&status.message));
     let share = service.trial.map(|trial| format!("share {}", trial.share));
@@ -124,12 +125,12 @@ fn messages(service: &Service) -> String {
     all.filter(|text| !text.is_empty()).collect::<Vec<_>>().join(" | ")
 }
 
-fn running(state: &State, service: &Service) -> usize {
+fn running_count(state: &State, service: &Service) -> usize {
     let tasks = state.tasks_of_service(service.id);
     tasks.filter(|task| task.is_runnable() && task.status.state == TaskState::Running).count()
 }
 
-fn wanted(state: &State, service: &Service) -> String {
+fn desired_count(state: &State, service: &Service) -> String {
     match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas.to_string(),
         ServiceMode::ReplicatedJob { total_completions, .. } => total_completions.to_string(),

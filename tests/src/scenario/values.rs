@@ -44,13 +44,13 @@ pub(super) fn dependency(text: &str) -> anyhow::Result<Dependency> {
     })
 }
 
-/// Parses a number of CPUs, in billionths.
+/// Parses a number of CPUs, such as `1.5`, into billionths of a CPU.
 pub(super) fn nano_cpus(text: &str) -> anyhow::Result<u64> {
-    let (whole, part) = text.split_once('.').unwrap_or((text, ""));
-    let part = format!("{part:0<9}");
-    let number =
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let fraction = format!("{fraction:0<9}");
+    let parse_digits =
         |text: &str| text.parse::<u64>().with_context(|| format!("{text:?} is not a valid number"));
-    Ok(number(whole)? * 1_000_000_000 + number(&part)?)
+    Ok(parse_digits(whole)? * 1_000_000_000 + parse_digits(&fraction)?)
 }
 
 /// Parses `key=value`.
@@ -59,16 +59,16 @@ pub(super) fn pair(text: &str) -> anyhow::Result<(String, String)> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// Replaces each 25-character ID by its last digits, because the test IDs are consecutive numbers.
+/// Removes the leading zeros of each ID in `text`. IDs in scenarios are consecutive numbers.
 #[must_use]
 pub(super) fn shorten_ids(text: &str) -> String {
     let mut words = text.split_inclusive(|c: char| !c.is_ascii_alphanumeric());
     let mut short = String::new();
     for word in words.by_ref() {
-        let core = word.trim_end_matches(|c: char| !c.is_ascii_alphanumeric());
-        if core.parse::<types::TaskId>().is_ok() {
-            short.push_str(core.trim_start_matches('0'));
-            short.push_str(&word[core.len()..]);
+        let token = word.trim_end_matches(|c: char| !c.is_ascii_alphanumeric());
+        if token.parse::<types::TaskId>().is_ok() {
+            short.push_str(token.trim_start_matches('0'));
+            short.push_str(&word[token.len()..]);
         } else {
             short.push_str(word);
         }

@@ -14,10 +14,13 @@ use super::values;
 pub struct Behavior {
     /// The port on which it listens.
     pub port: u16,
+    /// It leaves requests unanswered.
     pub hangs: bool,
+    /// It fails before it is ready.
     crashes: bool,
     /// Preparing the container fails.
     is_rejected: bool,
+    /// The durations of its start, of its stop, and of high CPU usage after the start.
     start: Duration,
     stop: Duration,
     busy: Duration,
@@ -62,15 +65,16 @@ pub(super) fn busy_time(task: &Task) -> Duration {
 
 /// The node's record of a task.
 #[derive(Clone, Debug)]
-struct Local {
+struct TaskRecord {
     behavior: Behavior,
-    /// Whether it never listens on the port of a route.
-    is_deaf: bool,
-    /// Its service and slot, if it has volumes.
-    data: Option<(ServiceId, u64)>,
+    /// Whether a route leads to a port on which the container does not listen.
+    has_wrong_port: bool,
+    /// Its service and slot, if it has volumes. Tasks with the same value share those volumes.
+    volume_slot: Option<(ServiceId, u64)>,
     listen_timeout: Option<Duration>,
     desired: TaskState,
     state: TaskState,
+    /// When it entered `state`.
     since: Timestamp,
     stopping_since: Option<Timestamp>,
     err: String,
@@ -81,7 +85,7 @@ struct Local {
 #[derive(Clone, Debug)]
 struct Worker {
     is_reachable: bool,
-    tasks: BTreeMap<TaskId, Local>,
+    tasks: BTreeMap<TaskId, TaskRecord>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -108,21 +112,21 @@ impl Workers {
 
     /// Ends a container. Returns false if it is not running.
     pub fn end(&mut self, task: TaskId, state: TaskState, err: &str, now: Timestamp) -> bool {
-        let mut locals = self.nodes.values_mut().filter_map(|worker| worker.tasks.get_mut(&task));
-        let Some(local) = locals.find(|local| local.state == TaskState::Running) else {
+        let mut records = self.nodes.values_mut().filter_map(|worker| worker.tasks.get_mut(&task));
+        let Some(record) = records.find(|record| record.state == TaskState::Running) else {
             return false;
         };
-        local.enter(state, now);
-        err.clone_into(&mut local.err);
+        record.enter(state, now);
+        err.clone_into(&mut record.err);
         true
     }
 
     /// Ends all containers of a node at once.
     pub fn reboot(&mut self, node: NodeId, now: Timestamp) {
         let worker = self.nodes.get_mut(&node).into_iter();
-        for local in worker.flat_map(|worker| worker.tasks.values_mut()) {
-            if local.has_container && !local.state.is_terminal() {
-                local.fail(TaskState::Failed, CONTAINER_LOST, now);
+        for record in worker.flat_map(|worker| worker.tasks.values_mut()) {
+            if record.has_container && !record.state.is_terminal() {
+                record.fail(TaskState::Failed, CONTAINER_LOST, now);
             }
         }
     }
@@ -134,19 +138,17 @@ impl Workers {
             if worker.is_reachable {
                 worker.take_assignments(*node, state, now);
             }
-            // A node starts no task on the volumes of its stopping predecessor.
-            let stopping = worker
-                .tasks
-                .values()
-                .filter(|local| local.desired >= TaskState::Shutdown && !local.state.is_terminal());
-            let held: Vec<_> = stopping.filter_map(|local| local.data).collect();
-            for local in worker.tasks.values_mut() {
-                let is_held = local.data.is_some_and(|data| held.contains(&data));
-                if !(is_held
-                    && local.state == TaskState::Ready
-                    && local.desired == TaskState::Running)
-                {
-                    local.step(now);
+            // A task waits in READY while a stopping task of its slot still uses the volumes.
+            let stopping = worker.tasks.values().filter(|record| {
+                record.desired >= TaskState::Shutdown && !record.state.is_terminal()
+            });
+            let held: Vec<_> = stopping.filter_map(|record| record.volume_slot).collect();
+            for record in worker.tasks.values_mut() {
+                let is_held = record.volume_slot.is_some_and(|slot| held.contains(&slot));
+                let is_about_to_start =
+                    record.state == TaskState::Ready && record.desired == TaskState::Running;
+                if !(is_held && is_about_to_start) {
+                    record.step(now);
                 }
             }
             if worker.is_reachable {
@@ -158,14 +160,14 @@ impl Workers {
 
     /// Time of the next event after `now`.
     pub fn next_event(&self, now: Timestamp) -> Option<Timestamp> {
-        let locals = self.nodes.values().flat_map(|worker| worker.tasks.values());
-        locals.flat_map(Local::timers).filter(|at| *at > now).min()
+        let records = self.nodes.values().flat_map(|worker| worker.tasks.values());
+        records.flat_map(TaskRecord::timers).filter(|at| *at > now).min()
     }
 
     /// Running containers on all nodes.
     pub fn running(&self) -> Vec<(NodeId, TaskId)> {
         let all = self.nodes.iter().flat_map(|(node, worker)| {
-            worker.tasks.iter().map(move |(task, local)| (*node, *task, local.state))
+            worker.tasks.iter().map(move |(task, record)| (*node, *task, record.state))
         });
         all.filter(|(_, _, state)| *state == TaskState::Running)
             .map(|(node, task, _)| (node, task))
@@ -174,8 +176,8 @@ impl Workers {
 
     /// Whether the program of a task has started and not ended, whatever the managers know.
     pub fn has_process(&self, task: TaskId) -> bool {
-        let mut locals = self.nodes.values().filter_map(|worker| worker.tasks.get(&task));
-        locals.any(|local| matches!(local.state, TaskState::Starting | TaskState::Running))
+        let mut records = self.nodes.values().filter_map(|worker| worker.tasks.get(&task));
+        records.any(|record| matches!(record.state, TaskState::Starting | TaskState::Running))
     }
 }
 
@@ -186,20 +188,20 @@ impl Worker {
                 continue;
             }
             if task.status.state.is_terminal() {
-                // The managers have removed the task, so the container must stop.
-                if let Some(local) = self.tasks.get_mut(&task.id) {
-                    local.desired = TaskState::Remove;
+                // The managers consider the task ended, so its container must stop.
+                if let Some(record) = self.tasks.get_mut(&task.id) {
+                    record.desired = TaskState::Remove;
                 }
                 continue;
             }
-            let local = self.tasks.entry(task.id).or_insert_with(|| Local {
+            let record = self.tasks.entry(task.id).or_insert_with(|| TaskRecord {
                 behavior: Behavior::of(&task.spec),
-                is_deaf: task
+                has_wrong_port: task
                     .routes
                     .iter()
                     .any(|route| route.port != Behavior::of(&task.spec).port),
                 listen_timeout: task.listen_timeout,
-                data: task.spec.lasting_data().map(|_| (task.service_id, task.slot)),
+                volume_slot: task.spec.lasting_data().map(|_| (task.service_id, task.slot)),
                 desired: task.desired_state,
                 state: TaskState::Assigned,
                 since: now,
@@ -207,27 +209,27 @@ impl Worker {
                 err: String::new(),
                 has_container: false,
             });
-            local.desired = local.desired.max(task.desired_state);
+            record.desired = record.desired.max(task.desired_state);
         }
-        for (id, local) in &mut self.tasks {
+        for (id, record) in &mut self.tasks {
             if state.task(*id).is_none() {
-                local.desired = TaskState::Remove;
+                record.desired = TaskState::Remove;
             }
         }
-        self.tasks.retain(|id, local| state.task(*id).is_some() || !local.state.is_terminal());
+        self.tasks.retain(|id, record| state.task(*id).is_some() || !record.state.is_terminal());
     }
 
     fn report(&self, state: &State, now: Timestamp, reports: &mut Vec<Action>) {
-        for (id, local) in &self.tasks {
-            if state.task(*id).is_some_and(|task| task.status.state < local.state) {
+        for (id, record) in &self.tasks {
+            if state.task(*id).is_some_and(|task| task.status.state < record.state) {
                 reports.push(Action::TaskStatus {
                     task: *id,
                     status: TaskStatus {
-                        state: local.state,
+                        state: record.state,
                         timestamp: now,
-                        message: local.state.to_string(),
-                        err: local.err.clone(),
-                        container_status: local.has_container.then(Default::default),
+                        message: record.state.to_string(),
+                        err: record.err.clone(),
+                        container_status: record.has_container.then(Default::default),
                         ..TaskStatus::default()
                     },
                 });
@@ -236,7 +238,7 @@ impl Worker {
     }
 }
 
-impl Local {
+impl TaskRecord {
     fn enter(&mut self, state: TaskState, now: Timestamp) {
         self.state = state;
         self.since = now;
@@ -254,8 +256,8 @@ impl Local {
         }
         if self.desired >= TaskState::Shutdown {
             let began = *self.stopping_since.get_or_insert(now);
-            let has_container = self.state >= TaskState::Starting;
-            if !has_container || now >= began.plus(self.behavior.stop) {
+            let has_started = self.state >= TaskState::Starting;
+            if !has_started || now >= began.plus(self.behavior.stop) {
                 self.enter(TaskState::Shutdown, now);
             }
             return;
@@ -273,7 +275,7 @@ impl Local {
             TaskState::Starting if self.behavior.crashes => {
                 self.fail(TaskState::Failed, "task: non-zero exit (1)", now);
             }
-            TaskState::Starting if self.is_deaf => {
+            TaskState::Starting if self.has_wrong_port => {
                 if self.listen_timeout.is_some_and(|limit| now >= self.since.plus(limit)) {
                     self.fail(TaskState::Failed, "no program in the container listens", now);
                 }
@@ -281,7 +283,7 @@ impl Local {
             TaskState::Starting if now >= self.since.plus(self.behavior.start) => {
                 self.enter(TaskState::Running, now);
             }
-            TaskState::Running => self.run(now),
+            TaskState::Running => self.end_if_due(now),
             TaskState::New
             | TaskState::Pending
             | TaskState::Ready
@@ -295,7 +297,7 @@ impl Local {
         }
     }
 
-    fn run(&mut self, now: Timestamp) {
+    fn end_if_due(&mut self, now: Timestamp) {
         if self.behavior.fails_after.is_some_and(|after| now >= self.since.plus(after)) {
             self.fail(TaskState::Failed, "task: non-zero exit (1)", now);
         } else if self.behavior.exits_after.is_some_and(|after| now >= self.since.plus(after)) {
@@ -306,13 +308,14 @@ impl Local {
     /// Times of future events.
     fn timers(&self) -> impl Iterator<Item = Timestamp> {
         let stopping = self.stopping_since.map(|began| began.plus(self.behavior.stop));
-        let start = if self.is_deaf { self.listen_timeout } else { Some(self.behavior.start) };
+        let start =
+            if self.has_wrong_port { self.listen_timeout } else { Some(self.behavior.start) };
         let starting =
             start.filter(|_| self.state == TaskState::Starting).map(|time| self.since.plus(time));
         let running = self.state == TaskState::Running;
         let ends = [self.behavior.fails_after, self.behavior.exits_after]
             .map(|after| after.filter(|_| running).map(|after| self.since.plus(after)));
-        let over = self.state.is_terminal();
-        [stopping, starting].into_iter().chain(ends).flatten().filter(move |_| !over)
+        let has_ended = self.state.is_terminal();
+        [stopping, starting].into_iter().chain(ends).flatten().filter(move |_| !has_ended)
     }
 }

@@ -24,10 +24,10 @@ use super::workers::Workers;
 /// Limit of planning rounds at one point in time, to detect endless loops.
 const ROUNDS_MAX: usize = 20_000;
 
-/// Start time. Not zero, which means "never".
+/// The start of virtual time. It is not zero, because a zero timestamp means "never".
 pub(crate) const EPOCH: Timestamp = Timestamp(1_000_000_000_000_000_000);
 
-/// Generates consecutive IDs.
+/// Generates consecutive IDs, so that runs are reproducible.
 #[derive(Debug, Default)]
 pub(crate) struct CountedIds(u128);
 
@@ -46,7 +46,7 @@ pub struct World {
     planners: Vec<(&'static str, Box<dyn Planner>)>,
     workers: Workers,
     demands: Demands,
-    nodes_made: u128,
+    nodes_added: u128,
     /// Number of proposed transactions.
     pub transactions: usize,
     /// Real time used by leader loops, without store and workers.
@@ -56,7 +56,6 @@ pub struct World {
 /// Properties of a new node.
 #[derive(Clone, Debug)]
 pub struct Machine {
-    /// Spec of the node.
     pub spec: NodeSpec,
     pub resources: Resources,
 }
@@ -79,7 +78,7 @@ impl Default for World {
             planners: planners().chain(demands.planners()).collect(),
             demands,
             workers: Workers::default(),
-            nodes_made: 0,
+            nodes_added: 0,
             transactions: 0,
             planning: Duration::ZERO,
         }
@@ -87,7 +86,6 @@ impl Default for World {
 }
 
 impl World {
-    /// State of the store.
     pub fn state(&self) -> &State {
         &self.state
     }
@@ -113,16 +111,16 @@ impl World {
         self.settle_with(&mut |_| {});
     }
 
-    fn settle_with(&mut self, witness: &mut dyn FnMut(&mut Self)) {
+    fn settle_with(&mut self, observer: &mut dyn FnMut(&mut Self)) {
         for _ in 0..ROUNDS_MAX {
             let planned = self.plan_once();
             let version = self.state.version();
-            witness(self);
+            observer(self);
             let reports = self.workers.step(&self.state, self.now);
             for part in reports.chunks(TRANSACTION_ACTIONS_MAX) {
                 self.commit(part.to_vec()).expect("reports are never refused");
             }
-            witness(self);
+            observer(self);
             if !planned && self.state.version() == version {
                 return;
             }
@@ -135,12 +133,12 @@ impl World {
         self.advance_with(by, &mut |_| {});
     }
 
-    /// Like [`Self::advance`]. Calls `witness` after each round of the leader loops, and of the
+    /// Like [`Self::advance`]. Calls `observer` after each round of the leader loops, and of the
     /// workers.
-    pub fn advance_with(&mut self, by: Duration, witness: &mut dyn FnMut(&mut Self)) {
+    pub fn advance_with(&mut self, by: Duration, observer: &mut dyn FnMut(&mut Self)) {
         let end = self.now.plus(by);
         loop {
-            self.settle_with(witness);
+            self.settle_with(observer);
             let next = self.next_event().filter(|at| *at <= end);
             match next {
                 Some(at) => self.now = at,
@@ -166,7 +164,8 @@ impl World {
     fn plan(&mut self, index: usize) -> store::Plan {
         let mut context = PlanContext { state: &self.state, now: self.now, ids: &mut self.ids };
         let start = std::time::Instant::now();
-        let plan = self.planners[index].1.plan(&mut context);
+        let (_, planner) = &mut self.planners[index];
+        let plan = planner.plan(&mut context);
         self.planning += start.elapsed();
         plan
     }
@@ -176,7 +175,7 @@ impl World {
         let mut changed = false;
         for index in 0..self.planners.len() {
             let plan = self.plan(index);
-            let name = self.planners[index].0;
+            let (name, _) = self.planners[index];
             let mut refused = false;
             // A planner that wants to run again at once has only done a part of its work.
             changed |= plan.wake_at == Some(self.now);
@@ -186,8 +185,10 @@ impl World {
                 Audit::check_plan(name, &actions, &self.state);
                 refused |= self.commit(actions).is_err();
             }
-            if refused && !self.planners[index].1.mark_last_plan() {
-                self.planners[index].1.resync(&self.state);
+            // After a refusal, a planner retries its last keys, or else reads the whole state.
+            let (_, planner) = &mut self.planners[index];
+            if refused && !planner.mark_last_plan() {
+                planner.resync(&self.state);
             }
         }
         changed
@@ -221,7 +222,7 @@ impl World {
         }
     }
 
-    /// Advances the clock, while the leader and the workers are busy with something else.
+    /// Advances the clock without running the leader loops or the workers.
     pub fn skip(&mut self, time: Duration) {
         self.now = self.now.plus(time);
     }
@@ -247,19 +248,19 @@ impl World {
         }
     }
 
-    fn must(&mut self, actions: Vec<Action>) {
+    fn must_commit(&mut self, actions: Vec<Action>) {
         self.commit(actions).expect("scenarios use current versions");
     }
 
     /// Adds a node in state READY.
     pub fn add_node(&mut self, machine: &Machine) -> NodeId {
-        self.nodes_made += 1;
-        let id = NodeId::from_number(self.nodes_made);
-        let octet = u8::try_from(self.nodes_made).unwrap_or(u8::MAX);
+        self.nodes_added += 1;
+        let id = NodeId::from_number(self.nodes_added);
+        let octet = u8::try_from(self.nodes_added).unwrap_or(u8::MAX);
         let node = Node {
             spec: machine.spec.clone(),
             description: Some(NodeDescription {
-                hostname: format!("n{}", self.nodes_made),
+                hostname: format!("n{}", self.nodes_added),
                 platform: Platform::new("linux", "x86_64"),
                 resources: machine.resources.clone(),
                 feature_level: types::FEATURE_LEVEL,
@@ -272,19 +273,19 @@ impl World {
             },
             ..Node::new(id)
         };
-        self.must(vec![Action::Create(node.into())]);
+        self.must_commit(vec![Action::Create(node.into())]);
         self.workers.add(id);
         id
     }
 
-    /// Disconnects (DOWN) or reconnects (READY) a node.
+    /// Sets the state of a node. Its worker only reaches the managers in state READY.
     pub fn set_node_state(&mut self, id: NodeId, state: NodeState) {
         let Some(node) = self.state.node(id) else {
             return;
         };
         let status = NodeStatus { state, ..node.status.clone() };
         self.workers.set_reachable(id, state == NodeState::Ready);
-        self.must(vec![Action::NodeStatus { node: id, status, description: None }]);
+        self.must_commit(vec![Action::NodeStatus { node: id, status, description: None }]);
     }
 
     /// Restarts a machine so quickly that its node stays ready.
@@ -292,14 +293,13 @@ impl World {
         self.workers.reboot(id, self.now);
     }
 
-    /// Changes a node like a user or its agent.
     pub fn edit_node(&mut self, id: NodeId, edit: impl FnOnce(&mut Node)) {
         let Some(node) = self.state.node(id) else {
             return;
         };
         let mut node = Node::clone(node);
         edit(&mut node);
-        self.must(vec![Action::Update(node.into())]);
+        self.must_commit(vec![Action::Update(node.into())]);
     }
 
     /// Removes a node. Its tasks become ORPHANED, and its volumes lost.
@@ -320,7 +320,7 @@ impl World {
             .collect();
         actions.push(Action::Remove { id: ObjectId::Node(id), version: None });
         self.workers.remove(id);
-        self.must(actions);
+        self.must_commit(actions);
     }
 
     pub fn create_service(&mut self, spec: ServiceSpec) -> Result<ServiceId, Refusal> {
@@ -341,7 +341,7 @@ impl World {
         edit(&mut spec);
         let mut changed = service.with_spec(spec);
         changed.job_status = service.updated_job(&changed.spec, self.now);
-        self.must(vec![Action::Update(changed.into())]);
+        self.must_commit(vec![Action::Update(changed.into())]);
     }
 
     /// Restores the previous spec of a service. Returns false if there is none.
@@ -352,12 +352,12 @@ impl World {
         })
     }
 
-    /// Ends a step of a trial, or all of them. Returns false if none can end.
+    /// Ends the current step of a trial, or all steps. Returns false if no step can end.
     pub fn promote_service(&mut self, id: ServiceId, skips_all: bool) -> bool {
         self.change_service(id, |service, now| service.promoted(skips_all, now))
     }
 
-    /// Requests moves, like a user who names the service.
+    /// Requests an even spread of the tasks, like `swarmctl service rebalance NAME`.
     pub fn rebalance_service(&mut self, id: ServiceId) {
         self.change_service(id, |service, _| {
             Some(Service { rebalancing: service.rebalancing.requested(), ..service.clone() })
@@ -370,24 +370,23 @@ impl World {
         change: impl FnOnce(&Service, Timestamp) -> Option<Service>,
     ) -> bool {
         let changed = self.state.service(id).and_then(|service| change(service, self.now));
-        changed.map(|service| self.must(vec![Action::Update(service.into())])).is_some()
+        changed.map(|service| self.must_commit(vec![Action::Update(service.into())])).is_some()
     }
 
-    /// Sets the work of a service, which the tasks that receive connections share.
+    /// Sets the total CPU usage of a service, which its tasks with connections share.
     pub fn set_load(&mut self, id: ServiceId, nano_cpus: u64) {
         self.demands.set(id, nano_cpus);
     }
 
     pub fn remove_service(&mut self, id: ServiceId) {
-        self.must(vec![Action::Remove { id: ObjectId::Service(id), version: None }]);
+        self.must_commit(vec![Action::Remove { id: ObjectId::Service(id), version: None }]);
     }
 
-    /// Sets the task history limit.
     pub fn set_history_limit(&mut self, limit: i64) {
         self.edit_cluster(|cluster| cluster.spec.task_history_limit = limit);
     }
 
-    /// Changes the cluster object, which only exists from then on.
+    /// Changes the cluster object. The first call creates it.
     pub fn edit_cluster(&mut self, edit: impl FnOnce(&mut Cluster)) {
         let stored = self.state.cluster();
         let mut cluster =
@@ -397,7 +396,7 @@ impl World {
             Some(_) => Action::Update(Object::from(cluster)),
             None => Action::Create(Object::from(cluster)),
         };
-        self.must(vec![action]);
+        self.must_commit(vec![action]);
     }
 
     /// Ends a running container. Returns false if it is not running.

@@ -32,6 +32,7 @@ impl Simulation {
         let is_worker = node.is_none_or(|node| !is_manager && node.manager_status.is_none());
         let ended = match machine.manager() {
             Some(manager) => manager.ended().now_or_never(),
+            // The node was promoted, and its manager does not run yet.
             None if is_manager && !machine.is_off => {
                 let bootstrap = Bootstrap::Join(self.addrs());
                 return self.run(index, bootstrap).await;
@@ -39,6 +40,7 @@ impl Simulation {
             None => return,
         };
         match ended {
+            // A manager keeps running until its node is a worker or its member was removed.
             None if !is_worker => return,
             None | Some(MemberState::Removed) => {}
             Some(other) => panic!("the manager of machine {index} has ended: {other:?}"),
@@ -46,8 +48,8 @@ impl Simulation {
         let (manager, port) = machine.running.take().expect("it was running");
         port.unplug();
         machine.disk.detach();
-        // The next member has another ID.
+        // If the node is promoted again, it joins as a new member, which needs an empty disk.
         machine.disk = MemoryDisk::default();
-        self.ending.spawn(async move { manager.stop().await });
+        self.stopping.spawn(async move { manager.stop().await });
     }
 }

@@ -46,17 +46,18 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 #[derive(Clone, Default)]
 pub struct Network {
     listeners: Arc<Mutex<BTreeMap<String, Listener>>>,
-    /// The side of the partition on which each node is; zero if missing.
+    /// The side of the partition on which each node is. All missing nodes share another side.
     sides: Arc<watch::Sender<BTreeMap<NodeId, usize>>>,
     /// Machines with gossip, and whether they are on.
     machines: Arc<Mutex<BTreeMap<NodeId, bool>>>,
     quality: Quality,
-    carriers: TaskTracker,
+    /// The tasks that forward the data of open connections.
+    forwarders: TaskTracker,
 }
 
 struct Listener {
     node_id: NodeId,
-    plugged: CancellationToken,
+    unplugged: CancellationToken,
     connections: mpsc::Sender<io::Result<Connection>>,
 }
 
@@ -129,7 +130,7 @@ impl Port {
         addr: &str,
     ) -> mpsc::Receiver<io::Result<Connection>> {
         let (connections, incoming) = mpsc::channel(BACKLOG_MAX);
-        let listener = Listener { node_id, plugged: self.unplugged.clone(), connections };
+        let listener = Listener { node_id, unplugged: self.unplugged.clone(), connections };
         self.network.listeners.lock().insert(addr.to_owned(), listener);
         incoming
     }
@@ -140,7 +141,7 @@ impl Port {
         machines.extend(self.node_id().map(|node| (node, is_on)));
     }
 
-    /// Whether the machine of another node answers gossip.
+    /// Whether the machine of another node answers gossip; `None` if it takes no part in gossip.
     pub(super) fn answers(&self, node: NodeId) -> Option<bool> {
         let machines = self.network.machines.lock();
         let is_on = *machines.get(&node)?;
@@ -151,7 +152,7 @@ impl Port {
 
     async fn connect(&self, addr: &str) -> io::Result<DuplexStream> {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
-        let (link, connections, ends) = {
+        let (link, connections, unplug_tokens) = {
             let listeners = self.network.listeners.lock();
             let listener = listeners.get(addr).ok_or_else(refused)?;
             let link = Link {
@@ -159,16 +160,16 @@ impl Port {
                 nodes: [self.node_id(), Some(listener.node_id)],
                 quality: self.network.quality.clone(),
             };
-            let ends = [self.unplugged.clone(), listener.plugged.clone()];
-            (link, listener.connections.clone(), ends)
+            let unplug_tokens = [self.unplugged.clone(), listener.unplugged.clone()];
+            (link, listener.connections.clone(), unplug_tokens)
         };
         let handshakes = async {
-            link.clone().open().await;
-            // One round trip for TCP and one for TLS.
+            link.clone().wait_until_open().await;
+            // Four one-way delays: one round trip for TCP and one for TLS.
             tokio::time::sleep((0..4).map(|_| link.quality.delay()).sum()).await;
         };
         tokio::time::timeout(CONNECT_TIMEOUT, handshakes).await?;
-        if ends.iter().any(CancellationToken::is_cancelled) {
+        if unplug_tokens.iter().any(CancellationToken::is_cancelled) {
             return Err(refused());
         }
         let (client, near) = tokio::io::duplex(BUFFER_BYTES);
@@ -186,26 +187,26 @@ impl Port {
         };
         let accepted = connections.send(Ok(connection)).await;
         accepted.map_err(|_| refused())?;
-        self.network.carriers.spawn(async move {
+        self.network.forwarders.spawn(async move {
             let (near_read, near_write) = tokio::io::split(near);
             let (far_read, far_write) = tokio::io::split(far);
-            let [here, there] = &ends;
+            let [client_unplugged, server_unplugged] = &unplug_tokens;
             tokio::select! {
                 ((), ()) = async {
                     tokio::join!(
-                        carry(near_read, far_write, link.clone()),
-                        carry(far_read, near_write, link.clone()),
+                        forward(near_read, far_write, link.clone()),
+                        forward(far_read, near_write, link.clone()),
                     )
                 } => {}
-                () = here.cancelled() => {}
-                () = there.cancelled() => {}
+                () = client_unplugged.cancelled() => {}
+                () = server_unplugged.cancelled() => {}
             }
         });
         Ok(client)
     }
 }
 
-/// Whether two nodes can communicate.
+/// The path between two nodes. A machine without a certificate has no node ID.
 #[derive(Clone)]
 struct Link {
     sides: watch::Receiver<BTreeMap<NodeId, usize>>,
@@ -214,20 +215,20 @@ struct Link {
 }
 
 impl Link {
-    /// Waits until they can.
-    async fn open(mut self) {
+    /// Waits until both nodes are on the same side of the partition.
+    async fn wait_until_open(mut self) {
         let nodes = self.nodes;
         let is_open = |sides: &BTreeMap<NodeId, usize>| {
             let [a, b] = nodes.map(|node| node.and_then(|node| sides.get(&node)));
             a == b
         };
-        // The network exists as long as its connections.
+        // Waiting only fails if the network is dropped, which outlives its connections.
         drop(self.sides.wait_for(is_open).await);
     }
 }
 
 /// Forwards data until one end closes.
-async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, link: Link) {
+async fn forward(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, link: Link) {
     let (sender, mut on_the_way) = mpsc::channel(PACKETS_MAX);
     let quality = link.quality.clone();
     let send = async move {
@@ -244,7 +245,7 @@ async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin
             if arrival > Instant::now() {
                 tokio::time::sleep_until(arrival).await;
             }
-            link.clone().open().await;
+            link.clone().wait_until_open().await;
             if to.write_all(&bytes).await.is_err() {
                 return;
             }
@@ -273,7 +274,7 @@ impl raft::Dialer for Port {
     }
 }
 
-/// Workers accept connections at their node ID.
+/// A simulated worker listens with its node ID as address, so the IP address is unused.
 #[boxed::future]
 impl manager::NodeDialer for Port {
     async fn dial_node(&self, node: NodeId, _: IpAddr) -> Result<Channel, BoxError> {

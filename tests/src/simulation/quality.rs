@@ -5,40 +5,39 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// Linux waits this much longer than a round trip before it repeats a packet.
+/// Linux waits this much longer than a round trip before it retransmits a packet.
 const RETRANSMISSION_MIN: Duration = Duration::from_millis(200);
 
 /// Longest delay of a packet. A longer one could make a ping miss its deadline, which closes the
 /// connection. That is a broken link, not a lossy one, and tests choose it with a partition.
 const DELAY_MAX: Duration = super::network::KEEPALIVE.checked_div(2).unwrap();
 
-/// Clones share the settings.
+/// The latency and loss of all links. Clones share the settings.
 #[derive(Clone)]
 pub(super) struct Quality(Arc<Mutex<Settings>>);
 
 struct Settings {
     round_trip: Duration,
-    /// Percentage of lost packets.
-    loss: u64,
+    loss_percent: u64,
     /// State of the random number generator (MINSTD), so that runs are reproducible.
-    dice: u64,
+    random_state: u64,
 }
 
 impl Default for Quality {
     fn default() -> Self {
         Self(Arc::new(Mutex::new(Settings {
             round_trip: Duration::from_millis(2),
-            loss: 0,
-            dice: 1,
+            loss_percent: 0,
+            random_state: 1,
         })))
     }
 }
 
 impl Quality {
-    pub(super) fn set(&self, round_trip: Duration, loss: u64) {
+    pub(super) fn set(&self, round_trip: Duration, loss_percent: u64) {
         let mut settings = self.0.lock();
         settings.round_trip = round_trip;
-        settings.loss = loss;
+        settings.loss_percent = loss_percent;
     }
 
     /// Time until a packet arrives. Each loss doubles the time until the next attempt.
@@ -47,8 +46,8 @@ impl Quality {
         let mut delay = settings.round_trip / 2;
         let mut pause = settings.round_trip + RETRANSMISSION_MIN;
         loop {
-            settings.dice = settings.dice * 48_271 % 0x7fff_ffff;
-            if settings.dice % 100 >= settings.loss || delay + pause >= DELAY_MAX {
+            settings.random_state = settings.random_state * 48_271 % 0x7fff_ffff;
+            if settings.random_state % 100 >= settings.loss_percent || delay + pause >= DELAY_MAX {
                 return delay;
             }
             delay += pause;

@@ -11,14 +11,14 @@ use worker::{AnnouncementService, DialError, Files, ManagerDialer, Parts, Worker
 use super::{Port, network};
 use crate::sim_executor::SimExecutor;
 
-/// The machine of a worker.
 pub struct WorkerMachine {
     pub node_id: NodeId,
     pub executor: SimExecutor,
     port: Port,
     system: System,
-    /// Files that survive a restart of the worker.
-    files: [Files; 2],
+    /// The worker's state and its task records, which both survive a restart of the worker.
+    state: Files,
+    records: Files,
     running: Option<Worker>,
 }
 
@@ -38,7 +38,8 @@ impl WorkerMachine {
             executor: SimExecutor::new(node_id.as_str()),
             port,
             system,
-            files: [Files::in_memory(), Files::in_memory()],
+            state: Files::in_memory(),
+            records: Files::in_memory(),
             running: None,
         };
         machine.run(managers);
@@ -48,7 +49,6 @@ impl WorkerMachine {
     /// Runs a worker as the daemon does, with simulated containers and connections.
     fn run(&mut self, managers: Vec<String>) {
         self.port.set_power(true);
-        let [state, records] = self.files.clone();
         let announcements = watch::Sender::default();
         let routes = Routes::new(AnnouncementService::server(announcements.clone()));
         let worker = Worker::start(Parts {
@@ -59,8 +59,8 @@ impl WorkerMachine {
             announcements,
             dialer: Arc::new(self.port.clone()),
             engine: self.executor.engine(),
-            state,
-            records,
+            state: self.state.clone(),
+            records: self.records.clone(),
             notices: watch::Sender::default(),
             permissions: worker::ContainerPermissions::default(),
             events: worker::NodeEvents::new(&worker::events::Journal::default()),

@@ -13,13 +13,13 @@ use types::ClusterSpec;
 
 /// Validity of certificates in the renewal test in seconds; override with `SWARM_TEST_CERT_LIFE`. A
 /// busy machine needs a second or more for a renewal.
-const LIFE_DEFAULT_S: u64 = 8;
+const VALIDITY_DEFAULT_SECS: u64 = 8;
 
-/// Keeps the leader on a busy machine, because a write fails during an election.
+/// Long election timeouts prevent elections on a busy machine, during which writes would fail.
 const TIMING: RaftTiming =
     RaftTiming { heartbeat_ms: 200, election_min_ms: 5_000, election_max_ms: 6_000 };
 
-async fn view(machine: &Machine) -> anyhow::Result<control::ClusterView> {
+async fn cluster_view(machine: &Machine) -> anyhow::Result<control::ClusterView> {
     let response = machine.control().await?.get_cluster(GetClusterRequest {}).await?;
     Ok(response.cluster.unwrap_or_default())
 }
@@ -33,11 +33,11 @@ async fn rotate(
 }
 
 /// Waits until `count` nodes only trust a new root.
-async fn rotated(machine: &Machine, previous: &str, count: usize) {
+async fn wait_for_new_root(machine: &Machine, old_digest: &str, count: usize) {
     eventually("one new root CA that all nodes trust exclusively", async || {
-        let cluster = view(machine).await?;
+        let cluster = cluster_view(machine).await?;
         ensure!(cluster.root_rotation.is_none(), "the rotation is in progress");
-        ensure!(cluster.trust_root_digest != previous, "the previous root CA is still in use");
+        ensure!(cluster.trust_root_digest != old_digest, "the previous root CA is still in use");
         let trusting = machine
             .nodes()
             .await?
@@ -60,44 +60,45 @@ async fn rotated(machine: &Machine, previous: &str, count: usize) {
 async fn two_root_rotations_interrupt_no_task() {
     let mut cluster = Cluster::new().managers(3).workers(2).timing(TIMING).start().await.unwrap();
     cluster.machines[0].create_service("web", 5).await.unwrap();
-    let before = cluster.running("web", 5).await.unwrap();
-    let first = view(&cluster.machines[0]).await.unwrap();
+    let tasks_before = cluster.running("web", 5).await.unwrap();
+    let with_first_root = cluster_view(&cluster.machines[0]).await.unwrap();
     rotate(&cluster.machines[0], RotateRootRequest::default()).await.unwrap();
-    rotated(&cluster.machines[0], &first.trust_root_digest, 5).await;
-    let second = view(&cluster.machines[1]).await.unwrap();
-    assert_ne!(first.worker_token, second.worker_token);
-    let mut after = cluster.running("web", 5).await.unwrap();
-    let mut before: Vec<_> = before.into_iter().map(|task| task.id).collect();
-    before.sort_unstable();
-    after.sort_unstable_by_key(|task| task.id);
-    assert_eq!(before, after.iter().map(|task| task.id).collect::<Vec<_>>());
+    wait_for_new_root(&cluster.machines[0], &with_first_root.trust_root_digest, 5).await;
+    let with_second_root = cluster_view(&cluster.machines[1]).await.unwrap();
+    assert_ne!(with_first_root.worker_token, with_second_root.worker_token);
+    let mut tasks_after = cluster.running("web", 5).await.unwrap();
+    let mut tasks_before: Vec<_> = tasks_before.into_iter().map(|task| task.id).collect();
+    tasks_before.sort_unstable();
+    tasks_after.sort_unstable_by_key(|task| task.id);
+    assert_eq!(tasks_before, tasks_after.iter().map(|task| task.id).collect::<Vec<_>>());
 
-    // One node is down and skipped. It returns with a root that no longer exists.
+    // The second rotation skips a node that is down, which then returns with the outdated root.
     cluster.machines[4].power_off().await;
     cluster.ready(4).await.unwrap();
     rotate(&cluster.machines[0], RotateRootRequest::default()).await.unwrap();
     let skip = RotateRootRequest { only_skip: true, ..RotateRootRequest::default() };
     rotate(&cluster.machines[0], skip).await.unwrap();
-    rotated(&cluster.machines[0], &second.trust_root_digest, 4).await;
+    wait_for_new_root(&cluster.machines[0], &with_second_root.trust_root_digest, 4).await;
     cluster.machines[4].power_on().await.unwrap();
-    let back = cluster.ready(5).await;
+    let rejoined = cluster.ready(5).await;
     let view = cluster.machines[4].daemon.as_ref().unwrap().view();
-    back.unwrap_or_else(|error| panic!("{error:#}; status: {:?}", *view.borrow()));
-    rotated(&cluster.machines[0], &second.trust_root_digest, 5).await;
+    rejoined.unwrap_or_else(|error| panic!("{error:#}; status: {:?}", *view.borrow()));
+    wait_for_new_root(&cluster.machines[0], &with_second_root.trust_root_digest, 5).await;
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_rejoin_after_certificate_expiry() {
-    let life = Duration::from_secs(3);
-    let spec = ClusterSpec { node_cert_expiry: life, ..ClusterSpec::default() };
+    let validity = Duration::from_secs(3);
+    let spec = ClusterSpec { node_cert_expiry: validity, ..ClusterSpec::default() };
     let mut cluster = Cluster::new().managers(1).workers(1).spec(spec).start().await.unwrap();
+    // The machines that are off: the worker, the manager, then both.
     for down in [vec![1], vec![0], vec![0, 1]] {
         for index in &down {
             cluster.machines[*index].power_off().await;
         }
         // Waiting for certificates to expire is the purpose of this test.
-        tokio::time::sleep(life + Duration::from_secs(2)).await;
+        tokio::time::sleep(validity + Duration::from_secs(2)).await;
         for index in &down {
             cluster.machines[*index].power_on().await.unwrap();
         }
@@ -108,16 +109,17 @@ async fn nodes_rejoin_after_certificate_expiry() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificate_renewal_interrupts_no_write() {
-    let life = number_from_env("SWARM_TEST_CERT_LIFE").unwrap_or(LIFE_DEFAULT_S);
-    let wanted = number_from_env("SWARM_TEST_RENEWALS").unwrap_or(short_or_long(2, 3));
+    let validity = number_from_env("SWARM_TEST_CERT_LIFE").unwrap_or(VALIDITY_DEFAULT_SECS);
+    let keys_per_node = number_from_env("SWARM_TEST_RENEWALS").unwrap_or(short_or_long(2, 3));
     let spec =
-        ClusterSpec { node_cert_expiry: Duration::from_secs(life), ..ClusterSpec::default() };
+        ClusterSpec { node_cert_expiry: Duration::from_secs(validity), ..ClusterSpec::default() };
     let cluster =
         Cluster::new().managers(3).workers(2).spec(spec).timing(TIMING).start().await.unwrap();
+    // For each node ID: its latest key, and the number of keys seen so far.
     let mut renewals: BTreeMap<String, (Vec<u8>, usize)> = BTreeMap::new();
     let mut writes = 0;
     // Every write must succeed, on the leader and on followers.
-    while renewals.len() < 5 || renewals.values().any(|(_, count)| *count < wanted) {
+    while renewals.len() < 5 || renewals.values().any(|(_, count)| *count < keys_per_node) {
         let machine = &cluster.machines[writes % 3];
         let nodes = machine.nodes().await.unwrap();
         for view in &nodes {
@@ -138,8 +140,8 @@ async fn certificate_renewal_interrupts_no_write() {
             spec: node.spec,
         };
         let written = machine.control().await.unwrap().update_node(request).await;
-        // The certificate may be renewed between read and write, which is a valid response and not
-        // a connection error.
+        // A renewal between read and write changes the version of the node, which aborts the write.
+        // Any other error means that the renewal has interrupted a connection.
         if let Err(status) = written {
             assert_eq!(status.code(), tonic::Code::Aborted, "write {writes}: {status}");
         }

@@ -16,13 +16,14 @@ use types::{Event, EventIndex, EventKind};
 const CHANGES: usize = 8;
 
 /// Reads events, all of them or those after an index, until `is_last` holds.
-async fn record(
+async fn read_events(
     manager: &Channel,
     after: Option<EventIndex>,
     mut is_last: impl FnMut(&Event) -> bool,
 ) -> Vec<Event> {
     let request = WatchRequest {
         after: after.map_or_else(String::new, |after| after.to_string()),
+        // Without an index, a time just after the epoch selects all stored events.
         since: u64::from(after.is_none()),
         ..WatchRequest::default()
     };
@@ -42,8 +43,8 @@ async fn record(
     panic!("the events end after {events:?}")
 }
 
-/// Whether this is the last of all changes.
-fn count_changes() -> impl FnMut(&Event) -> bool {
+/// Returns a predicate that holds once all services and the volumes of both workers were created.
+fn is_last_change() -> impl FnMut(&Event) -> bool {
     let mut missing = 3 * CHANGES;
     move |event| {
         let is_change = matches!(event.kind, EventKind::Service | EventKind::Volume);
@@ -63,22 +64,23 @@ async fn create_volume(worker: &Machine, number: usize) -> Result<()> {
 async fn managers_have_the_same_events_during_a_change_of_the_leader() {
     let mut cluster = Cluster::new().managers(3).workers(2).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
-    let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
+    let followers: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
     let mut managers = vec![];
-    for index in &others {
+    for index in &followers {
         managers.push(cluster.machines[*index].channel().await.unwrap());
     }
-    let change = async {
+    let make_changes = async {
         for number in 0..CHANGES {
             if number == CHANGES / 2 {
                 cluster.machines[leader].power_off().await;
             }
-            let manager = &cluster.machines[others[number % 2]];
+            let manager = &cluster.machines[followers[number % 2]];
             let name = format!("service{number}");
             eventually("a service", async || {
                 let created = manager.create_service(&name, 1).await;
-                let is_there = |error: &anyhow::Error| error.to_string().contains("conflicts");
-                ensure!(created.as_ref().err().is_none_or(is_there), "{created:?}");
+                // An attempt that the leader change interrupted may have created the service.
+                let exists = |error: &anyhow::Error| error.to_string().contains("conflicts");
+                ensure!(created.as_ref().err().is_none_or(exists), "{created:?}");
                 Ok(())
             })
             .await
@@ -88,16 +90,16 @@ async fn managers_have_the_same_events_during_a_change_of_the_leader() {
             }
         }
     };
-    let (first, second, ()) = tokio::join!(
-        record(&managers[0], None, count_changes()),
-        record(&managers[1], None, count_changes()),
-        change,
+    let (first_events, second_events, ()) = tokio::join!(
+        read_events(&managers[0], None, is_last_change()),
+        read_events(&managers[1], None, is_last_change()),
+        make_changes,
     );
-    assert_eq!(first, second);
+    assert_eq!(first_events, second_events);
 
     // Each change is there once, in its order, and with its user.
     let created = |kind| {
-        let events = first.iter();
+        let events = first_events.iter();
         events.filter(move |event| event.kind == kind && event.action == "create")
     };
     let services: Vec<&str> =
@@ -119,16 +121,16 @@ async fn managers_have_the_same_events_during_a_change_of_the_leader() {
     assert_eq!(created(EventKind::Audit).filter(is_audited).count(), CHANGES);
 
     // A reader continues on another manager, also after a restart.
-    let last = first.last().unwrap().index;
-    let middle = first.len() / 2;
-    let after = Some(first[middle].index);
-    let rest = record(&managers[1], after, |event| event.index == last).await;
-    assert_eq!(rest, first[middle + 1..]);
-    let restarted = &mut cluster.machines[others[0]];
+    let last_index = first_events.last().unwrap().index;
+    let middle = first_events.len() / 2;
+    let after = Some(first_events[middle].index);
+    let rest = read_events(&managers[1], after, |event| event.index == last_index).await;
+    assert_eq!(rest, first_events[middle + 1..]);
+    let restarted = &mut cluster.machines[followers[0]];
     restarted.power_off().await;
     restarted.power_on().await.unwrap();
     let manager = restarted.channel().await.unwrap();
-    let stored = record(&manager, None, |event| event.index == last).await;
-    assert_eq!(stored, first);
+    let stored = read_events(&manager, None, |event| event.index == last_index).await;
+    assert_eq!(stored, first_events);
     cluster.shutdown().await;
 }

@@ -10,9 +10,9 @@ async fn writes_continue_after_leader_stops() {
     let leader = cluster.leader().await.unwrap();
     let containers = cluster.machines[leader].executor.running();
     cluster.machines[leader].power_off().await;
-    let other = cluster.leader().await.unwrap();
-    assert_ne!(leader, other);
-    cluster.machines[other].create_service("after", 2).await.unwrap();
+    let new_leader = cluster.leader().await.unwrap();
+    assert_ne!(leader, new_leader);
+    cluster.machines[new_leader].create_service("after", 2).await.unwrap();
     cluster.running("after", 2).await.unwrap();
 
     cluster.machines[leader].power_on().await.unwrap();
@@ -26,8 +26,8 @@ async fn writes_continue_after_leader_stops() {
     .await
     .unwrap();
     let running = cluster.machines[leader].executor.running();
-    for (task, number) in containers {
-        assert_eq!(running.get(&task), Some(&number), "its containers kept running");
+    for (task, container_number) in containers {
+        assert_eq!(running.get(&task), Some(&container_number), "its containers kept running");
     }
     cluster.shutdown().await;
 }
@@ -42,11 +42,14 @@ async fn removed_node_stops_its_tasks() {
         let key = cluster.machines[index].node_id().unwrap().to_string();
         control.remove_node(RemoveNodeRequest { key, force }).await.map(drop)
     };
-    let refused = remove(1, false).await.unwrap_err();
+    // A running worker can only be removed by force, and a manager not even by force.
+    let manager = 0;
+    let worker = 1;
+    let refused = remove(worker, false).await.unwrap_err();
     assert!(refused.message().contains("not down"), "{refused}");
-    let refused = remove(0, true).await.unwrap_err();
+    let refused = remove(manager, true).await.unwrap_err();
     assert!(refused.message().contains("manager"), "{refused}");
-    remove(1, true).await.unwrap();
+    remove(worker, true).await.unwrap();
     eventually("the removed node to leave the swarm", async || {
         let removed = &cluster.machines[1];
         let view = removed.daemon()?.view().borrow().clone();
@@ -84,8 +87,8 @@ async fn tasks_of_stopped_node_are_rescheduled() {
     cluster.machines[0].create_service("web", 6).await.unwrap();
     cluster.running("web", 6).await.unwrap();
     cluster.machines[1].power_off().await;
-    let off = cluster.machines[1].executor.running();
-    assert_eq!(off.len(), 2, "containers keep running without a daemon");
+    let containers = cluster.machines[1].executor.running();
+    assert_eq!(containers.len(), 2, "containers keep running without a daemon");
     eventually("the node to be down", async || {
         let nodes = cluster.machines[0].nodes().await?;
         ensure!(nodes.iter().any(|node| state(node) == NodeState::Down), "all nodes are up");

@@ -2,6 +2,9 @@
 
 use super::*;
 
+const FORCE: bool = true;
+const NO_FORCE: bool = false;
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaving() {
     let cluster = Cluster::new().managers(3).workers(1).start().await.unwrap();
@@ -9,11 +12,12 @@ async fn leaving() {
     machines[0].create_service("web", 8).await.unwrap();
     cluster.running("web", 8).await.unwrap();
 
-    machines[3].daemon().unwrap().leave(false).await.unwrap();
+    // A worker leaves without force.
+    machines[3].daemon().unwrap().leave(NO_FORCE).await.unwrap();
     assert!(machines[3].executor.running().is_empty(), "its containers are removed");
     let view = machines[3].daemon().unwrap().view().borrow().clone();
     assert_eq!(view.state, LocalNodeState::Inactive);
-    let again = machines[3].daemon().unwrap().leave(false).await.unwrap_err();
+    let again = machines[3].daemon().unwrap().leave(NO_FORCE).await.unwrap_err();
     assert!(matches!(again, Error::NotMember), "{again}");
     eventually("the node that left to be down", async || {
         let nodes = machines[0].nodes().await?;
@@ -25,26 +29,27 @@ async fn leaving() {
     .await
     .unwrap();
 
+    // A manager only leaves with force.
     let leader = cluster.leader().await.unwrap();
     let daemon = machines[leader].daemon().unwrap();
-    let refused = daemon.leave(false).await.unwrap_err();
+    let refused = daemon.leave(NO_FORCE).await.unwrap_err();
     assert!(refused.to_string().contains("--force"), "{refused}");
-    daemon.leave(true).await.unwrap();
+    daemon.leave(FORCE).await.unwrap();
     cluster.running("web", 8).await.unwrap();
 
     // The remaining managers have quorum, because the leaving one was removed first.
-    let rest: Vec<_> = (0..3).filter(|index| *index != leader).collect();
-    machines[rest[0]].daemon().unwrap().leave(true).await.unwrap();
-    let last = &machines[rest[1]];
+    let remaining: Vec<_> = (0..3).filter(|index| *index != leader).collect();
+    machines[remaining[0]].daemon().unwrap().leave(FORCE).await.unwrap();
+    let last = &machines[remaining[1]];
     eventually("the last manager to lead", async || {
         ensure!(last.self_view().await?.leader, "it does not");
         Ok(())
     })
     .await
     .unwrap();
-    let refused = last.daemon().unwrap().leave(false).await.unwrap_err();
+    let refused = last.daemon().unwrap().leave(NO_FORCE).await.unwrap_err();
     assert!(refused.to_string().contains("last manager"), "{refused}");
-    last.daemon().unwrap().leave(true).await.unwrap();
+    last.daemon().unwrap().leave(FORCE).await.unwrap();
     let view = last.daemon().unwrap().view().borrow().clone();
     assert_eq!(view.state, LocalNodeState::Inactive);
     let init = Init { listen_addr: "127.0.0.1:0".to_owned(), ..Init::default() };
@@ -58,35 +63,36 @@ async fn join_with_invalid_token_leaves_no_state() {
     let mut cluster = Cluster::new().managers(1).start().await.unwrap();
     let index = cluster.add_machine("late").await.unwrap();
     let manager = &cluster.machines[0];
-    let late = &cluster.machines[index];
+    let joiner = &cluster.machines[index];
     let remote = manager.advertise_addr().unwrap();
-    let good = cluster.token(NodeRole::Worker).await.unwrap();
-    let wrong_secret = format!("{}{}", &good[..good.len() - 25], "0".repeat(25));
-    let foreign = format!("SWMTKN-1-{}-{}", "1".repeat(50), &good[good.len() - 25..]);
-    for (token, words) in [
+    let valid_token = cluster.token(NodeRole::Worker).await.unwrap();
+    // A token is `SWMTKN-1-DIGEST-SECRET`: 50 characters of digest and 25 of secret.
+    let wrong_secret = format!("{}{}", &valid_token[..valid_token.len() - 25], "0".repeat(25));
+    let foreign = format!("SWMTKN-1-{}-{}", "1".repeat(50), &valid_token[valid_token.len() - 25..]);
+    for (token, expected_error) in [
         ("", "empty"),
         ("nonsense", "join token"),
-        (&good[..good.len() - 1], "incomplete"),
+        (&valid_token[..valid_token.len() - 1], "incomplete"),
         (&wrong_secret, "valid join token"),
         (&foreign, "does not match the root CA"),
     ] {
-        let refused = late.join(token, &remote).await.unwrap_err().to_string();
-        assert!(refused.contains(words), "{token}: {refused}");
-        assert_eq!(late.daemon().unwrap().view().borrow().state, LocalNodeState::Inactive);
+        let refused = joiner.join(token, &remote).await.unwrap_err().to_string();
+        assert!(refused.contains(expected_error), "{token}: {refused}");
+        assert_eq!(joiner.daemon().unwrap().view().borrow().state, LocalNodeState::Inactive);
     }
-    let unreachable = late.join(&good, "127.0.0.1:1").await.unwrap_err();
+    let unreachable = joiner.join(&valid_token, "127.0.0.1:1").await.unwrap_err();
     assert!(format!("{unreachable:#}").contains("127.0.0.1:1"), "{unreachable:#}");
     assert_eq!(manager.nodes().await.unwrap().len(), 1);
 
     // After a rotation, only the new token is valid.
     let request = RotateJoinTokenRequest { role: objects::NodeRole::Worker.into() };
     let mut control = manager.control().await.unwrap();
-    let fresh = control.rotate_join_token(request).await.unwrap().token;
-    late.join(&good, &remote).await.unwrap_err();
-    late.join(&fresh, &remote).await.unwrap();
+    let new_token = control.rotate_join_token(request).await.unwrap().token;
+    joiner.join(&valid_token, &remote).await.unwrap_err();
+    joiner.join(&new_token, &remote).await.unwrap();
     cluster.ready(2).await.unwrap();
     for machine in &cluster.machines {
-        let again = machine.join(&fresh, &remote).await.unwrap_err().to_string();
+        let again = machine.join(&new_token, &remote).await.unwrap_err().to_string();
         assert!(again.contains("already part of a swarm"), "{again}");
         let again = machine.daemon().unwrap().init(Init::default()).await.unwrap_err();
         assert!(matches!(again, Error::AlreadyMember), "{again}");

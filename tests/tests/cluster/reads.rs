@@ -7,6 +7,7 @@ use swarm_tests::cluster::{Cluster, eventually};
 use test_machine::short_or_long;
 
 const WRITERS: usize = 6;
+/// Number of failed creations that each writer tolerates.
 const FAILED_WRITES_MAX: usize = 50;
 
 fn get(name: &str) -> GetServiceRequest {
@@ -19,9 +20,9 @@ async fn objects_are_found_at_once_through_other_managers() {
     let machines = &cluster.machines;
     let objects = short_or_long(8, 50);
     let write = async |writer: usize| {
-        let mut others = vec![];
-        for other in [1, 2] {
-            others.push(machines[(writer + other) % 3].control().await.unwrap());
+        let mut readers = vec![];
+        for offset in [1, 2] {
+            readers.push(machines[(writer + offset) % 3].control().await.unwrap());
         }
         let mut created = 0;
         for number in 0..objects + FAILED_WRITES_MAX {
@@ -30,8 +31,8 @@ async fn objects_are_found_at_once_through_other_managers() {
             if machines[writer % 3].create_service(&name, 0).await.is_err() {
                 continue;
             }
-            for other in &mut others {
-                let found = other.get_service(get(&name)).await;
+            for reader in &mut readers {
+                let found = reader.get_service(get(&name)).await;
                 assert!(found.is_ok(), "{name}: {found:?}");
             }
             created += 1;
@@ -43,6 +44,7 @@ async fn objects_are_found_at_once_through_other_managers() {
     };
     join_all((0..WRITERS).map(write)).await;
 
+    // Without a quorum, a manager still answers reads, and adds the age of its data.
     let create = async || machines[0].create_service("last", 0).await;
     eventually("a write", create).await.unwrap();
     cluster.machines[1].power_off().await;
@@ -57,6 +59,7 @@ async fn objects_are_found_at_once_through_other_managers() {
     eventually("the age of the data", has_age).await.unwrap();
     let missing = control.clone().get_service(get("new")).await.unwrap_err();
     assert!(missing.metadata().contains_key(proto::AGE_KEY), "{missing}");
+    // A client that accepts stale data is not sent an age.
     let stale = control.with_metadata(proto::STALE_KEY, "true".parse().unwrap());
     let response = stale.get_service(get("last")).response().await.unwrap();
     assert!(!response.metadata().contains_key(proto::AGE_KEY));

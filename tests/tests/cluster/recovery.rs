@@ -5,7 +5,7 @@ use proto::daemon::daemon_client::DaemonClient;
 
 use super::*;
 
-/// For example because the user presses Ctrl-C.
+/// A client disconnects, for example, when its user presses Ctrl-C.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recovery_is_completed_if_the_client_disconnects() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
@@ -13,6 +13,7 @@ async fn recovery_is_completed_if_the_client_disconnects() {
     let mut status = machine.daemon().unwrap().view();
     let mut client = DaemonClient::new(machine.channel().await.unwrap());
     let request = ForceNewClusterRequest { force: true, ..ForceNewClusterRequest::default() };
+    // Abandon the request as soon as the daemon has begun the recovery.
     tokio::select! {
         recovered = client.force_new_cluster(request) => panic!("{recovered:?}"),
         _ = status.wait_for(|status| status.state == LocalNodeState::Pending) => {}

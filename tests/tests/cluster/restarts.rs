@@ -9,7 +9,7 @@ async fn restarted_swarm_keeps_its_state() {
     cluster.running("web", 8).await.unwrap();
     let containers: Vec<_> =
         cluster.machines.iter().map(|machine| machine.executor.running()).collect();
-    let mut nodes: Vec<_> =
+    let mut ids_before: Vec<_> =
         cluster.machines.iter().map(|machine| machine.node_id().unwrap()).collect();
     for machine in &mut cluster.machines {
         machine.power_off().await;
@@ -22,11 +22,11 @@ async fn restarted_swarm_keeps_its_state() {
     for (machine, before) in cluster.machines.iter().zip(containers) {
         assert_eq!(machine.executor.running(), before, "{}", machine.name);
     }
-    let mut after: Vec<_> =
+    let mut ids_after: Vec<_> =
         cluster.machines.iter().map(|machine| machine.node_id().unwrap()).collect();
-    nodes.sort_unstable();
-    after.sort_unstable();
-    assert_eq!(nodes, after, "all nodes keep their IDs");
+    ids_before.sort_unstable();
+    ids_after.sort_unstable();
+    assert_eq!(ids_before, ids_after, "all nodes keep their IDs");
     cluster.machines[1].scale("web", 9).await.unwrap();
     cluster.running("web", 9).await.unwrap();
     cluster.shutdown().await;
@@ -82,8 +82,8 @@ async fn state_directory_is_used_by_one_daemon() {
     cluster.shutdown().await;
 }
 
-/// This version was installed again after a newer one has changed the state. The other managers
-/// could replace the log.
+/// After a downgrade, a manager finds a log that a newer version has written. It must report an
+/// error and keep the log, although it could fetch a new copy from the other managers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn state_of_a_newer_version_is_kept() {
     let mut cluster = Cluster::new().managers(3).start().await.unwrap();
@@ -93,6 +93,7 @@ async fn state_of_a_newer_version_is_kept() {
     let containers = machine.executor.running();
     machine.power_off().await;
 
+    // Write an entry with a higher feature level into the log of the stopped manager.
     let state_dir = machine.options().state_dir;
     let files = identity::NodeFiles::open(state_dir.join("certificates")).unwrap();
     let key = files.key_file().unwrap().unwrap().raft_dek().unwrap();

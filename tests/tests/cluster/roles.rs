@@ -44,8 +44,8 @@ async fn promotion_and_demotion_keep_tasks_running() {
     .unwrap();
     cluster.running("web", 12).await.unwrap();
     let running = worker.executor.running();
-    for (task, number) in containers {
-        assert_eq!(running.get(&task), Some(&number), "its containers kept running");
+    for (task, container_number) in containers {
+        assert_eq!(running.get(&task), Some(&container_number), "its containers kept running");
     }
     cluster.shutdown().await;
 }
@@ -55,19 +55,20 @@ async fn leader_can_be_demoted_unless_it_is_the_last_manager() {
     let cluster = Cluster::new().managers(2).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let demoted = &cluster.machines[leader];
-    let other = &cluster.machines[1 - leader];
+    let remaining = &cluster.machines[1 - leader];
     let node = demoted.node_id().unwrap();
     demoted.set_role(node, NodeRole::Worker).await.unwrap();
     eventually("the previous leader to be a worker", async || ensure_worker(demoted))
         .await
         .unwrap();
     cluster.ready(2).await.unwrap();
-    other.create_service("web", 2).await.unwrap();
+    remaining.create_service("web", 2).await.unwrap();
     cluster.running("web", 2).await.unwrap();
-    let last = other.set_role(other.node_id().unwrap(), NodeRole::Worker).await.unwrap_err();
-    assert!(last.to_string().contains("last manager"), "{last}");
-    // Promote it again: it joins the Raft group with a new member ID.
-    other.set_role(node, NodeRole::Manager).await.unwrap();
+    let error =
+        remaining.set_role(remaining.node_id().unwrap(), NodeRole::Worker).await.unwrap_err();
+    assert!(error.to_string().contains("last manager"), "{error}");
+    // Promoted again, the previous leader joins the Raft group with a new member ID.
+    remaining.set_role(node, NodeRole::Manager).await.unwrap();
     eventually("two managers", async || demoted.self_view().await.map(drop)).await.unwrap();
     demoted.scale("web", 4).await.unwrap();
     cluster.running("web", 4).await.unwrap();
@@ -81,10 +82,10 @@ async fn manager_demoted_while_offline_returns_as_worker() {
     cluster.running("web", 3).await.unwrap();
     let node = cluster.machines[2].node_id().unwrap();
     cluster.machines[2].power_off().await;
-    let other = cluster.leader().await.unwrap();
-    cluster.machines[other].set_role(node, NodeRole::Worker).await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    cluster.machines[leader].set_role(node, NodeRole::Worker).await.unwrap();
     eventually("the group to continue without it", async || {
-        let nodes = cluster.machines[other].nodes().await?;
+        let nodes = cluster.machines[leader].nodes().await?;
         let members =
             nodes.iter().filter_map(|node| node.node.as_ref()?.manager_status.as_ref()).count();
         ensure!(members == 2, "{members} managers");
@@ -95,7 +96,7 @@ async fn manager_demoted_while_offline_returns_as_worker() {
     cluster.machines[2].power_on().await.unwrap();
     eventually("it to be a worker", async || ensure_worker(&cluster.machines[2])).await.unwrap();
     cluster.ready(3).await.unwrap();
-    cluster.machines[other].scale("web", 6).await.unwrap();
+    cluster.machines[leader].scale("web", 6).await.unwrap();
     cluster.running("web", 6).await.unwrap();
     cluster.shutdown().await;
 }

@@ -10,25 +10,24 @@ use swarmd::{LocalNodeState, LocalNodeStatus};
 use types::{ClusterSpec, NodeRole};
 
 /// Validity of certificates: long enough for a join, short enough to wait for a renewal.
-const LIFE: Duration = Duration::from_secs(6);
+const CERT_VALIDITY: Duration = Duration::from_secs(6);
 
-fn spec() -> ClusterSpec {
-    ClusterSpec { node_cert_expiry: LIFE, ..ClusterSpec::default() }
+fn short_validity_spec() -> ClusterSpec {
+    ClusterSpec { node_cert_expiry: CERT_VALIDITY, ..ClusterSpec::default() }
 }
 
-/// Waits for a status of the node.
-async fn status(
+async fn wait_for_status(
     machine: &Machine,
-    wanted: impl FnMut(&LocalNodeStatus) -> bool,
+    condition: impl FnMut(&LocalNodeStatus) -> bool,
 ) -> LocalNodeStatus {
     let mut view = machine.daemon.as_ref().unwrap().view();
-    let reached = tokio::time::timeout(TIMEOUT, view.wait_for(wanted)).await;
+    let reached = tokio::time::timeout(TIMEOUT, view.wait_for(condition)).await;
     reached.expect("the status changes in time").unwrap().clone()
 }
 
 /// Waits until the node reports this error, or has left the swarm.
-async fn error(machine: &Machine, text: &str) -> LocalNodeStatus {
-    let status = status(machine, |status| status.error.contains(text) || has_left(status));
+async fn wait_for_error(machine: &Machine, text: &str) -> LocalNodeStatus {
+    let status = wait_for_status(machine, |status| status.error.contains(text) || has_left(status));
     status.await
 }
 
@@ -38,7 +37,7 @@ fn has_left(status: &LocalNodeStatus) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_survives_renewal_through_a_lagging_manager() {
-    let start = Cluster::new().managers(3).spec(spec()).start();
+    let start = Cluster::new().managers(3).spec(short_validity_spec()).start();
     let mut cluster = start.await.unwrap();
     cluster.machines[2].power_off().await;
     // The third manager misses this join.
@@ -50,11 +49,11 @@ async fn node_survives_renewal_through_a_lagging_manager() {
     let containers = cluster.machines[worker].executor.running();
     assert_eq!(containers.len(), 1);
 
-    // It is the only one that the worker reaches when its certificate must be renewed.
+    // When the worker must renew its certificate, it only reaches the lagging third manager.
     cluster.machines[0].power_off().await;
     cluster.machines[1].power_off().await;
     cluster.machines[2].power_on().await.unwrap();
-    let status = error(&cluster.machines[worker], "cannot verify its copy").await;
+    let status = wait_for_error(&cluster.machines[worker], "cannot verify its copy").await;
     assert_eq!(status.state, LocalNodeState::Error, "{status:?}");
     assert_eq!(status.member.unwrap().node_id, node_id);
     assert_eq!(cluster.machines[worker].executor.running(), containers);
@@ -70,7 +69,7 @@ async fn node_survives_renewal_through_a_lagging_manager() {
 /// A node that was removed keeps a copy of its state, and can join again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_node_can_join_again() {
-    let start = Cluster::new().managers(1).workers(1).spec(spec()).start();
+    let start = Cluster::new().managers(1).workers(1).spec(short_validity_spec()).start();
     let mut cluster = start.await.unwrap();
     cluster.machines[0].create_service("web", 2).await.unwrap();
     cluster.running("web", 2).await.unwrap();
@@ -96,8 +95,9 @@ async fn removed_node_can_join_again() {
             cluster.machines[1].power_on().await.unwrap();
         }
         let worker = &cluster.machines[1];
-        status(worker, has_left).await;
+        wait_for_status(worker, has_left).await;
         assert!(worker.executor.running().is_empty());
+        // The node keeps its previous identity in the directory `removed`.
         assert_eq!(worker.identity("removed").unwrap().node_id(), node_id);
 
         worker.join(&token, &remote).await.unwrap();
@@ -108,13 +108,13 @@ async fn removed_node_can_join_again() {
     cluster.shutdown().await;
 }
 
-fn copy(from: &std::path::Path, to: &std::path::Path) {
+fn copy_dir(from: &std::path::Path, to: &std::path::Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let to = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
-            copy(&entry.path(), &to);
+            copy_dir(&entry.path(), &to);
         } else {
             std::fs::copy(entry.path(), to).unwrap();
         }
@@ -123,30 +123,30 @@ fn copy(from: &std::path::Path, to: &std::path::Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_survive_a_manager_that_was_restored_from_an_old_copy() {
-    let start = Cluster::new().managers(1).workers(1).spec(spec()).start();
+    let start = Cluster::new().managers(1).workers(1).spec(short_validity_spec()).start();
     let mut cluster = start.await.unwrap();
     let state_dir = cluster.machines[0].options().state_dir;
     let saved = state_dir.with_extension("saved");
     cluster.machines[0].power_off().await;
-    copy(&state_dir, &saved);
+    copy_dir(&state_dir, &saved);
     cluster.machines[0].power_on().await.unwrap();
     // The copy contains neither the second worker nor the service.
-    let new = cluster.join("w2", NodeRole::Worker).await.unwrap();
+    let second_worker = cluster.join("w2", NodeRole::Worker).await.unwrap();
     cluster.ready(3).await.unwrap();
     cluster.machines[0].create_service("web", 3).await.unwrap();
     cluster.running("web", 3).await.unwrap();
-    let known = cluster.machines[1].executor.running();
-    let unknown = cluster.machines[new].executor.running();
-    assert_eq!((known.len(), unknown.len()), (1, 1));
+    let known_node_tasks = cluster.machines[1].executor.running();
+    let unknown_node_tasks = cluster.machines[second_worker].executor.running();
+    assert_eq!((known_node_tasks.len(), unknown_node_tasks.len()), (1, 1));
 
     cluster.machines[0].power_off().await;
     std::fs::remove_dir_all(&state_dir).unwrap();
     std::fs::rename(&saved, &state_dir).unwrap();
     cluster.machines[0].power_on().await.unwrap();
-    let status = error(&cluster.machines[new], "does not know node").await;
+    let status = wait_for_error(&cluster.machines[second_worker], "does not know node").await;
     assert_eq!(status.state, LocalNodeState::Error, "{status:?}");
-    assert_eq!(cluster.machines[new].executor.running(), unknown);
-    // The first worker has a session and has received its assignments.
+    assert_eq!(cluster.machines[second_worker].executor.running(), unknown_node_tasks);
+    // The restored manager knows the first worker, which keeps its tasks after it has reconnected.
     eventually("a ready node", async || {
         let nodes = cluster.machines[0].nodes().await?;
         ensure!(nodes.len() == 2, "{nodes:?}");
@@ -158,6 +158,6 @@ async fn nodes_survive_a_manager_that_was_restored_from_an_old_copy() {
     cluster.machines[0].create_service("next", 2).await.unwrap();
     cluster.running("next", 2).await.unwrap();
     let running = cluster.machines[1].executor.running();
-    assert!(known.keys().all(|task| running.contains_key(task)), "{running:?}");
+    assert!(known_node_tasks.keys().all(|task| running.contains_key(task)), "{running:?}");
     cluster.shutdown().await;
 }

@@ -34,12 +34,12 @@ fn run(commands: &[Command]) -> Result<(), Violation> {
     result.unwrap_or_else(|_| Err(("no panic", "see above".to_owned())))
 }
 
-/// Removes commands as long as the same rule is broken.
+/// Removes ever smaller chunks of commands, as long as the rest still breaks the same rule.
 fn shrink(mut commands: Vec<Command>, mut violation: Violation) -> (Vec<Command>, Violation) {
-    for size in [8, 4, 2, 1, 1] {
+    for chunk_size in [8, 4, 2, 1, 1] {
         let mut end = commands.len();
         while end > 0 {
-            let start = end.saturating_sub(size);
+            let start = end.saturating_sub(chunk_size);
             let shorter = [&commands[..start], &commands[end..]].concat();
             if let Some(same) = run(&shorter).err().filter(|(rule, _)| *rule == violation.0) {
                 commands = shorter;
@@ -61,15 +61,15 @@ fn check(seed: u64) -> Option<String> {
 
 #[test]
 fn no_sequence_of_commands_takes_down_the_version_that_works() {
-    let first = number_from_env("FIRST_SEED").unwrap_or(0);
-    let limit = number_from_env("RUN_SECONDS").map(Duration::from_secs);
-    let seeds = match (number_from_env::<u64>("SEED"), limit) {
+    let first_seed = number_from_env("FIRST_SEED").unwrap_or(0);
+    let time_limit = number_from_env("RUN_SECONDS").map(Duration::from_secs);
+    let seeds = match (number_from_env::<u64>("SEED"), time_limit) {
         (Some(seed), _) => seed..seed + 1,
-        (None, Some(_)) => first..u64::MAX,
-        (None, None) => first..first + short_or_long(100, 1000),
+        (None, Some(_)) => first_seed..u64::MAX,
+        (None, None) => first_seed..first_seed + short_or_long(100, 1000),
     };
     let started = Instant::now();
-    let seeds = seeds.take_while(|_| limit.is_none_or(|limit| started.elapsed() < limit));
+    let seeds = seeds.take_while(|_| time_limit.is_none_or(|limit| started.elapsed() < limit));
     let reports: Vec<_> =
         seeds.map(|seed| check(seed).inspect(|report| eprintln!("{report}"))).collect();
     eprintln!("{} sequences", reports.len());
@@ -88,7 +88,7 @@ fn rare_sequences_of_longer_runs_keep_the_rules() {
 
     #[rustfmt::skip]
     let sequences: [&[Command]; 7] = [
-        // A stack is removed and has two deployments before the next check.
+        // A stack is removed and deployed twice between two checks, so its numbers repeat.
         &[DeployAgain, Wait(8000), Command::RenameDatabase, Wait(20000), Command::Remove(Web), Command::Remove(Database),
             Wait(2500), DeployAgain, Deploy(Web, CrashesLate)],
         // The first version only starts during its update.
@@ -100,12 +100,12 @@ fn rare_sequences_of_longer_runs_keep_the_rules() {
         // The next deployment of a stack tries a failed one again.
         &[DeployAgain, Update(Web, OtherPort), Wait(8000), Deploy(Database, Crashes), Wait(20000),
             Update(Web, CrashesLate), DeployAgain, Wait(4000), StackRollback],
-        // A version has all slots, but has not restarted with its database yet.
+        // A version runs in all slots, but has not yet restarted after the update of its database.
         &[DeployAgain, Wait(8000), Deploy(Web, OtherPort), Wait(2500), Force(Database), Wait(2500),
             Update(Web, CrashesLate)],
         &[Settings(StartFirst, 2, FailureAction::Pause), DeployAgain, Wait(8000), Update(Web, Slow), Wait(2500), Drain(1),
             Update(Database, CrashesLate), Wait(8000), Update(Web, Crashes)],
-        // The only trial of a version that ended was that of a rollback.
+        // The only trial that a version has finished belonged to a rollback.
         &[Steps("0%,100%"), DeployAgain, Update(Web, Slow), Update(Web, NeverListens), DeployAgain,
             RollbackTo(Web, 2), StackRollback, Wait(1000), Rollback(Web)],
     ];

@@ -94,25 +94,26 @@ pub(crate) async fn call(
     message: &[u8],
 ) -> Result<(), Status> {
     let mut grpc = tonic::client::Grpc::new(channel.clone());
-    grpc.ready().await.map_err(|e| Status::from_error(Box::new(e)))?;
+    grpc.ready().await.map_err(|error| Status::from_error(Box::new(error)))?;
     let message = Bytes::copy_from_slice(message);
     let request = Request::new(futures::stream::iter([message]));
-    let asking = async {
+    let exchange = async {
         let path = PathAndQuery::from_static(path);
-        let response = grpc.streaming(request, path, Raw).await?;
+        let response = grpc.streaming(request, path, RawCodec).await?;
         let mut messages = response.into_inner();
         while messages.message().await?.is_some() {}
         Ok(())
     };
-    tokio::time::timeout(Duration::from_secs(20), asking)
+    tokio::time::timeout(Duration::from_secs(20), exchange)
         .await
         .unwrap_or_else(|_| panic!("{path} neither responds nor rejects"))
 }
 
+/// Sends and receives the bytes of messages without encoding them.
 #[derive(Clone, Copy)]
-struct Raw;
+struct RawCodec;
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -127,7 +128,7 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -137,7 +138,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 

@@ -16,21 +16,21 @@ async fn only_operators_see_join_tokens() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let machine = &cluster.machines[0];
     let mut local = machine.control().await.unwrap();
-    let made = CreateJoinTokenRequest { name: "batch".to_owned(), ..Default::default() };
-    local.create_join_token(made).await.unwrap();
-    for (role, sees) in [(ClientRole::Reader, false), (ClientRole::Operator, true)] {
+    let request = CreateJoinTokenRequest { name: "batch".to_owned(), ..Default::default() };
+    local.create_join_token(request).await.unwrap();
+    for (role, is_privileged) in [(ClientRole::Reader, false), (ClientRole::Operator, true)] {
         let credential = client(machine, &role.to_string(), role).await;
         let mut control = ControlClient::new(as_client(&credential, machine).await);
         let response = control.get_cluster(GetClusterRequest {}).await.unwrap();
         let view = response.cluster.unwrap();
-        assert_eq!(view.worker_token.is_empty(), !sees, "{role}");
-        assert_eq!(view.manager_token.is_empty(), !sees, "{role}");
+        assert_eq!(view.worker_token.is_empty(), !is_privileged, "{role}");
+        assert_eq!(view.manager_token.is_empty(), !is_privileged, "{role}");
         let response = control.list_join_tokens(ListJoinTokensRequest {}).await;
         let tokens = response.unwrap().tokens;
         assert_eq!(tokens.len(), 1);
-        assert_eq!(tokens[0].token.is_empty(), !sees, "{role}");
+        assert_eq!(tokens[0].token.is_empty(), !is_privileged, "{role}");
         let rotated = control.rotate_join_token(RotateJoinTokenRequest::default()).await;
-        assert_eq!(rotated.is_ok(), sees, "{role}");
+        assert_eq!(rotated.is_ok(), is_privileged, "{role}");
     }
     cluster.shutdown().await;
 }

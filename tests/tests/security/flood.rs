@@ -15,19 +15,19 @@ use transport::tls::pinned_channel;
 
 use crate::security::caller::roots;
 
-/// Number of idle connections and of incomplete handshakes.
-const SILENT: usize = 2000;
+/// Half of these connections send nothing, and the other half an incomplete handshake.
+const SILENT_CONNECTIONS: usize = 2000;
 /// Number of tasks that perform complete handshakes.
 const HANDSHAKERS: usize = 4;
 /// Number of services created during the attack.
 const WRITES: usize = 20;
 /// The start of a ClientHello of 512 bytes that is never completed.
-const HALF_A_HELLO: &[u8] = &[22, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3];
+const PARTIAL_CLIENT_HELLO: &[u8] = &[22, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3];
 
 /// A source address that no manager uses.
-fn attacker(number: usize) -> SocketAddr {
-    let last = u8::try_from(number % 4).unwrap();
-    SocketAddr::from(([127, 0, 0, 66 + last], 0))
+fn attacker_addr(number: usize) -> SocketAddr {
+    let offset = u8::try_from(number % 4).unwrap();
+    SocketAddr::from(([127, 0, 0, 66 + offset], 0))
 }
 
 async fn dial(from: SocketAddr, to: SocketAddr) -> std::io::Result<TcpStream> {
@@ -40,8 +40,8 @@ async fn dial(from: SocketAddr, to: SocketAddr) -> std::io::Result<TcpStream> {
 #[expect(clippy::too_many_lines, reason = "one attack in sequential steps")]
 async fn floods_do_not_interrupt_leader_or_writes() {
     let limit = getrlimit(Resource::Nofile);
-    let wanted = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    setrlimit(Resource::Nofile, wanted).unwrap();
+    let raised_limit = Rlimit { current: limit.maximum, maximum: limit.maximum };
+    setrlimit(Resource::Nofile, raised_limit).unwrap();
     // Attackers and managers share the CPUs. The test checks isolation at the port, not the speed
     // of this machine.
     let timing = RaftTiming { heartbeat_ms: 100, election_min_ms: 1000, election_max_ms: 1500 };
@@ -50,30 +50,30 @@ async fn floods_do_not_interrupt_leader_or_writes() {
     let target: SocketAddr = cluster.machines[leader].advertise_addr().unwrap().parse().unwrap();
     let roots = roots(&cluster.machines[leader]).await;
     let mut flood = JoinSet::new();
-    for number in 0..SILENT {
+    for number in 0..SILENT_CONNECTIONS {
         flood.spawn(async move {
             loop {
-                let Ok(mut stream) = dial(attacker(number), target).await else {
+                let Ok(mut stream) = dial(attacker_addr(number), target).await else {
                     tokio::task::yield_now().await;
                     continue;
                 };
                 if number % 2 == 0 {
-                    drop(stream.write_all(HALF_A_HELLO).await);
+                    drop(stream.write_all(PARTIAL_CLIENT_HELLO).await);
                 }
                 // Keep the connection until the manager closes it, then replace it.
                 drop(stream.readable().await);
             }
         });
     }
-    let made = Arc::<AtomicUsize>::default();
+    let handshakes = Arc::<AtomicUsize>::default();
     for _ in 0..HANDSHAKERS {
         let roots = roots.clone();
-        let made = made.clone();
+        let handshakes = handshakes.clone();
         flood.spawn(async move {
             loop {
                 // Complete handshakes without a request.
                 if let Ok(channel) = pinned_channel(&target.to_string(), &roots).await {
-                    made.fetch_add(1, Ordering::Relaxed);
+                    handshakes.fetch_add(1, Ordering::Relaxed);
                     drop(channel);
                 }
             }
@@ -83,17 +83,18 @@ async fn floods_do_not_interrupt_leader_or_writes() {
         for number in 0..WRITES {
             let machine = &cluster.machines[number % 3];
             machine.create_service(&format!("s{number}"), 0).await.unwrap();
-            let views = cluster.machines[leader].self_view().await.unwrap();
-            assert!(views.leader, "the leader changed at write {number}");
+            let view = cluster.machines[leader].self_view().await.unwrap();
+            assert!(view.leader, "the leader changed at write {number}");
         }
-        while made.load(Ordering::Relaxed) < 100 {
+        // Fast writes could end before the flood has any effect, so wait for enough handshakes.
+        while handshakes.load(Ordering::Relaxed) < 100 {
             let view = cluster.machines[leader].self_view().await.unwrap();
             assert!(view.leader, "the leader changed");
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
     tokio::time::timeout(2 * TIMEOUT, writing).await.unwrap();
-    println!("{} anonymous handshakes during the test", made.load(Ordering::Relaxed));
+    println!("{} anonymous handshakes during the test", handshakes.load(Ordering::Relaxed));
     flood.shutdown().await;
     // A new node can join while the attack is still being cleaned up.
     let mut cluster = cluster;

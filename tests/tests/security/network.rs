@@ -16,7 +16,7 @@ use types::{ClusterId, NodeId, NodeRole, Timestamp};
 
 use crate::security::caller::{call, roots, try_join};
 
-/// A certificate with the real names, signed by another CA.
+/// A key and a manager certificate with the IDs of a real node, signed by `root`.
 fn forged(cluster_id: ClusterId, node_id: NodeId, root: &RootCa) -> (PrivateKey, String) {
     let key = PrivateKey::generate().unwrap();
     let subject = Subject { cluster_id, role: NodeRole::Manager, node_id };
@@ -26,7 +26,7 @@ fn forged(cluster_id: ClusterId, node_id: NodeId, root: &RootCa) -> (PrivateKey,
     (key, chain)
 }
 
-fn names(machine: &Machine) -> (ClusterId, NodeId) {
+fn cluster_and_node_id(machine: &Machine) -> (ClusterId, NodeId) {
     let view = machine.daemon().unwrap().view();
     let member = view.borrow().member.clone().unwrap();
     (member.cluster_id, member.node_id)
@@ -36,7 +36,7 @@ fn names(machine: &Machine) -> (ClusterId, NodeId) {
 async fn certificate_of_another_root_is_rejected() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let machine = &cluster.machines[0];
-    let (cluster_id, node_id) = names(machine);
+    let (cluster_id, node_id) = cluster_and_node_id(machine);
     let root = RootCa::generate(Timestamp::now()).unwrap();
     let (key, chain) = forged(cluster_id, node_id, &root);
     // The client trusts the real roots, so only the manager can reject it.
@@ -68,10 +68,10 @@ async fn certificate_of_another_root_is_rejected() {
 async fn join_token_is_not_sent_to_impostors() {
     let mut cluster = Cluster::new().managers(1).start().await.unwrap();
     let token = cluster.token(NodeRole::Worker).await.unwrap();
-    let (cluster_id, node_id) = names(&cluster.machines[0]);
+    let (cluster_id, node_id) = cluster_and_node_id(&cluster.machines[0]);
     let other = Cluster::new().managers(1).start().await.unwrap();
     let impostor = other.machines[0].advertise_addr().unwrap();
-    assert_ne!(names(&other.machines[0]), (cluster_id, node_id));
+    assert_ne!(cluster_and_node_id(&other.machines[0]), (cluster_id, node_id));
     let index = cluster.add_machine("victim").await.unwrap();
     let refused = cluster.machines[index].join(&token, &impostor).await;
     let text = format!("{:#}", refused.unwrap_err());
@@ -87,18 +87,18 @@ async fn revoked_and_used_tokens_are_rejected() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let machine = &cluster.machines[0];
     let mut control = machine.control().await.unwrap();
-    let refused = async |token: &str, words: &str| {
+    let assert_refused = async |token: &str, expected_error: &str| {
         let status = try_join(machine, token).await.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument, "{status}");
-        assert!(status.message().contains(words), "{status}");
+        assert!(status.message().contains(expected_error), "{status}");
     };
-    // Rotated.
+    // A rotation revokes the previous token.
     let permanent = cluster.token(NodeRole::Worker).await.unwrap();
     try_join(machine, &permanent).await.unwrap();
     let role = objects::NodeRole::Worker.into();
     let rotate = RotateJoinTokenRequest { role };
     control.rotate_join_token(rotate).await.unwrap();
-    refused(&permanent, "was revoked").await;
+    assert_refused(&permanent, "was revoked").await;
     // Used up, expired and revoked tokens.
     let mut create = async |name: &str, expires_in: Option<u64>, uses_max: Option<u64>| {
         let request = CreateJoinTokenRequest {
@@ -108,15 +108,16 @@ async fn revoked_and_used_tokens_are_rejected() {
             uses_max,
             node: String::new(),
         };
-        let made = control.create_join_token(request).await.unwrap();
-        made.token.unwrap().token
+        let created = control.create_join_token(request).await.unwrap();
+        created.token.unwrap().token
     };
-    let once = create("once", None, Some(1)).await;
-    let brief = create("brief", Some(1_000_000_000), None).await;
+    let single_use = create("once", None, Some(1)).await;
+    let one_second_in_nanos = 1_000_000_000;
+    let short_lived = create("brief", Some(one_second_in_nanos), None).await;
     let revoked = create("revoked", None, None).await;
-    try_join(machine, &once).await.unwrap();
-    refused(&once, "used up").await;
-    eventually("the end of the token", async || match try_join(machine, &brief).await {
+    try_join(machine, &single_use).await.unwrap();
+    assert_refused(&single_use, "used up").await;
+    eventually("the end of the token", async || match try_join(machine, &short_lived).await {
         Ok(_) => anyhow::bail!("it is still valid"),
         Err(status) => {
             anyhow::ensure!(status.message().contains("expired"), "{status}");
@@ -129,10 +130,10 @@ async fn revoked_and_used_tokens_are_rejected() {
     let name = "revoked".to_owned();
     let remove = RemoveJoinTokenRequest { name };
     control.remove_join_token(remove).await.unwrap();
-    refused(&revoked, "was revoked").await;
+    assert_refused(&revoked, "was revoked").await;
     // A token of another cluster with the digest of this root.
     let foreign = JoinToken::generate(&roots(machine).await).unwrap();
-    refused(&foreign.reveal(), "was revoked").await;
+    assert_refused(&foreign.reveal(), "was revoked").await;
     cluster.shutdown().await;
 }
 
@@ -140,13 +141,13 @@ async fn revoked_and_used_tokens_are_rejected() {
 async fn plaintext_connections_are_rejected() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let addr = cluster.machines[0].advertise_addr().unwrap();
-    for words in [
+    for greeting in [
         &b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"[..],
         b"GET /info HTTP/1.1\r\nHost: swarm\r\n\r\n",
         b"SSH-2.0-x\r\n",
     ] {
         let mut stream = TcpStream::connect(&addr).await.unwrap();
-        stream.write_all(words).await.unwrap();
+        stream.write_all(greeting).await.unwrap();
         let mut received = vec![];
         // The connection may end normally or with a reset.
         let _ = stream.read_to_end(&mut received).await;
@@ -166,32 +167,32 @@ async fn old_tls_versions_and_weak_ciphers_are_rejected() {
     let addr = cluster.machines[0].advertise_addr().unwrap();
     let connect = async |arguments: &'static [&'static str]| {
         let addr = addr.clone();
-        let asking = tokio::task::spawn_blocking(move || {
+        let openssl = tokio::task::spawn_blocking(move || {
             Command::new("openssl")
                 .args(["s_client", "-connect", &addr])
                 .args(arguments)
                 .stdin(Stdio::null())
                 .output()
         });
-        let output = asking.await.unwrap().unwrap();
-        let words = [output.stdout, output.stderr].concat();
-        String::from_utf8_lossy(&words).into_owned()
+        let output = openssl.await.unwrap().unwrap();
+        let printed = [output.stdout, output.stderr].concat();
+        String::from_utf8_lossy(&printed).into_owned()
     };
-    let words = connect(&["-tls1_3", "-alpn", "h2"]).await;
-    assert!(words.contains("Cipher is TLS_"), "{words}");
-    assert!(words.contains("ALPN protocol: h2"), "{words}");
+    let printed = connect(&["-tls1_3", "-alpn", "h2"]).await;
+    assert!(printed.contains("Cipher is TLS_"), "{printed}");
+    assert!(printed.contains("ALPN protocol: h2"), "{printed}");
     for arguments in [
         &["-tls1_2", "-alpn", "h2"][..],
         &["-tls1_1", "-alpn", "h2"],
         &["-tls1", "-alpn", "h2"],
-        // If a client offers both versions, the server selects TLS 1.3 or fails: no downgrade.
+        // TLS 1.3 with a weak cipher, and with another protocol than HTTP/2.
         &["-tls1_3", "-alpn", "h2", "-ciphersuites", "TLS_AES_128_CCM_8_SHA256"],
         &["-tls1_3", "-alpn", "http/1.1"],
     ] {
-        let words = connect(arguments).await;
-        let shown = words.contains("BEGIN CERTIFICATE");
-        let refused = words.contains("no peer certificate available");
-        assert!(refused && !shown, "{arguments:?}: {words}");
+        let printed = connect(arguments).await;
+        let shown = printed.contains("BEGIN CERTIFICATE");
+        let refused = printed.contains("no peer certificate available");
+        assert!(refused && !shown, "{arguments:?}: {printed}");
     }
     cluster.shutdown().await;
 }

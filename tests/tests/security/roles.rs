@@ -14,14 +14,14 @@ use crate::security::caller::{NO_MESSAGE, as_node, call, join};
 async fn demoted_manager_has_worker_permissions() {
     let mut cluster = Cluster::new().managers(3).start().await.unwrap();
     // Copy its certificate before it is demoted, so that it is never renewed.
-    let stolen = cluster.machines[2].identity("").unwrap();
-    assert_eq!(stolen.role(), NodeRole::Manager);
+    let old_identity = cluster.machines[2].identity("").unwrap();
+    assert_eq!(old_identity.role(), NodeRole::Manager);
     let leader = cluster.leader().await.unwrap();
     let manager = if leader == 2 { 0 } else { leader };
-    let channel = as_node(&stolen, &cluster.machines[manager]).await;
+    let channel = as_node(&old_identity, &cluster.machines[manager]).await;
     let mut raft = RaftClient::new(channel.clone());
     raft.health(HealthRequest {}).await.unwrap();
-    cluster.machines[manager].set_role(stolen.node_id(), NodeRole::Worker).await.unwrap();
+    cluster.machines[manager].set_role(old_identity.node_id(), NodeRole::Worker).await.unwrap();
     eventually("the refusal", async || {
         let refused = raft.clone().health(HealthRequest {}).await;
         let Err(status) = refused else {
@@ -33,23 +33,23 @@ async fn demoted_manager_has_worker_permissions() {
     })
     .await
     .unwrap();
-    // It has the permissions of a worker, so that a benign node can obtain its new certificate.
+    // It keeps the permissions of a worker, so that an honest node can obtain its new certificate:
+    // the call passes authorization, and only fails because of its invalid message.
     let path = "/swarm.ca.v1.Ca/IssueNodeCertificate";
     let status = call(&channel, path, NO_MESSAGE).await.unwrap_err();
     assert_ne!(status.code(), Code::PermissionDenied, "{status}");
 
-    // After another promotion, the old certificate remains invalid for managers, and a new one is
-    // valid.
-    let id = stolen.node_id();
+    // After another promotion, the node obtains a certificate with which it acts as a manager.
+    let id = old_identity.node_id();
     let other = &cluster.machines[if manager == 0 { 1 } else { 0 }];
     other.set_role(id, NodeRole::Manager).await.unwrap();
     cluster.machines[2].power_off().await;
     cluster.machines[2].power_on().await.unwrap();
     eventually("the new certificate", async || {
-        let now = cluster.machines[2].identity("")?;
-        anyhow::ensure!(now.role() == NodeRole::Manager, "still a worker's");
+        let renewed = cluster.machines[2].identity("")?;
+        anyhow::ensure!(renewed.role() == NodeRole::Manager, "still a worker's");
         let machine = &cluster.machines[manager];
-        let mut raft = RaftClient::new(as_node(&now, machine).await);
+        let mut raft = RaftClient::new(as_node(&renewed, machine).await);
         raft.health(HealthRequest {}).await?;
         Ok(())
     })

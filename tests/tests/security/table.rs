@@ -1,4 +1,4 @@
-//! Calls every RPC in every role on a real manager, and compares the result with the documentation.
+//! Calls every RPC in every role on a real manager, and compares the result with the access rules.
 
 use swarm_tests::cluster::Cluster;
 use swarmd::authorize::rules;
@@ -29,17 +29,17 @@ async fn every_rpc_is_authorized_for_every_caller() {
         (Caller::Local, machine.channel().await.unwrap()),
     ];
     assert_eq!(callers.len(), Caller::ALL.len());
-    let mut wrong = vec![];
+    let mut mismatches = vec![];
     for path in proto::rpc_paths() {
         let (_, allowed) = rules().find(|(rule, _)| *rule == path).unwrap();
         for (caller, channel) in &callers {
             let is_allowed = is_authorized(channel, path).await;
             if is_allowed != allowed.contains(caller) {
-                wrong.push(format!("{caller} on {path}: allowed {is_allowed}"));
+                mismatches.push(format!("{caller} on {path}: allowed {is_allowed}"));
             }
         }
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
     // RPCs without a rule are denied to everyone.
     for (caller, channel) in &callers {
         for path in ["/swarm.control.v1.Control/Nothing", "/x/y"] {

@@ -28,10 +28,10 @@ const ATTACKED_BELOW: [&str; 8] = [
     "/swarm.ca.v1.Ca/ReissueNodeCertificate",
     "/swarm.dispatcher.v1.Dispatcher/Session",
     "/swarm.logs.v1.LogBroker/Publish",
-    // Not on this port: `nodes_read_only_permitted_images` in the worker attacks them.
+    // Nodes serve these two to each other. The test `nodes_read_only_permitted_images` covers them.
     "/swarm.images.v1.ImageTransfer/GetImage",
     "/swarm.images.v1.ImageTransfer/GetLayer",
-    // Not on this port either: see `only_the_target_of_a_move_reads_its_volumes` in the worker.
+    // The test `only_the_target_of_a_move_reads_its_volumes` covers this RPC between nodes.
     "/swarm.volumes.v1.VolumeTransfer/ReadVolumes",
 ];
 
@@ -40,14 +40,14 @@ async fn workers_can_only_call_worker_rpcs() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let identity = join(&cluster, NodeRole::Worker).await;
     let channel = as_node(&identity, &cluster.machines[0]).await;
-    let others = proto::rpc_paths().filter(|path| !ATTACKED_BELOW.contains(path));
-    for path in others {
+    let forbidden = proto::rpc_paths().filter(|path| !ATTACKED_BELOW.contains(path));
+    for path in forbidden {
         let refused = call(&channel, path, &[]).await;
         let status = refused.expect_err(path);
         assert_eq!(status.code(), Code::PermissionDenied, "{path}: {status}");
         assert!(status.message().starts_with("a worker may not"), "{status}");
     }
-    // It only receives the public root.
+    // The worker may call `GetRootCertificate`, because the root certificate is public.
     call(&channel, ATTACKED_BELOW[0], &[]).await.unwrap();
     cluster.shutdown().await;
 }
@@ -81,10 +81,10 @@ async fn certificate_is_not_reissued_for_unknown_key() {
     let identity = join(&cluster, NodeRole::Worker).await;
     let mut client = CaClient::new(as_node(&identity, &cluster.machines[0]).await);
     let nodes = cluster.machines[0].nodes().await.unwrap();
-    let own = identity.node_id().to_string();
+    let own_id = identity.node_id().to_string();
     // Tests its own and a new key for every node. Only its own key for its own node is accepted.
-    let fresh = identity::PrivateKey::generate().unwrap();
-    let keys = [(identity.key(), true), (&fresh, false)];
+    let new_key = identity::PrivateKey::generate().unwrap();
+    let keys = [(identity.key(), true), (&new_key, false)];
     let mut attempts = 0;
     for node in nodes.into_iter().filter_map(|view| view.node) {
         for (key, is_certified) in keys {
@@ -93,8 +93,8 @@ async fn certificate_is_not_reissued_for_unknown_key() {
                 csr_pem: key.csr_pem().unwrap(),
             };
             let response = client.reissue_node_certificate(request).await;
-            let is_due = is_certified && node.id == own;
-            assert_eq!(response.is_ok(), is_due, "{}: {response:?}", node.id);
+            let should_succeed = is_certified && node.id == own_id;
+            assert_eq!(response.is_ok(), should_succeed, "{}: {response:?}", node.id);
             attempts += 1;
         }
     }
@@ -104,21 +104,21 @@ async fn certificate_is_not_reissued_for_unknown_key() {
 
 /// A session of the malicious worker.
 struct Session {
-    orders: mpsc::Sender<wire::AgentMessage>,
+    sender: mpsc::Sender<wire::AgentMessage>,
     received: Streaming<wire::ManagerMessage>,
 }
 
 impl Session {
     async fn open(channel: &Channel) -> Self {
-        let (orders, messages) = mpsc::channel(16);
+        let (sender, messages) = mpsc::channel(16);
         let description =
             objects::NodeDescription { hostname: "hostile".to_owned(), ..Default::default() };
         let register = wire::Register { description: Some(description), ..Default::default() };
         let message = agent_message::Message::Register(register);
-        orders.send(wrap(message)).await.unwrap();
+        sender.send(wrap(message)).await.unwrap();
         let mut client = DispatcherClient::new(channel.clone());
         let received = client.session(ReceiverStream::new(messages)).await;
-        Self { orders, received: received.unwrap() }
+        Self { sender, received: received.unwrap() }
     }
 
     async fn report(&self, sequence: u64, task: &Task, state: TaskState) {
@@ -128,14 +128,14 @@ impl Session {
             wire::TaskReport { task_id: task.id.to_string(), status: Some((&status).into()) };
         let batch = wire::StatusBatch { sequence, reports: vec![report] };
         let message = agent_message::Message::Statuses(batch);
-        self.orders.send(wrap(message)).await.unwrap();
+        self.sender.send(wrap(message)).await.unwrap();
     }
 
     async fn request_image(&self, task: &Task) {
         let request =
             wire::ImageRequest { task_id: task.id.to_string(), ..wire::ImageRequest::default() };
         let message = agent_message::Message::ImageRequest(request);
-        self.orders.send(wrap(message)).await.unwrap();
+        self.sender.send(wrap(message)).await.unwrap();
     }
 
     async fn next(&mut self) -> manager_message::Message {
@@ -167,7 +167,7 @@ async fn worker_receives_and_reports_only_its_own_tasks() {
                     assert_eq!(ack.sequence, sequence);
                     break;
                 }
-                manager_message::Message::Assignments(set) => check(&set),
+                manager_message::Message::Assignments(set) => assert_no_foreign_objects(&set),
                 manager_message::Message::Node(notice) => {
                     let node = notice.node.unwrap();
                     assert_eq!(node.id, identity.node_id().to_string());
@@ -191,15 +191,15 @@ async fn worker_receives_and_reports_only_its_own_tasks() {
             }
         }
     }
-    let after = cluster.running("web", 4).await.unwrap();
+    let tasks_after = cluster.running("web", 4).await.unwrap();
     let ids = |tasks: &[Task]| tasks.iter().map(|task| task.id).collect::<Vec<_>>();
-    assert_eq!(ids(&after), ids(&tasks), "no task was replaced");
-    assert!(after.iter().all(|task| task.status.message != "owned"));
+    assert_eq!(ids(&tasks_after), ids(&tasks), "no task was replaced");
+    assert!(tasks_after.iter().all(|task| task.status.message != "owned"));
     cluster.shutdown().await;
 }
 
 /// This node has no tasks, so any assigned object belongs to another node.
-fn check(set: &wire::Assignments) {
+fn assert_no_foreign_objects(set: &wire::Assignments) {
     for change in &set.changes {
         use assignment_change::Change;
         match change.change.as_ref().unwrap() {
@@ -230,7 +230,7 @@ async fn log_lines_for_tasks_of_other_nodes_are_dropped() {
     let identity = join(&cluster, NodeRole::Worker).await;
     let mut broker = LogBrokerClient::new(as_node(&identity, machine).await);
     let (lines, messages) = mpsc::channel(16);
-    let mut orders = broker.publish(ReceiverStream::new(messages)).await.unwrap();
+    let mut requests = broker.publish(ReceiverStream::new(messages)).await.unwrap();
     // It has no subscription, so it guesses their IDs.
     for number in 0..32 {
         let forged = |task: &Task| logs::LogLine {
@@ -255,12 +255,12 @@ async fn log_lines_for_tasks_of_other_nodes_are_dropped() {
         options: Some(logs::LogOptions::default()),
     };
     let mut control = machine.control().await.unwrap();
-    let mut shown = control.service_logs(request).await.unwrap();
-    while let Some(batch) = shown.message().await.unwrap() {
+    let mut batches = control.service_logs(request).await.unwrap();
+    while let Some(batch) = batches.message().await.unwrap() {
         assert!(batch.lines.iter().all(|line| line.line != b"forged"));
     }
     // It does not receive requests for the logs of other tasks.
-    let received = tokio::time::timeout(Duration::from_millis(200), orders.message()).await;
+    let received = tokio::time::timeout(Duration::from_millis(200), requests.message()).await;
     if let Ok(Ok(Some(order))) = received {
         assert!(!matches!(order.message, Some(broker_message::Message::Open(_))), "{order:?}");
     }

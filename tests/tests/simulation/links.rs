@@ -12,6 +12,7 @@ use types::{ServiceSpec, TaskState};
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// One of three managers. The index wraps around.
 fn manager(cluster: &Simulation, index: usize) -> &Manager {
     cluster.managers[index % 3].manager().unwrap()
 }
@@ -26,14 +27,14 @@ fn spec(name: &str, replicas: u64) -> ServiceSpec {
     spec
 }
 
-/// The timeout factors that the running managers use, and that they have stored.
-fn factors(cluster: &Simulation) -> Vec<u32> {
+/// For each running manager, the factor of its Raft timeouts and the factor in its store.
+fn timeout_factors(cluster: &Simulation) -> Vec<u32> {
     let managers = cluster.managers.iter().filter_map(|machine| machine.manager());
-    let factors = managers.map(Manager::status).flat_map(|status| {
+    let timeout_factors = managers.map(Manager::status).flat_map(|status| {
         let stored = status.state.cluster().map_or(0, |cluster| cluster.timeout_factor);
         [status.raft.timeout_factor, stored.max(1)]
     });
-    factors.collect()
+    timeout_factors.collect()
 }
 
 /// Writes through each manager in turn, and reads at once through the others.
@@ -42,8 +43,8 @@ async fn write_and_read(cluster: &Simulation, prefix: &str, count: usize, pause:
         let name = format!("{prefix}{number}");
         let writer = manager(cluster, number).api();
         writer.create_service(spec(&name, 0)).await.unwrap();
-        let read = async |step: usize| {
-            let reader = manager(cluster, number + step);
+        let read = async |offset: usize| {
+            let reader = manager(cluster, number + offset);
             reader.api().catch_up().await.unwrap();
             assert!(reader.store().state().service_by_name(&name).is_some());
         };
@@ -54,11 +55,11 @@ async fn write_and_read(cluster: &Simulation, prefix: &str, count: usize, pause:
 
 #[tokio::test(start_paused = true)]
 async fn slow_and_lossy_links_keep_their_leader() {
-    for (round_trip, loss) in [(2, 5), (150, 0), (500, 5)] {
-        let what = format!("{round_trip} ms and {loss} % loss");
+    for (round_trip_ms, loss_percent) in [(2, 5), (150, 0), (500, 5)] {
+        let what = format!("{round_trip_ms} ms and {loss_percent} % loss");
         let cluster = Simulation::start(3, 0).await;
         let network = &cluster.network;
-        network.set_quality(Duration::from_millis(round_trip), loss);
+        network.set_quality(Duration::from_millis(round_trip_ms), loss_percent);
         // The change itself can cause an election.
         sleep(SECOND * 30).await;
         let leader = cluster.wait_for_leader().await;
@@ -66,11 +67,12 @@ async fn slow_and_lossy_links_keep_their_leader() {
         write_and_read(&cluster, "s", short_or_long(9, 30), SECOND * 5).await;
         let status = manager(&cluster, leader).status().raft;
         assert_eq!((status.is_leader, status.term), (true, term), "{what}");
-        let is_enough = |factor: &u32| u64::from(*factor) * 100 > round_trip;
-        assert!(factors(&cluster).iter().all(is_enough), "{what}");
+        // The factor must grow by at least 1 for every 100 ms of round trip.
+        let is_enough = |factor: &u32| u64::from(*factor) * 100 > round_trip_ms;
+        assert!(timeout_factors(&cluster).iter().all(is_enough), "{what}");
 
         cluster.network.set_quality(Duration::from_millis(2), 0);
-        let is_fast = |cluster: &Simulation| factors(cluster) == [1; 6];
+        let is_fast = |cluster: &Simulation| timeout_factors(cluster) == [1; 6];
         cluster.until("the timeouts are short again", is_fast).await;
         assert_eq!(manager(&cluster, leader).status().raft.term, term, "{what}");
     }
@@ -83,10 +85,10 @@ async fn managers_join_and_elect_on_slow_links() {
     for _ in 0..2 {
         cluster.add_manager().await;
     }
-    let old = cluster.wait_for_leader().await;
+    let old_leader = cluster.wait_for_leader().await;
     write_and_read(&cluster, "a", 3, SECOND).await;
-    cluster.crash(old, Loss::Power);
-    assert_ne!(cluster.wait_for_leader().await, old);
+    cluster.crash(old_leader, Loss::Power);
+    assert_ne!(cluster.wait_for_leader().await, old_leader);
 
     // The links become slow while all managers are off.
     let mut cluster = Simulation::start(3, 0).await;
@@ -102,31 +104,32 @@ async fn managers_join_and_elect_on_slow_links() {
 
 #[tokio::test(start_paused = true)]
 async fn separated_managers_answer_within_the_election_timeout() {
-    for step in [0, 1] {
+    // Separate the leader, then a follower.
+    for offset in [0, 1] {
         let cluster = Simulation::start(3, 0).await;
         write_and_read(&cluster, "before", 3, Duration::ZERO).await;
-        let index = (cluster.wait_for_leader().await + step) % 3;
+        let index = (cluster.wait_for_leader().await + offset) % 3;
         cluster.network.partition(&[&[cluster.managers[index].node_id]]);
         let api = manager(&cluster, index).api();
         for number in 0..4 {
             let start = Instant::now();
             let created = api.create_service(spec(&format!("s{number}"), 0)).await;
             assert!(created.is_err());
-            // The timeout, and a heartbeat interval each to notice and to confirm it.
+            // The election timeout, plus one heartbeat interval each to notice and confirm it.
             let took = start.elapsed();
-            assert!(took.as_millis() <= 1_020, "{step} {number}: {took:?}");
+            assert!(took.as_millis() <= 1_020, "{offset} {number}: {took:?}");
         }
         assert!(api.catch_up().await.unwrap_err().age > SECOND);
     }
 }
 
-/// More tasks than one plan takes.
+/// The services have more tasks than fit into one plan. Without workers, all of them stay pending.
 #[tokio::test(start_paused = true)]
 async fn new_leader_continues_with_a_large_state() {
     const REPLICAS: usize = 3_000;
     let mut cluster = Simulation::start(3, 0).await;
-    let old = cluster.wait_for_leader().await;
-    let waiting = |cluster: &Simulation, index: usize| {
+    let old_leader = cluster.wait_for_leader().await;
+    let pending = |cluster: &Simulation, index: usize| {
         let state = manager(cluster, index).store().state();
         let tasks = state.tasks().filter(|task| task.status.state == TaskState::Pending);
         tasks.filter(|task| !task.status.err.is_empty()).count()
@@ -134,14 +137,14 @@ async fn new_leader_continues_with_a_large_state() {
     for name in ["a", "b", "c", "d"] {
         cluster.create_service(name, REPLICAS as u64).await;
     }
-    let term = manager(&cluster, old).status().raft.term;
-    cluster.crash(old, Loss::Power);
+    let term = manager(&cluster, old_leader).status().raft.term;
+    cluster.crash(old_leader, Loss::Power);
     let start = Instant::now();
-    let api = manager(&cluster, old + 1).api();
+    let api = manager(&cluster, old_leader + 1).api();
     api.create_service(spec("after", 1)).await.unwrap();
     assert!(start.elapsed() < SECOND, "{:?}", start.elapsed());
-    let new = cluster.wait_for_leader().await;
-    let is_planned = |cluster: &Simulation| waiting(cluster, new) == 4 * REPLICAS + 1;
+    let new_leader = cluster.wait_for_leader().await;
+    let is_planned = |cluster: &Simulation| pending(cluster, new_leader) == 4 * REPLICAS + 1;
     cluster.until("all tasks are planned", is_planned).await;
-    assert_eq!(manager(&cluster, new).status().raft.term, term + 1);
+    assert_eq!(manager(&cluster, new_leader).status().raft.term, term + 1);
 }

@@ -1,5 +1,4 @@
-//! Containers keep running while their machine answers, whatever happens to daemons, managers and
-//! connections, and for how long.
+//! Containers keep running while their machine answers, even if daemons, managers or links fail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,8 +13,8 @@ use types::{NodeId, TaskId};
 use super::{has_containers, nodes};
 
 const REPLICAS: usize = 6;
-/// Longer than a new leader waits for nodes.
-const AFTERWARD: Duration = Duration::from_secs(15);
+/// How long containers are watched after a recovery: longer than a new leader waits for nodes.
+const OBSERVATION_TIME: Duration = Duration::from_secs(15);
 
 /// Running containers, each with a number that is unique on its node.
 type Containers = BTreeMap<(NodeId, TaskId), u32>;
@@ -57,7 +56,7 @@ fn states(cluster: &Simulation) -> Vec<NodeState> {
 }
 
 /// Lets time pass, and checks that no container is replaced.
-async fn pass(cluster: &Simulation, time: Duration, running: &Containers, what: &str) {
+async fn assert_stable(cluster: &Simulation, time: Duration, running: &Containers, what: &str) {
     let until = Instant::now() + time;
     while Instant::now() < until {
         assert_eq!(containers(cluster), *running, "{what}");
@@ -87,14 +86,14 @@ async fn containers_survive_their_daemon() {
     ] {
         let what = format!("the daemon is off for {seconds} s");
         cluster.workers[0].kill();
-        pass(&cluster, Duration::from_secs(seconds), &running, &what).await;
+        assert_stable(&cluster, Duration::from_secs(seconds), &running, &what).await;
         assert_eq!(states(&cluster)[0], state, "{what}");
         assert_eq!(nodes(&cluster).len(), REPLICAS, "{what}");
         assert!(has_database(&cluster), "{what}");
         let managers = cluster.addrs();
         cluster.workers[0].restart(managers);
         settle(&cluster).await;
-        pass(&cluster, AFTERWARD, &running, &what).await;
+        assert_stable(&cluster, OBSERVATION_TIME, &running, &what).await;
     }
 }
 
@@ -106,7 +105,7 @@ async fn containers_survive_loss_of_quorum() {
         for index in [1, 2] {
             cluster.crash(index, Loss::Process);
         }
-        pass(&cluster, Duration::from_secs(seconds), &running, &what).await;
+        assert_stable(&cluster, Duration::from_secs(seconds), &running, &what).await;
         for index in [1, 2] {
             cluster.restart(index).await;
         }
@@ -115,7 +114,7 @@ async fn containers_survive_loss_of_quorum() {
         settle(&cluster).await;
         let took = elected_at.elapsed();
         assert!(took < Duration::from_secs(1), "{what}: reconnected after {took:?}");
-        pass(&cluster, AFTERWARD, &running, &what).await;
+        assert_stable(&cluster, OBSERVATION_TIME, &running, &what).await;
     }
 }
 
@@ -123,15 +122,16 @@ async fn containers_survive_loss_of_quorum() {
 async fn only_long_separations_of_a_machine_replace_its_containers() {
     let (cluster, running) = start(1).await;
     let separated = cluster.workers[0].node_id;
-    let own = cluster.workers[0].executor.running().len();
-    for (millis, stand_ins) in [(900, 0), (3_000, own), (8_000, own)] {
+    let separated_tasks = cluster.workers[0].executor.running().len();
+    // After a short separation, any replacements stop again and the original containers remain.
+    for (millis, replacements) in [(900, 0), (3_000, separated_tasks), (8_000, separated_tasks)] {
         let what = format!("separated for {millis} ms");
         cluster.network.partition(&[&[separated]]);
         tokio::time::sleep(Duration::from_millis(millis)).await;
-        assert_eq!(containers(&cluster).len(), REPLICAS + stand_ins, "{what}");
+        assert_eq!(containers(&cluster).len(), REPLICAS + replacements, "{what}");
         cluster.network.partition(&[]);
         settle(&cluster).await;
-        pass(&cluster, AFTERWARD, &running, &what).await;
+        assert_stable(&cluster, OBSERVATION_TIME, &running, &what).await;
     }
     cluster.network.partition(&[&[separated]]);
     cluster
@@ -143,7 +143,7 @@ async fn only_long_separations_of_a_machine_replace_its_containers() {
     assert!(running.iter().all(|(key, number)| all.get(key) == Some(number)), "its containers run");
     tokio::time::sleep(Duration::from_secs(50)).await;
     cluster.network.partition(&[]);
-    // The surplus is stopped.
+    // Once the node is back, each slot has only one container again.
     settle(&cluster).await;
     let others = running.iter().filter(|((node, _), _)| *node != separated);
     let all = containers(&cluster);
@@ -154,7 +154,7 @@ async fn only_long_separations_of_a_machine_replace_its_containers() {
 async fn failed_machines_lose_their_tasks_after_their_daemon() {
     let (mut cluster, running) = start(1).await;
     cluster.workers[0].kill();
-    pass(&cluster, Duration::from_secs(60), &running, "the daemon is off").await;
+    assert_stable(&cluster, Duration::from_secs(60), &running, "the daemon is off").await;
     let failed = cluster.workers[0].node_id;
     cluster.workers[0].crash();
     cluster

@@ -1,7 +1,7 @@
 //! Random membership commands and failures with complete managers.
 //!
-//! A failing test prints its seed; `SEED=n cargo test -p swarm-tests simulation::
-//! random_membership` runs it alone. `SEEDS=n` runs the first n.
+//! A failing test prints its seed; `SEED=n cargo test -p swarm-tests random_membership` runs it
+//! alone. `SEEDS=n` runs the first n.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,7 +33,7 @@ struct Sequence {
 
 impl Sequence {
     /// A random number below `limit` (splitmix64).
-    fn below(&mut self, limit: usize) -> usize {
+    fn random_below(&mut self, limit: usize) -> usize {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.random;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -41,10 +41,10 @@ impl Sequence {
         usize::try_from((mixed ^ (mixed >> 31)) % limit as u64).expect("it is below the limit")
     }
 
-    async fn event(&mut self) {
-        let index = self.below(self.cluster.managers.len());
+    async fn random_event(&mut self) {
+        let index = self.random_below(self.cluster.managers.len());
         let node = self.cluster.managers[index].node_id;
-        let event = self.below(10);
+        let event = self.random_below(10);
         eprintln!("seed {}: event {event} at {node}", self.seed);
         match event {
             0 | 1 => self.join().await,
@@ -55,11 +55,11 @@ impl Sequence {
             7 if self.is_expendable(index) => self.cluster.crash(index, Loss::Power),
             8 if self.is_expendable(index) => {
                 self.separated.insert(index);
-                self.separate();
+                self.apply_partition();
             }
             _ => self.repair().await,
         }
-        let pause = self.below(usize::try_from(PAUSE_MAX_MS).expect("it is small"));
+        let pause = self.random_below(usize::try_from(PAUSE_MAX_MS).expect("it is small"));
         tokio::time::sleep(Duration::from_millis(pause as u64)).await;
         self.run_daemons().await;
     }
@@ -87,12 +87,13 @@ impl Sequence {
     /// Removes a demoted node, even if it does not respond.
     async fn remove(&mut self, id: NodeId) {
         let leader = self.leader().await;
-        drop(self.manager(leader).api().remove_node(id.as_str(), true).await);
+        let force = true;
+        drop(self.manager(leader).api().remove_node(id.as_str(), force).await);
     }
 
     async fn repair(&mut self) {
         self.separated.clear();
-        self.separate();
+        self.apply_partition();
         for index in 0..self.cluster.managers.len() {
             if self.cluster.managers[index].is_off {
                 self.cluster.restart(index).await;
@@ -100,7 +101,7 @@ impl Sequence {
         }
     }
 
-    fn separate(&self) {
+    fn apply_partition(&self) {
         let nodes: Vec<[NodeId; 1]> = self
             .separated
             .iter()
@@ -178,7 +179,7 @@ impl Sequence {
         }
     }
 
-    /// The connected managers accept changes.
+    /// Creates a service, and retries until the connected managers accept it or time runs out.
     async fn write(&mut self) {
         let deadline = tokio::time::Instant::now() + PROGRESS_TIMEOUT;
         for attempt in 0.. {
@@ -201,7 +202,8 @@ impl Sequence {
         }
     }
 
-    /// Without further failures, the voters are the members of the declared managers.
+    /// Repairs all failures, and waits until the voters are exactly the declared managers. Then
+    /// checks that no acknowledged write was lost.
     async fn settle(&mut self) {
         self.repair().await;
         let deadline = tokio::time::Instant::now() + Duration::from_secs(120);
@@ -211,6 +213,7 @@ impl Sequence {
             let manager = self.manager(leader);
             let status = manager.raft().current_status();
             let state = manager.store().state();
+            // Each set contains member IDs, and whether the member votes.
             let voters: BTreeSet<(u64, bool)> =
                 status.members.iter().map(|member| (member.id, member.voter)).collect();
             let member = |node: &Node| {
@@ -253,7 +256,7 @@ async fn run(seed: u64) {
         written: vec![],
     };
     for _ in 0..EVENTS {
-        sequence.event().await;
+        sequence.random_event().await;
         sequence.write().await;
     }
     sequence.settle().await;
@@ -292,7 +295,6 @@ fn run_alone(seed: u64) {
     }
 }
 
-/// A demoted node can be removed, even if it never responds again.
 #[tokio::test(start_paused = true)]
 async fn all_managers_show_which_of_them_respond() {
     let mut cluster = Simulation::start(5, 0).await;
@@ -306,12 +308,14 @@ async fn all_managers_show_which_of_them_respond() {
         shown.collect::<BTreeSet<_>>()
     };
     cluster.crash(failed, Loss::Process);
-    let is = |expected| move |cluster: &Simulation| shown(cluster) == BTreeSet::from([expected]);
-    cluster.until("it is unreachable", is(false)).await;
+    let all_show =
+        |expected| move |cluster: &Simulation| shown(cluster) == BTreeSet::from([expected]);
+    cluster.until("it is unreachable", all_show(false)).await;
     cluster.restart(failed).await;
-    cluster.until("it is reachable", is(true)).await;
+    cluster.until("it is reachable", all_show(true)).await;
 }
 
+/// A demoted node can be removed, even if it never responds again.
 #[tokio::test(start_paused = true)]
 async fn dead_manager_can_be_demoted_and_removed() {
     let mut cluster = Simulation::start(3, 0).await;
@@ -330,7 +334,8 @@ async fn dead_manager_can_be_demoted_and_removed() {
     let mut spec = node.spec.clone();
     spec.role = NodeRole::Worker;
     manager.api().update_node(id, node.meta.version, spec).await.unwrap();
-    manager.api().remove_node(id.as_str(), true).await.unwrap();
+    let force = true;
+    manager.api().remove_node(id.as_str(), force).await.unwrap();
     assert_eq!(manager.raft().current_status().members.len(), 2);
     assert!(manager.store().state().node(id).is_none());
 }

@@ -1,4 +1,4 @@
-//! Values of a service: what managers accept, nodes can run.
+//! Checks that nodes can run every value of a service spec that the managers accept.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use types::network::NetworkAttachmentSpec;
 use types::service::ServiceMode;
 use types::{ServiceSpec, Task, TaskId, TaskSpec};
 
-/// Specs with one value each.
+/// Task specs that each test one value, with a name for failure messages.
 fn specs() -> Vec<(String, TaskSpec)> {
     let mut specs = vec![];
     let mut add = |name: &str, change: &dyn Fn(&mut TaskSpec)| {
@@ -101,6 +101,7 @@ async fn every_accepted_value_can_run() {
             Err(error) => refused.push((name, error.to_string())),
         }
     }
+    // Only one spec is refused: a network sysctl would change the host's own network.
     let [(name, error)] = &refused[..] else {
         panic!("{refused:?}");
     };

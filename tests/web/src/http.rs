@@ -1,9 +1,9 @@
 //! A minimal HTTP/1.1 server with persistent connections.
 //!
 //! `GET /` returns a greeting, `/whoami` the client address, `/bytes/N` N bytes, and `/slow/MS` a
-//! response after MS milliseconds. `/health` returns the health of the service, and `/exit/N`
-//! responds and exits with code N. `PUT` returns the number of received bytes. All other requests
-//! return 404. A WebSocket at any path echoes its messages.
+//! response after MS milliseconds; `/busy/MS` uses a CPU for that time. `/health` returns the
+//! health of the service, and `/exit/N` responds and exits with code N. `PUT` returns the number of
+//! received bytes. All other requests return 404. A WebSocket at any path echoes its messages.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -15,7 +15,7 @@ use crate::{Service, log};
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time after which idle clients are disconnected during shutdown.
-const LAST_TIMEOUT: Duration = Duration::from_secs(2);
+const SHUTDOWN_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum size of a request head, in bytes.
 const HEAD_BYTES_MAX: u64 = 8 * 1024;
@@ -38,47 +38,47 @@ struct Request {
 struct Response {
     status: &'static str,
     body: String,
-    /// Number of bytes after the body.
+    /// Number of filler bytes that are appended to the body.
     padding_bytes: u64,
     exit: Option<i32>,
 }
 
 /// Serves a connection. Returns the exit code if the client requested an exit.
 pub(crate) fn serve(client: TcpStream, service: &Service) -> std::io::Result<Option<i32>> {
-    let from = client.peer_addr()?;
+    let peer = client.peer_addr()?;
     client.set_nodelay(true)?;
     client.set_write_timeout(Some(CLIENT_TIMEOUT))?;
     let mut reader = BufReader::new(client.try_clone()?);
     loop {
-        if !has_more(&mut reader, service)? {
+        if !wait_for_request(&mut reader, service)? {
             return Ok(None);
         }
-        let Some(request) = read(&mut reader)? else {
+        let Some(request) = read_request(&mut reader)? else {
             return Ok(None);
         };
-        log(&format!("{} {}", from.ip().to_canonical(), request.line));
+        log(&format!("{} {}", peer.ip().to_canonical(), request.line));
         if let Some(key) = &request.websocket_key {
             return crate::websocket::echo(reader, key).map(|()| None);
         }
         let received =
             std::io::copy(&mut Read::take(&mut reader, request.body_bytes), &mut std::io::sink())?;
-        let response = response(&request, received, from, service);
+        let response = response(&request, received, peer, service);
         let keep_alive = request.keep_alive && !service.is_ending() && response.exit.is_none();
-        write(&client, &response, keep_alive)?;
+        send(&client, &response, keep_alive)?;
         if !keep_alive {
             return Ok(response.exit);
         }
     }
 }
 
-/// Waits for the next request. The timeout is shorter during shutdown.
-fn has_more(reader: &mut BufReader<TcpStream>, service: &Service) -> std::io::Result<bool> {
+/// Returns false if the client closes or stays idle. The timeout is shorter during shutdown.
+fn wait_for_request(reader: &mut BufReader<TcpStream>, service: &Service) -> std::io::Result<bool> {
     use std::io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
     const POLL_INTERVAL: Duration = Duration::from_millis(50);
     let mut waited = Duration::ZERO;
-    let mut ending = Duration::ZERO;
+    let mut waited_in_shutdown = Duration::ZERO;
     reader.get_ref().set_read_timeout(Some(POLL_INTERVAL))?;
-    while waited < CLIENT_TIMEOUT && ending < LAST_TIMEOUT {
+    while waited < CLIENT_TIMEOUT && waited_in_shutdown < SHUTDOWN_IDLE_TIMEOUT {
         match reader.fill_buf() {
             Ok(bytes) => {
                 let has_more = !bytes.is_empty();
@@ -90,13 +90,13 @@ fn has_more(reader: &mut BufReader<TcpStream>, service: &Service) -> std::io::Re
         }
         waited += POLL_INTERVAL;
         if service.is_ending() {
-            ending += POLL_INTERVAL;
+            waited_in_shutdown += POLL_INTERVAL;
         }
     }
     Ok(false)
 }
 
-fn read(reader: &mut BufReader<TcpStream>) -> std::io::Result<Option<Request>> {
+fn read_request(reader: &mut BufReader<TcpStream>) -> std::io::Result<Option<Request>> {
     let mut head = Read::take(reader, HEAD_BYTES_MAX);
     let mut request = Request::default();
     if head.read_line(&mut request.line)? == 0 {
@@ -105,7 +105,7 @@ fn read(reader: &mut BufReader<TcpStream>) -> std::io::Result<Option<Request>> {
     request.line.truncate(request.line.trim_end().len());
     request.keep_alive = request.line.ends_with("HTTP/1.1");
     let mut line = String::new();
-    while head.read_line(&mut line)? > 2 {
+    while head.read_line(&mut line)? > "\r\n".len() {
         let (name, value) = line.split_once(':').unwrap_or((&line, ""));
         let value = value.trim();
         if name.eq_ignore_ascii_case("content-length") {
@@ -121,11 +121,11 @@ fn read(reader: &mut BufReader<TcpStream>) -> std::io::Result<Option<Request>> {
     Ok(Some(request))
 }
 
-fn response(request: &Request, received: u64, from: SocketAddr, service: &Service) -> Response {
+fn response(request: &Request, received: u64, peer: SocketAddr, service: &Service) -> Response {
     let mut words = request.line.split(' ');
     let method = words.next().unwrap_or("");
     let path = words.next().unwrap_or("");
-    let after = |prefix: &str| path.strip_prefix(prefix).and_then(|n| n.parse::<u64>().ok());
+    let number_after = |prefix: &str| path.strip_prefix(prefix).and_then(|n| n.parse::<u64>().ok());
     let mut response =
         Response { status: "200 OK", body: String::new(), padding_bytes: 0, exit: None };
     let greeting = || {
@@ -141,13 +141,13 @@ fn response(request: &Request, received: u64, from: SocketAddr, service: &Servic
     } else if path == "/" {
         response.body = greeting();
     } else if path == "/whoami" {
-        response.body = service.whoami(from);
-    } else if let Some(bytes) = after("/bytes/") {
+        response.body = service.whoami(peer);
+    } else if let Some(bytes) = number_after("/bytes/") {
         response.padding_bytes = bytes.min(BODY_BYTES_MAX);
-    } else if let Some(time_ms) = after("/slow/") {
+    } else if let Some(time_ms) = number_after("/slow/") {
         std::thread::sleep(Duration::from_millis(time_ms.min(SLOW_MS_MAX)));
         response.body = greeting();
-    } else if let Some(time_ms) = after("/busy/") {
+    } else if let Some(time_ms) = number_after("/busy/") {
         let start = std::time::Instant::now();
         let time = Duration::from_millis(time_ms.min(SLOW_MS_MAX));
         while start.elapsed() < time {
@@ -167,7 +167,7 @@ fn response(request: &Request, received: u64, from: SocketAddr, service: &Servic
     response
 }
 
-fn write(mut client: &TcpStream, response: &Response, keep_alive: bool) -> std::io::Result<()> {
+fn send(mut client: &TcpStream, response: &Response, keep_alive: bool) -> std::io::Result<()> {
     let Response { status, body, .. } = response;
     let length = body.len() as u64 + response.padding_bytes;
     let keep_alive = if keep_alive { "keep-alive" } else { "close" };

@@ -5,7 +5,8 @@
 //! (default 8080). `NAME` (default: the hostname) and `VERSION` (default 1) identify the service in
 //! responses. If `READY_FILE` is set, the service is healthy only while this file exists.
 //! `START_SECONDS` (default 0) is the time before it listens, as for programs that start slowly.
-//! `FAULT` makes it a bad version: with `error`, HTTP responses have the status 500; with `hang`, they take a minute.
+//! `FAULT` makes it a bad version: with `error`, HTTP responses have the status 500; with `hang`,
+//! they take a minute.
 //!
 //! `web check` is the health check: it queries the service in the same container.
 
@@ -19,13 +20,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use signal_hook::consts::{SIGINT, SIGTERM};
+
 /// Maximum number of concurrent connections. Further ones wait.
 const CLIENTS_MAX: usize = 512;
 
 /// Maximum time for open connections during shutdown.
 const STOP_MAX: Duration = Duration::from_secs(5);
 
-/// Time between status checks.
+/// Time between two checks of the number of open connections.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Settings and state of the service.
@@ -49,7 +52,7 @@ impl Service {
         self.is_ending.load(Ordering::Relaxed)
     }
 
-    /// The response with the addresses of both sides.
+    /// The response that names this service and the address of the client.
     fn whoami(&self, client: SocketAddr) -> String {
         let Self { host, version, .. } = self;
         format!("host={host} version={version} client={}\n", client.ip().to_canonical())
@@ -75,8 +78,8 @@ fn main() -> std::io::Result<()> {
         is_ending: AtomicBool::new(false),
     });
     handle_signals(Arc::clone(&service))?;
-    let start = env("START_SECONDS", "0").parse().map(Duration::try_from_secs_f64);
-    std::thread::sleep(start.ok().and_then(Result::ok).unwrap_or_default());
+    let start_delay = env("START_SECONDS", "0").parse().map(Duration::try_from_secs_f64);
+    std::thread::sleep(start_delay.ok().and_then(Result::ok).unwrap_or_default());
     let listener = listen(port)?;
     log(&format!("{} version {} listens on {port}", service.host, service.version));
     message::serve(&service, port);
@@ -101,17 +104,17 @@ fn accept(service: &Arc<Service>, client: TcpStream) {
         std::thread::sleep(POLL_INTERVAL);
     }
     service.clients.fetch_add(1, Ordering::Relaxed);
-    let of_client = Arc::clone(service);
-    let served = std::thread::Builder::new().spawn(move || {
-        let served = http::serve(client, &of_client);
-        of_client.clients.fetch_sub(1, Ordering::Relaxed);
+    let shared = Arc::clone(service);
+    let spawned = std::thread::Builder::new().spawn(move || {
+        let served = http::serve(client, &shared);
+        shared.clients.fetch_sub(1, Ordering::Relaxed);
         match served {
             Ok(Some(code)) => std::process::exit(code),
             Ok(None) => {}
             Err(error) => log(&format!("client: {error}")),
         }
     });
-    if let Err(error) = served {
+    if let Err(error) = spawned {
         service.clients.fetch_sub(1, Ordering::Relaxed);
         log(&format!("client: {error}"));
     }
@@ -120,7 +123,7 @@ fn accept(service: &Arc<Service>, client: TcpStream) {
 /// Shuts down after SIGTERM or SIGINT. The service runs as PID 1 of the container, which receives
 /// only signals that it handles. Open requests are completed, and then the connections are closed.
 fn handle_signals(service: Arc<Service>) -> std::io::Result<()> {
-    let mut signals = signal_hook::iterator::Signals::new([15, 2])?;
+    let mut signals = signal_hook::iterator::Signals::new([SIGTERM, SIGINT])?;
     std::thread::spawn(move || {
         let Some(signal) = signals.forever().next() else {
             return;

@@ -18,21 +18,21 @@ const BACKLOG: i32 = 16;
 
 /// Starts the servers in their own threads.
 pub(crate) fn serve(service: &Arc<Service>, port: u16) {
-    let any = (Ipv6Addr::UNSPECIFIED, port);
-    match UdpSocket::bind(any).or_else(|_| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))) {
+    let any_addr = (Ipv6Addr::UNSPECIFIED, port);
+    match UdpSocket::bind(any_addr).or_else(|_| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))) {
         Ok(socket) => {
             let service = Arc::clone(service);
-            std::thread::spawn(move || udp(&socket, &service));
+            std::thread::spawn(move || serve_udp(&socket, &service));
         }
         Err(error) => log(&format!("udp: {error}")),
     }
-    if let Ok(socket) = sctp_socket(any.into()) {
+    if let Ok(socket) = sctp_socket(any_addr.into()) {
         let service = Arc::clone(service);
-        std::thread::spawn(move || sctp(&socket, &service));
+        std::thread::spawn(move || serve_sctp(&socket, &service));
     }
 }
 
-fn udp(socket: &UdpSocket, service: &Service) {
+fn serve_udp(socket: &UdpSocket, service: &Service) {
     let mut message = [0; MESSAGE_BYTES_MAX];
     loop {
         // The socket also reports errors of previous responses, which must not stop the server.
@@ -42,16 +42,16 @@ fn udp(socket: &UdpSocket, service: &Service) {
     }
 }
 
-fn sctp_socket(at: SocketAddr) -> rustix::io::Result<OwnedFd> {
+fn sctp_socket(addr: SocketAddr) -> rustix::io::Result<OwnedFd> {
     let kind = SocketType::STREAM;
-    let made = socket(AddressFamily::INET6, kind, Some(ipproto::SCTP))?;
-    bind(&made, &at)?;
-    listen(&made, BACKLOG)?;
-    Ok(made)
+    let listener = socket(AddressFamily::INET6, kind, Some(ipproto::SCTP))?;
+    bind(&listener, &addr)?;
+    listen(&listener, BACKLOG)?;
+    Ok(listener)
 }
 
-/// Handles one message per client. The stream functions work with SCTP, too.
-fn sctp(socket: &OwnedFd, service: &Service) {
+/// Handles one message per client. `TcpStream` only wraps the descriptor, so it also serves SCTP.
+fn serve_sctp(socket: &OwnedFd, service: &Service) {
     loop {
         let Ok(client) = accept(socket) else {
             continue;

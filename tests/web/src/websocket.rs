@@ -6,8 +6,10 @@ use std::net::TcpStream;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
+/// The constant that the handshake hashes together with the key of the client.
 const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-const WHOLE_TEXT: u8 = 0x81;
+/// The first byte of an unfragmented text message: the FIN bit and opcode 1.
+const FINAL_TEXT_FRAME: u8 = 0x81;
 
 /// Accepts the upgrade. Any other frame than a text of up to 125 bytes ends the connection.
 pub(crate) fn echo(mut client: BufReader<TcpStream>, key: &str) -> io::Result<()> {
@@ -22,10 +24,11 @@ pub(crate) fn echo(mut client: BufReader<TcpStream>, key: &str) -> io::Result<()
     loop {
         let mut head = [0; 6];
         client.read_exact(&mut head)?;
-        let [WHOLE_TEXT, length @ 0x80..=0xfd, mask @ ..] = head else {
+        // The second byte has the mask bit (0x80) and a length up to 125. The masking key follows.
+        let [FINAL_TEXT_FRAME, length @ 0x80..=0xfd, mask @ ..] = head else {
             return Ok(());
         };
-        let mut frame = vec![WHOLE_TEXT, length & 0x7f];
+        let mut frame = vec![FINAL_TEXT_FRAME, length & 0x7f];
         client.by_ref().take(frame[1].into()).read_to_end(&mut frame)?;
         for (byte, mask) in frame[2..].iter_mut().zip(mask.iter().cycle()) {
             *byte ^= mask;

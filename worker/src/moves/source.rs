@@ -16,11 +16,12 @@ use types::volume_move::{MoveOrder, MovePhase};
 
 use super::VolumeMoves;
 
-/// How long a request waits for its order, which the target can receive first.
+/// How long a request waits for the order of its move, which may reach the target before this node.
 const ORDER_WAIT_MAX: Duration = Duration::from_secs(15);
-/// Size of a chunk in bytes, and the number of those that wait for the target. The allocator maps
-/// fresh pages for each buffer of 256 KiB, and those of gRPC grow to twice the size of a message.
+/// Size of a chunk. gRPC's buffers grow to twice the size of a message, and must stay below 256
+/// KiB, from which the allocator maps fresh pages for each buffer.
 const CHUNK_BYTES: usize = 120 << 10;
+/// Maximum number of chunks that wait for the target.
 const CHUNKS_MAX: usize = 8;
 
 type Chunk = Result<ReadVolumesResponse, Status>;
@@ -76,7 +77,7 @@ struct Link {
 }
 
 impl Link {
-    /// The phase of the move; `None` if the target has disconnected.
+    /// The phase of the move; `None` if its order is gone or the target has disconnected.
     fn phase(&self) -> Option<MovePhase> {
         let order = self.moves.order(self.id).filter(|_| !self.chunks.is_closed());
         order.map(|order| order.phase)

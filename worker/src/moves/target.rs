@@ -20,6 +20,7 @@ const PROGRESS_PERIOD: Duration = Duration::from_secs(2);
 impl VolumeMoves {
     /// Returns when the copy is verified and on disk. Dropping the future ends the transfer.
     pub(super) async fn receive(&self, order: &MoveOrder) -> Result<(), String> {
+        // A later phase means that this node has restarted during the move, and lost the stream.
         if order.phase != MovePhase::Copying {
             return Err("the target has restarted".to_owned());
         }
@@ -39,23 +40,23 @@ impl VolumeMoves {
         let receiving = on_thread(move || incoming.receive(BufReader::new(input)));
         let volumes = self.volumes.clone();
         let feeding = async move {
-            let mut bytes = 0_u64;
+            let mut copied_bytes = 0_u64;
             let mut report_at = Instant::now() + PROGRESS_PERIOD;
             while let Some(message) = messages.message().await.transpose() {
                 let chunk = message.map(|message| message.chunk).map_err(|status| {
                     io::Error::other(format!("on the source: {}", status.message()))
                 });
-                bytes += chunk.as_ref().map_or(0, Vec::len) as u64;
+                copied_bytes += chunk.as_ref().map_or(0, Vec::len) as u64;
                 if feed.send(chunk.map(Into::into)).await.is_err() {
                     break;
                 }
                 if report_at <= Instant::now() {
                     report_at = Instant::now() + PROGRESS_PERIOD;
-                    volumes.report_move(id, |report| report.copied_bytes = bytes);
+                    volumes.report_move(id, |report| report.copied_bytes = copied_bytes);
                 }
             }
             drop(feed);
-            // The receiver sees the end of its input, and decides about the result.
+            // The receiving thread sees the end of its input, and its result ends the `select!`.
             std::future::pending::<Infallible>().await
         };
         tokio::select! {

@@ -4,12 +4,14 @@ use identity::{JoinToken, PrivateKey, RootCa, UnlockKey};
 use proto::{control, dispatcher, objects};
 use types::{ClusterSpec, NodeSpec, ServiceSpec, Timestamp, Version};
 
+/// The fuzz target, the file name in its corpus, and the content.
 type Seed = (&'static str, String, Vec<u8>);
 
 fn seed(target: &'static str, name: &str, data: impl Into<Vec<u8>>) -> Seed {
     (target, name.to_owned(), data.into())
 }
 
+/// An input of the target `rpc_request`: the path, a NUL, and the message.
 fn request(path: &str, message: &impl prost::Message) -> Vec<u8> {
     [path.as_bytes(), &[0], &message.encode_to_vec()].concat()
 }

@@ -19,7 +19,7 @@ use types::{ContainerRequest, Node, NodeId, System, Timestamp, Version};
 
 use crate::convergence::random::Random;
 
-/// The only manager.
+/// The only manager. It commits proposals directly to the world, without Raft.
 pub(super) struct Manager {
     world: Mutex<World>,
     store: Store,
@@ -29,6 +29,7 @@ impl Manager {
     /// A swarm with three nodes, which have the label `zone`.
     pub(super) fn start() -> (Arc<Self>, ControlApi) {
         let mut world = World::default();
+        // The first edit creates the cluster object.
         world.edit_cluster(|_| {});
         let mut machine = Machine::default();
         machine.spec.labels.insert("zone".to_owned(), "a".to_owned());
@@ -52,7 +53,7 @@ impl Manager {
         self.world.lock()
     }
 
-    /// Lets the control API see what has happened in the world.
+    /// Copies the state of the world to the store that the control API reads, and returns it.
     pub(super) fn publish(&self) -> Arc<State> {
         self.store.replace(self.world().state().clone());
         self.store.state()
@@ -116,7 +117,7 @@ impl LeaderRequests for Manager {
     }
 }
 
-/// Lets the nodes describe their volumes, and take their next step in each move.
+/// Lets each ready node report its volumes, and the completion of the current phase of each move.
 pub(super) fn report_volumes(world: &mut World) {
     let state = world.state();
     let ready = state.nodes().filter(|node| node.status.state == NodeState::Ready);
@@ -134,11 +135,12 @@ pub(super) fn report_volumes(world: &mut World) {
     }
 }
 
+/// The description of a node with its current volumes and moves, or `None` if nothing has changed.
 fn changed_description(state: &State, node: &Node) -> Option<NodeDescription> {
-    let known = node.description.as_ref()?;
-    let mut names: BTreeSet<&String> = known.volumes.iter().map(|volume| &volume.name).collect();
-    let users = state.tasks_on_node(node.id).filter(|task| task.holds_resources());
-    names.extend(users.flat_map(|task| &task.spec.container.mounts).map(|mount| &mount.source));
+    let stored = node.description.as_ref()?;
+    let mut names: BTreeSet<&String> = stored.volumes.iter().map(|volume| &volume.name).collect();
+    let tasks = state.tasks_on_node(node.id).filter(|task| task.holds_resources());
+    names.extend(tasks.flat_map(|task| &task.spec.container.mounts).map(|mount| &mount.source));
     let mut volume_moves = vec![];
     for moving in state.volume_moves().iter().filter(|moving| moving.pending.contains(&node.id)) {
         let step = match moving.phase {
@@ -153,8 +155,8 @@ fn changed_description(state: &State, node: &Node) -> Option<NodeDescription> {
         }
         volume_moves.push(MoveReport { id: moving.id, step, ..MoveReport::default() });
     }
-    if volume_moves == known.volume_moves
-        && known.volumes.iter().map(|volume| &volume.name).eq(names.clone())
+    if volume_moves == stored.volume_moves
+        && stored.volumes.iter().map(|volume| &volume.name).eq(names.clone())
     {
         return None;
     }
@@ -163,5 +165,5 @@ fn changed_description(state: &State, node: &Node) -> Option<NodeDescription> {
         is_shared: false,
         imported_at: Timestamp::default(),
     });
-    Some(NodeDescription { volumes: volumes.collect(), volume_moves, ..known.clone() })
+    Some(NodeDescription { volumes: volumes.collect(), volume_moves, ..stored.clone() })
 }

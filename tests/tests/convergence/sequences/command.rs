@@ -11,12 +11,12 @@ pub(super) enum Target {
     Database,
 }
 
-/// The program of a new version.
+/// The behavior of the containers of a new version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Good,
     Slow,
-    /// It is good, and its route gets another port.
+    /// It works, but listens on another port, to which its route changes.
     OtherPort,
     Crashes,
     CrashesLate,
@@ -26,21 +26,23 @@ pub(super) enum Kind {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Command {
-    /// Writes the settings of updates and rollbacks into the files, or into the service once it
-    /// exists.
+    /// Sets order, parallelism and failure action of updates and rollbacks of the web service.
     Settings(UpdateOrder, u64, FailureAction),
+    /// Sets the steps of the web service's trials, such as `10%:3s,50%`.
     Steps(&'static str),
-    /// Makes the routed service a global one, unless it exists.
+    /// Makes the web service global. It only has an effect before the first deployment.
     Global,
     Update(Target, Kind),
     /// An update to the version that the service had this many versions ago.
     UpdateBack(Target, usize),
     Force(Target),
+    /// An update with an unchanged spec.
     Repeat(Target),
     Scale(Target, u64),
     Label,
-    /// Adds or removes the constraint for nodes with the label.
+    /// Adds or removes the constraint that requires the node label `zone`.
     Constraint,
+    /// Sets a load of this many CPUs and enables autoscaling; 0 disables it.
     Autoscale(u64),
     Rebalance,
     /// Adds or removes the second route.
@@ -51,17 +53,18 @@ pub(super) enum Command {
     Rival,
     RotateSecret,
     Rollback(Target),
-    /// To the deployment that is this far back.
+    /// A rollback by this many deployments.
     RollbackTo(Target, u64),
     Promote,
     PromoteAll,
     Remove(Target),
-    /// Changes the version in the files, and deploys them.
+    /// Changes the version in the compose files of the stack, and deploys them.
     Deploy(Target, Kind),
     DeployAgain,
     RenameDatabase,
     StackRollback,
     StackPromote,
+    /// Moves the database's volume. Here and below, the number selects a node.
     MoveVolume(u128),
     NodeDown(u128),
     /// Makes all nodes ready and active.
@@ -71,7 +74,7 @@ pub(super) enum Command {
     NodeLabel(u128),
     Reboot(u128),
     ChangeLeader,
-    /// In milliseconds. Without it, the next command arrives before the leader has seen the last.
+    /// Lets milliseconds pass. Between other commands, the leader loops do not run.
     Wait(u64),
 }
 
@@ -81,9 +84,9 @@ pub(super) fn sequence(random: &mut Random) -> Vec<Command> {
     commands.extend(random.chance(12).then_some(Command::Global));
     commands.extend([Command::DeployAgain, Command::Wait(random.one([500, 8000, 8000, 8000]))]);
     for _ in 0..4 + random.roll(12) {
-        let command = next(random);
+        let command = random_command(random);
         commands.push(command);
-        // By chance alone, few commands would meet a deployment in progress.
+        // Random commands would rarely interrupt a deployment, so half of the updates get one.
         if let Command::Update(target, _) | Command::Deploy(target, _) = command
             && random.chance(2)
         {
@@ -134,7 +137,7 @@ fn interruption(random: &mut Random, target: Target) -> Command {
     random.one([scale, scale, Command::RotateSecret, Command::Route, Command::DeployAgain])
 }
 
-fn next(random: &mut Random) -> Command {
+fn random_command(random: &mut Random) -> Command {
     let target = random.one([Target::Web, Target::Web, Target::Web, Target::Database]);
     let node = random.one([1, 2, 3]);
     match random.roll(58) {

@@ -1,4 +1,4 @@
-//! Carries out commands as `swarmctl` would, and tells the rules what it has asked for.
+//! Executes commands as `swarmctl` would, and passes each with its result to the [`Rules`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub(super) struct Operator {
     files: BTreeMap<Target, ServiceSpec>,
     /// All versions of each service, with their numbers.
     versions: BTreeMap<Target, Vec<(u64, Kind)>>,
-    /// The last number of a version or a value.
+    /// The last number that was used for a version, a label or the value of the secret.
     counter: u64,
 }
 
@@ -76,14 +76,14 @@ impl Operator {
                 }
             });
             result?;
-            // Histories take long to read, and what they show stays.
+            // Reading histories is slow and their results are final, so only long waits do it.
             if *millis >= HISTORY_WAIT_MIN {
                 self.rules.check_histories(&self.api, &self.manager.publish())?;
             }
         } else {
-            // Commands take time, which orders their deployments.
+            // Distinct timestamps keep the deployments of consecutive commands in order.
             self.manager.world().skip(Duration::from_millis(1));
-            let is_accepted = self.carry_out(*command).is_ok();
+            let is_accepted = self.execute(*command).is_ok();
             self.rules.note(*command, is_accepted, &before, &self.manager.world())?;
         }
         Ok(())
@@ -107,14 +107,15 @@ impl Operator {
         Rules::check_end(&history, &self.manager.world(), self.counter - 1)
     }
 
-    fn carry_out(&mut self, command: Command) -> Result<(), Error> {
+    /// Executes the commands that update the spec of a service, and delegates all others.
+    fn execute(&mut self, command: Command) -> Result<(), Error> {
         let web = Target::Web;
         match command {
             Command::Settings(order, parallelism, action) => self.configure(|spec| {
                 spec.update_config = config(order, parallelism, action);
                 spec.rollback_config = config(order, parallelism, FailureAction::Pause);
             }),
-            Command::Steps(steps) => self.configure(|spec| label(spec, UPDATE_STEPS, steps)),
+            Command::Steps(steps) => self.configure(|spec| set_label(spec, UPDATE_STEPS, steps)),
             Command::Global => self.configure(|spec| {
                 spec.mode = ServiceMode::Global {};
                 spec.labels.remove(UPDATE_STEPS);
@@ -145,7 +146,7 @@ impl Operator {
             }
             Command::Label => {
                 self.counter += 1;
-                self.update(web, |spec| label(spec, "note", &self.counter.to_string()))
+                self.update(web, |spec| set_label(spec, "note", &self.counter.to_string()))
             }
             Command::Constraint => self.update(web, |spec| {
                 let constraints = &mut Arc::make_mut(&mut spec.task).placement.constraints;
@@ -157,30 +158,33 @@ impl Operator {
                 let id = self.service(web)?.id;
                 self.manager.world().set_load(id, cpus * 1_000_000_000);
                 let settings = if cpus == 0 { "" } else { "min=2,max=4,cpu=1,cooldown=10s" };
-                self.update(web, |spec| label(spec, AUTOSCALE, settings))
+                self.update(web, |spec| set_label(spec, AUTOSCALE, settings))
             }
             Command::Route => self.update(web, |spec| edit_routes(spec, toggle_second_route)),
-            Command::Rollback(target) => self.write(target, |_| UpdateTo::Previous),
-            Command::RollbackTo(target, distance) => self.write(target, |service| {
+            Command::Rollback(target) => self.update_to(target, |_| UpdateTo::Previous),
+            Command::RollbackTo(target, distance) => self.update_to(target, |service| {
                 UpdateTo::Deployment(service.present_deployment().number.saturating_sub(distance))
             }),
-            other => self.carry_out_around_services(other),
+            other => self.execute_other(other),
         }
     }
 
-    fn carry_out_around_services(&mut self, command: Command) -> Result<(), Error> {
+    fn execute_other(&mut self, command: Command) -> Result<(), Error> {
         let web = self.files[&Target::Web].name.clone();
         let id = NodeId::from_number;
+        let dry_run = false;
+        let skips_all = matches!(command, Command::PromoteAll);
         match command {
-            Command::Rebalance => self.call(self.api.rebalance(vec![web], false)),
-            Command::Promote => self.call(self.api.promote_service(&web, false)),
-            Command::PromoteAll => self.call(self.api.promote_service(&web, true)),
+            Command::Rebalance => self.call(self.api.rebalance(vec![web], dry_run)),
+            Command::Promote | Command::PromoteAll => {
+                self.call(self.api.promote_service(&web, skips_all))
+            }
             Command::Remove(target) => {
                 self.call(self.api.remove_service(&self.service(target)?.spec.name))
             }
             Command::Rival => self.call(self.api.remove_service("rival")).or_else(|_| {
                 let mut rival = service("rival", 0);
-                label(&mut rival, ROUTE, &format!("{SECOND_HOST},tls=off"));
+                set_label(&mut rival, ROUTE, &format!("{SECOND_HOST},tls=off"));
                 self.call(self.api.create_service(rival))
             }),
             Command::RotateSecret => self.rotate_secret(),
@@ -194,8 +198,8 @@ impl Operator {
                 *name = if name == "s_db" { "s_pg" } else { "s_db" }.to_owned();
                 self.deploy()
             }
-            Command::StackRollback => self.call(self.api.roll_back_stack(STACK, None, false)),
-            Command::StackPromote => self.call(self.api.promote_stack(STACK, false)),
+            Command::StackRollback => self.call(self.api.roll_back_stack(STACK, None, dry_run)),
+            Command::StackPromote => self.call(self.api.promote_stack(STACK, skips_all)),
             Command::MoveVolume(node) => {
                 self.call(self.api.move_volume(VOLUME, None, Some(&format!("n{node}"))))
             }
@@ -234,7 +238,11 @@ impl Operator {
         found.cloned().ok_or(Error::NotReady)
     }
 
-    fn write(&self, target: Target, to: impl FnOnce(&Service) -> UpdateTo) -> Result<(), Error> {
+    fn update_to(
+        &self,
+        target: Target,
+        to: impl FnOnce(&Service) -> UpdateTo,
+    ) -> Result<(), Error> {
         let service = self.service(target)?;
         self.call(self.api.update_service(UpdateService {
             to: to(&service),
@@ -243,7 +251,7 @@ impl Operator {
     }
 
     fn update(&self, target: Target, edit: impl FnOnce(&mut ServiceSpec)) -> Result<(), Error> {
-        self.write(target, |service| {
+        self.update_to(target, |service| {
             let mut spec = service.spec.clone();
             edit(&mut spec);
             UpdateTo::Spec(Box::new(spec))
@@ -266,7 +274,7 @@ impl Operator {
 
     fn new_version(&mut self, target: Target, kind: Kind) -> (u64, Kind) {
         self.counter += 1;
-        // Only a route can show these faults.
+        // These kinds only differ from a good version on a route, which the database lacks.
         let has_route = target == Target::Web;
         let kind = match kind {
             Kind::Hangs | Kind::NeverListens | Kind::OtherPort if !has_route => Kind::Slow,
@@ -283,6 +291,7 @@ impl Operator {
 
     fn deploy(&self) -> Result<(), Error> {
         let mut services: Vec<ServiceSpec> = self.files.values().rev().cloned().collect();
+        // In reverse order the database is first, and the web service depends on it.
         services[1].depends_on = vec![Dependency {
             service: services[0].name.clone(),
             restart: true,
@@ -325,17 +334,17 @@ fn config(order: UpdateOrder, parallelism: u64, failure_action: FailureAction) -
     UpdateConfig { parallelism, failure_action, order, ..UpdateConfig::default() }
 }
 
-fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
+fn set_label(spec: &mut ServiceSpec, key: &str, value: &str) {
     spec.labels.insert(key.to_owned(), value.to_owned());
 }
 
 fn edit_routes(spec: &mut ServiceSpec, edit: impl FnOnce(&mut Vec<Route>)) {
     let mut routes = spec.routes();
-    // The second one is last.
+    // Sort the route for `SECOND_HOST` last, where the edits expect it.
     routes.sort_by_key(|route| route.host == SECOND_HOST);
     edit(&mut routes);
     let texts: Vec<String> = routes.iter().map(ToString::to_string).collect();
-    label(spec, ROUTE, &texts.join(" "));
+    set_label(spec, ROUTE, &texts.join(" "));
 }
 
 fn toggle_second_route(routes: &mut Vec<Route>) {
@@ -345,7 +354,7 @@ fn toggle_second_route(routes: &mut Vec<Route>) {
 }
 
 fn set_version(spec: &mut ServiceSpec, (number, kind): (u64, Kind)) {
-    let does = match kind {
+    let behavior = match kind {
         Kind::Good => "",
         Kind::Slow => "+start@2s+stop@2s",
         Kind::OtherPort => "+start@1s+port@81",
@@ -356,7 +365,8 @@ fn set_version(spec: &mut ServiceSpec, (number, kind): (u64, Kind)) {
     };
     let container = &mut Arc::make_mut(&mut spec.task).container;
     container.image = format!("app:{number}").into();
-    container.env = vec![format!("DOES={does}")];
+    // The simulated workers read the behavior from this variable: see `swarm_tests::scenario`.
+    container.env = vec![format!("DOES={behavior}")];
     if spec.has_routes() {
         let port = if kind == Kind::OtherPort { 81 } else { 80 };
         edit_routes(spec, |routes| routes.iter_mut().for_each(|route| route.port = port));
@@ -376,9 +386,9 @@ fn service(name: &str, replicas: u64) -> ServiceSpec {
 
 fn web() -> ServiceSpec {
     let mut spec = service("s_web", 3);
-    label(&mut spec, ROUTE, &format!("web.example,tls=off {SECOND_HOST},tls=off"));
-    label(&mut spec, UPDATE_MAX_ERROR_RATE, "2%");
-    label(&mut spec, "swarm.update-listen-timeout", "6s");
+    set_label(&mut spec, ROUTE, &format!("web.example,tls=off {SECOND_HOST},tls=off"));
+    set_label(&mut spec, UPDATE_MAX_ERROR_RATE, "2%");
+    set_label(&mut spec, "swarm.update-listen-timeout", "6s");
     Arc::make_mut(&mut spec.task).container.secrets = vec![SecretReference {
         secret_id: SecretId::MIN,
         secret_name: SECRET.to_owned(),

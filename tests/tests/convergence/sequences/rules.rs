@@ -22,9 +22,9 @@ pub(super) const SECOND_HOST: &str = "admin.example";
 
 #[derive(Default)]
 pub(super) struct Rules {
-    /// The state at the last look.
+    /// The state at the previous check.
     last: State,
-    services: BTreeMap<ServiceId, Seen>,
+    services: BTreeMap<ServiceId, Observations>,
     /// The results of replaced deployments of the stack.
     stack_results: Results,
     /// Whether nodes have lost their label, which can fail any task.
@@ -33,13 +33,13 @@ pub(super) struct Rules {
 
 /// The observations of one service.
 #[derive(Default)]
-struct Seen {
-    /// The versions that had all visitors at some time, before two further ones were deployed, and
-    /// not as candidates.
+struct Observations {
+    /// The versions that received all requests at some time while they were the current or previous
+    /// spec. A candidate only counts with a share of 100 %.
     worked: BTreeSet<u64>,
     /// The faulty versions that were rolled back, although they may have served for a moment.
     rejected: BTreeSet<u64>,
-    /// Whether any task served at the last look.
+    /// Whether any task served at the previous check.
     is_up: bool,
     /// The versions that were in a trial.
     tried: BTreeSet<u64>,
@@ -47,12 +47,13 @@ struct Seen {
     passed: BTreeSet<u64>,
     /// The slots that have served since they were added, or since their node has returned.
     served: BTreeSet<visitors::SlotName>,
-    /// The good version that has all visitors, until a rollback.
+    /// The last good version that served all visitors. Only a rollback permits an older one.
     oldest_allowed: u64,
     /// Whether its present version has arrived with a rollback.
     has_returned: bool,
-    /// The changes during a deployment that its rollback must keep.
+    /// Whether the second route was removed during a deployment, so a rollback must not restore it.
     is_route_removed: bool,
+    /// The version of a secret rotated during a deployment, below which no rollback may go.
     oldest_secret: u64,
     /// The version of each deployment, and whether it had to run tasks.
     deployments: BTreeMap<u64, (u64, bool)>,
@@ -60,11 +61,11 @@ struct Seen {
 }
 
 fn ensure(
-    is_kept: bool,
+    holds: bool,
     rule: &'static str,
     problem: impl FnOnce() -> String,
 ) -> Result<(), Violation> {
-    is_kept.then_some(()).ok_or_else(|| (rule, problem()))
+    holds.then_some(()).ok_or_else(|| (rule, problem()))
 }
 
 pub(super) fn target_of(service: &Service) -> Option<Target> {
@@ -79,7 +80,8 @@ fn version(spec: &TaskSpec) -> u64 {
     spec.container.image.trim_start_matches("app:").parse().unwrap()
 }
 
-fn secret(spec: &TaskSpec) -> u64 {
+/// The version of the secret that a task uses; the maximum if it uses none.
+fn secret_of(spec: &TaskSpec) -> u64 {
     spec.container.secrets.first().map_or(u64::MAX, |secret| secret.version)
 }
 
@@ -93,21 +95,21 @@ fn has_second_route(spec: &ServiceSpec) -> bool {
     spec.routes().iter().any(|route| route.host == SECOND_HOST)
 }
 
-fn state_of(service: &Service) -> Option<UpdateState> {
+fn update_state(service: &Service) -> Option<UpdateState> {
     service.update_status.as_ref().map(|status| status.state)
 }
 
 /// Whether the status shows the update to another version.
 fn is_deploying(service: &Service) -> bool {
     let previous = service.previous_spec.as_ref();
-    matches!(state_of(service), Some(UpdateState::Updating | UpdateState::Paused))
+    matches!(update_state(service), Some(UpdateState::Updating | UpdateState::Paused))
         && previous.is_some_and(|previous| version(&previous.task) < version(&service.spec.task))
 }
 
 /// Whether its secret is part of the deployment, and is rolled back with it.
 fn deploys_secret(service: &Service) -> bool {
     let previous = service.previous_spec.as_ref();
-    previous.is_some_and(|previous| secret(&previous.task) < secret(&service.spec.task))
+    previous.is_some_and(|previous| secret_of(&previous.task) < secret_of(&service.spec.task))
 }
 
 impl Rules {
@@ -123,7 +125,7 @@ impl Rules {
             if let Some(old) = self.last.service(service.id) {
                 check_stops(world, &self.last, service, &seen.served)?;
                 if old.spec != service.spec
-                    && state_of(service) == Some(UpdateState::RollbackStarted)
+                    && update_state(service) == Some(UpdateState::RollbackStarted)
                     && old.spec_version != service.spec_version
                 {
                     seen.check_rollback(old, service)?;
@@ -183,8 +185,8 @@ impl Rules {
             check_results_stay(&history, &mut seen.results)?;
             for view in history.iter().filter(|view| view.outcome == Outcome::Succeeded) {
                 let (version, has_tasks) = seen.deployments[&view.number];
-                let is_true = seen.worked.contains(&version) || !has_tasks;
-                ensure(is_true, "a deployment only succeeds if its version has served", || {
+                let has_served = seen.worked.contains(&version) || !has_tasks;
+                ensure(has_served, "a deployment only succeeds if its version has served", || {
                     format!(
                         "deployment {} of {}, version {version}",
                         view.number, service.spec.name
@@ -199,8 +201,7 @@ impl Rules {
         check_results_stay(&history, &mut self.stack_results)
     }
 
-    /// Checks that new secrets have reached all tasks of services that are at rest, and have
-    /// nothing to wait for.
+    /// Checks that a rotated secret has reached all tasks, if all of them run a good version.
     pub(super) fn check_secrets(&self, world: &World) -> Result<(), Violation> {
         let state = world.state();
         let runs = |task: &types::Task| {
@@ -209,12 +210,15 @@ impl Rules {
         let is_at_rest = state.tasks().all(|task| !task.is_runnable() || runs(task));
         for task in state.tasks().filter(|task| is_at_rest && task.is_runnable()) {
             let oldest = self.services.get(&task.service_id).map_or(0, |seen| seen.oldest_secret);
-            ensure(secret(&task.spec) >= oldest, "a new secret reaches all tasks", || task.name())?;
+            ensure(secret_of(&task.spec) >= oldest, "a new secret reaches all tasks", || {
+                task.name()
+            })?;
         }
         Ok(())
     }
 
-    /// Checks that the services run versions from `oldest` on, and that everything says so.
+    /// Checks that each service fully runs one version from `oldest` on, and that its status and
+    /// the history of the stack report success.
     pub(super) fn check_end(
         history: &[DeploymentView],
         world: &World,
@@ -224,6 +228,7 @@ impl Rules {
         let state = world.state();
         for service in state.services() {
             let visitors = Visitors::of(world, service);
+            // A global service has a task on each of the three nodes.
             let is_complete = visitors.sole.is_some_and(|version| version >= oldest)
                 && service.spec.mode.replicas().unwrap_or(3) == visitors.slots.len() as u64;
             ensure(is_complete && !service.is_changing(), RULE, || {
@@ -239,6 +244,7 @@ impl Rules {
 /// that is removed and deployed again between two checks starts with 1.
 type Results = BTreeMap<(u64, types::Timestamp), Outcome>;
 
+/// Checks that the outcome of a deployment never changes once a later one exists.
 fn check_results_stay(history: &[DeploymentView], results: &mut Results) -> Result<(), Violation> {
     for view in history.iter().rev().skip(1) {
         let first = *results.entry((view.number, view.created_at)).or_insert(view.outcome);
@@ -247,18 +253,18 @@ fn check_results_stay(history: &[DeploymentView], results: &mut Results) -> Resu
     Ok(())
 }
 
-impl Seen {
+impl Observations {
     fn note(&mut self, command: Command, old: &Service, new: &Service) -> Result<(), Violation> {
         let has_other_version = version(&old.spec.task) != version(&new.spec.task);
         match command {
-            // It only restarts with the other service.
+            // The command was for the other service, and this one only restarts as its dependent.
             Command::Rollback(target)
             | Command::RollbackTo(target, _)
             | Command::UpdateBack(target, _)
                 if target_of(new) != Some(target) => {}
             Command::Rollback(_) => self.check_rollback(old, new)?,
             Command::RollbackTo(..) | Command::StackRollback | Command::UpdateBack(..) => {
-                // These name all of their settings.
+                // These commands choose an earlier version explicitly, so old settings may return.
                 self.is_route_removed = false;
                 self.oldest_secret = 0;
                 self.oldest_allowed = 0;
@@ -281,7 +287,7 @@ impl Seen {
                     && !self.worked.contains(&version(&old.spec.task))
                     && !deploys_secret(old) =>
             {
-                self.oldest_secret = secret(&new.spec.task);
+                self.oldest_secret = secret_of(&new.spec.task);
             }
             _ => self.has_returned &= !has_other_version,
         }
@@ -314,7 +320,7 @@ impl Seen {
         let has_no_choice =
             self.worked.difference(&self.rejected).all(|version| *version == present);
         self.rejected.extend((!is_good(&old.spec.task)).then_some(present));
-        // It only undoes a change of placement that came during the rolling update.
+        // A rollback within the same version only undoes a placement change made during its update.
         let keeps_passed = target == present && self.passed.contains(&target);
         let has_worked = has_worked || keeps_passed;
         let has_stopped_early =
@@ -351,7 +357,9 @@ impl Seen {
         ensure(!self.is_route_removed || !has_second_route(&service.spec), RULE, || {
             "the route".to_owned()
         })?;
-        ensure(secret(&service.spec.task) >= self.oldest_secret, RULE, || "the secret".to_owned())
+        ensure(secret_of(&service.spec.task) >= self.oldest_secret, RULE, || {
+            "the secret".to_owned()
+        })
     }
 
     fn check_status(
@@ -364,7 +372,7 @@ impl Seen {
         const RULE: &str = "the status agrees with the tasks";
         let present = version(&new.spec.task);
         let tasks = || state.tasks_of_service(new.id);
-        match state_of(new).filter(|state| Some(*state) != state_of(old)) {
+        match update_state(new).filter(|state| Some(*state) != update_state(old)) {
             Some(UpdateState::Completed | UpdateState::RollbackCompleted) => {
                 let mut others =
                     tasks().filter(|task| task.is_runnable() && version(&task.spec) != present);

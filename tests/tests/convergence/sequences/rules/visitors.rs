@@ -13,19 +13,20 @@ use types::{NodeId, Service, Task, TaskState};
 use super::super::Violation;
 use super::{ensure, is_good, version};
 
+/// The slot number, and the node for a task of a global service, whose number is 0.
 pub(super) type SlotName = (u64, Option<NodeId>);
 
 #[derive(Debug, Default)]
 pub(super) struct Visitors {
-    /// The versions of the tasks that accept their requests.
+    /// The versions of the tasks that accept requests.
     pub(super) versions: BTreeSet<u64>,
     /// The slots of these tasks.
     pub(super) slots: BTreeSet<SlotName>,
     /// The slots with a task that runs or shall run.
     pub(super) filled: BTreeSet<SlotName>,
-    /// The version of all tasks that can get requests, now or when they have started.
+    /// The version of the tasks that can get requests now or after their start, if it is uniform.
     pub(super) sole: Option<u64>,
-    /// Whether all of these run.
+    /// Whether all tasks that can get requests are running.
     pub(super) is_settled: bool,
     /// Whether requests go to a port on which their task does not listen.
     pub(super) has_wrong_port: bool,
@@ -62,17 +63,18 @@ impl Visitors {
             is_settled: true,
             ..Self::default()
         };
-        let mut possible = BTreeSet::new();
+        let mut eligible_versions = BTreeSet::new();
         for task in tasks().filter(|task| has_share(task)) {
-            possible.insert(version(&task.spec));
+            eligible_versions.insert(version(&task.spec));
             if !serves(state, task) {
                 visitors.is_settled = false;
                 continue;
             }
-            let own = service.other_routes(task);
+            let task_routes = service.other_routes(task);
             let routes = service.spec.routes().into_iter();
-            let mut ports = routes
-                .map(|route| own.iter().find(|own| own.host == route.host).unwrap_or(&route).port);
+            let mut ports = routes.map(|route| {
+                task_routes.iter().find(|own| own.host == route.host).unwrap_or(&route).port
+            });
             if ports.any(|port| port != Behavior::of(&task.spec).port) {
                 visitors.has_wrong_port = true;
                 continue;
@@ -80,13 +82,13 @@ impl Visitors {
             visitors.versions.insert(version(&task.spec));
             visitors.slots.insert(slot(task));
         }
-        visitors.sole = possible.first().copied().filter(|_| possible.len() == 1);
+        visitors.sole = eligible_versions.first().copied().filter(|_| eligible_versions.len() == 1);
         visitors
     }
 }
 
 /// The number of slots that these settings may have without a task.
-fn allowed(config: &UpdateConfig) -> usize {
+fn slots_down_max(config: &UpdateConfig) -> usize {
     match (config.order, config.failure_action) {
         (UpdateOrder::StartFirst, _) => 0,
         (UpdateOrder::StopFirst, FailureAction::Continue) => usize::MAX,
@@ -94,18 +96,18 @@ fn allowed(config: &UpdateConfig) -> usize {
     }
 }
 
-/// Checks the working tasks that the leader has stopped since `last`. `served` are the slots that
-/// have had one.
+/// Checks that the leader has not stopped more working tasks since the `previous` state than the
+/// update settings allow. Only the slots in `served`, which have had a working task, count.
 pub(super) fn check_stops(
     world: &World,
-    last: &State,
+    previous: &State,
     service: &Service,
     served: &BTreeSet<SlotName>,
 ) -> Result<(), Violation> {
     let state = world.state();
     let tasks = || state.tasks_of_service(service.id);
     let is_down = |name: &SlotName| !tasks().any(|task| slot(task) == *name && serves(state, task));
-    let is_asked_for = |task: &Task| {
+    let is_stop_requested = |task: &Task| {
         let node = task.node_id.and_then(|id| state.node(id));
         task.desired_state == TaskState::Remove
             || service.side(task) == Side::Withdrawn
@@ -117,32 +119,36 @@ pub(super) fn check_stops(
     };
     let stopped = tasks().find(|task| {
         !task.is_runnable()
-            && last.task(task.id).is_some_and(|old| serves(last, old))
+            && previous.task(task.id).is_some_and(|old| serves(previous, old))
             && is_good(&task.spec)
-            && !is_asked_for(task)
+            && !is_stop_requested(task)
             && is_down(&slot(task))
     });
     let Some(stopped) = stopped else {
         return Ok(());
     };
     // Slots that are new, or wait for a node, are not the fault of an update.
-    let is_missed = |task: &&std::sync::Arc<Task>| {
+    let is_replacement = |task: &&std::sync::Arc<Task>| {
         let has_no_node = task.status.state < TaskState::Assigned && !task.status.err.is_empty();
-        let is_old = tasks()
+        let replaces = tasks()
             .any(|other| slot(other) == slot(task) && other.desired_state == TaskState::Shutdown);
-        task.is_runnable() && !has_no_node && is_old && service.side(task) == service.side(stopped)
+        task.is_runnable()
+            && !has_no_node
+            && replaces
+            && service.side(task) == service.side(stopped)
     };
-    let slots = tasks().filter(is_missed).map(|task| slot(task));
+    let slots = tasks().filter(is_replacement).map(|task| slot(task));
     let down: BTreeSet<SlotName> =
         slots.filter(|name| served.contains(name) && is_down(name)).collect();
     let specs = service.previous_spec.iter().chain([&service.spec]);
     let configs = specs.flat_map(|spec| [&spec.update_config, &spec.rollback_config]);
-    let limit = configs.map(allowed).max().unwrap_or_default();
+    let limit = configs.map(slots_down_max).max().unwrap_or_default();
     ensure(down.len() <= limit, "working tasks only stop as the settings allow", || {
         format!("{} has stopped, and {} slots are down", stopped.name(), down.len())
     })
 }
 
+/// Checks that at most one process uses the volume of the database.
 pub(super) fn check_writers(world: &World) -> Result<(), Violation> {
     let writers = world.state().tasks().filter(|task| {
         !task.spec.container.mounts.is_empty() && world.workers().has_process(task.id)
